@@ -130,9 +130,9 @@ fn deployment(dict: &Bound<'_, PyAny>) -> PyResult<Deployment> {
     Ok(Deployment {
         longest_lease: item!(dict["longest_lease"] as Option<Seconds>).map(|it| it.0),
         expiry: None,
-        after_restart: item!(dict["grants_at_once"] as Option<bool>)
+        after_restart: item!(dict["skips_restart_pause"] as Option<bool>)
             .map(|at_once| if at_once { AfterRestart::GrantAtOnce } else { AfterRestart::Pause }),
-        after_failover: item!(dict["skips_pause"] as Option<bool>)
+        after_failover: item!(dict["skips_failover_pause"] as Option<bool>)
             .map(|at_once| if at_once { AfterFailover::GrantAtOnce } else { AfterFailover::Pause }),
         acknowledged_by: item!(dict["acknowledged_by"] as Option<u32>),
         fence_retention: item!(dict["fence_retention"] as Option<Seconds>).map(|it| it.0),

@@ -34,6 +34,11 @@ async def test_lease_counts_in_asyncio_once_the_replicas_have_it(
         pass
     with pytest.raises(MutexUnavailableError, match="replica"):
         await aio.RedisMutex(server.url, block_time=1, expiry=2, acknowledged_by=1).acquire(key)
+    primary = own_server("--repl-diskless-sync-delay", "0", patient=True)
+    replica = own_server("--replicaof", f"127.0.0.1 {primary.port}", patient=True).client()
+    mutex = aio.RedisMutex(primary.url, longest_lease=SHORT_LEASE, acknowledged_by=1, **PATIENT)
+    async with mutex.acquire(key) as guard:
+        assert replica.get(key) == guard.value.encode()
 
 
 def test_lease_beyond_the_longest_lease_keeps_its_time(server: Server, conn: redis.StrictRedis, key: str) -> None:

@@ -80,7 +80,9 @@ class Service:
 
     def hook(self):
         env = {f"PRESTOP_{name}": str(value) for name, value in self.settings.items()}
-        return run_program(["sh", ROOT / "docs/sentinel-prestop.sh"], env={**os.environ, **env, "REDISMUTEX_URL": self.url})
+        return run_program(
+            ["sh", ROOT / "docs/sentinel-prestop.sh"], env={**os.environ, **env, "REDISMUTEX_URL": self.url}
+        )
 
     def stop_under_load(self):
         """Runs the hook and stops the primary. Checks that a new primary has each acknowledged write."""

@@ -67,7 +67,7 @@ pub(crate) fn simulate(
     run::run(&mut simulation)
 }
 
-/// Simulates each mutant (a deliberate bug) and writes the results to `docs/appendix/mutants.md`.
+/// Simulates each mutant (a deliberate bug) and writes the results to `target/mutants.md`.
 pub(crate) fn mutants() -> Result {
     let copy = root().join("target/mutants");
     run::run(simulation().arg("--copy").arg(&copy))?;
@@ -79,7 +79,7 @@ pub(crate) fn mutants() -> Result {
         return Err("the copy of the core with the mutants in it does not build or run".to_owned());
     }
     print!("{table}");
-    run::publish("appendix/mutants.md", "mutants", &table)?;
+    run::write(&root().join("target/mutants.md"), &table)?;
     match has_passed {
         true => Ok(()),
         false => Err("a mutant survived, or no mutant breaks a guarantee (see above)".to_owned()),

@@ -44,7 +44,6 @@ fn documents_name_tests_that_exist() {
         "docs/reliability.md",
         "docs/topologies.md",
         "docs/appendix/faults.md",
-        "docs/appendix/mutants.md",
         "docs/appendix/simulation.md",
     ];
     for page in pages {

@@ -5,7 +5,6 @@
 #![cfg(all(feature = "blocking", feature = "tokio", feature = "tracing", feature = "metrics"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-#[path = "support/mod.rs"]
 mod support;
 
 use metrics::{Counter, Gauge, GaugeFn, Histogram, HistogramFn};

@@ -99,7 +99,7 @@ fn competition(condition: &str) -> Report {
 }
 
 #[test]
-fn an_honest_lock_is_acquitted() {
+fn history_checker_accepts_a_correct_lock() {
     let report = competition("NX");
     report.assert_sound();
     assert!(report.acquisitions >= 40, "{report}");

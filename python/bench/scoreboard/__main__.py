@@ -30,8 +30,6 @@ RSLOCK = Path(os.environ.get("HOLD_RSLOCK", ROOT / "target/debug/examples/hold_r
 #: How many libraries are tested in parallel; most cases only wait for leases to end.
 AT_ONCE = 4
 #: The page shortens each observation to this many characters, because some error messages print
-#: whole objects.
-LONGEST = 140
 
 
 class Library(NamedTuple):
@@ -119,21 +117,23 @@ def page(server: str, results: dict[str, list[Result]]) -> str:
     for case, (title, row) in zip(CASES, results.items()):
         if any(library.is_ours and good is False for library, (good, _) in zip(LIBRARIES, row)):
             lines += wrapped(f"- **{title}.** {trouble.REASONS[case.__name__]}", "  ")
-    lines += ["", "## Observations", ""]
-    for title, row in results.items():
-        lines += [*wrapped(f"**{title}**"), ""]
-        for library, (good, what) in zip(LIBRARIES, row):
-            if good is not None:
-                # The port changes with each run, so keep it out of the page.
-                what = re.sub(r"127\.0\.0\.1:\d+", "HOST:PORT", what)
-                lines += wrapped(f"- {library.title}: {textwrap.shorten(what, LONGEST, placeholder=' …')}", "  ")
-        lines.append("")
+    lines.append("")
     lines += wrapped(
+        "The command also writes what it saw in each case to `target/scoreboard.txt`. "
         "See [the faults](../python/bench/scoreboard/cases.py), "
         "[the ordinary trouble](../python/bench/scoreboard/trouble.py) and "
         "[how each library is called](../python/bench/scoreboard/holder.py)."
     )
     return "\n".join(lines) + "\n"
+
+
+def observations(results: dict[str, list[Result]]) -> str:
+    return "".join(
+        f"{title}: {library.title}: {what}\n"
+        for title, row in results.items()
+        for library, (good, what) in zip(LIBRARIES, row)
+        if good is not None
+    )
 
 
 def wrapped(text: str, indent: str = "") -> list[str]:
@@ -169,6 +169,7 @@ def main() -> None:
         results[title] = row
     if not wanted:
         PAGE.write_text(page(server_name(), results))
+        (ROOT / "target/scoreboard.txt").write_text(observations(results))
 
 
 if __name__ == "__main__":

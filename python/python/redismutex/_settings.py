@@ -619,9 +619,9 @@ def takes(options: type) -> Callable[[C], C]:
 #: The value when no failover setting is given, so the URL or the core's defaults apply.
 NO_FAILOVER: FailoverSettings = {
     "longest_lease": None,
-    "grants_at_once": None,
+    "skips_restart_pause": None,
     "acknowledged_by": None,
-    "skips_pause": None,
+    "skips_failover_pause": None,
     "fence_retention": None,
     "reply_timeout": None,
 }
@@ -642,12 +642,12 @@ def failover(
     if acknowledged_by is not None:
         count("acknowledged_by", acknowledged_by)
     at_once = None if after_restart is None else after_restart == "grant_at_once"
-    skips_pause = None if after_failover is None else after_failover == "grant_at_once"
+    skips_failover_pause = None if after_failover is None else after_failover == "grant_at_once"
     return {
         "longest_lease": longest,
-        "grants_at_once": at_once,
+        "skips_restart_pause": at_once,
         "acknowledged_by": acknowledged_by,
-        "skips_pause": skips_pause,
+        "skips_failover_pause": skips_failover_pause,
         "fence_retention": _lease("fence_retention", fence_retention),
         "reply_timeout": _lease("reply_timeout", reply_timeout),
     }

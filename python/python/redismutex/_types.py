@@ -115,10 +115,10 @@ class FailoverSettings(TypedDict):
 
     longest_lease: Optional[float]
     #: Whether `after_restart` is `"grant_at_once"`.
-    grants_at_once: Optional[bool]
+    skips_restart_pause: Optional[bool]
     acknowledged_by: Optional[int]
     #: Whether `after_failover` is `"grant_at_once"`.
-    skips_pause: Optional[bool]
+    skips_failover_pause: Optional[bool]
     fence_retention: Optional[float]
     reply_timeout: Optional[float]
 

@@ -34,8 +34,8 @@ fn as_app(url: &str) -> String {
 
 fn succeeds(url: &str, command: &[&str]) {
     let wait = PATIENCE.as_secs().to_string();
-    let came = call(url, &[command, &["-w", &wait, KEY, "true"]].concat());
-    assert_eq!(came.code, 0, "{command:?}: {came:?}");
+    let output = call(url, &[command, &["-w", &wait, KEY, "true"]].concat());
+    assert_eq!(output.code, 0, "{command:?}: {output:?}");
 }
 
 pub(crate) fn assert_nothing_was_denied(server: &Server) {

@@ -24,9 +24,9 @@ fn ls_asks_about_many_locks_at_once() {
     proxy.delay_all(Duration::from_millis(100));
     for args in [&["ls"][..], &["ls", "lk:*"]] {
         let began = Instant::now();
-        let came = call(&proxy.url(), args);
-        assert_eq!(came.out.lines().count(), 501, "{came:?}");
-        assert!(came.out.contains("lk:7 ") && came.out.contains(" me "), "{came:?}");
+        let output = call(&proxy.url(), args);
+        assert_eq!(output.out.lines().count(), 501, "{output:?}");
+        assert!(output.out.contains("lk:7 ") && output.out.contains(" me "), "{output:?}");
         assert!(began.elapsed() < PATIENCE, "{args:?}: {:?}", began.elapsed());
     }
 }
@@ -38,8 +38,8 @@ fn released_locks_cost_next_to_nothing() {
     let _lock = held(&server, "needle", "me");
     // The server's own counter would include the requests of other clients.
     let proxy = Proxy::start(server.address());
-    let came = call(&proxy.url(), &["ls"]);
-    assert_eq!(came.out.lines().count(), 2, "{came:?}");
+    let output = call(&proxy.url(), &["ls"]);
+    assert_eq!(output.out.lines().count(), 2, "{output:?}");
     let log = proxy.log();
     let names: Vec<_> = log.iter().map(|request| String::from_utf8_lossy(&request[0])).collect();
     assert!(names.len() < 200, "{} commands to find one lock: {names:?}", names.len());
@@ -53,8 +53,11 @@ fn a_lock_is_listed_whatever_may_not_be_asked() {
         let rules = [&["~*", "&*", "+@all"][..], &denied.split(' ').collect::<Vec<_>>()].concat();
         let url = crate::common::url_of(&server, "modest", &rules);
         for args in [&["ls"][..], &["ls", "b*"]] {
-            let came = call(&url, args);
-            assert!(came.code == 0 && came.out.contains("build"), "{denied} {args:?}: {came:?}");
+            let output = call(&url, args);
+            assert!(
+                output.code == 0 && output.out.contains("build"),
+                "{denied} {args:?}: {output:?}"
+            );
         }
     }
 }
@@ -69,9 +72,9 @@ fn locks_of_other_tenants_are_not_inspected() {
     let admin = server.admin();
     for args in [&["ls"][..], &["ls", "*"]] {
         admin.cmd(&["CONFIG", "RESETSTAT"]);
-        let came = call(&url, args);
-        assert!(came.code == 0 && came.out.contains("ours:1"), "{came:?}");
-        assert_eq!(came.out.lines().count(), 2, "{came:?}");
+        let output = call(&url, args);
+        assert!(output.code == 0 && output.out.contains("ours:1"), "{output:?}");
+        assert_eq!(output.out.lines().count(), 2, "{output:?}");
         let scripts = ["cmdstat_eval", "cmdstat_evalsha"].map(|it| admin.info("commandstats", it));
         let rejected = |said: &String| !said.contains("rejected_calls=0");
         assert!(!scripts.iter().flatten().any(rejected), "{args:?}: {scripts:?}");

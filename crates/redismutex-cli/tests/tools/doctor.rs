@@ -4,24 +4,24 @@ use crate::common::{Came, call, url_of};
 use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server, server};
 
 /// The level that was found, by check.
-fn level(came: &Came, check: &str) -> String {
-    let lines = came.out.lines().filter(|line| !line.is_empty());
+fn level(output: &Came, check: &str) -> String {
+    let lines = output.out.lines().filter(|line| !line.is_empty());
     let mut found = lines.map(|line| line.split_whitespace().take(2).collect::<Vec<_>>());
     let found = found.find(|words| words.get(1) == Some(&check));
-    found.map(|words| words[0].to_owned()).unwrap_or_else(|| panic!("no {check}: {came:?}"))
+    found.map(|words| words[0].to_owned()).unwrap_or_else(|| panic!("no {check}: {output:?}"))
 }
 
 #[test]
 fn all_is_well_and_nothing_is_left_behind() {
     let server = Server::start();
-    let came = call(&server.url(), &["doctor"]);
-    assert_eq!(came.code, 0, "{came:?}");
+    let output = call(&server.url(), &["doctor"]);
+    assert_eq!(output.code, 0, "{output:?}");
     let fine = "server acquire scripting extend channels release look eviction replication clock";
     for check in fine.split(' ') {
-        assert_eq!(level(&came, check), "ok", "{check}: {came:?}");
+        assert_eq!(level(&output, check), "ok", "{check}: {output:?}");
     }
     // The server of a test saves nothing.
-    assert_eq!(level(&came, "persistence"), "warning");
+    assert_eq!(level(&output, "persistence"), "warning");
     assert_eq!(server.admin().keys_matching("*doctor*"), [""; 0]);
 
     let lines = call(&server.url(), &["doctor", "--json"]).out;
@@ -33,12 +33,12 @@ fn all_is_well_and_nothing_is_left_behind() {
 fn eviction_under_a_memory_limit_needs_a_remedy() {
     let server = Server::start();
     server.admin().config_set("maxmemory-policy", "allkeys-lru");
-    let came = call(&server.url(), &["doctor"]);
-    assert_eq!((came.code, &*level(&came, "eviction")), (0, "warning"), "{came:?}");
+    let output = call(&server.url(), &["doctor"]);
+    assert_eq!((output.code, &*level(&output, "eviction")), (0, "warning"), "{output:?}");
     server.admin().config_set("maxmemory", "100mb");
-    let came = call(&server.url(), &["doctor"]);
-    assert_eq!((came.code, &*level(&came, "eviction")), (1, "remedy"), "{came:?}");
-    assert!(came.out.contains("maxmemory-policy noeviction"), "{came:?}");
+    let output = call(&server.url(), &["doctor"]);
+    assert_eq!((output.code, &*level(&output, "eviction")), (1, "remedy"), "{output:?}");
+    assert!(output.out.contains("maxmemory-policy noeviction"), "{output:?}");
 }
 
 #[test]
@@ -49,9 +49,9 @@ fn records_that_take_much_of_maxmemory_are_a_warning() {
     let fill = "for n = 1, 30000 do
         redis.call('SET', 'redismutex:{' .. n .. '}:grant', string.rep('1', 60), 'EX', 600) end";
     server.admin().cmd(&["EVAL", fill, "0"]);
-    let came = call(&server.url(), &["doctor"]);
-    assert_eq!((came.code, &*level(&came, "records")), (0, "warning"), "{came:?}");
-    assert!(came.out.contains("fence_retention"), "{came:?}");
+    let output = call(&server.url(), &["doctor"]);
+    assert_eq!((output.code, &*level(&output, "records")), (0, "warning"), "{output:?}");
+    assert!(output.out.contains("fence_retention"), "{output:?}");
 }
 
 #[test]
@@ -62,8 +62,8 @@ fn sentinels_that_name_different_primaries_fail_the_check() {
         Server::builder().sentinel().arg("sentinel", monitor).start()
     });
     let url = format!("redis+sentinel://{},{}/locks", one.address(), other.address());
-    let came = call(&url, &["doctor"]);
-    assert!(came.code != 0 && format!("{came:?}").contains("Sentinels disagree"), "{came:?}");
+    let output = call(&url, &["doctor"]);
+    assert!(output.code != 0 && format!("{output:?}").contains("Sentinels disagree"), "{output:?}");
 }
 
 #[test]
@@ -82,9 +82,13 @@ fn a_user_without_channels_is_told_that_waiters_poll() {
         &["~*", "+@all", "-publish"],
     ] {
         let rules = [&["&*"], &rules[..]].concat();
-        let came = call(&url_of(&server, "quiet", &rules), &["doctor"]);
-        assert_eq!((came.code, &*level(&came, "channels")), (0, "warning"), "{rules:?}: {came:?}");
-        assert_eq!(level(&came, "release"), "ok");
+        let output = call(&url_of(&server, "quiet", &rules), &["doctor"]);
+        assert_eq!(
+            (output.code, &*level(&output, "channels")),
+            (0, "warning"),
+            "{rules:?}: {output:?}"
+        );
+        assert_eq!(level(&output, "release"), "ok");
     }
 }
 
@@ -99,8 +103,8 @@ fn scripts_that_cannot_publish_are_reported() {
     proxy.rule(Rule::when(publishes).then(Action::Refuse(
         "ERR Script attempted to access keys that do not hash to the same slot",
     )));
-    let came = call(&proxy.url(), &["doctor"]);
-    assert_eq!((came.code, &*level(&came, "channels")), (0, "warning"), "{came:?}");
+    let output = call(&proxy.url(), &["doctor"]);
+    assert_eq!((output.code, &*level(&output, "channels")), (0, "warning"), "{output:?}");
 }
 
 #[test]
@@ -109,11 +113,19 @@ fn a_user_who_cannot_lock_is_told_the_remedy() {
     let may_not: [&[&str]; 2] =
         [&["~*", "&*", "+@all", "-set", "-evalsha"], &["~*", "&*", "+@read"]];
     for rules in may_not {
-        let came = call(&url_of(&server, "weak", rules), &["doctor"]);
-        assert_eq!((came.code, &*level(&came, "acquire")), (1, "remedy"), "{rules:?}: {came:?}");
+        let output = call(&url_of(&server, "weak", rules), &["doctor"]);
+        assert_eq!(
+            (output.code, &*level(&output, "acquire")),
+            (1, "remedy"),
+            "{rules:?}: {output:?}"
+        );
     }
-    let came = call(&url_of(&server, "tenant", &["~app:*", "&*", "+@all"]), &["doctor", "app:*"]);
-    assert_eq!((came.code, &*level(&came, "scripting")), (0, "warning"), "no queue: {came:?}");
+    let output = call(&url_of(&server, "tenant", &["~app:*", "&*", "+@all"]), &["doctor", "app:*"]);
+    assert_eq!(
+        (output.code, &*level(&output, "scripting")),
+        (0, "warning"),
+        "no queue: {output:?}"
+    );
     assert_eq!(server.admin().keys_matching("*doctor*"), [""; 0]);
 }
 
@@ -123,9 +135,9 @@ fn doctor_says_whether_once_will_fail() {
     let rules = ["~app:*", "+@all", "-@dangerous"];
     for (more, expected) in [(&[][..], "warning"), (&["~redismutex:{app:*"], "ok")] {
         let url = url_of(&server, "app", &[&rules, more].concat());
-        let came = call(&url, &["doctor", "app:*"]);
-        assert_eq!((came.code, &*level(&came, "once")), (0, expected), "{came:?}");
-        let row = came.out.lines().find(|line| line.contains("`once` will fail"));
+        let output = call(&url, &["doctor", "app:*"]);
+        assert_eq!((output.code, &*level(&output, "once")), (0, expected), "{output:?}");
+        let row = output.out.lines().find(|line| line.contains("`once` will fail"));
         assert_eq!(row.is_some_and(|it| it.contains("~redismutex:{app:*")), more.is_empty());
         let ran = call(&url, &["once", "--every", "1d", "app:1", "true"]);
         assert_eq!(ran.code == 0, expected == "ok", "{ran:?}");
@@ -134,15 +146,15 @@ fn doctor_says_whether_once_will_fail() {
 }
 
 #[test]
-fn what_may_not_be_asked_is_a_warning() {
+fn doctor_warns_when_the_acl_denies_a_check() {
     let server = Server::start();
     let rules = ["~*", "&*", "+@all", "-info", "-config", "-scan"];
-    let came = call(&url_of(&server, "modest", &rules), &["doctor"]);
-    assert_eq!(came.code, 0, "{came:?}");
+    let output = call(&url_of(&server, "modest", &rules), &["doctor"]);
+    assert_eq!(output.code, 0, "{output:?}");
     for check in ["look", "eviction", "replication", "persistence"] {
-        assert_eq!(level(&came, check), "warning", "{check}: {came:?}");
+        assert_eq!(level(&output, check), "warning", "{check}: {output:?}");
     }
-    assert!(!came.out.contains("pw"), "{came:?}");
+    assert!(!output.out.contains("pw"), "{output:?}");
 }
 
 /// Follows what `doctor` says until it says no more, and returns the rules that were given.
@@ -150,10 +162,10 @@ fn healed(server: &Server, rules: &[&str]) -> String {
     let url = url_of(server, "app", rules);
     let mut given = String::new();
     for _ in 0..10 {
-        let came = call(&url, &["doctor", "app:*"]);
-        let Some((_, rest)) = came.out.split_once("ACL SETUSER ") else {
+        let output = call(&url, &["doctor", "app:*"]);
+        let Some((_, rest)) = output.out.split_once("ACL SETUSER ") else {
             for check in ["acquire", "scripting", "extend", "channels", "release"] {
-                assert_eq!(level(&came, check), "ok", "{rules:?} and {given}: {came:?}");
+                assert_eq!(level(&output, check), "ok", "{rules:?} and {given}: {output:?}");
             }
             return given;
         };
@@ -186,8 +198,8 @@ fn following_doctor_gives_a_lock_and_no_other_keys() {
 fn doctor_tries_a_key_that_this_user_may_use() {
     let server = Server::start();
     let rules = ["~app:*", "~redismutex:{app:*", "&*", "+@all"];
-    let came = call(&url_of(&server, "app", &rules), &["doctor"]);
-    assert_eq!((came.code, &*level(&came, "acquire")), (0, "ok"), "{came:?}");
+    let output = call(&url_of(&server, "app", &rules), &["doctor"]);
+    assert_eq!((output.code, &*level(&output, "acquire")), (0, "ok"), "{output:?}");
     // One that may not read its own ACL has to say which keys are its own.
     let url = url_of(&server, "app", &[&rules[..], &["-@admin"]].concat());
     let unsaid = call(&url, &["doctor"]);
@@ -200,32 +212,32 @@ fn doctor_tries_a_key_that_this_user_may_use() {
 #[test]
 fn doctor_asks_for_replicas_that_a_primary_has_to_reach() {
     let sentinels = Sentinels::builder().replicas(2).start();
-    let came = call(&sentinels.url(), &["doctor"]);
-    assert_eq!(level(&came, "replication"), "warning", "{came:?}");
-    assert!(came.out.contains("min-replicas-to-write 1"), "{came:?}");
+    let output = call(&sentinels.url(), &["doctor"]);
+    assert_eq!(level(&output, "replication"), "warning", "{output:?}");
+    assert!(output.out.contains("min-replicas-to-write 1"), "{output:?}");
     sentinels.primary().admin().config_set("min-replicas-to-write", "1");
-    let came = call(&sentinels.url(), &["doctor"]);
-    assert_eq!(level(&came, "replication"), "ok", "{came:?}");
+    let output = call(&sentinels.url(), &["doctor"]);
+    assert_eq!(level(&output, "replication"), "ok", "{output:?}");
 }
 
 #[test]
 fn doctor_compares_the_replicas_with_acknowledged_by() {
     let server = Server::start();
-    let came = call(&format!("{}?acknowledged_by=1", server.url()), &["doctor"]);
-    assert_eq!(level(&came, "replication"), "remedy", "{came:?}");
-    assert!(came.out.contains("acknowledged_by=1 of 0 connected"), "{came:?}");
+    let output = call(&format!("{}?acknowledged_by=1", server.url()), &["doctor"]);
+    assert_eq!(level(&output, "replication"), "remedy", "{output:?}");
+    assert!(output.out.contains("acknowledged_by=1 of 0 connected"), "{output:?}");
 }
 
 #[test]
 fn doctor_looks_at_every_server_of_a_cluster() {
     let cluster = Cluster::start();
-    let came = call(&cluster.url(), &["doctor"]);
-    assert_eq!((came.code, &*level(&came, "slots")), (0, "ok"), "{came:?}");
+    let output = call(&cluster.url(), &["doctor"]);
+    assert_eq!((output.code, &*level(&output, "slots")), (0, "ok"), "{output:?}");
     let last = cluster.owner(16383);
     last.admin().config_set("maxmemory-policy", "allkeys-lru");
-    let came = call(&cluster.url(), &["doctor"]);
+    let output = call(&cluster.url(), &["doctor"]);
     let named = format!("127.0.0.1:{}: allkeys-lru", last.port());
-    assert!(came.out.contains(&named), "{named} is not in {came:?}");
+    assert!(output.out.contains(&named), "{named} is not in {output:?}");
 }
 
 #[test]
@@ -233,13 +245,13 @@ fn doctor_looks_at_every_server_that_votes() {
     let servers = [Server::start(), Server::start(), Server::start()];
     servers[2].admin().config_set("maxmemory-policy", "allkeys-lru");
     let urls = servers.each_ref().map(Server::url).join(" ");
-    let came = call(&urls, &["doctor"]);
-    assert!(came.out.contains(&format!("{}: allkeys-lru", servers[2].url())), "{came:?}");
+    let output = call(&urls, &["doctor"]);
+    assert!(output.out.contains(&format!("{}: allkeys-lru", servers[2].url())), "{output:?}");
     // All are on this host.
-    assert_eq!(level(&came, "quorum"), "warning", "{came:?}");
+    assert_eq!(level(&output, "quorum"), "warning", "{output:?}");
     servers[1].kill9();
-    let came = call(&urls, &["doctor"]);
-    assert!(came.code == 0 && came.out.contains("does not answer"), "{came:?}");
+    let output = call(&urls, &["doctor"]);
+    assert!(output.code == 0 && output.out.contains("does not answer"), "{output:?}");
 }
 
 #[test]
@@ -248,16 +260,16 @@ fn cluster_that_stops_with_one_shard_gets_a_warning() {
     for server in cluster.servers() {
         server.admin().config_set("cluster-require-full-coverage", "yes");
     }
-    let came = call(&cluster.url(), &["doctor"]);
-    assert_eq!((came.code, &*level(&came, "slots")), (0, "warning"), "{came:?}");
+    let output = call(&cluster.url(), &["doctor"]);
+    assert_eq!((output.code, &*level(&output, "slots")), (0, "warning"), "{output:?}");
 }
 
 #[test]
 fn proxy_that_closes_at_unknown_commands_needs_no_remedy() {
     let server = Server::start();
     let Some(proxy) = RealProxy::twemproxy(&server) else { return };
-    let came = call(&proxy.url(), &["doctor"]);
-    assert_eq!((came.code, &*level(&came, "release")), (0, "ok"), "{came:?}");
+    let output = call(&proxy.url(), &["doctor"]);
+    assert_eq!((output.code, &*level(&output, "release")), (0, "ok"), "{output:?}");
 }
 
 #[test]
@@ -265,9 +277,9 @@ fn writable_replica_gets_a_warning() {
     let server = Server::start();
     assert_eq!(level(&call(&server.url(), &["doctor"]), "read-only"), "ok");
     server.admin().config_set("replica-read-only", "no");
-    let came = call(&server.url(), &["doctor"]);
-    assert_eq!(level(&came, "read-only"), "warning");
-    assert!(came.out.contains("CONFIG SET replica-read-only yes"), "{came:?}");
+    let output = call(&server.url(), &["doctor"]);
+    assert_eq!(level(&output, "read-only"), "warning");
+    assert!(output.out.contains("CONFIG SET replica-read-only yes"), "{output:?}");
 }
 
 #[test]
@@ -276,17 +288,18 @@ fn commands_that_scripts_may_not_use_are_named() {
     assert_eq!(level(&call(&server.url(), &["doctor"]), "commands"), "ok");
     for command in ["INFO", "TIME", "PUBSUB", "EVALSHA"] {
         let server = Server::builder().without(command).start();
-        let came = call(&server.url(), &["doctor"]);
-        let found: Vec<_> = came.out.lines().filter(|it| it.contains(" does not work: ")).collect();
-        assert!(found.len() == 1 && found[0].contains(command), "{command}: {came:?}");
-        assert_eq!(level(&came, "commands"), "warning");
+        let output = call(&server.url(), &["doctor"]);
+        let found: Vec<_> =
+            output.out.lines().filter(|it| it.contains(" does not work: ")).collect();
+        assert!(found.len() == 1 && found[0].contains(command), "{command}: {output:?}");
+        assert_eq!(level(&output, "commands"), "warning");
     }
 }
 
 #[test]
 fn recommended_url_of_a_unix_socket_works() {
     let server = Server::start();
-    let came = call(&server.unix_url(), &["doctor"]);
-    let url = came.out.split_whitespace().find(|word| word.contains("longest_lease=")).unwrap();
+    let output = call(&server.unix_url(), &["doctor"]);
+    let url = output.out.split_whitespace().find(|word| word.contains("longest_lease=")).unwrap();
     assert_eq!(call(url, &["ls"]).code, 0, "{url}");
 }

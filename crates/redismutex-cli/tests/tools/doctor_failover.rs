@@ -6,9 +6,9 @@ use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{Cluster, ManualSentinel, PATIENCE, Sentinels, Server};
 use std::time::Duration;
 
-fn row<'a>(came: &'a Came, check: &str) -> &'a str {
-    let found = came.out.lines().find(|line| line.split_whitespace().nth(1) == Some(check));
-    found.unwrap_or_else(|| panic!("no {check}: {came:?}"))
+fn row<'a>(output: &'a Came, check: &str) -> &'a str {
+    let found = output.out.lines().find(|line| line.split_whitespace().nth(1) == Some(check));
+    found.unwrap_or_else(|| panic!("no {check}: {output:?}"))
 }
 
 fn recommended_for(url: &str) -> String {
@@ -16,12 +16,15 @@ fn recommended_for(url: &str) -> String {
 }
 
 /// Checks the recommended parameters against the row of "Settings to copy" for `topology`.
-fn assert_recommends_the_documented_url(came: &Came, topology: &str) {
+fn assert_recommends_the_documented_url(output: &Came, topology: &str) {
     let page = include_str!("../../../../docs/failover.md");
     let documented = page.lines().find(|line| line.starts_with(&format!("| {topology}"))).unwrap();
     let query = |text: &str| text.split_once('?')?.1.split([' ', '`']).next().map(str::to_owned);
-    assert_eq!(query(row(came, "url")), query(documented), "{came:?}");
-    assert!(page.contains("`expiry` to 15 s") && came.out.contains("`--expiry 15`"), "{came:?}");
+    assert_eq!(query(row(output, "url")), query(documented), "{output:?}");
+    assert!(
+        page.contains("`expiry` to 15 s") && output.out.contains("`--expiry 15`"),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -34,10 +37,10 @@ fn doctor_recommends_the_settings_to_copy() {
     assert_recommends_the_documented_url(&call(&sentinel.url(), &["doctor"]), "Sentinel");
 
     let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.url());
-    let came = call(&own, &["doctor"]);
+    let output = call(&own, &["doctor"]);
     let advice = format!("{own} for all clients of your keys");
-    assert!(row(&came, "url").contains(&advice), "{came:?}");
-    assert!(row(&came, "url").contains("`--expiry 8`"), "{came:?}");
+    assert!(row(&output, "url").contains(&advice), "{output:?}");
+    assert!(row(&output, "url").contains("`--expiry 8`"), "{output:?}");
 }
 
 #[test]
@@ -52,10 +55,13 @@ fn doctor_accepts_the_url_that_it_recommends() {
         replicas.iter().for_each(|replica| replica.wait_until_caught_up(&primary));
         for url in [primary.url(), sentinel.url(), sentinel.url() + "?acknowledged_by=1"] {
             let url = recommended_for(&url);
-            let came = call(&url, &["doctor"]);
-            assert!(came.code == 0 && row(&came, "replication").starts_with("ok"), "{came:?}");
+            let output = call(&url, &["doctor"]);
+            assert!(
+                output.code == 0 && row(&output, "replication").starts_with("ok"),
+                "{output:?}"
+            );
             assert!(url.ends_with(&format!("?longest_lease=15&acknowledged_by={needed}")), "{url}");
-            assert!(!came.out.contains("margin"), "{came:?}");
+            assert!(!output.out.contains("margin"), "{output:?}");
         }
     }
 }
@@ -89,20 +95,20 @@ fn recommended_url_keeps_one_holder_while_the_replicas_move_one_by_one() {
 
 pub(crate) fn doctor_without_a_trace(url: &str, servers: &[Server]) -> Came {
     let before = keyspace(servers);
-    let came = call(url, &["doctor"]);
-    assert_eq!((came.code, keyspace(servers)), (0, before), "{came:?}");
-    came
+    let output = call(url, &["doctor"]);
+    assert_eq!((output.code, keyspace(servers)), (0, before), "{output:?}");
+    output
 }
 
 #[test]
 fn doctor_leaves_no_key_in_a_cluster_or_a_quorum() {
     let cluster = Cluster::start();
-    let came = doctor_without_a_trace(&cluster.url(), cluster.servers());
-    assert!(row(&came, "acquire").starts_with("ok"), "{came:?}");
-    assert!(row(&came, "url").contains("?longest_lease=15 "), "{came:?}");
+    let output = doctor_without_a_trace(&cluster.url(), cluster.servers());
+    assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
+    assert!(row(&output, "url").contains("?longest_lease=15 "), "{output:?}");
     let servers = [(); 3].map(|()| Server::start());
-    let came = doctor_without_a_trace(&servers.each_ref().map(Server::url).join(" "), &servers);
-    assert!(row(&came, "unplanned").contains("no vote for 1m 00s"), "{came:?}");
+    let output = doctor_without_a_trace(&servers.each_ref().map(Server::url).join(" "), &servers);
+    assert!(row(&output, "unplanned").contains("no vote for 1m 00s"), "{output:?}");
 }
 
 #[test]
@@ -110,27 +116,30 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     let sentinels = Sentinels::start();
     let (url, primary) = (sentinels.url(), sentinels.primary());
     assert_eq!(call(&url, &["pause", "--set-length", "5"]).code, 0);
-    let came = doctor_without_a_trace(&url, sentinels.servers());
-    assert!(row(&came, "planned").starts_with("ok"), "{came:?}");
-    assert!(row(&came, "partition").contains("two of three hosts"), "{came:?}");
-    assert!(row(&came, "unplanned").contains("1m 00s"), "{came:?}");
-    assert!(row(&came, "unplanned").contains("--set-length"), "{came:?}");
-    let recommended = row(&came, "url").split_whitespace().nth(2).unwrap();
+    let output = doctor_without_a_trace(&url, sentinels.servers());
+    assert!(row(&output, "planned").starts_with("ok"), "{output:?}");
+    assert!(row(&output, "partition").contains("two of three hosts"), "{output:?}");
+    assert!(row(&output, "unplanned").contains("1m 00s"), "{output:?}");
+    assert!(row(&output, "unplanned").contains("--set-length"), "{output:?}");
+    let recommended = row(&output, "url").split_whitespace().nth(2).unwrap();
     // With one replica there is no `acknowledged_by`, so the pause needs its margin.
-    assert!(recommended.ends_with("?longest_lease=27"), "{came:?}");
-    assert!(row(&came, "margin").starts_with("warning"), "{came:?}");
+    assert!(recommended.ends_with("?longest_lease=27"), "{output:?}");
+    assert!(row(&output, "margin").starts_with("warning"), "{output:?}");
     assert!(row(&call(recommended, &["doctor"]), "unplanned").contains("27s"));
 
     // The replicas do not know this user.
     primary.admin().acl_setuser("app", &["on", ">secret", "~*", "&*", "+@all"]);
     primary.admin().config_set("repl-backlog-ttl", "30");
-    let came = call(&url.replace("://", "://app:secret@"), &["doctor"]);
-    assert!(row(&came, "planned").contains("needs INFO and TIME"), "{came:?}");
-    assert!(came.out.contains("repl-backlog-ttl (30)") && !came.out.contains("secret"), "{came:?}");
+    let output = call(&url.replace("://", "://app:secret@"), &["doctor"]);
+    assert!(row(&output, "planned").contains("needs INFO and TIME"), "{output:?}");
+    assert!(
+        output.out.contains("repl-backlog-ttl (30)") && !output.out.contains("secret"),
+        "{output:?}"
+    );
 
     plant_foreign_era(primary, "redismutex:{0}:era");
-    let came = doctor_without_a_trace(&url, sentinels.servers());
-    assert!(row(&came, "pause").contains("redismutex pause"), "{came:?}");
+    let output = doctor_without_a_trace(&url, sentinels.servers());
+    assert!(row(&output, "pause").contains("redismutex pause"), "{output:?}");
 }
 
 #[test]
@@ -139,8 +148,8 @@ fn doctor_advises_acknowledged_by_behind_one_address() {
     let _replica = Server::replica_of(&primary);
     let sentinel = ManualSentinel::start(primary.address());
     let advises = |url: &str| {
-        let came = call(url, &["doctor"]);
-        row(&came, "replication").contains("set acknowledged_by=1")
+        let output = call(url, &["doctor"]);
+        row(&output, "replication").contains("set acknowledged_by=1")
     };
     assert!(advises(&primary.url()));
     assert!(!advises(&format!("{}?after_failover=grant_at_once", primary.url())));
@@ -157,9 +166,9 @@ fn doctor_advises_min_replicas_only_with_a_spare_replica_and_without_grant_at_on
     let sentinel = ManualSentinel::start(primary.address());
     let at_once = format!("{}?after_failover=grant_at_once", primary.url());
     let advises = |url: &str| {
-        let came = call(url, &["doctor"]);
-        assert!(row(&came, "replication").starts_with("warning"), "{came:?}");
-        came.out.contains("min-replicas-to-write")
+        let output = call(url, &["doctor"]);
+        assert!(row(&output, "replication").starts_with("warning"), "{output:?}");
+        output.out.contains("min-replicas-to-write")
     };
     assert_eq!((advises(&sentinel.url()), advises(&at_once)), (false, false));
     let _second = Server::replica_of(&primary);
@@ -182,10 +191,10 @@ fn doctor_says_that_a_pause_without_replicas_has_not_begun() {
     let primary = Server::start();
     let url = format!("{}?longest_lease=15&acknowledged_by=1", primary.url());
     assert_ne!(call(&url, &["run", "-n", "key", "true"]).code, 0);
-    let came = call(&url, &["doctor"]);
-    let pause = row(&came, "pause");
-    assert!(pause.starts_with("warning") && came.code == 1, "{came:?}");
-    assert!(pause.contains("15s begins at the next acquire that finds enough"), "{came:?}");
+    let output = call(&url, &["doctor"]);
+    let pause = row(&output, "pause");
+    assert!(pause.starts_with("warning") && output.code == 1, "{output:?}");
+    assert!(pause.contains("15s begins at the next acquire that finds enough"), "{output:?}");
 }
 
 #[test]
@@ -193,9 +202,9 @@ fn doctor_and_a_waiting_run_explain_that_two_of_three_hosts_are_down() {
     let sentinels = Sentinels::builder().replicas(2).start();
     let (url, watcher) = (sentinels.url(), sentinels.sentinels()[0].admin());
     sentinels.replicas().into_iter().chain(&sentinels.sentinels()[1..]).for_each(Server::kill9);
-    let came = call(&url, &["doctor"]);
-    assert!(row(&came, "partition").starts_with("warning"), "{came:?}");
-    assert!(row(&came, "partition").contains("0 of the 2 replicas"), "{came:?}");
+    let output = call(&url, &["doctor"]);
+    assert!(row(&output, "partition").starts_with("warning"), "{output:?}");
+    assert!(row(&output, "partition").contains("0 of the 2 replicas"), "{output:?}");
     watcher.cmd(&["SENTINEL", "SET", Sentinels::SERVICE, "down-after-milliseconds", "1000"]);
     until("locks stop", || call(&url, &["run", "-n", "probe", "true"]).err.contains("cut off"));
     Logged::start(&url, &["run", "key", "true"]).says("may be cut off");

@@ -257,13 +257,15 @@ fn commands_of_the_documents_succeed() {
     let mut count = 0;
     for block in documents().iter().flat_map(|document| blocks(document)) {
         let Some(script) = script(&block) else { continue };
-        let came = reader.run(&script);
+        let output = reader.run(&script);
         count += 1;
         // The example for Sentinel has no real hosts: it must be understood, and find no server.
         let expected = if script.contains("redis+sentinel://") { 69 } else { 0 };
-        if came.code != expected {
-            failures
-                .push(format!("{}: exit code {}\n{script}\n{}", block.place, came.code, came.err));
+        if output.code != expected {
+            failures.push(format!(
+                "{}: exit code {}\n{script}\n{}",
+                block.place, output.code, output.err
+            ));
         }
     }
     assert!(count > 25, "only {count} blocks with commands were found");
@@ -281,8 +283,8 @@ fn pre_stop_hook_lets_a_primary_stop_without_a_pause() {
         let (path, port) = (std::env::var("PATH").unwrap(), pod.port());
         let client = format!("PATH='{path}' exec redis-cli -p {port} \"$@\"");
         reader.add_program("bin/redis-cli", &client);
-        let came = reader.run(&format!("export REDISMUTEX_URL={}\n{hook}", cluster.url()));
-        assert_eq!(came.code, 0, "{came:?}");
+        let output = reader.run(&format!("export REDISMUTEX_URL={}\n{hook}", cluster.url()));
+        assert_eq!(output.code, 0, "{output:?}");
     };
     let primary = &cluster.servers()[0];
     let (key, replica) = (cluster.key_at(primary), cluster.shard(primary)[1]);
@@ -292,6 +294,6 @@ fn pre_stop_hook_lets_a_primary_stop_without_a_pause() {
     stop(primary);
     primary.kill9();
     let url = format!("redis+cluster://{}", replica.address());
-    let came = call(&url, &["run", "--wait", patience(), &key, "--", "true"]);
-    assert!(came.code == 0 && replica.is_primary(), "{came:?}");
+    let output = call(&url, &["run", "--wait", patience(), &key, "--", "true"]);
+    assert!(output.code == 0 && replica.is_primary(), "{output:?}");
 }

@@ -59,12 +59,12 @@ fn ls_shows_a_plain_key_on_which_a_client_waits() {
     server.admin().cmd(&["SET", "unwanted", "token"]);
     for key in ["legacy", "{eu}legacy"] {
         behind_plain_key(&server, key, || {
-            let came = call(&url, &["ls"]);
-            let rows: Vec<_> = came.out.lines().skip(1).collect();
-            assert!(matches!(rows[..], [row] if row.starts_with(key)), "{came:?}");
-            assert!(rows[0].contains("forever") && came.err.contains("pattern"), "{came:?}");
-            let came = call(&url, &["ls", "--json"]);
-            assert!(came.out.contains(key) && came.err.is_empty(), "{came:?}");
+            let output = call(&url, &["ls"]);
+            let rows: Vec<_> = output.out.lines().skip(1).collect();
+            assert!(matches!(rows[..], [row] if row.starts_with(key)), "{output:?}");
+            assert!(rows[0].contains("forever") && output.err.contains("pattern"), "{output:?}");
+            let output = call(&url, &["ls", "--json"]);
+            assert!(output.out.contains(key) && output.err.is_empty(), "{output:?}");
         });
     }
 }
@@ -77,11 +77,11 @@ fn an_empty_list_names_the_database_and_no_password() {
     url_of(&server, "viewer", &["~*", "&*", "+@all"]);
     let url = patient(format!("redis://viewer:pw@{address}"));
     for (args, has_hint) in [(&["ls"][..], true), (&["ls", "b*"], false)] {
-        let came = call(&url, args);
-        assert_eq!((came.code, came.out.lines().count()), (0, 1), "{came:?}");
-        assert!(came.err.contains(&address) && !came.err.contains("pw"), "{came:?}");
-        assert_eq!(came.err.contains("pattern"), has_hint, "{came:?}");
+        let output = call(&url, args);
+        assert_eq!((output.code, output.out.lines().count()), (0, 1), "{output:?}");
+        assert!(output.err.contains(&address) && !output.err.contains("pw"), "{output:?}");
+        assert_eq!(output.err.contains("pattern"), has_hint, "{output:?}");
     }
-    let came = call(&url, &["ls", "--json"]);
-    assert_eq!((&*came.out, &*came.err), ("", ""));
+    let output = call(&url, &["ls", "--json"]);
+    assert_eq!((&*output.out, &*output.err), ("", ""));
 }

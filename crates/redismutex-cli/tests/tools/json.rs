@@ -134,10 +134,10 @@ fn json_of_a_run_tells_exact_keys_and_harmless_labels() {
     // An escape that clears the screen.
     let label = "web\u{9b}2J";
     ran_once(&server, "turn", label, 3);
-    let came = call(&server.url(), &["once", "--json", "--every", "3285d", "turn", "true"]);
-    let had_turn: Value = serde_json::from_str(came.err.lines().next().unwrap()).unwrap();
+    let output = call(&server.url(), &["once", "--json", "--every", "3285d", "turn", "true"]);
+    let had_turn: Value = serde_json::from_str(output.err.lines().next().unwrap()).unwrap();
     assert_eq!(had_turn["last_run"]["label"], label);
-    assert!(!came.err.contains('\u{9b}'), "{came:?}");
+    assert!(!output.err.contains('\u{9b}'), "{output:?}");
 }
 
 #[test]

@@ -74,8 +74,8 @@ fn endless_or_malformed_scan_is_refused() {
                 SCANS.load(Ordering::Relaxed) > before || ls.try_wait().unwrap().is_some()
             });
         }
-        let came = Came::from(ls.wait_with_output().unwrap());
-        assert!(came.code == 70 && came.err.contains(cause), "{cause}: {came:?}");
+        let output = Came::from(ls.wait_with_output().unwrap());
+        assert!(output.code == 70 && output.err.contains(cause), "{cause}: {output:?}");
     }
 }
 
@@ -98,8 +98,8 @@ fn error_of_a_server_is_escaped_and_cut_in_every_subcommand() {
         &["hold", "--pid", &std::process::id().to_string(), "-n", "k"],
     ];
     for args in calls {
-        let came = call(&proxy.url(), args);
-        let said = came.out + &came.err;
+        let output = call(&proxy.url(), args);
+        let said = output.out + &output.err;
         assert!(said.contains(r"\u{1b}[2J"), "{args:?}: {said:.300?}");
         for line in said.lines() {
             assert!(line.len() < 2200 && !line.contains(char::is_control), "{args:?}: {line:?}");
@@ -113,8 +113,11 @@ fn key_and_label_beyond_their_limits_are_refused() {
     let with_label =
         |bytes| call(&server.url(), &["run", "--label", &"l".repeat(bytes), "k", "true"]);
     assert_eq!(with_label(1024).code, 0);
-    let came = with_label(1025);
-    assert!(came.code == 2 && came.err.contains("1025 bytes long, more than 1024"), "{came:?}");
+    let output = with_label(1025);
+    assert!(
+        output.code == 2 && output.err.contains("1025 bytes long, more than 1024"),
+        "{output:?}"
+    );
 
     let longest = "k".repeat(512 * 1024);
     let _lock = held(&server, &longest, "me");

@@ -114,12 +114,12 @@ fn a_key_that_may_not_be_read_hides_no_others() {
     let server = Server::start();
     let _locks = [held(&server, "ours:a", "me"), held(&server, "theirs:b", "them")];
     let rules = ["~ours:*", "~redismutex:{*", "&*", "+@all"];
-    let came = call(&patient(url_of(&server, "half", &rules)), &["ls"]);
-    assert!(came.code == 0 && came.out.contains("ours:a"), "{came:?}");
-    assert!(!came.out.contains("theirs:b"), "{came:?}");
+    let output = call(&patient(url_of(&server, "half", &rules)), &["ls"]);
+    assert!(output.code == 0 && output.out.contains("ours:a"), "{output:?}");
+    assert!(!output.out.contains("theirs:b"), "{output:?}");
     let blind = ["~redismutex:{*", "&*", "+@all"];
-    let came = call(&patient(url_of(&server, "blind", &blind)), &["ls"]);
-    assert!(came.code == 70 && came.err.contains("NOPERM"), "{came:?}");
+    let output = call(&patient(url_of(&server, "blind", &blind)), &["ls"]);
+    assert!(output.code == 70 && output.err.contains("NOPERM"), "{output:?}");
 }
 
 #[test]
@@ -223,8 +223,11 @@ fn release_by_force_is_meant_or_does_not_happen() {
 #[test]
 fn a_server_that_is_not_there_is_code_69() {
     for args in [&["ls"][..], &["inspect", "k"], &["wait", "k"], &["doctor"]] {
-        let came = call("redis://127.0.0.1:1", args);
-        assert!(came.code == 69 && came.err.starts_with("redismutex: "), "{args:?}: {came:?}");
+        let output = call("redis://127.0.0.1:1", args);
+        assert!(
+            output.code == 69 && output.err.starts_with("redismutex: "),
+            "{args:?}: {output:?}"
+        );
     }
 }
 
@@ -239,9 +242,9 @@ mod cluster {
         let _guard = mutex.with_expiry(LONG_LEASE).with_block_time(PATIENCE).acquire(&key).unwrap();
         let dead = &cluster.servers()[0];
         dead.kill9();
-        let came = call(&patient(cluster.url()), &["ls"]);
-        assert!(came.code == 69 && came.out.contains(&key), "{came:?}");
-        assert!(came.err.contains("incomplete"), "{came:?}");
-        assert!(came.err.contains(&dead.address().to_string()), "{came:?}");
+        let output = call(&patient(cluster.url()), &["ls"]);
+        assert!(output.code == 69 && output.out.contains(&key), "{output:?}");
+        assert!(output.err.contains("incomplete"), "{output:?}");
+        assert!(output.err.contains(&dead.address().to_string()), "{output:?}");
     }
 }

@@ -131,8 +131,8 @@ fn cron_and_systemd_recipes_use_absolute_paths() {
 #[test]
 fn there_is_a_page_for_each_command() {
     let dir = tempfile::tempdir().unwrap();
-    let came = call(NO_URL, &["man", "--dir", dir.path().to_str().unwrap()]);
-    assert_eq!(came.code, 0, "{came:?}");
+    let output = call(NO_URL, &["man", "--dir", dir.path().to_str().unwrap()]);
+    assert_eq!(output.code, 0, "{output:?}");
     for command in COMMANDS.into_iter().filter(|command| there(command)) {
         let page =
             std::fs::read_to_string(dir.path().join(format!("redismutex-{command}.1"))).unwrap();
@@ -177,9 +177,9 @@ fn offered(url: &str, line: &str) -> Vec<String> {
     bash = Command::new("bash");
     bash.args(["--norc", "-c", words, "bash", line]).env("REDISMUTEX_URL", url);
     bash.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
-    let came: crate::common::Came = bash.output().unwrap().into();
-    assert_eq!(came.err, "", "{line}");
-    came.out.lines().map(str::to_owned).collect()
+    let output: crate::common::Came = bash.output().unwrap().into();
+    assert_eq!(output.err, "", "{line}");
+    output.out.lines().map(str::to_owned).collect()
 }
 
 #[test]
@@ -215,8 +215,8 @@ fn the_lines_of_the_guide_that_install_pages_work() {
     let mut shell = Command::new("sh");
     shell.args(["-ec", script]).env("HOME", home.path()).env_remove("XDG_DATA_HOME");
     shell.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
-    let came: crate::common::Came = shell.output().unwrap().into();
-    assert_eq!((came.code, &*came.err), (0, ""), "{script}");
+    let output: crate::common::Came = shell.output().unwrap().into();
+    assert_eq!((output.code, &*output.err), (0, ""), "{script}");
     assert!(home.path().join(".local/share/man/man1/redismutex-run.1").exists());
     assert!(home.path().join(".local/share/bash-completion/completions/redismutex").exists());
 }
@@ -227,7 +227,7 @@ fn a_reader_that_goes_away_is_no_failure() {
         let mut command = crate::common::program(NO_URL, args);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         drop(child.stdout.take());
-        let came: crate::common::Came = child.wait_with_output().unwrap().into();
-        assert_eq!((came.code, &*came.err), (0, ""), "{args:?}");
+        let output: crate::common::Came = child.wait_with_output().unwrap().into();
+        assert_eq!((output.code, &*output.err), (0, ""), "{args:?}");
     }
 }

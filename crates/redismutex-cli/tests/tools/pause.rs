@@ -23,14 +23,14 @@ pub(crate) fn keyspace(servers: &[Server]) -> BTreeMap<(u16, String), Option<Str
 }
 
 fn statuses(url: &str) -> Vec<Value> {
-    let came = call(url, &["pause", "--json"]);
-    came.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    let output = call(url, &["pause", "--json"]);
+    output.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 fn succeeds(url: &str, args: &[&str]) -> Came {
-    let came = call(url, args);
-    assert_eq!(came.code, 0, "{args:?}: {came:?}");
-    came
+    let output = call(url, args);
+    assert_eq!(output.code, 0, "{args:?}: {output:?}");
+    output
 }
 
 /// Whether a new client gets the free lock `key`.
@@ -66,12 +66,12 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
 
     plant_foreign_era(primary, ERA);
     let before = keyspace(sentinels.servers());
-    let came = call(&url, &["pause"]);
-    assert!(came.code == 1 && came.out.contains("the next acquire"), "{came:?}");
-    assert!(came.out.contains("1m 00s, set by unknown"), "{came:?}");
+    let output = call(&url, &["pause"]);
+    assert!(output.code == 1 && output.out.contains("the next acquire"), "{output:?}");
+    assert!(output.out.contains("1m 00s, set by unknown"), "{output:?}");
     assert_eq!(statuses(&url)[0]["state"], "pending");
-    let came = call(&url, &["pause", "--end"]);
-    assert!(came.code == 2 && came.err.contains("two clients may hold"), "{came:?}");
+    let output = call(&url, &["pause", "--end"]);
+    assert!(output.code == 2 && output.err.contains("two clients may hold"), "{output:?}");
     assert_eq!(call(&url, &["pause", "--set-length", "5"]).code, 1);
     assert_eq!(keyspace(sentinels.servers()), before);
 
@@ -95,13 +95,16 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
         let proving = scope.spawn(|| call(&url, &["pause", "--prove"]));
         std::thread::sleep(std::time::Duration::from_millis(500));
         primary.admin().cmd(&["REPLICAOF", "NO", "ONE"]);
-        let came = proving.join().unwrap();
-        assert!(came.code == 1 && came.err.contains("no proof"), "{came:?}");
+        let output = proving.join().unwrap();
+        assert!(output.code == 1 && output.err.contains("no proof"), "{output:?}");
     });
 
     primary.admin().cmd(&["FLUSHALL"]);
-    let came = call(&format!("{url}?acknowledged_by=1"), &["pause"]);
-    assert!(came.out.contains("cause   flush") && came.out.contains("next acquire"), "{came:?}");
+    let output = call(&format!("{url}?acknowledged_by=1"), &["pause"]);
+    assert!(
+        output.out.contains("cause   flush") && output.out.contains("next acquire"),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -123,8 +126,8 @@ fn pause_after_an_eviction_names_it() {
     });
     assert!(error.contains("eviction") && !error.contains("FLUSHALL"), "{error}");
     assert_eq!(statuses(&url)[0]["cause"], "eviction");
-    let came = call(&url, &["doctor"]);
-    assert!(came.out.contains("has evicted its era record"), "{came:?}");
+    let output = call(&url, &["doctor"]);
+    assert!(output.out.contains("has evicted its era record"), "{output:?}");
 }
 
 #[test]
@@ -133,8 +136,8 @@ fn end_covers_a_restart_that_no_client_has_noticed() {
     let mutex = RedisMutex::connect(server.url()).unwrap();
     mutex.acquire("key").unwrap().release().unwrap();
     server.restart_empty();
-    let came = succeeds(&server.url(), &["pause", "--end", "--yes"]);
-    assert!(came.out.contains("no pause was running"), "{came:?}");
+    let output = succeeds(&server.url(), &["pause", "--end", "--yes"]);
+    assert!(output.out.contains("no pause was running"), "{output:?}");
     until("the client is back", || mutex.inspect("key").is_ok());
     mutex.try_acquire("key").unwrap().unwrap().release().unwrap();
     assert!(!released_client_pauses(&server, ERA));
@@ -153,8 +156,8 @@ fn length_is_set_on_every_voter_and_begins_no_pause() {
     assert_eq!(call(&url, &["pause", "--set-length", "500w"]).code, 2);
     assert_eq!(keyspace(&servers), before);
     for (length, millis) in [("10m", 600_000), ("20", 20_000)] {
-        let came = succeeds(&url, &["pause", "--set-length", length, "--yes"]);
-        assert!(came.out.contains("raise it again"), "{came:?}");
+        let output = succeeds(&url, &["pause", "--set-length", length, "--yes"]);
+        assert!(output.out.contains("raise it again"), "{output:?}");
         let statuses = statuses(&url);
         assert_eq!(statuses.len(), 3);
         for status in statuses {
@@ -163,8 +166,8 @@ fn length_is_set_on_every_voter_and_begins_no_pause() {
         }
     }
     servers[1].kill9();
-    let came = call(&url, &["pause"]);
-    assert!(came.code == 69 && came.out.matches("no pause").count() == 2, "{came:?}");
+    let output = call(&url, &["pause"]);
+    assert!(output.code == 69 && output.out.matches("no pause").count() == 2, "{output:?}");
 }
 
 #[test]
@@ -195,9 +198,9 @@ fn slots_of_a_cluster_are_shown_ended_and_given_the_length() {
     let record = format!("{:040x} {} {now} 60000 1", 1, now + 60_001_000);
     owner.admin().cmd(&["SET", &era, &record, "PX", "3600000"]);
     assert!(!grants(&url, &key));
-    let came = call(&url, &["pause", "--json"]);
-    assert!(came.code == 1 && came.out.contains(&format!("\"slot\":{slot},")), "{came:?}");
-    let pausing = came.out.lines().find(|line| line.contains("\"slot\"")).unwrap();
+    let output = call(&url, &["pause", "--json"]);
+    assert!(output.code == 1 && output.out.contains(&format!("\"slot\":{slot},")), "{output:?}");
+    let pausing = output.out.lines().find(|line| line.contains("\"slot\"")).unwrap();
     assert_eq!(crate::json::told(pausing), ["pause"]);
 
     succeeds(&url, &["pause", "--end", "--yes"]);

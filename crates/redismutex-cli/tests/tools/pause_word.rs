@@ -10,12 +10,12 @@ fn both_policies_take_both_words_and_the_error_names_pause() {
     for setting in ["after_restart", "after_failover"] {
         let run = |word| call(&format!("{}?{setting}={word}", server.url()), &["run", "k", "true"]);
         for word in ["pause", "settle", "PAUSE", "grant_at_once"] {
-            let came = run(word);
-            assert_eq!(came.code, 0, "{setting}={word}: {came:?}");
+            let output = run(word);
+            assert_eq!(output.code, 0, "{setting}={word}: {output:?}");
         }
-        let came = run("wait");
+        let output = run("wait");
         let remedy = format!("{setting} has to be pause or grant_at_once");
-        assert!(came.code == 2 && came.err.contains(&remedy), "{came:?}");
+        assert!(output.code == 2 && output.err.contains(&remedy), "{output:?}");
     }
 }
 
@@ -25,10 +25,10 @@ fn every_message_about_a_pause_says_pause() {
     plant_foreign_era(&server, "redismutex:{0}:era");
     let url = format!("{}?longest_lease=1h&after_failover=settle", server.url());
     for line in ["run -n k true", "ls", "inspect k", "doctor", "pause"] {
-        let came = call(&url, &line.split(' ').collect::<Vec<_>>());
-        let text = format!("{}{}", came.out, came.err).to_lowercase();
-        assert!(came.code != 2 && text.contains("pause"), "{line}: {came:?}");
-        assert!(!text.contains("settl"), "{line}: {came:?}");
+        let output = call(&url, &line.split(' ').collect::<Vec<_>>());
+        let text = format!("{}{}", output.out, output.err).to_lowercase();
+        assert!(output.code != 2 && text.contains("pause"), "{line}: {output:?}");
+        assert!(!text.contains("settl"), "{line}: {output:?}");
     }
     assert!(call(&url, &["doctor", "--json"]).out.contains(r#""check":"settling""#));
 }

@@ -16,14 +16,14 @@ fn every_command_says_so(url: &str, forget: impl FnOnce()) {
         mutex.inspect("free").is_ok_and(|seen| seen.settles.is_some())
     });
     for args in [&["ls"][..], &["ls", "*"], &["inspect", "free"], &["doctor"]] {
-        let came = call(url, args);
-        assert!(came.code == 0 && came.out.contains("paused for"), "{args:?}: {came:?}");
+        let output = call(url, args);
+        assert!(output.code == 0 && output.out.contains("paused for"), "{args:?}: {output:?}");
     }
     assert_eq!(crate::json::told(&call(url, &["ls", "--json"]).out), ["settling"]);
     // A holder that was forgotten may be at work.
     Logged::start(url, &["wait", "free"]).says("paused for");
-    let came = call(url, &["wait", "-w", "0", "free"]);
-    assert_eq!(came.code, 1, "{came:?}");
+    let output = call(url, &["wait", "-w", "0", "free"]);
+    assert_eq!(output.code, 1, "{output:?}");
 }
 
 #[test]
@@ -46,11 +46,11 @@ fn doctor_tells_how_to_end_a_long_pause() {
     });
     drop(mutex);
     assert_eq!(call(&url, &["run", "-n", "new", "true"]).code, 69);
-    let came = call(&url, &["doctor"]);
-    assert!(came.out.contains("redismutex pause --end"), "{came:?}");
+    let output = call(&url, &["doctor"]);
+    assert!(output.out.contains("redismutex pause --end"), "{output:?}");
     assert_eq!(call(&url, &["pause", "--end", "--yes"]).code, 0);
-    let came = call(&url, &["run", "-n", "new", "true"]);
-    assert_eq!(came.code, 0, "{came:?}");
+    let output = call(&url, &["run", "-n", "new", "true"]);
+    assert_eq!(output.code, 0, "{output:?}");
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn doctor_names_the_server_of_a_quorum_that_pauses() {
     until("the client knows the server", has_era);
     servers[1].restart_empty();
     until("it pauses", has_era);
-    let came = call(&first, &["doctor", "--url", &first, "--url", &second, "--url", &third]);
-    let line = came.out.lines().find(|line| line.contains("has no vote"));
-    assert!(line.is_some_and(|it| it.contains(&servers[1].address().to_string())), "{came:?}");
+    let output = call(&first, &["doctor", "--url", &first, "--url", &second, "--url", &third]);
+    let line = output.out.lines().find(|line| line.contains("has no vote"));
+    assert!(line.is_some_and(|it| it.contains(&servers[1].address().to_string())), "{output:?}");
 }

@@ -48,8 +48,11 @@ fn release_takes_one_share_by_its_token_and_all_by_force() {
     let (url, [heavy, light]) = (server.url(), two_holders(&server));
     let third = client(&server, "third").with_limit(5).acquire("api").unwrap();
     assert_eq!(call(&url, &["release", "api", "--value", third.value()]).code, 0);
-    let came = call(&url, &["release", "--force", "--yes", "api"]);
-    assert_eq!(came.out, "released api, held by heavy and 1 more (3 of 5 permits)\n", "{came:?}");
+    let output = call(&url, &["release", "--force", "--yes", "api"]);
+    assert_eq!(
+        output.out, "released api, held by heavy and 1 more (3 of 5 permits)\n",
+        "{output:?}"
+    );
     assert_eq!(call(&url, &["wait", "-w", "0", "api"]).code, 0);
     let _newcomers = two_holders(&server);
     for guard in [heavy, light, third] {
@@ -62,9 +65,9 @@ fn doctor_names_the_rules_that_shares_need() {
     let server = Server::start();
     let rules = ["~app:*", "~redismutex:{app:*", "&redismutex:*", "+@all", "-@dangerous", "+info"];
     let finding = |rules: &[&str]| {
-        let came = call(&url_of(&server, "app", rules), &["doctor", "--json", "app:*"]);
-        assert_eq!(came.code, 0, "{came:?}");
-        came.out.lines().find(|line| line.contains("\"shares\"")).unwrap().to_owned()
+        let output = call(&url_of(&server, "app", rules), &["doctor", "--json", "app:*"]);
+        assert_eq!(output.code, 0, "{output:?}");
+        output.out.lines().find(|line| line.contains("\"shares\"")).unwrap().to_owned()
     };
     let allowed = finding(&rules);
     assert!(allowed.contains("\"ok\""), "{allowed}");

@@ -28,9 +28,9 @@ fn text_of_any_length_breaks_no_command() {
         &["release", "--force", "--yes", &long_key],
     ];
     for args in calls {
-        let came = call(&url, args);
-        assert_eq!((came.code, &*came.err), (0, ""), "{:?}", &args[..1]);
-        let longest = came.out.lines().map(str::len).max().unwrap_or_default();
+        let output = call(&url, args);
+        assert_eq!((output.code, &*output.err), (0, ""), "{:?}", &args[..1]);
+        let longest = output.out.lines().map(str::len).max().unwrap_or_default();
         assert!(longest < 500, "{:?} writes a line of {longest} bytes", &args[..1]);
     }
 }

@@ -283,8 +283,8 @@ fn top_survives_a_server_that_goes_away() {
 #[test]
 fn top_without_a_terminal_names_what_needs_none() {
     let server = Server::start();
-    let came = call(&server.url(), &["top"]);
-    assert!(came.code == 2 && came.err.contains("ls --watch"), "{came:?}");
+    let output = call(&server.url(), &["top"]);
+    assert!(output.code == 2 && output.err.contains("ls --watch"), "{output:?}");
 }
 
 #[test]

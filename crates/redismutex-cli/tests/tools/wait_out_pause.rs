@@ -50,7 +50,7 @@ fn timeout_runs_only_after_the_pause() {
     std::thread::sleep(Duration::from_millis(2500));
     server.admin().cmd(&["SET", "job", "other"]);
     assert_eq!(call(&url, &["pause", "--end", "--yes"]).code, 0);
-    let came = host.end();
-    assert_eq!(came.code, 1, "{came:?}");
+    let output = host.end();
+    assert_eq!(output.code, 1, "{output:?}");
     assert!(began.elapsed() > Duration::from_millis(3300), "{:?}", began.elapsed());
 }

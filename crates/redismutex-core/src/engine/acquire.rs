@@ -396,5 +396,4 @@ async fn mail<E: Env>(
 }
 
 #[cfg(test)]
-#[path = "acquire_tests.rs"]
 mod tests;

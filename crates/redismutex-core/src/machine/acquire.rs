@@ -535,5 +535,4 @@ impl Acquisition {
 }
 
 #[cfg(test)]
-#[path = "acquire_tests.rs"]
 mod tests;

@@ -469,5 +469,4 @@ fn retry_pause(expiry: Duration) -> Duration {
 }
 
 #[cfg(test)]
-#[path = "lease_tests.rs"]
 mod tests;

@@ -226,5 +226,4 @@ impl Once {
 }
 
 #[cfg(test)]
-#[path = "once_tests.rs"]
 mod tests;

@@ -19,7 +19,7 @@ use crate::plan::FaultMix::{External, Failovers, Late, Rough};
 const WORLD: &[Mutant] = &[
     world("no timer watches the deadline", Rough, InjectedBug::NoTimer),
     world("silence is success", Rough, InjectedBug::SilenceIsSuccess),
-    world("silence is called not sent (S3)", Late, InjectedBug::SilenceIsNotSent),
+    world("silence is called not sent", Late, InjectedBug::SilenceIsNotSent),
     world("replica returns to the old primary", Failovers, InjectedBug::ReplicaReturns),
     world("external renewal never fails", External, InjectedBug::ExternalRenewalNeverFails),
     world("external cleanup is skipped", External, InjectedBug::ExternalCleanupIsSkipped),

@@ -154,25 +154,25 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script("server forgets its pause when it gets a slot", Slots, "scope == 'shard'", "false"),
     // Failovers that cost no pause.
     script(
-        "client that knew another heir is not heeded (H9)",
+        "client that knew another heir is not heeded",
         Failovers,
         "if caller.history and",
         "if false and",
     ),
     script(
-        "proof ends the own pause of a slot (H10)",
+        "proof ends the own pause of a slot",
         Slots,
         "local is_later = own.state ~= PRISTINE",
         "local is_later = false",
     ),
     script(
-        "primary that was a replica counts as never replaced (H12)",
+        "primary that was a replica counts as never replaced",
         Failovers,
         "stored.run == facts.run and not facts.has_predecessor",
         "stored.run == facts.run",
     ),
     script(
-        "restarted primary counts as the same process (H12)",
+        "restarted primary counts as the same process",
         Failovers,
         "stored.run == facts.run and not facts.has_predecessor",
         "stored.run and not facts.has_predecessor",

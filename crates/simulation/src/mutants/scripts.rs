@@ -19,7 +19,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "false",
     ),
     script(
-        "grant is published before it is known whether anybody listens (S1)",
+        "grant is published before it is known whether anybody listens",
         Rough,
         "if is_alive then return",
         "if not is_alive then publish(channel, lease, id, length, token, now_us, now_us) else return",
@@ -32,14 +32,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "return false and",
     ),
     script(
-        "shorter lease is told to nobody (L2)",
+        "shorter lease is told to nobody",
         Deadly,
         "if before >= 0 and before <= tonumber(ARGV[2]) then return 1 end",
         "if true then return 1 end",
     ),
     script("first waiters are told nothing", Deadly, "ipairs({ first, second })", "ipairs({})"),
     script(
-        "waiters take turns to watch by rank, not by process (L1)",
+        "waiters take turns to watch by rank, not by process",
         Deadly,
         "return others < 4 and others or rank",
         "return rank",

@@ -479,7 +479,9 @@ def _for_lock(options: Options) -> Options:
 
 
 @lru_cache(maxsize=256)
-def _leases(options: Options, longest_lease: Optional[float], timeout: Optional[float]) -> tuple[float, float, float]:
+def _leases(
+    options: Options, longest_lease: Optional[float], timeout: Optional[float]
+) -> tuple[float, float, float]:
     """The lease to ask for, the longest that a waiter is handed, and the least that needs no
     extension."""
     expiry = seconds("expiry", options.capped_expiry(longest_lease))

@@ -32,6 +32,9 @@ if TYPE_CHECKING:
 
 G = TypeVar("G", bound=Holding)
 
+# Pickles pass between releases, so they keep the released names.
+_PICKLED_AS = {"skips_restart_pause": "grants_at_once", "skips_failover_pause": "skips_pause"}
+
 
 class BaseMutex(Settings):
     """What the blocking and asyncio mutex share: settings, transport choice and key names."""
@@ -213,7 +216,9 @@ class BaseMutex(Settings):
     def __getstate__(self) -> dict[str, Any]:
         """The settings and the client, without held locks and native connections."""
         own = {name: value for name, value in vars(self).items() if name not in self._NOT_COPIED}
-        return {"_last_id": None, **own, **{f"_{name}": value for name, value in vars(self._frozen).items()}}
+        options = {f"_{name}": value for name, value in vars(self._frozen).items()}
+        options["_failover"] = {_PICKLED_AS.get(name, name): value for name, value in self._frozen.failover.items()}
+        return {"_last_id": None, **own, **options}
 
     _NOT_COPIED = frozenset({"_frozen", "_binding", "_ready", "_held", "_stacks"})
 
@@ -222,7 +227,8 @@ class BaseMutex(Settings):
         own.update(state)
         # The pickle of an earlier release lacks the newer settings.
         options = {name: own.pop(f"_{name}") for name in Options.__annotations__ if f"_{name}" in own}
-        options["failover"] = {**NO_FAILOVER, **options["failover"]}
+        stored = options["failover"]
+        options["failover"] = {name: stored.get(_PICKLED_AS.get(name, name)) for name in NO_FAILOVER}
         self._attach(self._redis, Options(**options))
         self._begin()
 

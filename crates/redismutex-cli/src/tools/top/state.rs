@@ -255,5 +255,4 @@ impl TopState {
 }
 
 #[cfg(test)]
-#[path = "state_tests.rs"]
 mod tests;

@@ -428,5 +428,4 @@ impl EraTracker {
 }
 
 #[cfg(test)]
-#[path = "eras_tests.rs"]
 mod tests;

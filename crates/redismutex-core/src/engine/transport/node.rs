@@ -379,5 +379,4 @@ impl<E: Env> Drop for Node<E> {
 }
 
 #[cfg(test)]
-#[path = "node_tests.rs"]
 mod tests;

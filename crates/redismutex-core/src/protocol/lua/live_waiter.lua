@@ -9,7 +9,8 @@
 local function live_waiter(waiter, waited_us, now_us, known)
   local lease, kept, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
   if not channel then return end
-  local token, window = string.sub(named, 1, length), string.match(channel, '^-(%d+)')
+  -- The name of a real channel is longer, which saves each hand-off a call.
+  local token, window = string.sub(named, 1, length), #channel < 20 and string.match(channel, '^-(%d+)')
   if window then
     local left = (call('ZSCORE', seen, waiter) or 0) - string.sub(now_us, 1, -4)
     if left <= 0 then

@@ -37,7 +37,8 @@ pub(super) async fn promotion(connection: &Connection, login: &Login) -> Result<
     Ok(Promotion::Before(ages(&replicas).max().unwrap_or_default()))
 }
 
-/// Loads the scripts that the server lacks. The handshake never waits for `SCRIPT EXISTS`.
+/// Loads the scripts that the server lacks. This happens when `SCRIPT EXISTS` replies, so it adds
+/// no round trip to the handshake.
 pub(super) struct ScriptsProbe(Option<Permission>);
 
 impl ScriptsProbe {

@@ -157,5 +157,4 @@ fn system_roots() -> Result<RootCertStore, String> {
 }
 
 #[cfg(all(test, feature = "tls-rustls"))]
-#[path = "tests.rs"]
 mod tests;

@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 #[cfg(unix)]
-#[path = "requests/replicas.rs"]
 mod replicas;
 
 use axum::body::Body;

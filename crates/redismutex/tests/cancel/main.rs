@@ -3,9 +3,7 @@
 #![cfg(feature = "tokio")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-#[path = "cancel/dropped.rs"]
 mod dropped;
-#[path = "cancel/sweep.rs"]
 mod sweep;
 
 use redismutex_testkit::{Admin, LONG_LEASE};

@@ -11,15 +11,10 @@
 #![cfg(all(feature = "tokio", feature = "blocking"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-#[path = "chaos/crowd.rs"]
 mod crowd;
-#[path = "chaos/dice.rs"]
 mod dice;
-#[path = "chaos/judge.rs"]
 mod judge;
-#[path = "chaos/place.rs"]
 mod place;
-#[path = "chaos/workers.rs"]
 mod workers;
 
 use crowd::{Crowd, Disturbance};

@@ -309,7 +309,6 @@ fn subscription_has_the_time_limit_of_a_reply() {
     assert!(matches!(acquisition.step(until), Step::Failed(Failure::Unavailable(_))));
 }
 
-#[path = "acquire_message_tests.rs"]
 mod messages;
 
 proptest! {

@@ -3,7 +3,6 @@
 #![cfg(all(feature = "tokio-util", feature = "blocking", feature = "tokio"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-#[path = "support/mod.rs"]
 mod support;
 
 use redismutex_testkit::{Server, eventually};

@@ -2,18 +2,13 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-#[path = "../rust_api.rs"]
+#[path = "../../rust_api.rs"]
 #[allow(dead_code, deprecated, reason = "compiling it is the test")]
 mod api;
-#[path = "released/block_time.rs"]
 mod block_time;
-#[path = "released/bookmark.rs"]
 mod bookmark;
-#[path = "released/client.rs"]
 mod client;
-#[path = "released/flight.rs"]
 mod flight;
-#[path = "released/shares.rs"]
 mod shares;
 
 use client::{Release, ReleasedClient};

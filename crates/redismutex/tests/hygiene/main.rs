@@ -6,7 +6,6 @@
 #![cfg(all(feature = "tokio", feature = "blocking"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-#[path = "hygiene/census.rs"]
 mod census;
 
 use census::Census;

@@ -3,13 +3,10 @@
 #![cfg(all(feature = "blocking", feature = "tokio"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-#[path = "once/hosts.rs"]
 mod hosts;
-#[path = "once/leader.rs"]
 mod leader;
-#[path = "once/repeat.rs"]
 mod repeat;
-#[path = "support/mod.rs"]
+#[path = "../support/mod.rs"]
 mod support;
 
 use redismutex::blocking::{RedisMutex, Turn};
