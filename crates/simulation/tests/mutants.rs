@@ -93,6 +93,8 @@ fn primary_that_is_confirmed_too_easily_grants_twice() {
         "isolated Sentinel confirms the primary",
         "Sentinel confirms for its own down-after",
         "restarted Sentinel confirms the primary",
+        "Sentinel confirms before a hello",
+        "Sentinel confirms after an old hello",
     ] {
         let wrong = wrong_steps(mutant(name));
         assert!(wrong.iter().any(|(_, promise)| promise == "P15"), "`{name}`: {wrong:?}");

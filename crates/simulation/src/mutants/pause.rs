@@ -265,7 +265,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "slot keeps another client's shorter pause",
         Slots,
         "engine/failover/checks.rs",
-        "|| node_pauses()",
-        "|| node_pauses() && false",
+        "node_pauses()",
+        "false",
     ),
 ];

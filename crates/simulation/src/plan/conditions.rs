@@ -17,8 +17,8 @@ pub enum Condition {
     /// A former primary stays unreachable until all clients know the new primary. This is not
     /// needed if a majority acknowledges each lease.
     FormerPrimaryIsLeft,
-    /// A former primary syncs with the new primary before it is promoted again. Otherwise a live
-    /// holder may be told that its lock was taken, although it was not.
+    /// A former primary, or a replica that stayed with it, syncs with the new primary before it is
+    /// promoted. Otherwise a live holder may be told that its lock was taken, although it was not.
     FormerPrimaryHasSynced,
     /// After a server loses all data, the first client to connect remembers its old replication id.
     SomebodyRemembers,

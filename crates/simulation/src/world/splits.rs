@@ -135,7 +135,7 @@ impl World {
             if self.rng.chance(0.3) {
                 split.restart = Some(self.now + self.rng.number() % length);
             } else {
-                let early = split.until - self.random_time(0, 2_000);
+                let early = split.until - self.random_time(1, 2_000);
                 split.pings_resume = early.max(self.now + 5 * SECOND);
             }
             if self.rng.chance(0.3) {

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Optional, 
 from .. import _calls, _core, _log
 from .._blocks import is_held_under, keeping_cancellation, self_wait_error
 from .._frameworks.common import renewed_expiry
-from .._keys import KeyLike, Name, as_bytes, key_name
+from .._keys import KeyLike, Name, as_bytes
 from .._redis_py import detection, proxies
 from .._runtime.lease_log import kept_guards
 from .._settings import (
@@ -280,7 +280,7 @@ class BaseLock:
     def _do_release(self, expected: Token) -> Generator[Action, Any, None]:
         token = _as_bytes(expected)
         (guard, home), own = kept_guards.get(token, (None, None)), self._own_grant(token)
-        if guard is not None and as_bytes(key_name(guard.key)) != as_bytes(self._key()):
+        if guard is not None and guard.key is not (key := self._key()) and as_bytes(guard.key) != as_bytes(key):
             raise self._not_owned("release")
         left = 0.0 if own is None else own.lease_end - _log.now() if guard is None else guard.remaining()
         try:
