@@ -21,13 +21,13 @@ pub(crate) fn program(url: &str, args: &[&str]) -> Command {
 
 /// What came of a call.
 #[derive(Debug)]
-pub(crate) struct Came {
+pub(crate) struct CommandOutput {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl From<Output> for Came {
+impl From<Output> for CommandOutput {
     fn from(output: Output) -> Self {
         Self {
             code: output.status.code().unwrap_or(-1),
@@ -38,7 +38,7 @@ impl From<Output> for Came {
 }
 
 /// Calls it to its end.
-pub(crate) fn call(url: &str, args: &[&str]) -> Came {
+pub(crate) fn call(url: &str, args: &[&str]) -> CommandOutput {
     program(url, args).output().unwrap().into()
 }
 
@@ -63,10 +63,10 @@ impl Logged {
         until(&format!("it says {text:?}"), || self.err().contains(text));
     }
 
-    pub(crate) fn end(mut self) -> Came {
+    pub(crate) fn end(mut self) -> CommandOutput {
         until("it ends", || self.child.try_wait().unwrap().is_some());
         let code = self.child.wait().unwrap().code().unwrap_or(-1);
-        Came { code, out: String::new(), err: self.err() }
+        CommandOutput { code, out: String::new(), err: self.err() }
     }
 }
 

@@ -1,10 +1,10 @@
 //! `doctor`, on servers and as users that have something wrong with them.
 
-use crate::common::{Came, call, url_of};
+use crate::common::{CommandOutput, call, url_of};
 use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server, server};
 
 /// The level that was found, by check.
-fn level(output: &Came, check: &str) -> String {
+fn level(output: &CommandOutput, check: &str) -> String {
     let lines = output.out.lines().filter(|line| !line.is_empty());
     let mut found = lines.map(|line| line.split_whitespace().take(2).collect::<Vec<_>>());
     let found = found.find(|words| words.get(1) == Some(&check));

@@ -1,12 +1,12 @@
 //! What `doctor` says about failovers, and that it leaves the servers as they are.
 
-use crate::common::{Came, Logged, call, until};
+use crate::common::{CommandOutput, Logged, call, until};
 use crate::pause::{keyspace, plant_foreign_era};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{Cluster, ManualSentinel, PATIENCE, Sentinels, Server};
 use std::time::Duration;
 
-fn row<'a>(output: &'a Came, check: &str) -> &'a str {
+fn row<'a>(output: &'a CommandOutput, check: &str) -> &'a str {
     let found = output.out.lines().find(|line| line.split_whitespace().nth(1) == Some(check));
     found.unwrap_or_else(|| panic!("no {check}: {output:?}"))
 }
@@ -16,7 +16,7 @@ fn recommended_for(url: &str) -> String {
 }
 
 /// Checks the recommended parameters against the row of "Settings to copy" for `topology`.
-fn assert_recommends_the_documented_url(output: &Came, topology: &str) {
+fn assert_recommends_the_documented_url(output: &CommandOutput, topology: &str) {
     let page = include_str!("../../../../docs/failover.md");
     let documented = page.lines().find(|line| line.starts_with(&format!("| {topology}"))).unwrap();
     let query = |text: &str| text.split_once('?')?.1.split([' ', '`']).next().map(str::to_owned);
@@ -93,7 +93,7 @@ fn recommended_url_keeps_one_holder_while_the_replicas_move_one_by_one() {
     }
 }
 
-pub(crate) fn doctor_without_a_trace(url: &str, servers: &[Server]) -> Came {
+pub(crate) fn doctor_without_a_trace(url: &str, servers: &[Server]) -> CommandOutput {
     let before = keyspace(servers);
     let output = call(url, &["doctor"]);
     assert_eq!((output.code, keyspace(servers)), (0, before), "{output:?}");
@@ -208,4 +208,23 @@ fn doctor_and_a_waiting_run_explain_that_two_of_three_hosts_are_down() {
     watcher.cmd(&["SENTINEL", "SET", Sentinels::SERVICE, "down-after-milliseconds", "1000"]);
     until("locks stop", || call(&url, &["run", "-n", "probe", "true"]).err.contains("cut off"));
     Logged::start(&url, &["run", "key", "true"]).says("may be cut off");
+}
+
+#[test]
+fn doctor_and_pause_name_clients_with_other_settings() {
+    let primary = Server::start();
+    let _replica = Server::replica_of(&primary);
+    let sentinel = ManualSentinel::start(primary.address());
+    let outsider = format!("{}?longest_lease=600&reply_timeout=45", sentinel.url());
+    assert_eq!(call(&outsider, &["run", "key", "true"]).code, 0);
+    // As if that client had begun a pause: the record of a new server has none.
+    let era = primary.admin().get("redismutex:{0}:era").unwrap();
+    primary.admin().cmd(&["SET", "redismutex:{0}:era", &format!("{}1", &era[..era.len() - 1])]);
+    let strict = format!("{}?longest_lease=15&acknowledged_by=1&reply_timeout=45", sentinel.url());
+    for command in ["pause", "doctor"] {
+        let output = call(&strict, &[command]);
+        assert!(output.out.contains("begun with acknowledged_by=0"), "{output:?}");
+        assert!(output.out.contains("has declared a longest_lease of"), "{output:?}");
+        assert!(!call(&outsider, &[command]).out.contains(" mix "));
+    }
 }

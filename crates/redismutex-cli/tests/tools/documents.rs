@@ -3,7 +3,7 @@
 //! Examples in Rust are doc tests, examples in Python are tests of the Python package.
 
 use crate::common::limits::patience;
-use crate::common::{Came, call};
+use crate::common::{CommandOutput, call};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use redismutex_testkit::{Cluster, Flavor, PATIENCE, Server};
@@ -209,7 +209,7 @@ impl Reader {
         text.replace("0.0.0.0:9797", "127.0.0.1:0")
     }
 
-    fn run(&self, script: &str) -> Came {
+    fn run(&self, script: &str) -> CommandOutput {
         let script = self.localized(script);
         let words = script.split(|c: char| c.is_whitespace() || "'\"".contains(c));
         let scripts = words.filter_map(|word| word.strip_prefix("./"));

@@ -1,7 +1,7 @@
 //! What `--json` prints is what the guide promises: no field more, no field less.
 
 use crate::common::limits::SHORT_LEASE;
-use crate::common::{Came, Logged, call, client, held, program, ran_once, until};
+use crate::common::{CommandOutput, Logged, call, client, held, program, ran_once, until};
 use redismutex_testkit::Server;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -128,7 +128,7 @@ fn json_of_a_run_tells_exact_keys_and_harmless_labels() {
     let server = Server::start();
     let mut command = program(&server.url(), &["run", "--json"]);
     command.arg(std::ffi::OsStr::from_bytes(b"caf\xe9")).arg("true");
-    let said: Came = command.output().unwrap().into();
+    let said: CommandOutput = command.output().unwrap().into();
     let acquired: Value = serde_json::from_str(said.err.lines().next().unwrap()).unwrap();
     assert_eq!(acquired["key_base64"], "Y2Fm6Q==", "{said:?}");
     // An escape that clears the screen.

@@ -1,6 +1,6 @@
 //! Limits of size and length: on what users pass in, and on what a broken server sends.
 
-use crate::common::{Came, call, held, program, until};
+use crate::common::{CommandOutput, call, held, program, until};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Proxy, Server};
 use std::io::{BufRead, BufReader, Write as _};
@@ -74,7 +74,7 @@ fn endless_or_malformed_scan_is_refused() {
                 SCANS.load(Ordering::Relaxed) > before || ls.try_wait().unwrap().is_some()
             });
         }
-        let output = Came::from(ls.wait_with_output().unwrap());
+        let output = CommandOutput::from(ls.wait_with_output().unwrap());
         assert!(output.code == 70 && output.err.contains(cause), "{cause}: {output:?}");
     }
 }

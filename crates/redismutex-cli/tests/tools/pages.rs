@@ -177,7 +177,7 @@ fn offered(url: &str, line: &str) -> Vec<String> {
     bash = Command::new("bash");
     bash.args(["--norc", "-c", words, "bash", line]).env("REDISMUTEX_URL", url);
     bash.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
-    let output: crate::common::Came = bash.output().unwrap().into();
+    let output: crate::common::CommandOutput = bash.output().unwrap().into();
     assert_eq!(output.err, "", "{line}");
     output.out.lines().map(str::to_owned).collect()
 }
@@ -215,7 +215,7 @@ fn the_lines_of_the_guide_that_install_pages_work() {
     let mut shell = Command::new("sh");
     shell.args(["-ec", script]).env("HOME", home.path()).env_remove("XDG_DATA_HOME");
     shell.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
-    let output: crate::common::Came = shell.output().unwrap().into();
+    let output: crate::common::CommandOutput = shell.output().unwrap().into();
     assert_eq!((output.code, &*output.err), (0, ""), "{script}");
     assert!(home.path().join(".local/share/man/man1/redismutex-run.1").exists());
     assert!(home.path().join(".local/share/bash-completion/completions/redismutex").exists());
@@ -227,7 +227,7 @@ fn a_reader_that_goes_away_is_no_failure() {
         let mut command = crate::common::program(NO_URL, args);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         drop(child.stdout.take());
-        let output: crate::common::Came = child.wait_with_output().unwrap().into();
+        let output: crate::common::CommandOutput = child.wait_with_output().unwrap().into();
         assert_eq!((output.code, &*output.err), (0, ""), "{args:?}");
     }
 }

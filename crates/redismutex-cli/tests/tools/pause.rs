@@ -1,6 +1,6 @@
 //! `pause` shows, proves, ends and sets the failover pause, on real servers.
 
-use crate::common::{Came, PATIENCE, call, until};
+use crate::common::{CommandOutput, PATIENCE, call, until};
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::era_of;
 use redismutex_testkit::cluster::Failover;
@@ -27,7 +27,7 @@ fn statuses(url: &str) -> Vec<Value> {
     output.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-fn succeeds(url: &str, args: &[&str]) -> Came {
+fn succeeds(url: &str, args: &[&str]) -> CommandOutput {
     let output = call(url, args);
     assert_eq!(output.code, 0, "{args:?}: {output:?}");
     output
