@@ -220,6 +220,23 @@ impl Service {
     }
 }
 
+/// Earlier scripts write no marks and drop those they find, so their pause is early for nobody.
+#[test]
+fn upgrade_and_rollback_cause_no_pause_with_acknowledged_by() {
+    for release in Release::since(Release::V1fc203ca) {
+        let service = Service::start(release);
+        let url = format!("{}?acknowledged_by=1", service.sentinel.url());
+        let takes_the_lock = || connect(url.clone()).acquire(KEY).unwrap().release().unwrap();
+        takes_the_lock();
+        let released = service.fail_over();
+        takes_the_lock();
+        assert!(released.connection.get("redismutex:{0}:lineage").unwrap().contains("=1;"));
+        assert_eq!(released.settle(&service.first_id).1, 0);
+        assert!(released.acquire(None).is_some() && released.release());
+        takes_the_lock();
+    }
+}
+
 /// dbbe4cf records nothing from which a proof could be made.
 #[test]
 fn a_planned_failover_pauses_if_a_released_client_comes_first() {

@@ -20,6 +20,16 @@ pub(crate) enum SurvivingData {
 }
 
 impl World {
+    /// Gives each cluster node a replica, if a process needs one to acknowledge its leases.
+    pub(crate) fn attach_shard_replicas(&mut self) {
+        if self.plan.mixes_replicas() {
+            for node in (0..self.plan.peers).rev() {
+                self.primary = node;
+                self.follow_primary(node + self.plan.peers);
+            }
+        }
+    }
+
     /// Occasionally takes a snapshot, which models a save to disk or a replica's sync.
     pub(crate) fn save_sometimes(&mut self, server: usize) {
         if self.plan.peers > 0 && self.rng.chance(0.1) {
