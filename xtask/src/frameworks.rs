@@ -18,7 +18,7 @@ const JOB_QUEUES: &[(&str, &str)] = &[
     ("Taskiq", "taskiq-redis==1.2.4"),
 ];
 
-/// The packages that the recipe in `docs/migrating.md` switches to our `Lock`.
+/// The packages that the recipe in `docs/packages.md` switches to our `Lock`.
 const PACKAGES: &[&str] = &[
     "celery-once==3.0.1",
     "celery-redbeat==2.4.2",

@@ -147,6 +147,8 @@ class Reference:
         self.pages: dict[str, str] = {}
         #: The heading under which each definition is described.
         self.shown: dict[Definition, str] = {}
+        #: The docstring under each heading.
+        self.docs: dict[str, str] = {}
         self.page = self.prefix = ""
 
     def link(self, heading: str, text: str = "") -> str:
@@ -192,7 +194,19 @@ class Reference:
             raise ValueError(f"{name} has no docstring")
         if found != wanted:
             raise ValueError(f"the docstring of {name} needs the entries {wanted} under {section}, but has {found}")
-        yield from self.prose(doc)
+        self.docs[name] = doc
+        twin = name.removeprefix("aio.")
+        if section != "Args" or twin == name or twin not in self.docs:
+            yield from self.prose(doc)
+            return
+        # The asyncio API omits a parameter if the blocking API says as much about it.
+        blocking = dict(entries(self.docs[twin], section))
+        same = [it for it in entries(doc, section) if set(it[1].split()) <= set(blocking.get(it[0], "").split())]
+        for parameter, text in same:
+            doc = doc.replace(f"\n    {parameter}: {text}", "")
+        yield from self.prose(re.sub(r"\n\nArgs:(?!\n )", "", doc))
+        if same and twin not in doc:
+            yield fill(f"See {self.link(twin)} for the {'' if len(same) == len(found) else 'other '}parameters.")
 
     def function(self, level: int, name: str, node: Function) -> Iterator[str]:
         self.shown[node] = name

@@ -1,4 +1,4 @@
-//! The output of `--json`: one object per line. The fields are stable, and listed in `docs/cli.md`.
+//! The output of `--json`: one object per line. `docs/cli-json.md` lists the stable fields.
 //!
 //! `event` names the type of an object, as in the reports of `run`. Durations end in `_ms`, and
 //! `server_time_ms` is Unix time by the server's clock. Owner tokens are never included, as they

@@ -60,7 +60,7 @@ fn the_exit_codes_stand_in_help_and_page_alike() {
 }
 
 pub(crate) fn guide() -> String {
-    document("cli.md")
+    document("cli.md") + &document("cli-json.md")
 }
 
 fn document(name: &str) -> String {
@@ -90,8 +90,8 @@ fn the_guide_names_no_option_that_is_not_there() {
         helps += &call(NO_URL, &[command, "--help"]).out;
     }
     let is_name = |c: char| c.is_ascii_lowercase() || c == '-';
-    let guide = ["cli.md", "containers.md", "cron.md", "monitoring.md", "once.md", "waiting.md"];
-    let guide = guide.map(document).concat();
+    let pages = ["containers.md", "cron.md", "monitoring.md", "once.md", "waiting.md"];
+    let guide = guide() + &pages.map(document).concat();
     // Options of other programs.
     let others = [
         "systemctl",
