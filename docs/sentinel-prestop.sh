@@ -11,7 +11,7 @@
 #   PRESTOP_SENTINEL_PORT      its port; 26379
 #   PRESTOP_SENTINEL_PASSWORD  its password
 #   PRESTOP_CLI                redis-cli, or such as "valkey-cli --tls --cacert /tls/ca.crt"
-#   PRESTOP_STEP               the seconds that one step may take; 2. Writes pause for up to five
+#   PRESTOP_STEP               the seconds for one step, a fifth of the longest write pause; 2
 #
 # It exits with 0 after a proved failover, and on a replica. Otherwise it says why it gave up.
 

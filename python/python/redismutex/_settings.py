@@ -16,7 +16,18 @@ from enum import Enum
 from functools import lru_cache, partial, wraps
 from operator import attrgetter
 from pathlib import PurePath
-from typing import Any, Callable, Literal, Optional, SupportsFloat, TypedDict, TypeVar, Union, get_args
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Callable,
+    Literal,
+    Optional,
+    SupportsFloat,
+    TypedDict,
+    TypeVar,
+    Union,
+    get_args,
+)
 
 from . import _core
 from ._types import FailoverSettings, LockWait, NativeSettings, ShareOptions
@@ -58,7 +69,8 @@ class MutexDefault(Enum):
     MUTEX_DEFAULT = "that of the mutex"
 
     # That of `Enum` is written in Python, and each call looks this value up in a cache.
-    __hash__ = object.__hash__
+    if not TYPE_CHECKING:
+        __hash__ = object.__hash__
 
     def __repr__(self) -> str:
         return f"<{self.value}>"

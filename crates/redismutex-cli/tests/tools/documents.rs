@@ -85,6 +85,8 @@ fn script(block: &Block) -> Option<String> {
         "ini" => {
             lines.filter_map(|line| line.strip_prefix("ExecStart=")).map(quote_arrows).collect()
         }
+        // python/tests/test_sentinel_prestop.py runs that hook, which needs Sentinels.
+        "yaml" if block.text.contains("sentinel-prestop.sh") => return None,
         "yaml" => {
             let documents = YamlLoader::load_from_str(&block.text).expect(&block.place);
             documents.iter().flat_map(steps).collect()
