@@ -41,6 +41,7 @@ fn parse_replies(input: &[u8]) {
     for chunk in bytes.chunks(usize::from(*size) + 1) {
         buffer.fill(|room| std::io::Read::read(&mut &*chunk, room)).expect("a slice is readable");
         loop {
+            let _ = buffer.has_partial_reply();
             match buffer.next() {
                 Ok(Some(_)) => {}
                 Ok(None) => break,
