@@ -39,11 +39,25 @@ async def publish(guard: aio.Guard) -> None:
         await asyncio.sleep(0.5)
 
 
+async def clean_up_until_lost(turn: aio.Turn) -> None:
+    """Unlike `lead`, `repeat` does not cancel the work when another worker may take over."""
+    job, loss = asyncio.create_task(clean_up(turn.due)), asyncio.create_task(turn.lost.wait())
+    try:
+        await asyncio.wait([job, loss], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        job.cancel()
+        loss.cancel()
+        await asyncio.wait([job, loss])
+    if job.cancelled():
+        raise RuntimeError("the cleanup stopped, because its lock was lost")
+    job.result()
+
+
 async def repeat_clean_up() -> None:
     async for turn in mutex.repeat(JOB, PERIOD_SECONDS, retries=2):
         try:
             async with turn:
-                await clean_up(turn.due)
+                await clean_up_until_lost(turn)
         except Exception:
             log.exception("the cleanup has failed")
 
@@ -64,7 +78,7 @@ app = FastAPI(lifespan=lifespan)
 
 @app.get("/health")
 async def health(response: Response) -> dict[str, str]:
-    """Fails only if this worker needs a restart. Trouble with the server passes by itself."""
+    """Fails if a task has ended. Trouble with the server is only named, because all workers have it."""
     states = {key: str(mutex.wait_trouble(key) or "ok") for key in tasks}
     for key, task in tasks.items():
         if task.done():

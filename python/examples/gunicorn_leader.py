@@ -30,8 +30,10 @@ def publish_batch(fence: Optional[int]) -> None:
     log.info("publishing with fence %s", fence)
 
 
-def clean_up(due: datetime) -> None:
+def clean_up_batch(due: datetime) -> bool:
+    """Returns whether there is more to do. Keep it short, because nothing can interrupt it."""
     log.info("cleaning up for %s", due)
+    return False
 
 
 def publish(guard: Guard) -> None:
@@ -43,7 +45,9 @@ def repeat_clean_up() -> None:
     for turn in mutex.repeat(JOB, PERIOD_SECONDS, retries=2, stop=stop):
         try:
             with turn:
-                clean_up(turn.due)
+                while clean_up_batch(turn.due):
+                    if turn.lost.is_set():
+                        raise RuntimeError("the cleanup stopped, because its lock was lost")
         except Exception:
             log.exception("the cleanup has failed")
 
@@ -68,6 +72,6 @@ app = Flask(__name__)
 
 @app.get("/health")
 def health() -> tuple[dict[str, str], int]:
-    """Fails only if this worker needs a restart. Trouble with the server passes by itself."""
+    """Fails if a task has ended. Trouble with the server is only named, because all workers have it."""
     ended = {key: f"ended: {task.exception()}" for key, task in tasks.items() if task.done()}
     return {key: str(mutex.wait_trouble(key) or "ok") for key in tasks} | ended, 503 if ended else 200

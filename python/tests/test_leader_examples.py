@@ -11,7 +11,7 @@ import time
 import httpx
 import pytest
 
-from conftest import PATIENCE, ROOT, eventually, free_port, unix_only
+from conftest import PATIENCE, ROOT, eventually, free_port, run_script, unix_only
 
 COMMANDS = {
     "fastapi_leader": "uvicorn fastapi_leader:app --workers 3 --timeout-worker-healthcheck 60 --port {}",
@@ -87,3 +87,31 @@ def test_one_leader_works_or_the_service_says_why_not(own_server, tmp_path, requ
     assert fences == sorted(fences)
     # Only a run that could not record its end is tried again.
     assert len(periods) - len(set(periods)) <= len(logged("the cleanup has failed")), log.read_text()
+
+
+LONG_JOBS = {
+    "fastapi_leader": """
+async def clean_up(due):
+    admin.delete(JOB)
+    await asyncio.sleep(3600)
+asyncio.run(repeat_clean_up())
+""",
+    "gunicorn_leader": """
+def clean_up_batch(due):
+    admin.delete(JOB)
+    return not stop.wait(0.1)
+repeat_clean_up()
+""",
+}
+
+
+@pytest.mark.parametrize("name", COMMANDS)
+def test_job_stops_when_its_lock_is_lost(own_server, name):
+    script = (ROOT / f"python/examples/{name}.py").read_text()
+    script += """
+import redis, sys
+admin = redis.from_url(os.environ["REDISMUTEX_URL"])
+log.exception = lambda _: (print(sys.exc_info()[1], flush=True), os._exit(0))
+"""
+    ended = run_script(script + LONG_JOBS[name], env={**os.environ, "REDISMUTEX_URL": own_server().url})
+    assert "its lock was lost" in ended.stdout, ended.stderr

@@ -31,7 +31,8 @@ pub(super) fn examine(server: &Server) -> Option<Finding> {
     }
     let percent = bytes * 100 / limit;
     let text = format!("about {count} records of grants take {percent} % of maxmemory");
-    let remedy = "a full server grants no lock: lower fence_retention in all clients";
+    let remedy = "a full server grants no lock: lower fence_retention in all clients, to 60 s or \
+                  to their longest_lease";
     Some(match percent < WARNING_PERCENT {
         true => Finding::ok(CHECK, text),
         false => Finding::warning(CHECK, format!("{text}, and {remedy}")),
