@@ -3,7 +3,8 @@
 # redismutex makes no failover pause. Run it beside the server, under `timeout 25`, and stop the
 # server when it ends. It needs Redis 6.2 or Valkey, and a Sentinel that outlives it.
 #
-#   REDISMUTEX_URL             the clients' URL with the greatest acknowledged_by; required
+#   REDISMUTEX_URL             the clients' URL with logins and the greatest acknowledged_by
+#   PRESTOP_OTHER_URLS         such a URL for each other database with locks, separated by spaces
 #   PRESTOP_SERVICE            the name of the service; mymaster
 #   PRESTOP_PORT               the port of this host's server; 6379
 #   PRESTOP_PASSWORD           its password
@@ -16,6 +17,8 @@
 # It exits with 0 after a proved failover, and on a replica. Otherwise it says why it gave up.
 
 : "${REDISMUTEX_URL:?set it to the URL that the clients use}"
+set -f # a URL is no file pattern
+url=$REDISMUTEX_URL
 service=${PRESTOP_SERVICE:-mymaster}
 step=${PRESTOP_STEP:-2}
 
@@ -50,6 +53,7 @@ within() {
 }
 give_up() { echo "sentinel-prestop: $1" >&2; exit 1; }
 resume_and_give_up() { server CLIENT UNPAUSE >/dev/null; give_up "$1"; }
+trap 'give_up "stopped before the end, so a failover pause may follow"' INT TERM
 
 role=$(info role:) || give_up "no reply to INFO: check PRESTOP_PORT, PRESTOP_PASSWORD and PRESTOP_CLI"
 [ "$role" = master ] || exit 0
@@ -59,13 +63,14 @@ run_id=$(info run_id:) && sentinel MASTER | grep -q "$run_id" ||
 command -v redismutex >/dev/null || give_up "redismutex is not in PATH"
 
 # Records this primary, which the proof needs. It fails during an earlier pause, and that is fine.
-timeout $((step + 1)) redismutex pause --prove >/dev/null
+for REDISMUTEX_URL in "$url" $PRESTOP_OTHER_URLS; do
+  timeout $((step + 1)) redismutex pause --prove >/dev/null
+done
 
 # A replication ping after the promotion would count as a write that the new primary lacks.
 period=$(server CONFIG GET repl-ping-replica-period | sed -n 2p)
 if [ -n "$period" ]; then
   trap 'server CONFIG SET repl-ping-replica-period "$period" >/dev/null' EXIT
-  trap 'exit 1' INT TERM
   server CONFIG SET repl-ping-replica-period 3600 >/dev/null
 fi
 
@@ -84,7 +89,20 @@ within 3 primary_has_changed || give_up "no replica was promoted in time"
 # Left to the Sentinels, this server would resync in full, and could then prove nothing.
 server REPLICAOF $new | grep -q ^OK || give_up "REPLICAOF is refused"
 server CLIENT UNPAUSE >/dev/null
-until redismutex pause --prove; do sleep 1; done
+
+# One database without a proof must not keep the others from theirs.
+until
+  failures=
+  for REDISMUTEX_URL in "$url" $PRESTOP_OTHER_URLS; do
+    redismutex pause --prove || failures="$failures $?"
+  done
+  [ -z "$failures" ]
+do
+  case "$failures " in
+    *" 1 "* | *" 69 "*) sleep 1 ;; # a pause or an outage, which may pass
+    *) give_up "no proof: check the logins and settings in the URLs" ;;
+  esac
+done
 
 # This Sentinel has yet to redirect the other replicas.
 while sentinel MASTER | grep -q failover_in_progress; do sleep 1; done

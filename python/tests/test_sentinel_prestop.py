@@ -140,6 +140,19 @@ def test_hand_over_loses_nothing_and_leaves_no_pause(service, run):
         print(f"free locks stopped for {gap.result():.1f} s")
 
 
+def test_other_databases_get_the_proof_too(service):
+    urls = [service.url.replace("/it/0", f"/it/{number}") for number in (1, 2)]
+    service.settings["OTHER_URLS"] = " ".join(urls)
+    assert service.stop_under_load().returncode == 0
+    for url in urls:
+        RedisMutex(url, expiry=600, block_time=PATIENCE).acquire("afterwards").release()
+
+
+def test_url_with_a_wrong_login_is_named(service):
+    service.url = service.url.replace("://", "://nobody:wrong@")
+    assert "sentinel-prestop: no proof" in service.stop_under_load().stderr and service.promoted
+
+
 def deny(command, *servers):
     for server in servers:
         server.execute_command("ACL", "SETUSER", "default", *command.split())

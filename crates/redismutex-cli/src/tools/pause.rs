@@ -222,7 +222,7 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
         _ if status.left.is_zero() => "no pause".into(),
         PauseStatus { waits_for_replicas: true, .. } => waits_for_replicas(status.left),
         PauseStatus { is_pending: true, .. } => {
-            format!("the next acquire meets a pause of {left}: the replication id is new")
+            format!("the next acquire meets a pause of up to {left}: the replication id is new")
         }
         _ => format!("pauses for {left} more"),
     };
@@ -265,7 +265,8 @@ pub(super) fn mixed_settings(primary: &Primary, status: &PauseStatus) -> Vec<Str
     let length = status.length.filter(|length| *length > primary.declared()).map(|length| {
         format!(
             "{} has declared a longest_lease of {}, more than this URL's {}, and every client \
-             pauses that long",
+             pauses that long: give that client this setting, then run `redismutex pause \
+             --set-length`",
             status.setter.as_deref().map_or("another client".into(), clean),
             span(length),
             span(primary.declared())

@@ -196,10 +196,9 @@ fn planned(survey: &ReplicaSurvey, backlog_ttl: Option<u64>, length: Duration) -
         )),
     }
     if problems.is_empty() {
-        let text = "FAILOVER, CLUSTER FAILOVER and Valkey's coordinated failover cost no pause: the \
-                    replicas answer this user, and the clocks agree. A plain SENTINEL FAILOVER \
-                    counts as unplanned without the manual's preStop hook, and Sentinels do not \
-                    follow FAILOVER";
+        let text = "the replicas answer this user and the clocks agree, so these cost no pause: \
+                    CLUSTER FAILOVER; FAILOVER behind one address; with Sentinels, the manual's \
+                    preStop hook or Valkey's coordinated failover, but no plain SENTINEL FAILOVER";
         return vec![Finding::ok(PLANNED, text)];
     }
     problems.into_iter().map(|text| Finding::warning(PLANNED, text)).collect()
