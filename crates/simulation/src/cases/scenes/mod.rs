@@ -247,7 +247,8 @@ async fn refuses_first_request([first, second, third]: [Worker; 3]) {
         world.primary = world.owner_of(world.keys[0].slot());
         world.restart_peer(SurvivingData::Nothing);
         world.server_mut().down_until = 0;
-        world.server_mut().refuses = Some((Refusal::CLUSTER_DOWN, world.now + SECOND));
+        // The restart may pause the process, and the refusal has to outlast that.
+        world.server_mut().refuses = Some((Refusal::CLUSTER_DOWN, world.now + 10 * SECOND));
         for wire in world.wires_of(second.env.process) {
             world.close(wire, "the server restarted");
         }
