@@ -157,10 +157,8 @@ fn simulation() -> std::process::Command {
     cargo
 }
 
-/// Environment variables that turn off LTO, which would cost more build time than it saves at run
-/// time.
-const QUICK_BUILD: [(&str, &str); 2] =
-    [("CARGO_PROFILE_RELEASE_LTO", "false"), ("CARGO_PROFILE_RELEASE_INCREMENTAL", "true")];
+/// Makes a rebuild after a small change quick.
+const QUICK_BUILD: [(&str, &str); 1] = [("CARGO_PROFILE_RELEASE_INCREMENTAL", "true")];
 
 /// Fuzzes the parsers for `seconds`, under a memory limit. The corpus stays in `target/fuzz`.
 pub(crate) fn fuzz(seconds: u64) -> Result {
