@@ -325,6 +325,8 @@ def test_kombu_worker_runs_tasks_during_pause(project: Project) -> None:
     project.write(CELERY)
     worker = project.celery(WORKER)
     eventually(lambda: project.was_granted("unacked_mutex") and not project.conn.exists("unacked_mutex"))
+    # A worker that does not poll yet would not notice the restart, and so would not connect anew.
+    eventually(lambda: project.conn.info("clients")["blocked_clients"])
     project.restart_server()
     worker.wait_for("paused for")
     newcomer = project.celery(f"{WORKER} --queues other --hostname newcomer")
