@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import anyio
 import pytest
@@ -17,6 +18,8 @@ import redis.asyncio
 
 from conftest import LONG_LEASE, PATIENCE, SHORT_LEASE, end_other_tasks, eventually, eventually_async, unix_only
 from redismutex import MutexConfigError, MutexUnavailableError, RedisMutex, aio
+from redismutex._runtime.scheduler import Scheduler
+from redismutex._runtime.wait_log import WaitLog
 from test_tls import encrypted  # noqa: F401 (fixture)
 
 YEARS = 9 * 365 * 86400
@@ -55,6 +58,17 @@ def test_outage_of_a_long_wait_is_logged_and_shown(quiet_server, key, transport,
         waiting.result(PATIENCE)
     assert mutex.wait_trouble(key) is None
     eventually(lambda: logged(caplog, f"{key}' works again"))
+
+
+def test_signal_at_the_start_of_a_wait_does_not_silence_later_waits(key, caplog):
+    log = WaitLog()
+    with mock.patch.object(Scheduler, "add", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        log.begin(key)
+    log.set_fault(log, key, "refused")
+    log.begin(key)
+    eventually(lambda: logged(caplog, key))
+    log.set_fault(log, key, None)
+    log.end(key, has_failed=True)
 
 
 def test_untrusted_certificate_is_logged(encrypted, key, caplog):  # noqa: F811

@@ -59,8 +59,9 @@ class WaitLog:
     def begin(self, call: object) -> None:
         self._waits.add(id(call))
         if not self._is_polling:
-            self._is_polling = True
             self._scheduler.add(_POLL_SECONDS, self._poll)
+            # Set last, because a signal handler may raise in `add`. A second poll is harmless.
+            self._is_polling = True
 
     def end(self, call: object, has_failed: bool) -> None:
         self._waits.discard(id(call))
