@@ -15,10 +15,10 @@ fn main() {
     let root = Path::new("../..");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets it"));
     println!("cargo::rerun-if-changed=../../docs");
-    let readmes = entries(&root.join("crates")).map(|dir| dir.join("README.md"));
-    let pages = entries(&root.join("docs")).chain(readmes).chain([root.join("README.md")]);
+    let pages = ["../../docs/**/*.md", "../../crates/*/README.md", "../../README.md"];
+    let pages = pages.into_iter().flat_map(|it| glob::glob(it).expect("the pattern is valid"));
     let mut modules = String::new();
-    for page in pages.filter(|page| page.is_file() && page.extension() == Some("md".as_ref())) {
+    for page in pages.map(|page| page.expect("the directory is readable")) {
         println!("cargo::rerun-if-changed={}", page.display());
         let text = fs::read_to_string(&page).expect("a document is text");
         if page.ends_with("docs/tutorial.md") {
@@ -33,10 +33,6 @@ fn main() {
     }
     assert!(!modules.is_empty(), "found no document with a Rust example");
     fs::write(out.join("pages.rs"), modules).expect("OUT_DIR is writable");
-}
-
-fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(dir).expect("the directory exists").flatten().map(|entry| entry.path())
 }
 
 /// A module for each program that the reader saves in `src/bin`, and the list `PROGRAMS`.

@@ -12,7 +12,7 @@ import redis
 import redismutex
 from conftest import LONG_LEASE, ROOT, Server, run_script
 
-DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "docs").glob("*.md"))]
+DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 # job_queues.py runs these examples, with packages that only `cargo xtask frameworks` installs.
 DOCUMENTS.remove(ROOT / "docs/job-queues.md")
 # test_tutorial.py runs these programs, which need terminals and each other.

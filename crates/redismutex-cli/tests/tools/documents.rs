@@ -43,8 +43,8 @@ fn root() -> PathBuf {
 }
 
 fn documents() -> Vec<PathBuf> {
-    let pages = fs::read_dir(root().join("docs")).unwrap().map(|page| page.unwrap().path());
-    let pages = pages.filter(|page| page.extension().is_some_and(|end| end == "md"));
+    let pattern = glob::Pattern::escape(root().to_str().unwrap()) + "/docs/**/*.md";
+    let pages = glob::glob(&pattern).unwrap().map(Result::unwrap);
     // python/tests/test_tutorial.py types these commands into two terminals.
     let pages = pages.filter(|page| !page.ends_with("tutorial.md"));
     let others = ["README.md", "CONTRIBUTING.md", "python/README.md"].map(|name| root().join(name));
