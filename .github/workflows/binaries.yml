@@ -7,7 +7,7 @@ on:
   pull_request:
     paths:
       - .github/workflows/binaries.yml
-      - crates/redismutex-cli/Containerfile
+      - deploy/Containerfile
       - xtask/src/image.rs
       - xtask/src/package.rs
   workflow_dispatch:

@@ -4,7 +4,7 @@ name: site
 on:
   push:
     branches: [main]
-    paths: ["**.md", "docs/**", "crates/**", "python/python/**", "xtask/src/site*", "xtask/src/site/**", ".github/workflows/site.yml"]
+    paths: ["**.md", "docs/**", "deploy/**", "crates/**", "python/python/**", "xtask/src/site*", "xtask/src/site/**", ".github/workflows/site.yml"]
   workflow_dispatch:
 
 permissions:

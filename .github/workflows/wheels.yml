@@ -85,9 +85,11 @@ jobs:
       - run: sudo apt-get install --yes redis-server
       - run: pip install dist/redismutex-*-cp314t-*.whl redis pytest pytest-asyncio pytest-timeout pytest-xdist
       - run: >
-          pytest -q -n 4 python/tests/test_asyncio.py python/tests/test_contention.py python/tests/test_fork.py
-          python/tests/test_holding.py python/tests/test_log.py python/tests/test_seed.py
-          python/tests/test_server_states.py python/tests/test_signals.py python/tests/test_threads.py
+          pytest -q -n 4 python/tests/clients/test_contention.py python/tests/compat/test_api_of_1_0_0.py
+          python/tests/mutex/test_holding.py python/tests/mutex/test_log.py
+          python/tests/runtimes/test_asyncio.py python/tests/runtimes/test_fork.py
+          python/tests/runtimes/test_signals.py python/tests/runtimes/test_threads.py
+          python/tests/servers/test_server_states.py
 
   macos:
     name: macOS ${{ matrix.arch }}

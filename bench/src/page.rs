@@ -1,4 +1,4 @@
-//! Renders [`Results`] as the tables and the plots of `docs/benchmarks.md`.
+//! Renders [`Results`] as the tables and the plots of `docs/project/benchmarks.md`.
 
 mod peers;
 mod plot;
@@ -60,9 +60,9 @@ pub fn tables(results: &Results) -> String {
     format!(
         "{rough}{failures}{leading}\
          Measured on {machine},\nin {minutes} minutes, with {versions}.\n\n\
-         ![Our time as a multiple of the best peer's](images/benchmarks-peers.svg)\n\n\
+         ![Our time as a multiple of the best peer's](../images/benchmarks-peers.svg)\n\n\
          ## Other results\n\nThese are on loopback, unless a row says otherwise.\n\n\
-         ![Every ratio as a bar](images/benchmarks.svg)\n\n\
+         ![Every ratio as a bar](../images/benchmarks.svg)\n\n\
          {COMPARISONS}{others}\n\
          | workload | case | result |\n|---|---|---|\n{figures}\n\
          | scale | µs per lock | client bytes each | server bytes each |\n|---|--:|--:|--:|\n{costs}"
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn page_and_plots_show_the_saved_results() {
-        let page = include_str!("../../docs/benchmarks.md");
+        let page = include_str!("../../docs/project/benchmarks.md");
         assert!(page.contains(tables(&saved()).trim()), "stale page: see `cargo xtask bench`");
         let [(_, peers), (_, others)] = plots(&saved());
         assert_eq!(include_str!("../../docs/images/benchmarks-peers.svg"), peers);

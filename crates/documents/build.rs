@@ -21,7 +21,7 @@ fn main() {
     for page in pages.map(|page| page.expect("the directory is readable")) {
         println!("cargo::rerun-if-changed={}", page.display());
         let text = fs::read_to_string(&page).expect("a document is text");
-        if page.ends_with("docs/tutorial.md") {
+        if page.ends_with("docs/start/tutorial.md") {
             fs::write(out.join("tutorial.rs"), tutorial(&text)).expect("OUT_DIR is writable");
         } else if text.contains("```rust") {
             let name = page.strip_prefix(root).expect("a page is below the root").to_string_lossy();

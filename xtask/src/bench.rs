@@ -1,5 +1,6 @@
 //! `cargo xtask bench`: runs the benchmarks of `bench/` and puts their tables into
-//! `docs/benchmarks.md`. That crate stores and renders the results, so xtask needs no JSON parser.
+//! `docs/project/benchmarks.md`. That crate stores and renders the results, so xtask needs no JSON
+//! parser.
 
 use std::env::consts::DLL_SUFFIX;
 use std::fs;
@@ -53,7 +54,7 @@ fn build_package(place: &Path) -> Result {
 }
 
 fn write_page() -> Result {
-    run::publish("benchmarks.md", "bench", &run::quietly(&mut bench("--page"))?)
+    run::publish("project/benchmarks.md", "bench", &run::quietly(&mut bench("--page"))?)
 }
 
 fn bench(flag: &str) -> Command {

@@ -10,7 +10,7 @@ type Step = fn(&Venv) -> Result;
 const STEPS: &[(&str, Step)] =
     &[("queues", job_queues), ("packages", packages), ("clients", clients), ("faults", faults)];
 
-/// The job queues of `docs/job-queues.md`: each one's heading there, and its package.
+/// The job queues of `docs/integrations/job-queues.md`: each one's heading there, and its package.
 const JOB_QUEUES: &[(&str, &str)] = &[
     ("RQ", "rq==3.1.0"),
     ("Dramatiq", "dramatiq==2.2.1"),
@@ -18,7 +18,7 @@ const JOB_QUEUES: &[(&str, &str)] = &[
     ("Taskiq", "taskiq-redis==1.2.4"),
 ];
 
-/// The packages that the recipe in `docs/packages.md` switches to our `Lock`.
+/// The packages that the recipe in `docs/start/packages.md` switches to our `Lock`.
 const PACKAGES: &[&str] = &[
     "celery-once==3.0.1",
     "celery-redbeat==2.4.2",
@@ -36,21 +36,21 @@ pub(crate) fn command(only: Option<&str>) -> Result {
 
 /// Runs Celery's recipes with up to 200 tasks, and each other job queue's recipe in its worker.
 fn job_queues(venv: &Venv) -> Result {
-    let mut rate = venv.command("pytest -q -s python/tests/test_celery_rate.py");
+    let mut rate = venv.command("pytest -q -s python/tests/integrations/test_celery_rate.py");
     run::run(rate.env("REDISMUTEX_TEST_JOBS", "200"))?;
     JOB_QUEUES.iter().try_for_each(|(name, package)| {
-        let line = format!("pytest -q python/tests/job_queues.py::test_recipe[{name}]");
+        let line = format!("pytest -q python/tests/slow/job_queues.py::test_recipe[{name}]");
         venv.test_with(&[package], &line)
     })
 }
 
 fn packages(venv: &Venv) -> Result {
-    venv.test_with(PACKAGES, "pytest -q -n 3 python/tests/packages.py")
+    venv.test_with(PACKAGES, "pytest -q -n 3 python/tests/slow/packages.py")
 }
 
 /// Runs the lock tests of the newest redis-py and valkey-py. The latter need a Valkey server.
 fn clients(venv: &Venv) -> Result {
-    let mut pytest = venv.command("pytest -q -s python/tests/client_suites.py");
+    let mut pytest = venv.command("pytest -q -s python/tests/slow/client_suites.py");
     Suite::Main.choose_server(&mut pytest)?;
     run::run(&mut pytest)
 }
@@ -59,8 +59,8 @@ fn clients(venv: &Venv) -> Result {
 /// in web servers with 30 s of load after each recovery.
 fn faults(venv: &Venv) -> Result {
     let mut pytest = venv.command(
-        "pytest -q -s python/tests/test_frameworks_under_faults.py \
-         python/tests/test_flight_in_web_servers.py",
+        "pytest -q -s python/tests/integrations/test_frameworks_under_faults.py \
+         python/tests/patterns/test_flight_in_web_servers.py",
     );
     run::run(pytest.env("REDISMUTEX_TEST_JOBS", "1000").env("REDISMUTEX_TEST_LOAD_SECONDS", "30"))
 }

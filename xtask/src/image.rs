@@ -2,7 +2,7 @@
 
 use crate::run::{Result, on_path, program, quietly, run};
 
-const RECIPE: &str = "crates/redismutex-cli/Containerfile";
+const RECIPE: &str = "deploy/Containerfile";
 const IMAGE: &str = "redismutex";
 const BUILDERS: [&str; 3] = ["docker", "podman", "buildah"];
 

@@ -59,7 +59,7 @@ cargo xtask <command>
   windows                 check and lint for Windows, then test under Wine against Linux servers
     --only STEP             one step: check, rust, python
 
-  bench                   measure, and write docs/benchmarks.md
+  bench                   measure, and write docs/project/benchmarks.md
     --quick                 one round of each; the page is marked as rough
     --page                  write the page again from the last results
   chaos                   holders killed at random, the history checked
@@ -75,7 +75,7 @@ cargo xtask <command>
   partitions              real network cuts, compared with a plain lock (needs root, ip and nft)
   frameworks              real Python software on our locks, with kill -9; redis-py's own tests
     --only STEP             one step: queues, packages, clients, faults
-  scoreboard              what other lock libraries do when things go wrong: docs/scoreboard.md
+  scoreboard              other lock libraries when things go wrong: docs/project/scoreboard.md
   simulate                every topology of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)
     --failovers N           only runs with failovers, until there were that many

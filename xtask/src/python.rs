@@ -17,7 +17,7 @@ const CHECKS: &[&str] = &[
     "ruff format --check --config python/pyproject.toml xtask",
     "mypy --strict --ignore-missing-imports xtask",
     "mypy --strict --config-file python/pyproject.toml python/python/redismutex python/backend \
-     python/examples python/tests/typed_program.py",
+     python/examples python/tests/support/typed_program.py",
     "python -m mypy.stubtest redismutex._core",
 ];
 
@@ -29,13 +29,13 @@ const BUILD_ARGS: &str = "--profile dev --compression-method stored";
 
 /// Older versions of redis-py, and the tests that must pass with each.
 const OLDER_CLIENTS: &[&str] = &["redis==3.5.3", "redis==5.3.1"];
-const WITH_OLDER: &str = "pytest -q -n 6 python/tests/test_seed.py python/tests/test_holding.py \
-                          python/tests/test_keys_and_functions.py \
-                          python/tests/test_mixed_fleet.py python/tests/test_threads.py";
+const WITH_OLDER: &str = "pytest -q -n 6 python/tests/compat/test_api_of_1_0_0.py \
+    python/tests/compat/test_mixed_fleet.py python/tests/mutex/test_holding.py \
+    python/tests/mutex/test_keys_and_functions.py python/tests/runtimes/test_threads.py";
 
 /// An unsupported APScheduler, and the test of the error message for it.
 const APSCHEDULER_4: &str = "apscheduler==4.0.0a6";
-const WITH_APSCHEDULER_4: &str = "pytest -q python/tests/test_apscheduler_version.py";
+const WITH_APSCHEDULER_4: &str = "pytest -q python/tests/integrations/test_apscheduler_version.py";
 
 /// Fails with the remedy if `python3` cannot run the tests of `suite`.
 pub(crate) fn check_interpreter(suite: Suite) -> Result {
@@ -90,7 +90,7 @@ pub(crate) fn check() -> Result {
     CHECKS.iter().try_for_each(|line| venv.run(line))
 }
 
-/// Writes `docs/scoreboard.md`. This downloads the other lock libraries.
+/// Writes `docs/project/scoreboard.md`. This downloads the other lock libraries.
 pub(crate) fn scoreboard() -> Result {
     let venv = Venv::with_package(Suite::Rest)?;
     run::run(cargo().args([

@@ -86,18 +86,22 @@ pub(crate) fn mutants() -> Result {
     }
 }
 
-/// Lets real servers fail over, and writes into `docs/reliability.md` how often two clients held
-/// one lock and how long no lock was granted.
+/// Lets real servers fail over, and writes into `docs/project/reliability.md` how often two clients
+/// held one lock and how long no lock was granted.
 pub(crate) fn failovers(count: u64) -> Result {
     // The count applies to the cluster and to Sentinel separately, so each gets half.
     let rows = failover_rows("many_failovers", count / 2)?;
-    run::publish("reliability.md", "failovers", &failover_table("failovers", &rows))
+    run::publish("project/reliability.md", "failovers", &failover_table("failovers", &rows))
 }
 
 /// Like [`failovers`], for planned maintenance with the default settings.
 pub(crate) fn planned_failovers() -> Result {
     let rows = failover_rows("planned_maintenance", 0)?;
-    run::publish("reliability.md", "failovers --planned", &failover_table("maintenance", &rows))
+    run::publish(
+        "project/reliability.md",
+        "failovers --planned",
+        &failover_table("maintenance", &rows),
+    )
 }
 
 /// Checks the failover rules on real servers. The tests mostly sleep, so several run at once.
@@ -114,8 +118,9 @@ pub(crate) fn share_failovers(seconds: u64) -> Result {
     )
 }
 
-/// Cuts the link between network namespaces, and writes into `docs/reliability.md` what that did to
-/// redismutex and to a plain lock. The safety cases that run beside these are only printed.
+/// Cuts the link between network namespaces, and writes into `docs/project/reliability.md` what
+/// that did to redismutex and to a plain lock. The safety cases that run beside these are only
+/// printed.
 pub(crate) fn partitions() -> Result {
     let tools = [("ip", "iproute2"), ("nft", "nftables")].into_iter();
     let mut tools = tools.chain(["unshare", "nsenter", "setpriv"].map(|it| (it, "util-linux")));
@@ -128,7 +133,7 @@ pub(crate) fn partitions() -> Result {
     let head = "| cut | servers | clients | lock | grants | two holders at once | lost locks \
                 | longest time without a free lock |\n|---|---|---|---|--:|---|--:|--:|\n";
     let rows = failover_rows("partitions::", 0)?;
-    run::publish("reliability.md", "partitions", &format!("{head}{rows}"))
+    run::publish("project/reliability.md", "partitions", &format!("{head}{rows}"))
 }
 
 /// Runs the ignored failover tests whose names contain `name`, and returns the rows they print.

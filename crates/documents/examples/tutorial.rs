@@ -1,5 +1,5 @@
-//! The Rust programs of `docs/tutorial.md`, which `python/tests/test_tutorial.py` runs. They share
-//! one executable, to be linked once, and the first argument names the program.
+//! The Rust programs of `docs/start/tutorial.md`, which `python/tests/project/test_tutorial.py`
+//! runs. They share one executable, to be linked once, and the first argument names the program.
 
 use std::env;
 use std::error::Error;

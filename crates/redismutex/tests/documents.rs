@@ -40,11 +40,10 @@ fn documents_name_tests_that_exist() {
     sources(&root().join("crates"), &mut code);
     sources(&root().join("python"), &mut code);
     let pages = [
-        "docs/guarantees.md",
-        "docs/reliability.md",
-        "docs/topologies.md",
-        "docs/appendix/faults.md",
-        "docs/appendix/simulation.md",
+        "docs/concepts/guarantees.md",
+        "docs/project/reliability.md",
+        "docs/operations/topologies.md",
+        "docs/project/faults.md",
     ];
     for page in pages {
         let document = fs::read_to_string(root().join(page)).unwrap();

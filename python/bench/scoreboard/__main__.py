@@ -1,4 +1,4 @@
-"""Writes docs/scoreboard.md: what lock libraries do when things go wrong.
+"""Writes docs/project/scoreboard.md: what lock libraries do when things go wrong.
 
 Run `cargo xtask scoreboard`, or with this package installed `python python/bench/scoreboard [CASE...]`,
 which prints those cases and writes nothing.
@@ -25,7 +25,7 @@ import trouble  # noqa: E402
 import redismutex  # noqa: E402
 
 PEERS = ROOT / "target/peers"
-PAGE = ROOT / "docs/scoreboard.md"
+PAGE = ROOT / "docs/project/scoreboard.md"
 RSLOCK = Path(os.environ.get("HOLD_RSLOCK", ROOT / "target/debug/examples/hold_rslock"))
 #: How many libraries are tested in parallel; most cases only wait for leases to end.
 AT_ONCE = 4
@@ -120,9 +120,9 @@ def page(server: str, results: dict[str, list[Result]]) -> str:
     lines.append("")
     lines += wrapped(
         "The command also writes what it saw in each case to `target/scoreboard.txt`. "
-        "See [the faults](../python/bench/scoreboard/cases.py), "
-        "[the ordinary trouble](../python/bench/scoreboard/trouble.py) and "
-        "[how each library is called](../python/bench/scoreboard/holder.py)."
+        "See [the faults](../../python/bench/scoreboard/cases.py), "
+        "[the ordinary trouble](../../python/bench/scoreboard/trouble.py) and "
+        "[how each library is called](../../python/bench/scoreboard/holder.py)."
     )
     return "\n".join(lines) + "\n"
 

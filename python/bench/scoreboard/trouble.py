@@ -158,7 +158,7 @@ REASONS = {
     "deleted_key": "The waiters of `RedisMutex` are silent until a message comes or the lease ends. Release with "
     "`redismutex release --force`, or use `Lock`, whose first waiter polls.",
     "clean_restart": "A client cannot prove that the dump has every grant, so free locks "
-    "[pause](failover.md) for one lease. `after_restart=grant_at_once` gives up that protection.",
+    "[pause](../operations/failover.md) for one lease. `after_restart=grant_at_once` gives up that protection.",
     "flush_under_sentinel": "The flush has also deleted locks whose holders still work, so free locks "
-    "[pause](failover.md). `after_failover=grant_at_once` gives up that protection.",
+    "[pause](../operations/failover.md). `after_failover=grant_at_once` gives up that protection.",
 }

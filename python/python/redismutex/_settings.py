@@ -348,7 +348,7 @@ class Settings:
         """The mutex connects at its first acquisition.
 
         The server grants a lock for a limited time, called the lease. Each duration is a number of
-        seconds or a `timedelta`. The page docs/settings.md helps you to choose the values.
+        seconds or a `timedelta`. The page docs/reference/settings.md helps you to choose the values.
 
         Args:
             redis_conn: The server. Pass a client of redis-py or valkey-py, or a URL such as
@@ -389,7 +389,7 @@ class Settings:
                 although some of its work was not protected.
             longest_lease: The length of the failover pause, in seconds. After a failover or a
                 restart, a server may have forgotten locks that are still held. So it grants no free
-                lock for this long; see docs/two-holders.md. The default is 60. If you do not set
+                lock for this long; see docs/concepts/two-holders.md. The default is 60. If you do not set
                 it, a restarted single server pauses for less: for the longest `expiry` among the
                 clients that reconnect, and 60 at most. A smaller value shortens the pause, but a
                 holder loses its lock if the server does not answer for about this long, even with a
@@ -402,7 +402,7 @@ class Settings:
             acknowledged_by: How many replicas must confirm a lease before it counts. The default is
                 none. This keeps a primary that has been replaced from granting locks, if these
                 replicas and the primary are a majority of the servers. That is one of several
-                conditions for a single holder across failovers; docs/guarantees.md has them all.
+                conditions for a single holder across failovers; docs/concepts/guarantees.md has them all.
                 Each acquisition and renewal takes one more request, and nothing is granted or
                 renewed while too few replicas are connected. Give all users of a key the same
                 value.

@@ -3,7 +3,7 @@
     scheduler = BackgroundScheduler()
     start_in_one_process(scheduler, "redis://localhost:6379/1")
 
-The guide is docs/apscheduler.md.
+The guide is docs/integrations/apscheduler.md.
 """
 
 from __future__ import annotations

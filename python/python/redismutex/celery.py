@@ -3,7 +3,7 @@
     @app.task(base=MutexTask, mutex_conn=conn, mutex_on_busy="skip", acks_late=True)
     def import_feed(feed_id): ...
 
-The guide is docs/celery.md.
+The guide is docs/integrations/celery.md.
 """
 
 from __future__ import annotations

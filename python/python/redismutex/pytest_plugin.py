@@ -4,7 +4,7 @@
         with RedisMutex(redismutex_url).acquire_lock("import"):
             ...
 
-The guide is docs/testing.md.
+The guide is docs/guides/testing.md.
 """
 
 from __future__ import annotations

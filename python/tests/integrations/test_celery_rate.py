@@ -1,4 +1,4 @@
-"""The example "N a second" of docs/celery.md in three worker processes, of which one is killed,
+"""The example "N a second" of docs/integrations/celery.md in three worker processes, of which one is killed,
 and the recipes beside an unrelated task. `cargo xtask frameworks` has 200 and 150 tasks."""
 
 import collections
@@ -55,7 +55,7 @@ def smallest_gap(times):
 
 
 def recipe(heading, server):
-    tasks = "queue = app.conf.task_default_queue\n" + example("celery.md", heading)
+    tasks = "queue = app.conf.task_default_queue\n" + example("integrations/celery.md", heading)
     return tasks.replace("localhost:6379/0", "localhost:6379/1").replace(
         "localhost:6379", f"127.0.0.1:{server.port}"
     )

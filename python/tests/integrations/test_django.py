@@ -279,7 +279,7 @@ for client in (cache_client(), cache_client(), cache_client("other", raw_keys=Tr
 
 
 def test_cache_of_the_guide_keeps_its_locks_through_a_clear(own_server):
-    guide = (ROOT / "docs/django.md").read_text()
+    guide = (ROOT / "docs/integrations/django.md").read_text()
     caches = re.search(r"^CACHES = .*?^}$", guide, re.MULTILINE | re.DOTALL)[0]
     script = f"""
 {caches.replace("localhost:6379", f"127.0.0.1:{own_server().port}")}

@@ -14,9 +14,9 @@ from conftest import LONG_LEASE, ROOT, Server, run_script
 
 DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 # job_queues.py runs these examples, with packages that only `cargo xtask frameworks` installs.
-DOCUMENTS.remove(ROOT / "docs/job-queues.md")
+DOCUMENTS.remove(ROOT / "docs/integrations/job-queues.md")
 # test_tutorial.py runs these programs, which need terminals and each other.
-DOCUMENTS.remove(ROOT / "docs/tutorial.md")
+DOCUMENTS.remove(ROOT / "docs/start/tutorial.md")
 
 
 def example(page: str, heading: str) -> str:
@@ -26,7 +26,7 @@ def example(page: str, heading: str) -> str:
 
 
 # This example changes redis-py for a whole process, so it runs only in child processes.
-SWITCH_RECIPE = example("packages.md", "Packages that use redis-py's lock")
+SWITCH_RECIPE = example("start/packages.md", "Packages that use redis-py's lock")
 
 
 def blocks() -> list[Any]:

@@ -1,4 +1,4 @@
-"""The table of docs/settings.md has every setting and no other, with the defaults of the code."""
+"""The table of docs/reference/settings.md has every setting and no other, with the defaults of the code."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def flag() -> dict[str, str]:
 
 @pytest.mark.parametrize(("column", "code"), list(enumerate([rust, python, url, flag], start=3)))
 def test_column_matches_the_code(column: int, code: Any) -> None:
-    lines = (ROOT / "docs/settings.md").read_text().splitlines()
+    lines = (ROOT / "docs/reference/settings.md").read_text().splitlines()
     rows = [line.split("|") for line in lines if line.startswith("| ")][1:]
     documented = {
         name: plain(own_default or row[2].strip())

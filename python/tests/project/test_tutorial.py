@@ -1,4 +1,4 @@
-"""Follows docs/tutorial.md as its reader does: saves its files, types its commands into interactive
+"""Follows docs/start/tutorial.md as its reader does: saves its files, types its commands into interactive
 shells, and compares each line that they print with the page.
 
 Only the installation is replaced. `.venv/bin/python` is this Python, and `cargo run` starts the
@@ -23,7 +23,7 @@ import redis
 
 from conftest import PATIENCE, ROOT, eventually, free_port, queued, server_binary, unix_only
 
-PAGE = ROOT / "docs/tutorial.md"
+PAGE = ROOT / "docs/start/tutorial.md"
 PAGE_PORT = "6390"
 RUST_PROGRAMS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/examples/tutorial"
 PROMPT = "<prompt>"

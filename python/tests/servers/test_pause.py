@@ -96,7 +96,9 @@ def test_celery_retries_when_the_pause_ends(own_server: Any) -> None:
 
 
 def recipe(framework: str) -> str:
-    blocks = re.findall(r"^```python\n(.*?)^```", (ROOT / "docs/web.md").read_text(), re.MULTILINE | re.DOTALL)
+    blocks = re.findall(
+        r"^```python\n(.*?)^```", (ROOT / "docs/integrations/web.md").read_text(), re.MULTILINE | re.DOTALL
+    )
     (text,) = [block for block in blocks if f"from {framework}" in block]
     return text
 

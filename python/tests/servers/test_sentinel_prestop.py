@@ -81,7 +81,7 @@ class Service:
     def hook(self):
         env = {f"PRESTOP_{name}": str(value) for name, value in self.settings.items()}
         return run_program(
-            ["sh", ROOT / "docs/sentinel-prestop.sh"], env={**os.environ, **env, "REDISMUTEX_URL": self.url}
+            ["sh", ROOT / "deploy/sentinel-prestop.sh"], env={**os.environ, **env, "REDISMUTEX_URL": self.url}
         )
 
     def stop_under_load(self):

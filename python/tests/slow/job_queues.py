@@ -1,4 +1,4 @@
-"""The recipes of docs/job-queues.md, each in its real worker. `cargo xtask frameworks` installs
+"""The recipes of docs/integrations/job-queues.md, each in its real worker. `cargo xtask frameworks` installs
 their packages and names this file; the gate does not collect it."""
 
 import os
@@ -49,7 +49,9 @@ def test_recipe(own_server, tmp_path, name):
     """A busy job comes back twice, and runs when the lock is free."""
     server = own_server()
     conn, address, log = server.client(), f"127.0.0.1:{server.port}", tmp_path / "log"
-    (tmp_path / "jobs.py").write_text(example("job-queues.md", name).replace("localhost:6379", address))
+    (tmp_path / "jobs.py").write_text(
+        example("integrations/job-queues.md", name).replace("localhost:6379", address)
+    )
     arguments, send = (text.format(url=f"redis://{address}/0") for text in QUEUES[name])
     waiters = set()
 

@@ -1,5 +1,5 @@
 """Packages that use redis-py's lock, each in its real flow, switched by the recipe of
-docs/packages.md. `cargo xtask frameworks` installs them and names this file; the gate does not
+docs/start/packages.md. `cargo xtask frameworks` installs them and names this file; the gate does not
 collect it. The recipe changes redis-py for a whole process, so each package runs in a child."""
 
 from __future__ import annotations

@@ -7,11 +7,12 @@ use super::links::{anchors, for_readers, map_links, unlink_empty};
 use crate::check::tree;
 use crate::run::{self, Result, read};
 
-/// The documents outside `docs/` that belong to the site, and their paths in the site.
-const FROM_OUTSIDE: &[(&str, &str)] = &[
+/// The documents whose path in the site does not follow from their path in the repository.
+const RENAMED: &[(&str, &str)] = &[
     ("README.md", "index.md"),
     ("crates/redismutex/README.md", "rust.md"),
     ("crates/redismutex-tower/README.md", "tower.md"),
+    ("docs/README.md", "contents.md"),
     ("compat/README.md", "compat.md"),
     ("python/README.md", "python.md"),
     ("CHANGELOG.md", "changelog.md"),
@@ -26,10 +27,10 @@ pub(super) const RUSTDOC: &str = "rustdoc/";
 
 /// Added below the title of `rust-api.md`. In the repository these links would be dead.
 const TO_RUSTDOC: &str = "\n\nThis site includes the full reference of \
-    [`redismutex`](rustdoc/redismutex/index.html), \
-    [`redismutex_tower`](rustdoc/redismutex_tower/index.html), \
-    [`redismutex_macros`](rustdoc/redismutex_macros/index.html) and \
-    [`redismutex_core`](rustdoc/redismutex_core/index.html).\n\n";
+    [`redismutex`](../rustdoc/redismutex/index.html), \
+    [`redismutex_tower`](../rustdoc/redismutex_tower/index.html), \
+    [`redismutex_macros`](../rustdoc/redismutex_macros/index.html) and \
+    [`redismutex_core`](../rustdoc/redismutex_core/index.html).\n\n";
 
 pub(super) struct Page {
     /// The path in the site.
@@ -60,7 +61,7 @@ pub(super) fn all(root: &Path) -> Result<Vec<Page>> {
             })
         });
         let Some(place) = place(file) else { continue };
-        if place == "rust-api.md" {
+        if place == "reference/rust-api.md" {
             text = text.replacen("\n\n", TO_RUSTDOC, 1);
         }
         pages.push(Page { place, content: for_readers(&unlink_empty(&text)).into_bytes() });
@@ -77,7 +78,7 @@ fn missing_in_menu(root: &Path, pages: &[Page]) -> Result<Vec<String>> {
     let menu: Vec<&str> = settings.split('"').filter(|word| word.ends_with(".md")).collect();
     let gone = menu.iter().filter(|place| !places.contains(place));
     let unlisted = places.iter().filter(|place| {
-        place.ends_with(".md") && !place.starts_with("decisions/") && !menu.contains(place)
+        place.ends_with(".md") && !place.starts_with("project/decisions/") && !menu.contains(place)
     });
     let gone = gone.map(|place| format!("docs/zensical.toml: {place}: there is no such page"));
     let unlisted = unlisted.map(|place| format!("docs/zensical.toml: {place} is not in `nav`"));
@@ -86,9 +87,10 @@ fn missing_in_menu(root: &Path, pages: &[Page]) -> Result<Vec<String>> {
 
 /// The path in the site, if the file belongs there.
 fn place(file: &str) -> Option<String> {
-    let outside = FROM_OUTSIDE.iter().find(|(from, _)| *from == file).map(|(_, to)| *to);
+    let renamed = RENAMED.iter().find(|(from, _)| *from == file).map(|(_, to)| *to);
     let inside = file.strip_prefix("docs/").filter(|file| *file != "zensical.toml");
-    outside.or(inside).map(str::to_owned)
+    let deployed = Some(file).filter(|file| file.starts_with("deploy/"));
+    renamed.or(inside).or(deployed).map(str::to_owned)
 }
 
 /// Rewrites the link `target` of `file` so that it works on the site. The result points to a page

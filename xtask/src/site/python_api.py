@@ -167,7 +167,7 @@ class Reference:
             known = [it for it in (self.prefix + target, target.removeprefix("redismutex.")) if it in self.pages]
             return self.link(known[0], target) if known else match[0]
 
-        return re.sub(r"\bdocs/([\w/-]+\.md)", r"[\1](\1)", re.sub(r"`(\w+(?:\.\w+)+)`", name, text))
+        return re.sub(r"\bdocs/(\w+/([\w-]+\.md))", r"[\2](../\1)", re.sub(r"`(\w+(?:\.\w+)+)`", name, text))
 
     def prose(self, doc: str) -> Iterator[str]:
         # A blank line between two indented lines is inside an example.
@@ -283,7 +283,7 @@ class Reference:
 def pages() -> dict[Path, str]:
     """Raises `ValueError` if a public definition or parameter is not documented."""
     reference = Reference()
-    return {ROOT / "docs" / page: reference.render(page) for page in PAGES}
+    return {ROOT / "docs/reference" / page: reference.render(page) for page in PAGES}
 
 
 if __name__ == "__main__":

@@ -45,8 +45,13 @@ const LINUX_ONLY: &[&str] =
     &["table", "stopping", "process_tree", "tools::top", "failovers::partitions"];
 
 /// The main files of `python/tests`.
-const PYTHON: &[&str] =
-    &["test_asyncio.py", "test_holding.py", "test_lock.py", "test_released.py", "test_seed.py"];
+const PYTHON: &[&str] = &[
+    "compat/test_api_of_1_0_0.py",
+    "compat/test_released.py",
+    "lock/test_lock.py",
+    "mutex/test_holding.py",
+    "runtimes/test_asyncio.py",
+];
 
 /// The packages of `python/requirements-test.txt` that the wheel and the files of [`PYTHON`] need.
 const PYTHON_PACKAGES: &str = "apscheduler celery django gevent maturin opentelemetry-sdk \

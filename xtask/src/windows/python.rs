@@ -18,15 +18,19 @@ const UNUSED: &[&str] = &["gunicorn", "maturin", "mypy", "pyright", "ruff", "uvl
 /// Indirect requirements on Windows. pip evaluates `sys_platform` markers for the host.
 const WINDOWS_ONLY: &[&str] = &["cffi", "colorama", "tzdata"];
 
-/// The files `python/tests/test_*.py` that run under Wine. The others need Unix signals, `fork`, an
-/// installed wheel or programs of the host.
-const SUITES: &str = "apscheduler asyncio busy_errors clients contention decorators \
-    earlier_releases event_loops failover_settings fallbacks flight_faults hand_over holding \
-    keys_and_functions limits lock log min_hold mistakes mixed_fleet mocks once once_calendars \
-    one_acquisition options order pause pause_word readme_of_1_0_0 recursion reentrant released \
-    secrets seed server_states several_keys shares single_flight skip_log stale_replies telemetry \
-    threads tls tokens topologies transports wait_for_release windows without_scripts \
-    zone_fallback";
+/// The files `python/tests/*/test_*.py` that run under Wine. The others need Unix signals, `fork`,
+/// an installed wheel or programs of the host.
+const SUITES: &str = "clients/clients clients/contention clients/fallbacks clients/mocks \
+    clients/order clients/stale_replies clients/transports clients/without_scripts \
+    compat/api_of_1_0_0 compat/earlier_releases compat/mixed_fleet compat/readme_of_1_0_0 \
+    compat/released integrations/apscheduler integrations/telemetry lock/lock mutex/busy_errors \
+    mutex/decorators mutex/hand_over mutex/holding mutex/keys_and_functions mutex/limits mutex/log \
+    mutex/mistakes mutex/one_acquisition mutex/options mutex/recursion mutex/reentrant \
+    mutex/secrets mutex/skip_log mutex/tokens mutex/wait_for_release patterns/flight_faults \
+    patterns/min_hold patterns/once patterns/once_calendars patterns/several_keys patterns/shares \
+    patterns/single_flight patterns/zone_fallback runtimes/asyncio runtimes/event_loops \
+    runtimes/threads runtimes/windows servers/failover_settings servers/pause servers/pause_word \
+    servers/server_states servers/tls servers/topologies";
 
 /// The plugin is named because the package is copied into place, and so has no entry points.
 const PYTEST: &str = "-m pytest -q -rs -n 3 -p redismutex.pytest_plugin -p no:cacheprovider";
@@ -40,7 +44,8 @@ pub(super) fn test(toolchain: &Toolchain) -> Result {
     println!("  left out: the other files in python/tests");
     let mut pytest = toolchain.wine();
     pytest.arg(python.join("python.exe")).args(PYTEST.split_whitespace());
-    pytest.args(SUITES.split(' ').map(|name| format!("python/tests/test_{name}.py")));
+    let file = |name: &str| format!("python/tests/{}.py", name.replace('/', "/test_"));
+    pytest.args(SUITES.split(' ').map(file));
     // conda keeps OpenSSL's libraries and its program in this directory.
     pytest.env("WINEPATH", format!("Z:{}", python.join("Library/bin").display()));
     pytest.env("OPENSSL_CONF", format!("Z:{}/xtask/src/windows/openssl.cnf", root().display()));

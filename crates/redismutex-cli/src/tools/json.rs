@@ -1,4 +1,5 @@
-//! The output of `--json`: one object per line. `docs/cli-json.md` lists the stable fields.
+//! The output of `--json`: one object per line. `docs/reference/cli-json.md` lists the stable
+//! fields.
 //!
 //! `event` names the type of an object, as in the reports of `run`. Durations end in `_ms`, and
 //! `server_time_ms` is Unix time by the server's clock. Owner tokens are never included, as they

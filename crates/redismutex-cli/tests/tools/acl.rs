@@ -1,4 +1,4 @@
-//! The `ACL SETUSER` lines of docs/permissions.md, on each version of the server.
+//! The `ACL SETUSER` lines of docs/operations/permissions.md, on each version of the server.
 
 use crate::common::call;
 use redismutex::blocking::RedisMutex;
@@ -19,7 +19,7 @@ pub(crate) fn on_each_version(test: impl Fn(Flavor) + Sync) {
 
 /// Runs the first `count` lines. The second is for a cluster.
 pub(crate) fn run_documented_lines(server: &Server, count: usize) {
-    let page = include_str!("../../../../docs/permissions.md");
+    let page = include_str!("../../../../docs/operations/permissions.md");
     let mut lines = page.lines().filter(|line| line.starts_with("ACL SETUSER "));
     for _ in 0..count {
         let reply = server.admin().cmd(&lines.next().unwrap().split(' ').collect::<Vec<_>>());

@@ -45,8 +45,8 @@ fn root() -> PathBuf {
 fn documents() -> Vec<PathBuf> {
     let pattern = glob::Pattern::escape(root().to_str().unwrap()) + "/docs/**/*.md";
     let pages = glob::glob(&pattern).unwrap().map(Result::unwrap);
-    // python/tests/test_tutorial.py types these commands into two terminals.
-    let pages = pages.filter(|page| !page.ends_with("tutorial.md"));
+    // python/tests/project/test_tutorial.py types these commands into two terminals.
+    let pages = pages.filter(|page| !page.ends_with("start/tutorial.md"));
     let others = ["README.md", "CONTRIBUTING.md", "python/README.md"].map(|name| root().join(name));
     others.into_iter().chain(pages).collect()
 }
@@ -85,7 +85,7 @@ fn script(block: &Block) -> Option<String> {
         "ini" => {
             lines.filter_map(|line| line.strip_prefix("ExecStart=")).map(quote_arrows).collect()
         }
-        // python/tests/test_sentinel_prestop.py runs that hook, which needs Sentinels.
+        // python/tests/servers/test_sentinel_prestop.py runs that hook, which needs Sentinels.
         "yaml" if block.text.contains("sentinel-prestop.sh") => return None,
         "yaml" => {
             let documents = YamlLoader::load_from_str(&block.text).expect(&block.place);
@@ -276,7 +276,7 @@ fn commands_of_the_documents_succeed() {
 
 #[test]
 fn pre_stop_hook_lets_a_primary_stop_without_a_pause() {
-    let blocks = blocks(&root().join("docs/containers.md"));
+    let blocks = blocks(&root().join("docs/integrations/containers.md"));
     let hook =
         blocks.iter().find(|block| block.text.contains("preStop:")).and_then(script).unwrap();
     let (reader, cluster) = (Reader::new(), Cluster::builder().replicas(1).start());

@@ -225,8 +225,8 @@ fn alerts_and_dashboard_ask_for_what_the_exporter_tells() {
     let told = exporter.get("/metrics");
     let names_told = told.lines().filter_map(|line| line.split(['{', ' ']).next());
     let exported: BTreeSet<&str> = names_told.collect();
-    for file in ["monitoring.md", "monitoring/alerts.yml", "monitoring/dashboard.json"] {
-        let text = read(&format!("docs/{file}"));
+    for file in ["docs/operations/monitoring.md", "deploy/alerts.yml", "deploy/dashboard.json"] {
+        let text = read(file);
         // The library has numbers of its own.
         let text = text.split(OF_THE_LIBRARY).next().unwrap();
         let asked = names(text);
@@ -236,7 +236,7 @@ fn alerts_and_dashboard_ask_for_what_the_exporter_tells() {
 
 #[test]
 fn guide_names_the_numbers_that_the_library_counts() {
-    let guide = read("docs/monitoring.md");
+    let guide = read("docs/operations/monitoring.md");
     let source = ["telemetry.rs", "telemetry/in_flight.rs"];
     let source = source.map(|file| read(&format!("crates/redismutex/src/runtime/{file}"))).concat();
     let (_, promised) = guide.split_once(OF_THE_LIBRARY).unwrap();
@@ -246,7 +246,7 @@ fn guide_names_the_numbers_that_the_library_counts() {
 
 #[test]
 fn alerts_ask_for_the_timeouts_and_losses_that_the_library_counts() {
-    let [guide, alerts] = ["docs/monitoring.md", "docs/monitoring/alerts.yml"].map(read);
+    let [guide, alerts] = ["docs/operations/monitoring.md", "deploy/alerts.yml"].map(read);
     // A histogram has a series with this suffix.
     let alerts = alerts.replace("_seconds_sum", "_seconds");
     let [counted, asked] =

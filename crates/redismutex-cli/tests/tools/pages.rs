@@ -60,7 +60,7 @@ fn the_exit_codes_stand_in_help_and_page_alike() {
 }
 
 pub(crate) fn guide() -> String {
-    document("cli.md") + &document("cli-json.md")
+    document("reference/cli.md") + &document("reference/cli-json.md")
 }
 
 fn document(name: &str) -> String {
@@ -70,7 +70,7 @@ fn document(name: &str) -> String {
 
 #[test]
 fn the_guide_has_the_same_exit_codes() {
-    let (guide, help) = (document("errors.md"), call(NO_URL, &["--help"]).out);
+    let (guide, help) = (document("reference/errors.md"), call(NO_URL, &["--help"]).out);
     let (_, table) = help.split_once("Exit codes:\n").unwrap();
     for row in table.lines() {
         let (code, meaning) = row.trim().split_once("  ").unwrap();
@@ -90,7 +90,13 @@ fn the_guide_names_no_option_that_is_not_there() {
         helps += &call(NO_URL, &[command, "--help"]).out;
     }
     let is_name = |c: char| c.is_ascii_lowercase() || c == '-';
-    let pages = ["containers.md", "cron.md", "monitoring.md", "once.md", "waiting.md"];
+    let pages = [
+        "integrations/containers.md",
+        "integrations/cron.md",
+        "operations/monitoring.md",
+        "guides/once.md",
+        "concepts/waiting.md",
+    ];
     let guide = guide() + &pages.map(document).concat();
     // Options of other programs.
     let others = [
@@ -116,14 +122,14 @@ fn the_guide_names_no_option_that_is_not_there() {
 /// cron looks in /usr/bin and /bin only, and systemd wants a path.
 #[test]
 fn cron_and_systemd_recipes_use_absolute_paths() {
-    let text = document("cron.md");
+    let text = document("integrations/cron.md");
     let bare = |line: &&str| line.contains(" * * * *  ") || line.starts_with("ExecStart=");
     let lines: Vec<&str> = text.lines().filter(bare).collect();
     assert_eq!(lines.len(), 2, "{lines:?}");
     for line in lines {
         assert!(line.contains("/usr/local/bin/redismutex "), "{line}");
     }
-    let install = text.find("(install.md#the-command-line)").unwrap();
+    let install = text.find("(../start/install.md#the-command-line)").unwrap();
     assert!(install < text.find("```cron").unwrap(), "how to get it comes first");
     assert!(text.contains("- run: cargo install"), "a new CI runner does not have it");
 }

@@ -1,4 +1,4 @@
-//! Requests to a server and the meaning of its replies, as specified in `docs/protocol.md`.
+//! Requests to a server and the meaning of its replies, as specified in `docs/project/protocol.md`.
 
 mod arg;
 mod batch;

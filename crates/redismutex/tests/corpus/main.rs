@@ -1,6 +1,6 @@
 //! Bugs that other locks have had, and that no other test here would see: one test for each.
 //!
-//! Which bug each stands for is said in `docs/appendix/faults.md`.
+//! Which bug each stands for is said in `docs/project/faults.md`.
 
 #![cfg(all(feature = "blocking", feature = "tokio"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]

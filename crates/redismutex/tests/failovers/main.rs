@@ -1,7 +1,8 @@
 //! Real failovers, of which many forget grants: how often two clients hold one lock at the same
 //! time, with redismutex and with what other libraries do, in the same run.
 //!
-//! `cargo xtask failovers` runs many of them and writes the tables in `docs/reliability.md`.
+//! `cargo xtask failovers` runs many of them and writes the tables in
+//! `docs/project/reliability.md`.
 
 #![cfg(feature = "blocking")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]

@@ -113,7 +113,7 @@ impl Scenario {
         if self.is_recommended || !self.is_row { Duration::from_secs(15) } else { DEFAULT_LEASE }
     }
 
-    /// The plain URL, or that of "Settings to copy" in docs/failover.md.
+    /// The plain URL, or that of "Settings to copy" in docs/operations/failover.md.
     pub(super) fn url(self) -> String {
         let url = self.topology.url();
         if !self.is_recommended {
