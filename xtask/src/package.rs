@@ -1,5 +1,5 @@
 //! `cargo xtask package`: builds the static program, its container image, and a Debian package with
-//! manual pages and completions.
+//! manual pages, completions and the files of `deploy/`.
 
 use std::fs;
 use std::path::Path;
@@ -46,6 +46,7 @@ pub(crate) fn command(target: Option<String>) -> Result {
     }
     // Debian policy requires compressed manual pages.
     quietly(program("gzip").args(["-9nr"]).arg(tree.join("usr/share/man")))?;
+    quietly(program("cp").args(["-R", "deploy"]).arg(tree.join("usr/share/redismutex")))?;
     let licence = read(&root().join("LICENSE-MIT"))?;
     let copyright = [COPYRIGHT.as_bytes(), &licence].concat();
     write(&tree.join("usr/share/doc/redismutex/copyright"), &copyright)?;

@@ -7,12 +7,14 @@ use super::links::{anchors, for_readers, map_links, unlink_empty};
 use crate::check::tree;
 use crate::run::{self, Result, read};
 
+const INDEX: &str = "docs/README.md";
+
 /// The documents whose path in the site does not follow from their path in the repository.
 const RENAMED: &[(&str, &str)] = &[
     ("README.md", "index.md"),
     ("crates/redismutex/README.md", "rust.md"),
     ("crates/redismutex-tower/README.md", "tower.md"),
-    ("docs/README.md", "contents.md"),
+    (INDEX, "contents.md"),
     ("compat/README.md", "compat.md"),
     ("python/README.md", "python.md"),
     ("CHANGELOG.md", "changelog.md"),
@@ -67,6 +69,7 @@ pub(super) fn all(root: &Path) -> Result<Vec<Page>> {
         pages.push(Page { place, content: for_readers(&unlink_empty(&text)).into_bytes() });
     }
     dead.extend(missing_in_menu(root, &pages)?);
+    dead.extend(missing_in_index(&files, &documents[INDEX]));
     if dead.is_empty() { Ok(pages) } else { Err(format!("dead links:\n{}", dead.join("\n"))) }
 }
 
@@ -83,6 +86,19 @@ fn missing_in_menu(root: &Path, pages: &[Page]) -> Result<Vec<String>> {
     let gone = gone.map(|place| format!("docs/zensical.toml: {place}: there is no such page"));
     let unlisted = unlisted.map(|place| format!("docs/zensical.toml: {place} is not in `nav`"));
     Ok(gone.chain(unlisted).collect())
+}
+
+/// Lists the pages of the manual and the published examples to which `index` has no link.
+fn missing_in_index(files: &[String], index: &str) -> Vec<String> {
+    let belongs = |file: &&String| match file.split('/').collect::<Vec<_>>()[..] {
+        ["docs", _, page] => page.ends_with(".md"),
+        ["crates", name, "examples", _] => name.starts_with("redismutex"),
+        ["python", "examples", _] => true,
+        _ => false,
+    };
+    let is_missing = |file: &&String| !index.contains(file.trim_start_matches("docs/"));
+    let missing = files.iter().filter(belongs).filter(is_missing);
+    missing.map(|file| format!("{INDEX}: {file} is not listed")).collect()
 }
 
 /// The path in the site, if the file belongs there.
