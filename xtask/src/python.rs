@@ -236,7 +236,7 @@ fn pytest(command: &mut Command, with_stops: bool) -> Result {
 /// compile the dependencies again.
 fn tested_program() -> Result<PathBuf> {
     let mut build = cargo();
-    build.args(["test", "--quiet", "--no-run", "--test", "table"]).args(WORKSPACE.split(' '));
+    build.args(["test", "--quiet", "--no-run", "--test", "jobs"]).args(WORKSPACE.split(' '));
     run::run(&mut build)?;
     Ok(run::built()?.join("debug/redismutex"))
 }

@@ -12,12 +12,12 @@ pub(crate) fn chaos(seconds: u64) -> Result {
     run::run(for_seconds(&mut test_binary("once"), "", seconds))?;
     run::run(test_binary("requests").args(IGNORED))?;
     run::run(test_binary("safety").args(IGNORED).arg("very_many_keys"))?;
-    run::run(test_binary("table").args(IGNORED))
+    run::run(test_binary("jobs").args(IGNORED))
 }
 
 /// Checks that the command line ends a job in time on a busy host, and leaves no descendant.
 pub(crate) fn busy_host() -> Result {
-    run::run(test_binary("process_tree").args(IGNORED).arg("--test-threads=1"))
+    run::run(test_binary("stopping").args(IGNORED).args(["process_tree::", "--test-threads=1"]))
 }
 
 /// Runs the chaos test for ten seconds, with an already built test `binary`.

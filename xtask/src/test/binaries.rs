@@ -21,7 +21,7 @@ const SLOWEST: &[&str] = &[
     "macro_errors",
     "topologies",
     "pause",
-    "table",
+    "jobs",
     "hygiene",
     "safety",
     "subscribers",

@@ -33,16 +33,13 @@ const RUST: &[(&str, &[&str])] = &[
     ("contract", &["cluster::queue::", "cluster::fence::", "cluster::several_keys::"]),
     ("released", ALL),
     // The command line.
-    ("run_command", ALL),
-    ("run_lost", ALL),
-    ("run_signals", ALL),
-    ("table", &["busy::", "ends::", "shares::"]),
-    ("tools", &["look::", "released::"]),
+    ("jobs", &["command::", "ignored_signals::", "lost_exit_code::"]),
+    ("jobs", &["busy::", "ends::", "shares::"]),
+    ("tools", &["ls::", "released::"]),
 ];
 
-/// The test targets and modules that `cfg(target_os = "linux")` leaves empty on other systems.
-const LINUX_ONLY: &[&str] =
-    &["table", "stopping", "process_tree", "tools::top", "failovers::partitions"];
+/// The test targets and modules in which all or most tests have `cfg(target_os = "linux")`.
+const LINUX_ONLY: &[&str] = &["jobs", "stopping", "tools::top", "failovers::partitions"];
 
 /// The main files of `python/tests`.
 const PYTHON: &[&str] = &[
@@ -101,7 +98,7 @@ impl Suite {
 pub(super) fn check(binaries: &[TestBinary]) -> Result {
     let absent = if cfg!(target_os = "linux") { &[] } else { LINUX_ONLY };
     if !absent.is_empty() {
-        println!("  left out, as they apply only to Linux: {}", absent.join(", "));
+        println!("  left out wholly or mostly, as they need Linux: {}", absent.join(", "));
     }
     check_entries(absent, |target, prefix| {
         binaries.iter().any(|it| it.tests.iter().any(|test| is_match(target, prefix, it, test)))
@@ -129,8 +126,8 @@ mod tests {
 
     #[test]
     fn only_a_target_for_another_system_may_be_empty() {
-        assert_eq!(check_entries(LINUX_ONLY, |target, _| target != "table"), Ok(()));
-        assert!(check_entries(&[], |target, _| target != "table").is_err());
+        assert_eq!(check_entries(LINUX_ONLY, |target, _| target != "jobs"), Ok(()));
+        assert!(check_entries(&[], |target, _| target != "jobs").is_err());
         assert!(check_entries(LINUX_ONLY, |target, _| target != "tools").is_err());
     }
 }

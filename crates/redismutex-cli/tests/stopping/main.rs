@@ -5,6 +5,7 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a helper that cannot do its work fails the test")]
 
+mod process_tree;
 mod scene;
 
 use nix::sys::signal::Signal;

@@ -95,7 +95,7 @@ fn exporter_tells_holders_waiters_and_hand_offs() {
 fn exporter_counts_a_plain_key_on_which_a_client_waits() {
     let server = Server::start();
     let exporter = Exporter::start(&server.url());
-    crate::incident::behind_plain_key(&server, "legacy:1", || {
+    crate::timeouts::behind_plain_key(&server, "legacy:1", || {
         let line = "redismutex_locks_without_expiry{prefix=\"legacy\"} 1.0";
         until("the key is counted", || exporter.tells(line));
     });

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// The names that stand in the guide's row for this event.
 fn promised(event: &str) -> BTreeSet<String> {
-    let guide = crate::pages::guide();
+    let guide = crate::help::guide();
     let start = format!("| `{event}` | ");
     let row = guide.lines().find_map(|line| line.strip_prefix(&start));
     let row = row.unwrap_or_else(|| panic!("{event} is not in the guide"));
@@ -23,7 +23,7 @@ fn promised(event: &str) -> BTreeSet<String> {
 
 /// The names of the fields of `last_run` or `shares`, which several events have.
 fn promised_of(object: &str) -> BTreeSet<String> {
-    let guide = crate::pages::guide();
+    let guide = crate::help::guide();
     let paragraph =
         guide.split("\n\n").find(|it| it.starts_with(&format!("`{object}` has the fields")));
     let names = paragraph.unwrap().split('`').skip(3).step_by(2).filter(|it| !it.starts_with('_'));

@@ -95,7 +95,7 @@ fn top_shows_the_locks_and_gives_the_terminal_back() {
 #[test]
 fn top_shows_a_plain_key_on_which_a_client_waits() {
     let server = Server::start();
-    crate::incident::behind_plain_key(&server, "legacy", || {
+    crate::timeouts::behind_plain_key(&server, "legacy", || {
         let screen = Screen::open(&server, &["top", "--delay", "0.05"]);
         until("the key is shown", || screen.shows("legacy"));
     });

@@ -1,0 +1,205 @@
+//! A lock of `hold` that is lost: whatever works under it is ended, and is told why.
+
+#![cfg(target_os = "linux")]
+
+use crate::hold::script;
+use crate::support::{Bench, await_renewal, eventually, is_alive, output, patience, read, start};
+use crate::terminal::Terminal;
+use redismutex_testkit::Proxy;
+use redismutex_testkit::proxy::Direction;
+use std::process::Command;
+
+/// The step of a script: its pid is in the file once it runs.
+fn step(bench: &Bench, body: &str) -> String {
+    let pid = bench.file("pid");
+    // One that stays must not keep our pipes open.
+    let body =
+        format!("exec > /dev/null 2>&1; echo $$ > {0}.tmp; mv {0}.tmp {0}; {body}", pid.display());
+    format!("sh -c '{body}'")
+}
+
+fn pid_of_step(bench: &Bench) -> i32 {
+    let pid = bench.file("pid");
+    assert!(eventually(|| pid.exists()), "the step did not begin");
+    read(&pid).trim().parse().unwrap()
+}
+
+#[test]
+fn hold_ends_the_running_step_before_the_next_is_granted() {
+    let bench = Bench::new("step");
+    let proxy = Proxy::start(bench.server.address());
+    let step = step(&bench, "exec sleep 600");
+    let text = format!("eval \"$(redismutex hold --expiry 4s $K)\" || exit; {step}; echo went on");
+    let mut command = script(&bench, "sh", &text);
+    command.env("REDISMUTEX_URL", proxy.url());
+    let mut shell = start(command);
+    let step = pid_of_step(&bench);
+    proxy.blackhole(Direction::Both);
+    bench.assert_told_before_the_next(step);
+    shell.end(None).code(143).stdout_is("");
+}
+
+#[test]
+fn hold_tells_its_shell_why_the_lock_was_lost() {
+    let bench = Bench::new("why");
+    let step = step(&bench, "exec sleep 600");
+    // A shell becomes its last step, and this one is silent.
+    let text =
+        format!("eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\" || exit; {step}; true");
+    let mut shell = start(script(&bench, "sh", &text));
+    pid_of_step(&bench);
+    assert!(bench.server.admin().del(&bench.key));
+    shell.end(None).code(143).stderr_has("deleted");
+}
+
+#[test]
+fn hold_kills_a_step_that_does_not_obey() {
+    let bench = Bench::new("deaf");
+    let step = step(&bench, "trap \"\" TERM; while :; do sleep 0.05; done");
+    let text = format!(
+        "eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\" || exit; \
+         {step}; echo went on"
+    );
+    let mut shell = start(script(&bench, "sh", &text));
+    let step = pid_of_step(&bench);
+    assert!(bench.server.admin().del(&bench.key));
+    shell.end(None).stdout_is("");
+    assert!(eventually(|| !is_alive(step)));
+}
+
+#[test]
+fn hold_ends_the_step_of_a_killed_shell_when_the_lock_is_lost() {
+    let bench = Bench::new("left");
+    let step = step(&bench, "exec sleep 600");
+    let text =
+        format!("eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\" || exit; {step}; true");
+    let mut shell = start(script(&bench, "sh", &text));
+    let step = pid_of_step(&bench);
+    shell.signal(nix::sys::signal::Signal::SIGKILL);
+    shell.end(None).code(137);
+    // Longer than the holder takes to see that.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    await_renewal(&bench.server.admin(), &bench.key);
+    assert!(is_alive(step) && bench.server.admin().del(&bench.key), "the lock was given back");
+    assert!(eventually(|| !is_alive(step)), "it works on without the lock");
+}
+
+/// What a shell says that cannot see /proc.
+pub fn without_proc(bench: &Bench, text: &str) -> crate::support::Said {
+    let text = format!("umount -l /proc && test ! -e /proc/self && {text}");
+    let plain = script(bench, "sh", &text);
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "--propagation", "private"]);
+    command.arg(plain.get_program()).args(plain.get_args());
+    for (name, value) in plain.get_envs() {
+        command.env(name, value.unwrap_or_default());
+    }
+    output(command)
+}
+
+#[test]
+fn hold_without_proc_asks_for_the_shell() {
+    if !nix::unistd::Uid::effective().is_root() {
+        return;
+    }
+    let bench = Bench::new("no-proc");
+    let text = "{ eval \"$(redismutex hold $K)\" || exit 9; }";
+    without_proc(&bench, text).code(9).stderr_has("--pid $$");
+    assert!(!bench.server.admin().exists(&bench.key));
+    // Longer than the holder takes to see that its shell has ended.
+    let text = "{ eval \"$(redismutex hold --expiry $ENDLESS --pid $$ $K)\" || exit 9; sleep 1; \
+                redismutex run -n $K true; echo $?; \
+                redismutex release $K --value $REDISMUTEX_VALUE; echo $?; \
+                redismutex run -w $PATIENCE $K echo free; }";
+    without_proc(&bench, text).code(0).stdout_is("1\n0\nfree\n");
+    let text = "{ eval \"$(redismutex hold --expiry $ENDLESS --pid $$ $K)\" || exit 9; }";
+    without_proc(&bench, text).code(0);
+    output(bench.run(&["-w", patience()], &["true"])).code(0);
+}
+
+#[test]
+fn hold_that_is_misspelt_fails_in_the_script() {
+    let bench = Bench::new("typo");
+    for wrong in ["--no-such-option", "--pid 2147483647", "--url nonsense", "--expiry soon"] {
+        let text = format!("eval \"$(redismutex hold {wrong} $K)\" || echo \"no: $?\"");
+        output(script(&bench, "sh", &text)).code(0).stdout_is("no: 2\n");
+    }
+}
+
+#[test]
+fn hold_ends_what_a_prompt_runs_and_leaves_the_prompt() {
+    let bench = Bench::new("prompt");
+    let mut plain = script(&bench, "bash", "");
+    plain.env("PS1", "> ");
+    let mut shell = Command::new("bash");
+    shell.args(["--norc", "--noprofile"]);
+    for (name, value) in plain.get_envs() {
+        shell.env(name, value.unwrap_or_default());
+    }
+    let mut terminal = Terminal::start(&shell);
+    terminal.press(b"eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\"\n");
+    let step = step(&bench, "trap \"\" TERM; while :; do sleep 0.05; done");
+    terminal.press(format!("{step}\n").as_bytes());
+    let step = pid_of_step(&bench);
+    assert!(bench.server.admin().del(&bench.key));
+    terminal.shows("the lock was lost");
+    assert!(eventually(|| !is_alive(step)));
+    // Killed it would be by now.
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    terminal.press(b"echo still $((40 + 2))\n");
+    terminal.shows("still 42");
+}
+
+/// A script as the first process of a container: no signal leaves that.
+fn in_container(bench: &Bench, text: &str) -> Command {
+    let plain = script(bench, "sh", text);
+    let mut command = Command::new("unshare");
+    command.args(["--pid", "--fork", "--mount-proc", "--kill-child"]);
+    command.arg(plain.get_program()).args(plain.get_args());
+    for (name, value) in plain.get_envs() {
+        command.env(name, value.unwrap_or_default());
+    }
+    command
+}
+
+/// If the lock were lost, everything that this process has started would be ended.
+#[test]
+fn hold_refuses_the_first_process_of_the_system() {
+    if !nix::unistd::Uid::effective().is_root() {
+        return;
+    }
+    let bench = Bench::new("init");
+    // Started by the first process, as systemd does, and with that as the named one.
+    let text = "setsid --wait redismutex hold $K; echo $?; \
+                setsid --wait redismutex hold --pid 1 $K; echo $?; \
+                redismutex run -n $K echo free";
+    let said = output(in_container(&bench, text)).code(0);
+    let said = said.stdout_is("/bin/sh -c 'exit 2'\n2\n/bin/sh -c 'exit 2'\n2\nfree\n");
+    said.stderr_has("no shell runs this").stderr_has("--pid 1 is the whole system");
+    // As by `docker exec`, without a parent in the container: 0 would hold the lock for ever.
+    output(in_container(&bench, "exec redismutex hold $K"))
+        .code(2)
+        .stdout_is("/bin/sh -c 'exit 2'\n");
+}
+
+/// The system keeps signals from the first process of a container.
+#[test]
+fn hold_lets_no_further_step_work_in_a_container() {
+    if !nix::unistd::Uid::effective().is_root() {
+        return;
+    }
+    let bench = Bench::new("pid-1");
+    let (up, over) = (bench.file("up"), bench.file("over"));
+    // The second step outlasts a stall of the holder, but would end before its SIGKILL after 5 s.
+    let text = format!(
+        "eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\" || exit; echo > {}; \
+         sleep 600; sleep 4 && echo worked >> {1}; echo $$ >> {1}",
+        up.display(),
+        over.display()
+    );
+    let mut container = start(in_container(&bench, &text));
+    assert!(eventually(|| up.exists()));
+    assert!(bench.server.admin().del(&bench.key));
+    container.end(None);
+    assert_eq!(read(&over), "1\n");
+}
