@@ -5,7 +5,7 @@
 
 use crate::dice::Dice;
 use crate::judge::{Stop, Verdict};
-use crate::place::Place;
+use crate::setups::Place;
 use crate::{EXPIRY, FAILOVER_EXPIRY};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::child::{self, Process};

@@ -14,11 +14,11 @@
 mod crowd;
 mod dice;
 mod judge;
-mod place;
+mod setups;
 mod workers;
 
 use crowd::{Crowd, Disturbance};
-use place::Place;
+use setups::Place;
 use std::time::Duration;
 
 /// How long a grant lasts.

@@ -1,6 +1,6 @@
 //! What cannot be is said so, with the value and the remedy.
 
-use crate::face::Setting;
+use crate::any_api::Setting;
 use redismutex::{Error, RedisMutex};
 use redismutex_testkit::{Server, random_key};
 use std::time::Duration;

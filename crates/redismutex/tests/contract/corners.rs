@@ -1,6 +1,6 @@
 //! What is rare, and was wrong once.
 
-use crate::face::{RENEWED_LEASE, eventually, ms};
+use crate::any_api::{RENEWED_LEASE, eventually, ms};
 use redismutex::{Error, RedisMutex, blocking};
 use redismutex_core::protocol::LockKeys;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, random_key};

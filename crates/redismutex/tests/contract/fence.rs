@@ -1,6 +1,6 @@
 //! Fencing tokens.
 
-use crate::face::Setting;
+use crate::any_api::Setting;
 use redismutex_testkit::{LONG_LEASE, random_key};
 
 pub(crate) async fn fences_grow(setting: &Setting) {

@@ -1,6 +1,6 @@
 //! How long it is ours, and how we learn that it is not.
 
-use crate::face::{AnyGuard, RENEWED_LEASE, Setting, eventually, ms, until_renewed};
+use crate::any_api::{AnyGuard, RENEWED_LEASE, Setting, eventually, ms, until_renewed};
 use redismutex::Error;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 use std::time::Instant;

@@ -2,24 +2,24 @@
 
 #![allow(clippy::unwrap_used, reason = "a test ends where something is missing")]
 
+mod any_api;
 mod bad_input;
 mod corners;
 mod details;
-mod face;
 mod fence;
 mod flight;
+mod inspection;
 mod lease;
 mod limits;
-mod looks;
 mod min_hold;
-mod place;
 mod queue;
 mod runtimes;
+mod setups;
 mod several_keys;
 mod shares;
 
-use face::{Kind, Setting};
-use place::Place;
+use any_api::{Kind, Setting};
+use setups::Place;
 
 /// Makes a test of every behaviour for every place, through both APIs.
 ///
@@ -32,7 +32,7 @@ macro_rules! contract {
     )+) => {
         mod $module {
             #[allow(unused_imports, reason = "not every place has a flavour")]
-            use {crate::place::Place, redismutex_testkit::Flavor};
+            use {crate::setups::Place, redismutex_testkit::Flavor};
             pub(crate) const PLACE: Place = $place;
             $(mod $area {
                 contract!(@tests $topology, $module, $area; $($behaviours)*);
@@ -101,7 +101,7 @@ contract! {
         deleting_the_key_is_a_loss, lost_comes_before_the_next_holder, leak_leaves_it_to_the_expiry
     };
     fence { fences_grow, fences_grow_after_flushall };
-    looks {
+    inspection {
         the_record_is_the_plain_token, odd_keys_are_kept_verbatim, release_by_force_hands_on,
         holder_and_waiters_are_seen ["does not apply: there is no queue"]
     };

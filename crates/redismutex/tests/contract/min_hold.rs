@@ -1,6 +1,6 @@
 //! `min_hold`: a lock ends no sooner than this after its caller got it.
 
-use crate::face::{Setting, eventually, ms};
+use crate::any_api::{Setting, eventually, ms};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 use std::time::Instant;
 

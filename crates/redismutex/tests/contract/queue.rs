@@ -1,6 +1,6 @@
 //! Getting it, waiting for it, and in what order.
 
-use crate::face::{RENEWED_LEASE, Setting, eventually, ms};
+use crate::any_api::{RENEWED_LEASE, Setting, eventually, ms};
 use redismutex::Error;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Runtimes come and go; the mutex stays.
 
-use crate::face::{RENEWED_LEASE, ms, until_released, until_renewed};
+use crate::any_api::{RENEWED_LEASE, ms, until_released, until_renewed};
 use redismutex::RedisMutex;
 use redismutex_testkit::proxy::Direction;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, random_key};

@@ -1,6 +1,6 @@
 //! Acquiring several keys at once.
 
-use crate::face::{Setting, ms};
+use crate::any_api::{Setting, ms};
 use redismutex::Error;
 use redismutex_testkit::{LONG_LEASE, random_key};
 

@@ -1,6 +1,6 @@
 //! Semaphores and read-write locks.
 
-use crate::face::{AnyGuard, AnyMutex, RENEWED_LEASE, Setting, eventually, ms};
+use crate::any_api::{AnyGuard, AnyMutex, RENEWED_LEASE, Setting, eventually, ms};
 use redismutex::Error;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Workers that take locks in several ways, and what each of them believed.
 
-use crate::plain::Plain;
+use crate::plain_lock::Plain;
 use crate::stage::{Shard, Stage};
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex_testkit::history::{Overlap, Recorder, Report, check, deadline_ns, read};

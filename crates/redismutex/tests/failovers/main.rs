@@ -12,7 +12,7 @@ mod answered;
 mod crowd;
 #[cfg(target_os = "linux")]
 mod partitions;
-mod plain;
+mod plain_lock;
 mod planned;
 mod rules;
 mod shares;

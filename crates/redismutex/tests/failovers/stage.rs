@@ -1,7 +1,7 @@
 //! A cluster, or services with Sentinels, that fail over again and again, in every way.
 
 use crate::LEASE;
-use crate::plain::Finder;
+use crate::plain_lock::Finder;
 use redismutex_core::protocol::slot_of;
 use redismutex_testkit::cluster::Failover;
 use redismutex_testkit::{Admin, Cluster, Rng, Sentinels, Server, random_key};

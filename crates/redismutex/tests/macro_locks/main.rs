@@ -6,9 +6,9 @@
 mod blocking;
 mod keys;
 mod lease;
-mod leaving;
+mod release_on_exit;
 mod settings;
-mod shapes;
+mod signatures;
 mod wait_for_release;
 
 use redismutex::{Error, RedisMutex};

@@ -8,15 +8,15 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod bursts;
-mod counts;
+mod command_counts;
 mod credentials;
+mod dead_waiters;
 mod edges;
 mod failover;
-mod harm;
-mod late;
+mod late_requests;
 mod load;
-mod storms;
+mod random_faults;
+mod reconnect_rate;
 #[path = "../support/mod.rs"]
 mod support;
-mod survivors;
-mod vanished;
+mod vanished_host;

@@ -4,12 +4,11 @@
 #![cfg(all(feature = "blocking", feature = "tokio"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-mod busy;
+mod busy_error;
 #[cfg(feature = "tracing")]
 mod fallbacks;
-mod full;
 mod login;
-mod passing;
+mod out_of_memory;
 mod permissions;
 mod restarts;
 mod roles;
@@ -17,6 +16,7 @@ mod shares;
 mod states;
 #[path = "../support/mod.rs"]
 mod support;
+mod transient;
 #[cfg(feature = "tracing")]
 mod warnings;
 

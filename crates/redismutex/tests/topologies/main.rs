@@ -13,11 +13,11 @@ mod contention;
 mod costs;
 mod identity;
 mod managed;
-mod moving;
 mod quorum;
+mod resp_quirks;
 mod sentinel;
+mod slot_migration;
 mod votes;
-mod wire;
 
 use redismutex::blocking::{Builder, Guard, RedisMutex};
 use redismutex_core::DEFAULT_REPLY_TIMEOUT;

@@ -1,7 +1,7 @@
 //! `Guard::downgrade`.
 
 use super::connect;
-use crate::face::RENEWED_LEASE;
+use crate::any_api::RENEWED_LEASE;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Loss};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};

@@ -1,7 +1,7 @@
 //! `acquire_all`.
 
 use super::connect;
-use crate::face::RENEWED_LEASE;
+use crate::any_api::RENEWED_LEASE;
 use redismutex::{Error, Loss};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Cluster, LONG_LEASE, PATIENCE, Proxy, Server, eventually};

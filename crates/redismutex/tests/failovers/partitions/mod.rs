@@ -5,7 +5,7 @@ mod scenario;
 mod servers;
 
 use crate::crowd::{DEFAULT_BLOCK_TIME, Ends, Load, Lock, Way, probe, work};
-use crate::plain::Plain;
+use crate::plain_lock::Plain;
 use network::{Process, Side};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::history::{Event, EventKind, Overlap, check, now_ns, read};

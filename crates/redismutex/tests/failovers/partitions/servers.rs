@@ -3,7 +3,7 @@
 use super::network::Side::{Isolated, Majority};
 use super::network::{Network, Process, SENTINEL_PORT, Side};
 use super::scenario::{Action, Scenario, Timing};
-use crate::plain::{Finder, connect};
+use crate::plain_lock::{Finder, connect};
 use redismutex_testkit::history::now_ns;
 use redismutex_testkit::{Admin, Flavor, Reply, Rng, eventually};
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,6 +1,6 @@
 //! What others can see.
 
-use crate::face::{RENEWED_LEASE, Setting};
+use crate::any_api::{RENEWED_LEASE, Setting};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 
 pub(crate) async fn the_record_is_the_plain_token(setting: &Setting) {

@@ -1,6 +1,6 @@
 //! Either face behind one set of words, so that a behaviour is written once.
 
-use crate::place::{Place, Running, Seen};
+use crate::setups::{Place, Running, Seen};
 use redismutex::{Error, Fence, Inspection, RedisMutex, blocking};
 pub(crate) use redismutex_testkit::RENEWED_LEASE;
 use redismutex_testkit::{LONG_LEASE, PATIENCE};

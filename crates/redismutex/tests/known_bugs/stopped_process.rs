@@ -49,8 +49,9 @@ mod timed {
         let holders: Vec<_> = keys.iter().map(|_| std::cell::OnceCell::new()).collect();
         let mut pauses = Vec::new();
         for (key, holder) in keys.iter().zip(&holders) {
-            let holder =
-                holder.get_or_init(|| child::spawn("paused::timed::worker", key, &[("URL", &url)]));
+            let holder = holder.get_or_init(|| {
+                child::spawn("stopped_process::timed::worker", key, &[("URL", &url)])
+            });
             assert!(holder.heard("holding", PATIENCE));
             pauses.push((holder, holder.pause()));
         }

@@ -46,7 +46,7 @@ fn await_waiters(admin: &Admin, count: i64) {
 /// Queues the waiters of a process, and cuts it off without closing its connections.
 fn vanish(server: &Server, kind: &str) -> (child::Process, Proxy) {
     let proxy = Proxy::start(server.address());
-    let host = child::spawn("vanished::host", kind, &[("URL", &proxy.url())]);
+    let host = child::spawn("vanished_host::host", kind, &[("URL", &proxy.url())]);
     await_waiters(&server.admin(), WAITERS);
     proxy.blackhole(Direction::Both);
     (host, proxy)

@@ -128,7 +128,7 @@ mod renamed {
 trait Job {
     fn mutex(&self) -> &RedisMutex;
 
-    #[with_redismutex(self.mutex(), key = "job", crate = crate::shapes::renamed::lock)]
+    #[with_redismutex(self.mutex(), key = "job", crate = crate::signatures::renamed::lock)]
     async fn run(&self) -> Result<bool, Error> {
         Ok(self.mutex().holder("job").await?.is_some())
     }

@@ -7,10 +7,10 @@
 
 mod interference;
 mod leases;
-#[cfg(unix)]
-mod paused;
 mod requests;
 mod run;
+#[cfg(unix)]
+mod stopped_process;
 #[path = "../support/mod.rs"]
 mod support;
 mod waiting;

@@ -66,7 +66,8 @@ fn survivor_waits(processes: usize, waiters: usize, polls: bool) -> Duration {
     let mut dying = Vec::new();
     for number in 0..processes {
         let role = if number == 0 { "holder" } else { "waiter" };
-        let process = child::spawn("survivors::worker", role, &[("URL", &url), ("WAITERS", &many)]);
+        let process =
+            child::spawn("dead_waiters::worker", role, &[("URL", &url), ("WAITERS", &many)]);
         assert!(process.heard("there", PATIENCE));
         dying.push(process);
         queued((number + 1) * waiters, &dying);
