@@ -4,7 +4,7 @@
 
 mod any_api;
 mod bad_input;
-mod corners;
+mod client_costs;
 mod details;
 mod fence;
 mod flight;

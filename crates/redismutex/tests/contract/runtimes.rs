@@ -4,6 +4,7 @@ use crate::any_api::{RENEWED_LEASE, ms, until_released, until_renewed};
 use redismutex::RedisMutex;
 use redismutex_testkit::proxy::Direction;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, random_key};
+use std::time::Instant;
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
@@ -52,7 +53,7 @@ fn guard_is_used_in_another_runtime_than_it_began_in() {
         let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).build().unwrap();
         let (first, second) = (runtime(), runtime());
         let mut guard = first.block_on(mutex.acquire("key")).unwrap();
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         second.block_on(guard.extend(ms(50_000))).unwrap();
         second.block_on(guard.release()).unwrap();
         began.elapsed()
@@ -98,4 +99,31 @@ async fn guard_dropped_on_dead_connection_is_released_on_another() {
     proxy.close_all();
     proxy.heal();
     until_released(|| server.admin().get(&key)).await;
+}
+
+#[test]
+fn runtime_without_io_is_served_all_the_same() {
+    let server = Server::start();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    let connecting =
+        async { tokio::time::timeout(PATIENCE, RedisMutex::connect(server.url())).await };
+    let outcome = runtime.block_on(connecting);
+    assert!(matches!(outcome, Ok(Ok(_))), "{outcome:?}");
+}
+
+/// The connection was opened in a runtime that could read it.
+#[test]
+fn mutex_moves_to_a_runtime_without_io() {
+    let server = Server::start();
+    let runtime = || tokio::runtime::Builder::new_current_thread();
+    let first = runtime().enable_all().build().unwrap();
+    let mutex = first.block_on(RedisMutex::connect(server.url())).unwrap();
+    let round = async || mutex.acquire("key").await.unwrap().release().await.unwrap();
+    runtime().enable_time().build().unwrap().block_on(round());
+    runtime().build().unwrap().block_on(round());
+    drop(first);
+    let begun = Instant::now();
+    runtime().build().unwrap().block_on(round());
+    assert!(begun.elapsed() < ms(2500), "{:?}", begun.elapsed());
+    assert_eq!(server.admin().client_count(), 1, "one connection serves them all");
 }

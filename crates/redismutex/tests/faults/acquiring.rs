@@ -7,6 +7,7 @@ use redismutex::{Error, RedisMutex};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Reply};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Instant;
 
 on_both_faces! {
@@ -21,6 +22,7 @@ on_both_faces! {
     release_whose_reply_never_comes_is_not_called_a_loss
     doubled_requests_do_no_harm
     replies_byte_by_byte_are_understood
+    release_whose_reply_is_lost_until_after_the_lease_is_unknown
 }
 
 fn acquire_whose_reply_is_lost_is_granted_and_locks_nobody_out(kind: Kind) {
@@ -64,7 +66,7 @@ fn messages_do_not_keep_a_connection_whose_requests_are_stuck(kind: Kind) {
     let publisher = bench.server.admin();
     bench.admin.cmd(&["SET", "busy", "somebody", "PX", "60000"]);
     let is_over = AtomicBool::new(false);
-    std::thread::scope(|scope| {
+    thread::scope(|scope| {
         scope.spawn(|| mutex.acquire("busy").unwrap().release().unwrap());
         let channel = || {
             let channels = bench.admin.cmd(&["PUBSUB", "CHANNELS", "redismutex:*"]);
@@ -76,7 +78,7 @@ fn messages_do_not_keep_a_connection_whose_requests_are_stuck(kind: Kind) {
         scope.spawn(move || {
             while !is_over.load(Ordering::Relaxed) {
                 publisher.cmd(&["PUBLISH", &channel, "something"]);
-                std::thread::sleep(ms(50));
+                thread::sleep(ms(50));
             }
         });
         let stuck = Rule::when(acquire_requests()).first(1).then(Action::HoldRequest);
@@ -110,15 +112,15 @@ fn acquire_that_arrives_after_its_timeout_leaves_no_key(kind: Kind) {
     bench.proxy.rule(Rule::when(acquire_requests()).then(Action::HoldRequest));
     let outcome = mutex.acquire("k").map(|_| ());
     assert!(matches!(outcome, Err(Error::Unavailable { .. })), "{outcome:?}");
-    std::thread::sleep(ms(500));
+    thread::sleep(ms(500));
     bench.proxy.clear_rules();
     let late = bench.proxy.requests_matching(&acquire_requests()) + 1;
     bench.proxy.let_go();
     assert!(bench.proxy.wait_for(&acquire_requests(), late, PATIENCE), "it arrives late");
     // The server may not have executed it yet.
-    std::thread::sleep(ms(200));
+    thread::sleep(ms(200));
     assert!(bench.is_released("k"), "{}", bench.admin.pttl("k"));
-    std::thread::sleep(ms(200));
+    thread::sleep(ms(200));
     assert!(!bench.admin.exists("k"));
 }
 
@@ -248,4 +250,17 @@ fn replies_byte_by_byte_are_understood(kind: Kind) {
     guard.release().unwrap();
     waiter.end().0.unwrap().release().unwrap();
     assert!(!bench.admin.exists("k"));
+}
+
+fn release_whose_reply_is_lost_until_after_the_lease_is_unknown(kind: Kind) {
+    let bench = Bench::new(kind);
+    let mutex = bench.mutex().expiry(ms(800)).no_renewal();
+    let guard = mutex.acquire("k").unwrap();
+    let held = bench.proxy.rule(Rule::when(release_requests()).first(1).then(Action::HoldReply));
+    let releasing = thread::spawn(move || guard.release());
+    assert!(held.wait_fired(PATIENCE), "it is carried out in time");
+    thread::sleep(ms(900));
+    bench.proxy.close_all();
+    let error = releasing.join().unwrap().unwrap_err();
+    assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
 }

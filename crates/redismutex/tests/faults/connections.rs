@@ -1,12 +1,13 @@
 //! Connections that break, hang or cannot be had, and servers that forget their scripts.
 
 use crate::support::{
-    Bench, Kind, RENEWED_LEASE, acquire_requests, await_renewal, extend_requests, ms,
+    Bench, Kind, Mutex, RENEWED_LEASE, acquire_requests, await_renewal, extend_requests, ms,
     on_both_faces, release_requests, within,
 };
-use redismutex::Error;
+use redismutex::{Error, RedisMutex};
 use redismutex_testkit::proxy::{Action, Direction, Matcher, Rule};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, eventually};
+use std::error::Error as _;
 use std::thread;
 use std::time::Instant;
 
@@ -19,6 +20,8 @@ on_both_faces! {
     forgotten_scripts_are_sent_again
     guard_dropped_on_a_dead_connection_is_given_back
     guard_dropped_last_on_a_dead_connection_is_given_back
+    forgotten_connection_costs_one_attempt_at_most
+    fault_is_printed_once
 }
 
 fn waiter_whose_connection_is_killed_goes_on_waiting(kind: Kind) {
@@ -92,7 +95,7 @@ const TRIES_A_SECOND: u64 = 25;
 fn assert_few_connections(bench: &Bench) {
     // The server is so young that the outage looks like a restart, after which locks would wait.
     let url = format!("{}?after_restart=grant_at_once", bench.proxy.url());
-    let mutex = crate::support::Mutex::new(bench.kind, url).block(ms(2000));
+    let mutex = Mutex::new(bench.kind, url).block(ms(2000));
     let begun = Instant::now();
     let waiters: Vec<_> = (0..50).map(|_| mutex.acquiring("k")).collect();
     for waiter in waiters {
@@ -188,4 +191,41 @@ fn a_killed_connection_costs_no_waiter_its_grant() {
     let log = [acquire_requests(), extend_requests(), release_requests()];
     let counts = log.map(|requests| bench.proxy.requests_matching(&requests));
     assert!(counts.iter().sum::<usize>() < 12, "{counts:?}");
+}
+
+/// As by a middlebox: the connection is there, and nothing comes through.
+fn forgotten_connection_costs_one_attempt_at_most(kind: Kind) {
+    let bench = Bench::new(kind);
+    let once = bench.mutex().block(ms(0));
+    once.clone().patient().acquire("before").unwrap().release().unwrap();
+    bench.proxy.rule(Rule::when(Matcher::any()).first(1).then(Action::DropRequest));
+    drop(once.acquire("k"));
+    // One attempt on the same connection would get no answer, and fail.
+    once.acquire("other").unwrap().release().unwrap();
+}
+
+fn fault_is_printed_once(kind: Kind) {
+    let error = Mutex::new(kind, "redis://127.0.0.1:1".into()).block(ms(0)).acquire("k");
+    let error = error.err().unwrap();
+    let mut chain = error.to_string();
+    let mut cause = error.source();
+    while let Some(next) = cause {
+        chain += &format!(": {next}");
+        cause = next.source();
+    }
+    assert_eq!(chain.matches("refused").count(), 1, "{chain}");
+}
+
+/// Each attempt is given up before a connection stands, and yet one comes about.
+#[test]
+fn impatient_callers_get_a_connection_in_the_end() {
+    let bench = Bench::new(Kind::Async);
+    bench.proxy.delay_all(ms(40));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let mutex = RedisMutex::builder(bench.proxy.url()).build().unwrap();
+    let patience = ms(150);
+    let acquired = within(PATIENCE, || {
+        runtime.block_on(async { tokio::time::timeout(patience, mutex.acquire("k")).await.is_ok() })
+    });
+    assert!(acquired, "{} connections were made in vain", bench.proxy.connections());
 }

@@ -24,6 +24,8 @@ on_both_faces! {
     token_that_is_only_a_prefix_is_not_ours
     extend_whose_reply_comes_after_the_lease_proves_nothing
     renewal_whose_reply_comes_after_the_lease_proves_nothing
+    lost_comes_at_max_hold_when_the_server_is_out_of_reach
+    nothing_is_renewed_after_max_hold
 }
 
 /// Watches a guard whose lease cannot be renewed any more, while another client tries to get the
@@ -255,4 +257,33 @@ fn renewal_whose_reply_comes_after_the_lease_proves_nothing(kind: Kind) {
     assert!(guard.lost_within(PATIENCE), "by the clock, not by a reply");
     thread::sleep(ms(500));
     assert!(!guard.is_valid(), "lost is lost, whatever late replies say");
+}
+
+fn lost_comes_at_max_hold_when_the_server_is_out_of_reach(kind: Kind) {
+    let bench = Bench::new(kind);
+    let hold = ms(1200);
+    let mutex = bench.mutex().with(|it| it.with_max_hold(hold), |it| it.with_max_hold(hold));
+    let guard = mutex.acquire("k").unwrap();
+    assert!(guard.remaining() <= hold);
+    let begun = Instant::now();
+    bench.proxy.blackhole(Direction::Both);
+    assert!(guard.lost_within(PATIENCE) && !guard.is_valid());
+    assert!(begun.elapsed() < LONG_LEASE / 2, "{:?}", begun.elapsed());
+    bench.proxy.heal();
+    let error = guard.release().unwrap_err();
+    assert!(error.to_string().contains("max_hold"), "{error}");
+}
+
+fn nothing_is_renewed_after_max_hold(kind: Kind) {
+    let bench = Bench::new(kind);
+    let hold = ms(1000);
+    let mutex = bench.mutex().expiry(ms(600));
+    let mutex = mutex.with(|it| it.with_max_hold(hold), |it| it.with_max_hold(hold));
+    let guard = mutex.acquire("k").unwrap();
+    assert!(guard.lost_within(PATIENCE));
+    let before = bench.proxy.requests_matching(&renewals());
+    assert!(bench.admin.pttl("k") <= 400, "the server keeps it for longer");
+    thread::sleep(ms(700));
+    assert_eq!(bench.proxy.requests_matching(&renewals()), before);
+    assert!(matches!(guard.release(), Err(Error::Lost { .. })));
 }

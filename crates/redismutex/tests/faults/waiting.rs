@@ -19,6 +19,9 @@ on_both_faces! {
     unanswered_subscription_does_not_delay_the_end_of_a_wait
     a_waiter_whose_channel_is_taken_away_polls
     wait_tells_why_it_gets_no_answer
+    grant_record_of_another_type_harms_no_hand_off
+    waiter_that_polls_rarer_than_its_lease_gets_its_turn
+    remaining_budget_of_any_size_is_waited_for
 }
 
 fn wait_tells_why_it_gets_no_answer(kind: Kind) {
@@ -291,4 +294,57 @@ fn is_valid_is_false_after_a_stop_past_the_lease() {
     paused.resume();
     assert!(process.heard("knows", PATIENCE), "{:?}", process.said());
     guard.release().unwrap();
+}
+
+fn grant_record_of_another_type_harms_no_hand_off(kind: Kind) {
+    for command in
+        [["HSET", "redismutex:{k}:grant", "a", "b"], ["SET", "redismutex:{k}:grant", "x", "GET"]]
+    {
+        let bench = Bench::new(kind);
+        let guard = bench.direct().acquire("k").unwrap();
+        let waiters = [1, 2].map(|place| {
+            let waiter = bench.direct().acquiring("k");
+            bench.queued("k", place);
+            waiter
+        });
+        bench.admin.del("redismutex:{k}:grant");
+        bench.admin.cmd(&command);
+        let begun = Instant::now();
+        guard.release().unwrap();
+        for waiter in waiters {
+            let (guard, wait) = waiter.guard_after(begun);
+            assert!(wait < LONG_LEASE / 2 && guard.is_valid(), "{wait:?}");
+            assert!(guard.fence().is_some());
+            guard.release().unwrap();
+        }
+    }
+}
+
+fn waiter_that_polls_rarer_than_its_lease_gets_its_turn(kind: Kind) {
+    let bench = Bench::new(kind);
+    bench.admin.acl_setuser("polls", &["on", ">secret", "~*", "+@all", "resetchannels"]);
+    let url = format!("redis://polls:secret@{}/0", bench.server.address());
+    let holder = bench.direct().acquire("k").unwrap();
+    let polls = Mutex::new(kind, url).block(PATIENCE).delay(ms(1000)).expiry(ms(200));
+    let waiter = polls.acquiring("k");
+    bench.queued("k", 1);
+    let behind = bench.direct().acquiring("k");
+    bench.queued("k", 2);
+    let released = Instant::now();
+    holder.release().unwrap();
+    let (guard, wait) = waiter.guard_after(released);
+    assert!(wait < LONG_LEASE / 2, "{wait:?}");
+    let fence = guard.fence();
+    drop(guard);
+    let (next, _) = behind.guard_after(released);
+    assert!(next.fence() > fence, "it came later");
+}
+
+fn remaining_budget_of_any_size_is_waited_for(kind: Kind) {
+    let bench = Bench::new(kind);
+    let _guard = bench.direct().acquire("k").unwrap();
+    for budget in [Duration::from_nanos(1), Duration::from_micros(999), ms(3)] {
+        let outcome = bench.direct().block(budget).acquire("k").map(drop);
+        assert!(matches!(outcome, Err(Error::BlockTimeExceeded { .. })), "{budget:?}: {outcome:?}");
+    }
 }

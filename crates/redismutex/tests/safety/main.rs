@@ -11,12 +11,12 @@ mod bursts;
 mod command_counts;
 mod credentials;
 mod dead_waiters;
-mod edges;
 mod failover;
 mod late_requests;
 mod load;
 mod random_faults;
 mod reconnect_rate;
+mod runtimes;
 #[path = "../support/mod.rs"]
 mod support;
 mod vanished_host;

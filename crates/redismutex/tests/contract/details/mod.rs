@@ -6,7 +6,9 @@ mod downgrade;
 mod flight;
 mod flight_faults;
 mod label;
+mod outages;
 mod prefix;
+mod queue;
 mod several_keys;
 #[cfg(all(unix, feature = "testing"))]
 mod test_server;
