@@ -1,4 +1,4 @@
-//! What the documents name exists.
+//! Every test that the manual cites exists.
 
 #![allow(clippy::unwrap_used, reason = "a test ends where something is missing")]
 

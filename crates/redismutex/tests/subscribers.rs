@@ -1,6 +1,6 @@
-//! A subscriber of events or a recorder of numbers that is slow or panics: no lock suffers from it.
+//! A slow or panicking `tracing` subscriber or `metrics` recorder affects no lock.
 //!
-//! They are set once for the whole process, so the tests take turns at saying how they behave.
+//! Both are global to the process, so the tests run one at a time.
 
 #![cfg(all(feature = "blocking", feature = "tokio", feature = "tracing", feature = "metrics"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]

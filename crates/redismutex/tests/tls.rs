@@ -1,4 +1,4 @@
-//! Encrypted connections, with a server of its own authority.
+//! TLS connections to a server whose certificate comes from a private certificate authority.
 
 #![cfg(feature = "tls-rustls")]
 #![allow(clippy::unwrap_used, reason = "a test ends where something is missing")]

@@ -1,4 +1,4 @@
-//! What may go to another thread. This holds if it compiles; there is nothing to run.
+//! Compile-time checks that the public types and futures can be sent to other threads.
 
 #![cfg(all(feature = "blocking", feature = "tokio"))]
 #![allow(dead_code, reason = "compiling it is the test")]

@@ -1,5 +1,5 @@
-//! Who watches over a holder that cannot wake anybody: always somebody, whatever became of those
-//! before.
+//! A dead holder sends no hand-off, so one waiter must always watch for the end of its lease,
+//! whatever happened to the waiters before it.
 
 #![cfg(feature = "blocking")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]

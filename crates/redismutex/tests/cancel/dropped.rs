@@ -1,5 +1,4 @@
-//! A guard dropped wherever a value may be dropped: the key is free soon, long before the lease
-//! ends.
+//! Wherever a guard is dropped, its key is released long before the lease ends.
 
 use crate::{ms, soon};
 use redismutex::{Guard, RedisMutex};

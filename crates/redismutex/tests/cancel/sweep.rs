@@ -1,8 +1,7 @@
-//! Every operation dropped after every poll, at every moment in between, over a slow connection.
+//! Cancels each operation after each of its polls, over a slow connection.
 //!
-//! A poll is where a future can be dropped; what is on the wire by then depends on how long after
-//! it. So each case is a number of polls and a pause, and all cases run at once, each on a key of
-//! its own.
+//! What has been sent depends on the time since the last poll, so each case is a number of polls
+//! and a delay. All cases run at once, each on its own key.
 
 use crate::{left_over, ms, soon};
 use redismutex::{Error, Guard, RedisMutex};

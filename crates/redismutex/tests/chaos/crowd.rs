@@ -1,11 +1,8 @@
-//! The processes that contend, and what is done to them.
-//!
-//! Knows processes and who says that it holds. Must not decide whether that is right: the judge
-//! does.
+//! Starts the contending processes and injects the faults. `judge` checks the outcome.
 
 use crate::dice::Dice;
 use crate::judge::{Stop, Verdict};
-use crate::setups::Place;
+use crate::setups::Setup;
 use crate::{EXPIRY, FAILOVER_EXPIRY};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::child::{self, Process};
@@ -48,7 +45,7 @@ impl Disturbance {
 }
 
 pub(crate) struct Crowd {
-    place: Place,
+    setup: Setup,
     expiry: Duration,
     history: PathBuf,
     recorder: Recorder,
@@ -61,29 +58,29 @@ impl Crowd {
     pub(crate) fn new(size: usize, keys: &[&str], manner: &'static str) -> Self {
         // With `EXPIRY`, a stall could end the lease of a greedy holder, and nobody would wait.
         let expiry = if manner == "greedy" { LONG_LEASE } else { EXPIRY };
-        Self::at(Place::One(Server::start()), expiry, size, keys, manner)
+        Self::at(Setup::One(Server::start()), expiry, size, keys, manner)
     }
 
     /// On servers that fail over.
-    pub(crate) fn through_failovers(place: Place, size: usize, keys: &[&str]) -> Self {
-        Self::at(place, FAILOVER_EXPIRY, size, keys, "honest")
+    pub(crate) fn through_failovers(setup: Setup, size: usize, keys: &[&str]) -> Self {
+        Self::at(setup, FAILOVER_EXPIRY, size, keys, "honest")
     }
 
     fn at(
-        place: Place,
+        setup: Setup,
         expiry: Duration,
         size: usize,
         keys: &[&str],
         manner: &'static str,
     ) -> Self {
-        let history = place.dir().join("history");
+        let history = setup.dir().join("history");
         let recorder = Recorder::create(&history).unwrap();
         let keys = keys.iter().map(|key| key.to_string()).collect();
-        Self { place, expiry, history, recorder, size, keys, manner }
+        Self { setup, expiry, history, recorder, size, keys, manner }
     }
 
     fn watch(&self) -> RedisMutex {
-        let urls = self.place.urls();
+        let urls = self.setup.urls();
         let builder = RedisMutex::builder(&urls[0]).longest_lease(self.expiry).expiry(self.expiry);
         urls[1..].iter().fold(builder, |builder, url| builder.node(url)).connect().unwrap()
     }
@@ -127,9 +124,9 @@ impl Crowd {
     }
 
     fn member(&self, number: usize, end_ns: u64) -> Process {
-        let face = if number.is_multiple_of(2) { "async" } else { "blocking" };
+        let api = if number.is_multiple_of(2) { "async" } else { "blocking" };
         let told = [
-            ("URLS", self.place.urls().join(" ")),
+            ("URLS", self.setup.urls().join(" ")),
             ("EXPIRY_MS", self.expiry.as_millis().to_string()),
             ("KEYS", self.keys.join(",")),
             ("HISTORY", self.history.to_str().unwrap().to_owned()),
@@ -137,7 +134,7 @@ impl Crowd {
             ("MANNER", self.manner.to_owned()),
         ];
         let told: Vec<_> = told.iter().map(|(name, value)| (*name, &**value)).collect();
-        child::spawn("worker", face, &told)
+        child::spawn("worker", api, &told)
     }
 
     /// `None` where there was nobody to be disturbed.
@@ -166,16 +163,16 @@ impl Crowd {
                 return Some(Some(Stop { pid: Some(member.pid()), from_ns, until_ns: now_ns() }));
             }
             Disturbance::CutAll => {
-                for admin in self.place.admins() {
+                for admin in self.setup.admins() {
                     admin.kill_clients();
                 }
             }
             Disturbance::FlushScripts => {
-                self.place.admins().iter().for_each(Admin::script_flush);
+                self.setup.admins().iter().for_each(Admin::script_flush);
             }
             Disturbance::StrikeServer => {
                 let key = dice.pick::<String>(&self.keys).clone();
-                self.place.strike(&key, dice);
+                self.setup.strike(&key, dice);
             }
         }
         Some(None)
@@ -210,7 +207,7 @@ impl Crowd {
 
     /// When all is over, nothing is left that does not go away by itself.
     fn assert_clean(&self) {
-        for admin in self.place.primaries() {
+        for admin in self.setup.primaries() {
             let locks = || admin.keys_matching("*").into_iter().filter(|it| self.keys.contains(it));
             eventually(|| locks().next().is_none());
             for key in admin.keys_matching("*") {

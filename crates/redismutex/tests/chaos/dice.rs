@@ -1,4 +1,4 @@
-//! Numbers that differ from run to run: chaos is no chaos if it repeats itself.
+//! Random numbers with a new seed for each run, so that each run tries other faults.
 
 use redismutex_testkit::history::now_ns;
 

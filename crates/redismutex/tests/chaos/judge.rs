@@ -1,7 +1,5 @@
-//! The verdict on a history: who held when is the kit's to say, how long anybody waited is said
-//! here.
-//!
-//! Knows events and when processes were stopped. Must not know how the events came about.
+//! Checks a recorded history. The testkit finds overlapping holders, and this module measures the
+//! waits, allowing for the times at which processes were stopped.
 
 use crate::{EXPIRY, GRACE};
 use redismutex_testkit::history::{Event, EventKind, Report, check};

@@ -1,10 +1,8 @@
-//! Chaos: processes contend while holders are killed, processes stopped and connections cut, and
-//! the history that they leave behind is judged.
+//! Processes contend for locks while holders are killed, processes stopped and connections cut.
 //!
-//! Nobody is asked whether the lock worked. Each process writes down what it believed, on the one
-//! clock that they share; the judge looks for two who believed at once, for fences that do not grow
-//! and for waits that took longer than a lease and a second. The last test is a process that
-//! cheats: it shows that the judge finds what there is to be found.
+//! Each process records when its guard was valid, on a shared clock. That history must show no
+//! overlapping holders, only growing fences, and no wait longer than a lease plus `GRACE`. The last
+//! two tests run misbehaving processes, to show that the check finds them.
 //!
 //! `cargo xtask chaos --seconds N` runs the long form.
 
@@ -18,7 +16,7 @@ mod setups;
 mod workers;
 
 use crowd::{Crowd, Disturbance};
-use setups::Place;
+use setups::Setup;
 use std::time::Duration;
 
 /// How long a grant lasts.
@@ -57,7 +55,7 @@ fn seconds() -> Duration {
 #[ignore = "takes CHAOS_SECONDS, a minute unless set: cargo xtask chaos --topology NAME"]
 fn eight_processes_through_failovers() {
     let topology = std::env::var("CHAOS_TOPOLOGY").unwrap_or_else(|_| "sentinel".to_owned());
-    let crowd = Crowd::through_failovers(Place::named(&topology), 8, &["a", "b", "c"]);
+    let crowd = Crowd::through_failovers(Setup::named(&topology), 8, &["a", "b", "c"]);
     let verdict = crowd.run(seconds(), &Disturbance::WITH_FAILOVERS);
     verdict.assert_survived();
 }

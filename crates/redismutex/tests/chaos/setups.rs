@@ -1,7 +1,6 @@
-//! The servers on which they contend, and what befalls those.
+//! The servers of each topology, and the faults that are injected into them.
 //!
-//! Knows servers only. Each blow is over when this says so: all of them are up again, and the next
-//! one may come.
+//! `Setup::strike` returns once all servers are up again, so these faults never overlap.
 
 use crate::dice::Dice;
 use redismutex_testkit::cluster::Failover;
@@ -13,7 +12,7 @@ use std::time::{Duration, Instant};
 /// A majority of three servers: then no failover may give a lock two holders.
 const ACKNOWLEDGED: &str = "?acknowledged_by=1";
 
-pub(crate) enum Place {
+pub(crate) enum Setup {
     One(Server),
     Sentinel(Sentinels),
     Cluster(Cluster),
@@ -34,7 +33,7 @@ enum Blow {
     Stopped,
 }
 
-impl Place {
+impl Setup {
     /// `sentinel`, `cluster` or `quorum`.
     pub(crate) fn named(name: &str) -> Self {
         let voter = || Server::builder().persist(true).start();

@@ -1,6 +1,4 @@
-//! What each process does: takes a lock, believes in it, gives it back, over and over.
-//!
-//! Knows the lock and the recorder. Must not know the other processes, nor what is done to them.
+//! The loop of each child process: acquire, record how long the guard is valid, and release.
 
 use crate::dice::Dice;
 use crate::{EXPIRY, FAILOVER_EXPIRY};
@@ -49,9 +47,9 @@ impl Orders {
 
 /// Runs in a child process; does nothing elsewhere.
 pub(crate) fn work() {
-    let Some(face) = child::role() else { return };
+    let Some(api) = child::role() else { return };
     let orders = Orders::read();
-    match (&*orders.manner, &*face) {
+    match (&*orders.manner, &*api) {
         ("honest", "async") => in_tasks(&orders),
         ("honest", _) => in_threads(&orders),
         (cheat, _) => cheats(&orders, cheat),
@@ -61,9 +59,9 @@ pub(crate) fn work() {
 /// A mutex of either API. Connecting is left to the first acquire, which tries again: the
 /// connection may be cut under it.
 macro_rules! mutex {
-    ($face:ident, $orders:expr) => {{
+    ($api:ident, $orders:expr) => {{
         let (first, others) = $orders.urls.split_first().unwrap();
-        let builder = others.iter().fold($face::builder(first), |builder, url| builder.node(url));
+        let builder = others.iter().fold($api::builder(first), |builder, url| builder.node(url));
         let builder = builder.expiry($orders.expiry).longest_lease($orders.expiry);
         builder.block_time(PATIENCE).label(std::process::id().to_string()).build().unwrap()
     }};

@@ -1,6 +1,6 @@
-//! Either face behind one set of words, so that a behaviour is written once.
+//! Wraps the async and the blocking API in one interface, so that each test is written once.
 
-use crate::setups::{Place, Running, Seen};
+use crate::setups::{Running, Seen, Setup};
 use redismutex::{Error, Fence, Inspection, RedisMutex, blocking};
 pub(crate) use redismutex_testkit::RENEWED_LEASE;
 use redismutex_testkit::{LONG_LEASE, PATIENCE};
@@ -13,7 +13,7 @@ pub(crate) enum Kind {
     Blocking,
 }
 
-/// Where the locks are, and the face to try them through.
+/// Where the locks are, and the API to try them through.
 pub(crate) struct Setting {
     running: Arc<Running>,
     kind: Kind,
@@ -21,8 +21,8 @@ pub(crate) struct Setting {
 
 impl Setting {
     /// `None`, with a notice, if this machine has no such server.
-    pub(crate) fn on(place: Place, kind: Kind, behaviour: &str) -> Option<Self> {
-        let running = Running::at(place, behaviour)?;
+    pub(crate) fn on(setup: Setup, kind: Kind, behaviour: &str) -> Option<Self> {
+        let running = Running::at(setup, behaviour)?;
         Some(Self { running, kind })
     }
 

@@ -1,11 +1,11 @@
-//! What cannot be is said so, with the value and the remedy.
+//! Invalid keys, URLs and settings give an error that names the value and the remedy.
 
 use crate::any_api::Setting;
 use redismutex::{Error, RedisMutex};
 use redismutex_testkit::{Server, random_key};
 use std::time::Duration;
 
-pub(crate) async fn keys_that_cannot_be(setting: &Setting) {
+pub(crate) async fn invalid_keys_are_rejected(setting: &Setting) {
     let mutex = setting.mutex().await;
     let empty = mutex.acquire("").await.unwrap_err();
     assert!(
@@ -34,7 +34,7 @@ pub(crate) async fn another_type_under_the_key(setting: &Setting) {
 }
 
 #[tokio::test]
-async fn urls_and_settings_that_cannot_be() {
+async fn invalid_urls_and_settings_are_rejected() {
     for (url, remedy) in [
         ("", "redis://"),
         ("localhost", "redis://"),

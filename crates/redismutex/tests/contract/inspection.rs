@@ -1,4 +1,4 @@
-//! What others can see.
+//! A lock as other clients see it: the stored record, `inspect` and `release_by_force`.
 
 use crate::any_api::{RENEWED_LEASE, Setting};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};

@@ -1,4 +1,4 @@
-//! How long it is ours, and how we learn that it is not.
+//! Expiry, renewal, extension and release of a lease, and how a holder learns of a loss.
 
 use crate::any_api::{AnyGuard, RENEWED_LEASE, Setting, eventually, ms, until_renewed};
 use redismutex::Error;

@@ -1,4 +1,4 @@
-//! What cannot be promised, seen to happen.
+//! Demonstrates the documented limits: a failover or an eviction can give a lock two holders.
 
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, RENEWED_LEASE, Server, eventually, random_key};

@@ -1,4 +1,5 @@
-//! The contract: every behaviour written once, run on each server and through each face.
+//! The behaviour that all setups share. Each test is written once, and runs on every setup through
+//! both the async and the blocking API.
 
 #![allow(clippy::unwrap_used, reason = "a test ends where something is missing")]
 
@@ -19,21 +20,21 @@ mod several_keys;
 mod shares;
 
 use any_api::{Kind, Setting};
-use setups::Place;
+use setups::Setup;
 
-/// Makes a test of every behaviour for every place, through both APIs.
+/// Makes a test of every behaviour for every setup, through both APIs.
 ///
 /// A behaviour with a reason in brackets does not apply to a quorum, and is ignored there. The
 /// behaviours after `timed` have an expiry as their subject, so `cargo xtask stress` does not stop
 /// them.
 macro_rules! contract {
-    (@at $module:ident, $topology:ident, $place:expr; $(
+    (@at $module:ident, $topology:ident, $setup:expr; $(
         $area:ident { $($behaviours:tt)* } $(timed: { $($timed:tt)* })?;
     )+) => {
         mod $module {
-            #[allow(unused_imports, reason = "not every place has a flavour")]
-            use {crate::setups::Place, redismutex_testkit::Flavor};
-            pub(crate) const PLACE: Place = $place;
+            #[allow(unused_imports, reason = "not every setup has a flavour")]
+            use {crate::setups::Setup, redismutex_testkit::Flavor};
+            pub(crate) const SETUP: Setup = $setup;
             $(mod $area {
                 contract!(@tests $topology, $module, $area; $($behaviours)*);
                 $(mod timed {
@@ -44,7 +45,7 @@ macro_rules! contract {
     };
     (@tests $topology:ident, $module:ident, $area:ident; $($name:ident $([$why:literal])?),*) => {
         $(contract!(@test $topology $($why)?; #[test] fn $name() {
-            crate::on_each_face(crate::$module::PLACE, stringify!($name), crate::$area::$name);
+            crate::on_each_api(crate::$module::SETUP, stringify!($name), crate::$area::$name);
         });)*
     };
     (@test quorum $why:literal; $test:item) => {
@@ -54,24 +55,24 @@ macro_rules! contract {
     (@test $topology:ident $($why:literal)?; $test:item) => { $test };
     ($($areas:tt)+) => {
         // `cargo xtask test` gives this one Valkey 9.1.
-        contract!(@at one_server, single, Place::One(Flavor::Any); $($areas)+);
-        contract!(@at redis_7_0, single, Place::One(Flavor::Redis70); $($areas)+);
-        contract!(@at redis_6_2, single, Place::One(Flavor::Redis62); $($areas)+);
-        contract!(@at sentinel, replicated, Place::Sentinel; $($areas)+);
-        contract!(@at cluster, replicated, Place::Cluster; $($areas)+);
-        contract!(@at quorum_of_three, quorum, Place::Quorum { voters: 3, dead: 0 }; $($areas)+);
-        contract!(@at quorum_of_three_with_one_dead, quorum, Place::Quorum { voters: 3, dead: 1 };
+        contract!(@at one_server, single, Setup::One(Flavor::Any); $($areas)+);
+        contract!(@at redis_7_0, single, Setup::One(Flavor::Redis70); $($areas)+);
+        contract!(@at redis_6_2, single, Setup::One(Flavor::Redis62); $($areas)+);
+        contract!(@at sentinel, replicated, Setup::Sentinel; $($areas)+);
+        contract!(@at cluster, replicated, Setup::Cluster; $($areas)+);
+        contract!(@at quorum_of_three, quorum, Setup::Quorum { voters: 3, dead: 0 }; $($areas)+);
+        contract!(@at quorum_of_three_with_one_dead, quorum, Setup::Quorum { voters: 3, dead: 1 };
             $($areas)+);
-        contract!(@at quorum_of_four, quorum, Place::Quorum { voters: 4, dead: 0 }; $($areas)+);
+        contract!(@at quorum_of_four, quorum, Setup::Quorum { voters: 4, dead: 0 }; $($areas)+);
     };
 }
 
-/// Tries a behaviour through each face, on threads and a runtime of its own.
-fn on_each_face(place: Place, name: &str, behaviour: impl AsyncFn(&Setting) + Sync) {
+/// Tries a behaviour through each API, on threads and a runtime of its own.
+fn on_each_api(setup: Setup, name: &str, behaviour: impl AsyncFn(&Setting) + Sync) {
     let behaviour = &behaviour;
     std::thread::scope(|scope| {
         for kind in [Kind::Async, Kind::Blocking] {
-            let Some(setting) = Setting::on(place, kind, name) else { return };
+            let Some(setting) = Setting::on(setup, kind, name) else { return };
             let through_it = move || {
                 let mut runtime = tokio::runtime::Builder::new_multi_thread();
                 let runtime = runtime.worker_threads(2).enable_all().build().unwrap();
@@ -105,7 +106,7 @@ contract! {
         the_record_is_the_plain_token, odd_keys_are_kept_verbatim, release_by_force_hands_on,
         holder_and_waiters_are_seen ["does not apply: there is no queue"]
     };
-    bad_input { keys_that_cannot_be, another_type_under_the_key };
+    bad_input { invalid_keys_are_rejected, another_type_under_the_key };
     shares {
         only_a_quorum_refuses_shares,
         permits_never_exceed_the_limit ["does not apply: there are no shares"],

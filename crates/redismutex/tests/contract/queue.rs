@@ -1,4 +1,4 @@
-//! Getting it, waiting for it, and in what order.
+//! Mutual exclusion, `block_time`, and the order in which waiters get the lock.
 
 use crate::any_api::{RENEWED_LEASE, Setting, eventually, ms};
 use redismutex::Error;

@@ -1,4 +1,4 @@
-//! Runtimes come and go; the mutex stays.
+//! Mutexes and guards outlive the runtime that created them, and work on any executor.
 
 use crate::any_api::{RENEWED_LEASE, ms, until_released, until_renewed};
 use redismutex::RedisMutex;

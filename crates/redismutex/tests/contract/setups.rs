@@ -1,4 +1,4 @@
-//! Where the contract is tried: servers of each kind, a Sentinel's, a cluster, several that vote.
+//! The setups on which the contract runs: single servers, Sentinel, Cluster and quorums.
 
 use redismutex_testkit::{Admin, Cluster, Flavor, Reply, Sentinels, Server};
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 /// Where the locks are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Setup {
     One(Flavor),
     Sentinel,
     Cluster,
@@ -25,30 +25,30 @@ pub(crate) enum Running {
     Quorum(Vec<Server>),
 }
 
-type Started = Vec<(Place, Arc<Running>)>;
+type Started = Vec<(Setup, Arc<Running>)>;
 
 static STARTED: LazyLock<Mutex<Started>> = LazyLock::new(Mutex::default);
 
 impl Running {
-    pub(crate) fn at(place: Place, behaviour: &str) -> Option<Arc<Self>> {
-        if let Place::One(flavor) = place {
+    pub(crate) fn at(setup: Setup, behaviour: &str) -> Option<Arc<Self>> {
+        if let Setup::One(flavor) = setup {
             flavor.find_or_say(behaviour)?;
         }
         let mut started = STARTED.lock().unwrap();
-        if let Some((_, running)) = started.iter().find(|(known, _)| *known == place) {
+        if let Some((_, running)) = started.iter().find(|(known, _)| *known == setup) {
             return Some(running.clone());
         }
-        let running = Arc::new(Self::start(place));
-        started.push((place, running.clone()));
+        let running = Arc::new(Self::start(setup));
+        started.push((setup, running.clone()));
         Some(running)
     }
 
-    fn start(place: Place) -> Self {
-        match place {
-            Place::One(flavor) => Self::One(Server::builder().flavor(flavor).start()),
-            Place::Sentinel => Self::Sentinel(Sentinels::start()),
-            Place::Cluster => Self::Cluster(Cluster::start()),
-            Place::Quorum { voters, dead } => {
+    fn start(setup: Setup) -> Self {
+        match setup {
+            Setup::One(flavor) => Self::One(Server::builder().flavor(flavor).start()),
+            Setup::Sentinel => Self::Sentinel(Sentinels::start()),
+            Setup::Cluster => Self::Cluster(Cluster::start()),
+            Setup::Quorum { voters, dead } => {
                 let servers: Vec<_> = (0..voters).map(|_| Server::start()).collect();
                 servers[..dead].iter().for_each(Server::kill9);
                 Self::Quorum(servers)

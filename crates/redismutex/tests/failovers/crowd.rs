@@ -1,4 +1,4 @@
-//! Workers that take locks in several ways, and what each of them believed.
+//! Workers that take locks in several ways, and record when they considered themselves holders.
 
 use crate::plain_lock::Plain;
 use crate::stage::{Shard, Stage};

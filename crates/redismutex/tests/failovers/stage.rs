@@ -1,4 +1,4 @@
-//! A cluster, or services with Sentinels, that fail over again and again, in every way.
+//! Starts a cluster or Sentinel services, and causes each kind of failover in them.
 
 use crate::LEASE;
 use crate::plain_lock::Finder;
@@ -82,11 +82,11 @@ const SHARDS: usize = 3;
 
 /// The servers of a run: a cluster, or services with Sentinels.
 pub(crate) struct Stage {
-    place: Place,
+    setup: Setup,
     shards: Vec<Shard>,
 }
 
-enum Place {
+enum Setup {
     Cluster(Cluster),
     Services(Vec<Sentinels>),
 }
@@ -124,7 +124,7 @@ impl Stage {
             Shard { number, tag, other_tag, slots: cluster.slots_of(&cluster.servers()[number]) }
         };
         let shards = (0..SHARDS).map(shard).collect();
-        Self { place: Place::Cluster(cluster), shards }
+        Self { setup: Setup::Cluster(cluster), shards }
     }
 
     /// Three services with two replicas each.
@@ -146,30 +146,30 @@ impl Stage {
             Shard { number, tag, other_tag, slots: vec![0..=u16::MAX] }
         };
         let shards = (0..services.len()).map(shard).collect();
-        Self { place: Place::Services(services), shards }
+        Self { setup: Setup::Services(services), shards }
     }
 
     pub(crate) fn as_cluster(&self) -> &Cluster {
-        let Place::Cluster(cluster) = &self.place else { panic!("the stage has no cluster") };
+        let Setup::Cluster(cluster) = &self.setup else { panic!("the stage has no cluster") };
         cluster
     }
 
     pub(crate) fn as_service(&self) -> &Sentinels {
-        let Place::Services(services) = &self.place else { panic!("the stage has no Sentinels") };
+        let Setup::Services(services) = &self.setup else { panic!("the stage has no Sentinels") };
         &services[0]
     }
 
     pub(crate) fn name(&self) -> &'static str {
-        match self.place {
-            Place::Cluster(_) => "cluster",
-            Place::Services(_) => "Sentinel",
+        match self.setup {
+            Setup::Cluster(_) => "cluster",
+            Setup::Services(_) => "Sentinel",
         }
     }
 
     pub(crate) fn url(&self, shard: &Shard) -> String {
-        match &self.place {
-            Place::Cluster(cluster) => cluster.url(),
-            Place::Services(services) => services[shard.number].url(),
+        match &self.setup {
+            Setup::Cluster(cluster) => cluster.url(),
+            Setup::Services(services) => services[shard.number].url(),
         }
     }
 
@@ -177,31 +177,31 @@ impl Stage {
     /// others.
     pub(crate) fn url_without_history(&self, shard: &Shard) -> String {
         let url = self.url(shard).replacen("://", &format!("://{WITHOUT_INFO}"), 1);
-        match self.place {
-            Place::Cluster(_) => url,
+        match self.setup {
+            Setup::Cluster(_) => url,
             // A database of its own, without the record that others write.
-            Place::Services(_) => url.strip_suffix('0').unwrap().to_owned() + "1",
+            Setup::Services(_) => url.strip_suffix('0').unwrap().to_owned() + "1",
         }
     }
 
     pub(crate) fn dir(&self) -> &Path {
-        match &self.place {
-            Place::Cluster(cluster) => cluster.servers()[0].dir(),
-            Place::Services(services) => services[0].sentinels()[0].dir(),
+        match &self.setup {
+            Setup::Cluster(cluster) => cluster.servers()[0].dir(),
+            Setup::Services(services) => services[0].sentinels()[0].dir(),
         }
     }
 
     /// Connects to a server that clients may take for the primary.
     pub(crate) fn finder(&self, shard: &Shard) -> Finder {
-        match &self.place {
-            Place::Cluster(cluster) => {
+        match &self.setup {
+            Setup::Cluster(cluster) => {
                 let nodes: Vec<_> = cluster.servers().iter().map(Server::address).collect();
                 Arc::new(move || {
                     let mut rng = Rng::any();
                     (0..nodes.len()).find_map(|_| Admin::connect_tcp(*rng.pick(&nodes)).ok())
                 })
             }
-            Place::Services(services) => {
+            Setup::Services(services) => {
                 let sentinels = services[shard.number].sentinels();
                 let sentinels: Vec<_> = sentinels.iter().map(Server::address).collect();
                 Arc::new(move || {
@@ -221,8 +221,8 @@ impl Stage {
 
     /// Replaces the primary of a shard by a replica.
     pub(crate) fn fail_over(&self, shard: &Shard, how: How) {
-        match &self.place {
-            Place::Cluster(cluster) => {
+        match &self.setup {
+            Setup::Cluster(cluster) => {
                 let old = cluster.owner_of_key(&shard.tag);
                 let replicas: Vec<_> = cluster.shard(old).into_iter().skip(1).collect();
                 let replace = || cluster.failover(old, Failover::Takeover);
@@ -230,7 +230,7 @@ impl Stage {
                 let all = cluster.shard(new).into_iter();
                 all.filter(|it| it.port() != new.port()).for_each(|it| it.wait_until_linked(new));
             }
-            Place::Services(services) => {
+            Setup::Services(services) => {
                 let service = &services[shard.number];
                 let old = service.primary();
                 // Which replica takes over is the Sentinels' choice.

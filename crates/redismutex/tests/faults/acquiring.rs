@@ -1,7 +1,7 @@
-//! Requests for the lock, and releases of it, whose replies are lost, late, doubled or in pieces.
+//! Acquires and releases whose requests or replies are lost, late, duplicated or fragmented.
 
 use crate::support::{
-    Bench, Kind, RENEWED_LEASE, acquire_requests, ms, on_both_faces, release_requests, within,
+    Bench, Kind, RENEWED_LEASE, acquire_requests, ms, on_both_apis, release_requests, within,
 };
 use redismutex::{Error, RedisMutex};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-on_both_faces! {
+on_both_apis! {
     acquire_whose_reply_is_lost_is_granted_and_locks_nobody_out
     acquire_whose_reply_never_comes_is_granted_in_the_end
     messages_do_not_keep_a_connection_whose_requests_are_stuck

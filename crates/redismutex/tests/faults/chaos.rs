@@ -1,4 +1,4 @@
-//! Faults at random while many contend: whatever comes, a guard that says it is valid is right.
+//! Under contention and random faults, a guard that reports itself valid holds the lock.
 
 use crate::support::{Bench, Guard, Kind, Mutex, acquire_requests, extend_requests, ms};
 use redismutex::Error;

@@ -1,8 +1,8 @@
-//! Connections that break, hang or cannot be had, and servers that forget their scripts.
+//! Connections that break, hang or are refused, and servers that lose their cached scripts.
 
 use crate::support::{
     Bench, Kind, Mutex, RENEWED_LEASE, acquire_requests, await_renewal, extend_requests, ms,
-    on_both_faces, release_requests, within,
+    on_both_apis, release_requests, within,
 };
 use redismutex::{Error, RedisMutex};
 use redismutex_testkit::proxy::{Action, Direction, Matcher, Rule};
@@ -11,7 +11,7 @@ use std::error::Error as _;
 use std::thread;
 use std::time::Instant;
 
-on_both_faces! {
+on_both_apis! {
     waiter_whose_connection_is_killed_goes_on_waiting
     waiter_behind_a_black_hole_goes_on_when_it_is_gone
     waiter_behind_a_black_hole_gives_up_in_time

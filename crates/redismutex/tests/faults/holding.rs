@@ -1,7 +1,7 @@
-//! A lease that cannot be renewed, or is taken away: its holder must know first.
+//! A lease cannot be renewed, reaches `max_hold` or is taken away, and its holder is told.
 
 use crate::support::{
-    Bench, Guard, Kind, Mutex, RENEWED_LEASE, extend_requests, ms, on_both_faces, renewals,
+    Bench, Guard, Kind, Mutex, RENEWED_LEASE, extend_requests, ms, on_both_apis, renewals,
 };
 use redismutex::Error;
 use redismutex_testkit::proxy::{Action, Direction, Rule};
@@ -9,7 +9,7 @@ use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
 use std::thread;
 use std::time::{Duration, Instant};
 
-on_both_faces! {
+on_both_apis! {
     holder_whose_renewals_are_lost_knows_before_another_holds
     one_failed_renewal_is_survived
     holder_survives_a_killed_connection

@@ -1,5 +1,4 @@
-//! What the network, the server and other clients may do to a lock, and what it must come to all
-//! the same.
+//! How locks behave under faults of the network, the server and other clients.
 //!
 //! Order and bounds are asserted, not times: the machine may be busy.
 

@@ -1,7 +1,7 @@
-//! Waiters that die, that cannot be told, or that stand behind holders of another kind.
+//! Waiters that die, get no hand-off message, or wait behind another library's lock.
 
 use crate::support::{
-    Bench, Kind, Mutex, RENEWED_LEASE, acquire_requests, await_renewal, ms, on_both_faces,
+    Bench, Kind, Mutex, RENEWED_LEASE, acquire_requests, await_renewal, ms, on_both_apis,
     release_requests, within,
 };
 use redismutex::{Error, RedisMutex};
@@ -10,7 +10,7 @@ use redismutex_testkit::{LONG_LEASE, PATIENCE, child, eventually};
 use std::thread;
 use std::time::{Duration, Instant};
 
-on_both_faces! {
+on_both_apis! {
     waiter_without_messages_gets_the_lock_when_the_lease_ends
     release_by_an_old_client_is_noticed_long_before_its_expiry
     old_and_new_clients_exclude_each_other

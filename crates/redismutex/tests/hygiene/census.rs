@@ -1,6 +1,4 @@
-//! Counting what a process and its server have.
-//!
-//! Knows the system's books and the server's. Must not know what was done in between.
+//! Counts the resources that this process and its server have in use.
 
 use redismutex_testkit::Admin;
 use std::fs;

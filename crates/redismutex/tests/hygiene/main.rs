@@ -1,5 +1,4 @@
-//! After thousands of locks everything is as it was: keys, queues, connections, threads,
-//! descriptors, memory.
+//! Thousands of locks leak no keys, queues, connections, threads, descriptors or memory.
 //!
 //! What is counted here belongs to the whole process, so the tests take turns.
 

@@ -1,12 +1,12 @@
-//! What others may do to the key while we hold it.
+//! Other clients tamper with the key of a held lock.
 
-use crate::support::{Bench, Kind, RENEWED_LEASE, ms, on_both_faces};
+use crate::support::{Bench, Kind, RENEWED_LEASE, ms, on_both_apis};
 use redismutex::Error;
 use redismutex_testkit::{PATIENCE, eventually};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-on_both_faces! {
+on_both_apis! {
     foreign_changes_of_the_key_are_noticed_and_not_undone
     what_leaves_the_key_ours_is_no_loss
     fences_grow_over_everything_that_can_be_deleted

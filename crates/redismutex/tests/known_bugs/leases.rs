@@ -1,7 +1,7 @@
 //! How long a lease lasts, to the millisecond, and what it takes to keep it.
 
 use crate::support::{
-    Bench, Kind, Mutex, RENEWED_LEASE, await_renewal, extend_requests, ms, on_both_faces, renewals,
+    Bench, Kind, Mutex, RENEWED_LEASE, await_renewal, extend_requests, ms, on_both_apis, renewals,
     within,
 };
 use redismutex::{Error, RedisMutex, blocking};
@@ -10,7 +10,7 @@ use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually, random_key};
 use std::thread;
 use std::time::{Duration, Instant};
 
-on_both_faces! {
+on_both_apis! {
     the_defaults_are_five_seconds_and_seven
     a_lease_is_kept_to_the_millisecond
     no_expiry_makes_a_key_that_lives_for_ever

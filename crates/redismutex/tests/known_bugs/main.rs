@@ -1,6 +1,6 @@
-//! Bugs that other locks have had, and that no other test here would see: one test for each.
+//! Regression tests for bugs of other lock libraries that no other suite would catch.
 //!
-//! Which bug each stands for is said in `docs/project/faults.md`.
+//! `docs/project/faults.md` names the bug behind each test.
 
 #![cfg(all(feature = "blocking", feature = "tokio"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]

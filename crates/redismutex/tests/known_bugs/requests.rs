@@ -2,15 +2,14 @@
 //! without.
 
 use crate::support::{
-    Bench, Kind, Mutex, RENEWED_LEASE, acquire_requests, ms, on_both_faces, release_requests,
-    within,
+    Bench, Kind, Mutex, RENEWED_LEASE, acquire_requests, ms, on_both_apis, release_requests, within,
 };
 use redismutex_testkit::proxy::Matcher;
 use redismutex_testkit::{PATIENCE, Server, eventually};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-on_both_faces! {
+on_both_apis! {
     one_request_takes_it_and_one_gives_it_back
     a_hand_over_takes_a_few_requests_however_many_wait
     a_slow_network_is_not_added_to_block_time_again_and_again

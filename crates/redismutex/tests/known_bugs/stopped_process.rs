@@ -1,4 +1,4 @@
-//! A process that is stopped past its lease takes no further step when it goes on.
+//! A process that is stopped until its lease has expired does no more work when it resumes.
 
 mod timed {
     use redismutex::{Error, Lease, RedisMutex};

@@ -1,12 +1,12 @@
-//! Waiters that could be forgotten.
+//! Situations in which a waiter could miss its turn.
 
-use crate::support::{Bench, Kind, Mutex, RENEWED_LEASE, ms, on_both_faces};
+use crate::support::{Bench, Kind, Mutex, RENEWED_LEASE, ms, on_both_apis};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-on_both_faces! {
+on_both_apis! {
     a_release_while_the_subscription_is_on_its_way_is_not_missed
     a_doubled_push_is_one_grant
     channels_that_are_taken_away_leave_nobody_waiting

@@ -1,4 +1,4 @@
-//! `with`: runs under the lock, or not at all; says which of two errors is which.
+//! `with` runs the work only under the lock, and keeps the work's errors apart from the lock's.
 
 use crate::support::{RENEWED_LEASE, ms};
 use redismutex::{Error, RedisMutex, blocking};

@@ -1,4 +1,4 @@
-//! The same on functions that are not async.
+//! `#[with_redismutex]` on functions that are not async.
 
 use crate::{AppError, Bench};
 use redismutex::blocking::RedisMutex;

@@ -1,4 +1,4 @@
-//! Which key is taken: exactly the one that stands there.
+//! The attribute locks exactly the key that it is given.
 
 use crate::Bench;
 use redismutex::{Error, RedisMutex, with_redismutex};

@@ -1,4 +1,4 @@
-//! However the body is left, the lock has been given back by the time the function returns.
+//! However the body exits, the lock is released before the function returns.
 
 use crate::{AppError, Bench};
 use redismutex::{Error, RedisMutex, blocking, with_redismutex};

@@ -1,4 +1,4 @@
-//! The functions that it works on: mostly, that they compile and mean what they meant before.
+//! Functions with all kinds of signatures compile with the attribute, and keep their meaning.
 
 use crate::{AppError, Bench};
 use redismutex::{Error, RedisMutex, with_redismutex};

@@ -1,9 +1,7 @@
-//! Hosts that all want to do the same run in each period, while some are killed and the server is
-//! restarted.
+//! Several hosts compete for each period's run, while some are killed and the server restarts.
 //!
-//! Each says what it was told. Judged is what they say: no period has two runs, and no host was
-//! told of a run that nobody did, except while one was killed or the server was away: then it may
-//! have begun and not spoken.
+//! Each host reports its outcomes. No period may have two runs. A run that a host was told of must
+//! have been reported too, unless a host was killed or the server was down at that time.
 
 use super::support::ms;
 use redismutex::Once;

@@ -68,7 +68,7 @@ fn second_host_learns_who_had_the_turn_on_every_server() {
 }
 
 #[tokio::test]
-async fn async_face_runs_once_and_tells_the_next_time() {
+async fn async_api_runs_once_and_tells_the_next_time() {
     let server = Server::start();
     let mutex = redismutex::RedisMutex::builder(server.url())
         .expiry(LONG_LEASE)

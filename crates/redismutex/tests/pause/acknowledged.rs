@@ -1,4 +1,4 @@
-//! Leases that count only once replicas have them.
+//! `acknowledged_by`: a lease counts only once replicas have acknowledged it.
 
 use crate::TryUntilAnswered;
 use redismutex::blocking::{Builder, RedisMutex};

@@ -1,6 +1,6 @@
 //! Failovers of a shard that forget the last grants.
 
-use crate::{Place, living_keep_their_locks};
+use crate::{Setup, living_keep_their_locks};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
@@ -19,19 +19,19 @@ fn connect(cluster: &Cluster) -> RedisMutex {
 fn shard_that_forgot_holders_grants_no_free_lock() {
     let cluster = Cluster::builder().replicas(1).start();
     let [old, sound, ..] = cluster.servers() else { panic!("three primaries") };
-    let place = Place {
+    let setup = Setup {
         mutex: connect(&cluster),
         other: connect(&cluster),
         lease: LEASE,
         keys: std::array::from_fn(|_| cluster.key_at(old)),
     };
-    living_keep_their_locks(&place, |grant| {
+    living_keep_their_locks(&setup, |grant| {
         cluster.fall_behind(old);
         grant();
         old.kill9();
         let new = cluster.failover(old, Failover::Takeover);
         let begun = Instant::now();
-        place.other.acquire(cluster.key_at(sound)).unwrap().release().unwrap();
+        setup.other.acquire(cluster.key_at(sound)).unwrap().release().unwrap();
         assert!(begun.elapsed() < LEASE * 2 / 3, "the other shards have forgotten nothing");
         new
     });

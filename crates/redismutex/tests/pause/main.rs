@@ -1,5 +1,5 @@
-//! A server that may have forgotten grants begins no new belief, and lets the living holders keep
-//! theirs.
+//! The failover pause: a server that may have lost grants makes no new ones for a time, while live
+//! holders keep their locks.
 
 #![cfg(feature = "blocking")]
 #![allow(clippy::unwrap_used, reason = "a test ends where something is missing")]
@@ -53,7 +53,7 @@ fn connect_impatient(url: impl Into<String>) -> RedisMutex {
 }
 
 /// A primary that is about to die, and two clients.
-struct Place {
+struct Setup {
     mutex: RedisMutex,
     other: RedisMutex,
     /// Longer than the failover takes: holders have to reach the new primary within it.
@@ -66,8 +66,8 @@ struct Place {
 /// P15 and P16 where nobody acknowledges: the living keep their locks, and nobody gets what may
 /// still be held. `dies`: the primary dies with the grants that it makes meanwhile, and another one
 /// takes over.
-fn living_keep_their_locks<'a>(place: &Place, dies: impl FnOnce(&mut dyn FnMut()) -> &'a Server) {
-    let Place { mutex, other, lease, keys: [before, held, orphan, free] } = place;
+fn living_keep_their_locks<'a>(setup: &Setup, dies: impl FnOnce(&mut dyn FnMut()) -> &'a Server) {
+    let Setup { mutex, other, lease, keys: [before, held, orphan, free] } = setup;
     // The era record is there before anything is forgotten.
     mutex.acquire(before).unwrap().release().unwrap();
     let (mut guard, mut orphaned) = (None, None);

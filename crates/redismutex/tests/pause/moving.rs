@@ -87,7 +87,7 @@ fn lock_that_the_source_of_a_move_forgot_is_not_granted() {
 
 /// The record that tells whether the source pauses has left it.
 #[test]
-fn slot_that_speaks_for_its_server_waits_for_its_move() {
+fn home_slot_grants_no_lock_until_its_move_ends() {
     let cluster = Cluster::start();
     let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
     let mutex = connect(&cluster);

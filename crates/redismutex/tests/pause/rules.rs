@@ -110,7 +110,7 @@ fn promoted_server_pauses_though_its_record_had() {
     let (after, pause_ms) = checks_era(new, LONGEST, &before);
     assert!(after != before && pause_ms > 500_000, "{pause_ms}");
     assert!(left(&acquire(new, "c")) > 500_000);
-    // No belief begins, also not for the token that an old record names.
+    // Nothing is granted, not even to the token that an old record names.
     new.admin().cmd(&["SET", "key", "c", "PX", "600000"]);
     assert!(left(&acquire(new, "c")) > 500_000);
     new.admin().del("key");

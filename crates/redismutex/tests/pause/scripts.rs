@@ -1,4 +1,4 @@
-//! The scripts of servers that may have forgotten grants, asked of real servers word by word.
+//! Helpers that call the failover scripts directly on real servers, with explicit arguments.
 
 use redismutex_core::Fence;
 use redismutex_core::protocol::failover::{

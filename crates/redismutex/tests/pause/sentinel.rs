@@ -1,6 +1,6 @@
 //! Failovers under Sentinels that forget the last grants.
 
-use crate::{Place, living_keep_their_locks};
+use crate::{Setup, living_keep_their_locks};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Sentinels, Server, eventually};
@@ -28,13 +28,13 @@ fn dies_with_the_last_grants<'a>(sentinels: &'a Sentinels, grant: &mut dyn FnMut
 #[test]
 fn forgotten_holders_are_alone_until_they_release() {
     let sentinels = Sentinels::start();
-    let place = Place {
+    let setup = Setup {
         mutex: connect(&sentinels),
         other: connect(&sentinels),
         lease: LEASE,
         keys: ["before", "held", "orphan", "free"].map(str::to_owned),
     };
-    living_keep_their_locks(&place, |grant| dies_with_the_last_grants(&sentinels, grant));
+    living_keep_their_locks(&setup, |grant| dies_with_the_last_grants(&sentinels, grant));
 }
 
 #[test]

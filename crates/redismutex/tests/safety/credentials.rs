@@ -1,5 +1,4 @@
-//! Connecting has limits of its own: a callback that hangs holds up the connection that needs it,
-//! and no other.
+//! Credential callbacks that hang, fail or panic affect only the connection that needs them.
 
 use crate::support::{RENEWED_LEASE, acquire_requests, await_renewal, ms, renewals};
 use redismutex::{Error, RedisMutex};

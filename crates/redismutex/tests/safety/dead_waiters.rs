@@ -1,13 +1,12 @@
-//! Processes die with the lock and with many waiters: those that live have it about one lease
-//! later.
+//! The holder and many waiters die, and a surviving waiter gets the lock about one lease later.
 
-use crate::support::{Bench, Kind, Mutex, ms, on_both_faces, within};
+use crate::support::{Bench, Kind, Mutex, ms, on_both_apis, within};
 use redismutex::{Error, RedisMutex};
 use redismutex_core::protocol::waiter_entry;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child};
 use std::time::{Duration, Instant};
 
-on_both_faces! {
+on_both_apis! {
     standby_is_not_held_up_by_dead_ones_before_it
     shortened_lease_is_told_to_the_first_waiter
     lease_that_is_shortened_and_lengthened_is_waited_for

@@ -1,16 +1,15 @@
-//! One address, and another server behind it: after a failover, and where two servers answer in
-//! turn.
+//! The server behind an address changes: after a failover, or because two servers answer in turn.
 //!
-//! Several mutexes in one process are several processes to the server: each has a channel of its
-//! own.
+//! Each mutex has its own channel, so several mutexes in one process stand in for several
+//! processes.
 
-use crate::support::{Kind, Mutex, RENEWED_LEASE, Turns, ms, on_both_faces, within};
+use crate::support::{Kind, Mutex, RENEWED_LEASE, Turns, ms, on_both_apis, within};
 use redismutex_testkit::server::Profile;
 use redismutex_testkit::{PATIENCE, Proxy, Server, eventually};
 use std::sync::Arc;
 use std::time::Instant;
 
-on_both_faces! {
+on_both_apis! {
     planned_failover_grants_one_waiter_at_a_time
     waiters_at_a_demoted_server_come_over_in_time
     lease_is_renewed_at_the_new_primary

@@ -1,5 +1,5 @@
-//! Requests that arrive late, after their senders gave them up: no guard believes more than they
-//! leave.
+//! Requests reach the server after their senders gave up. No guard may then report more time than
+//! its key has left.
 
 use crate::support::{RENEWED_LEASE, acquire_requests, extend_requests, ms, within};
 use redismutex::{Guard, RedisMutex};
@@ -63,7 +63,7 @@ fn hold_next(late: &Late, matcher: Matcher) -> redismutex_testkit::proxy::RuleHa
 }
 
 #[test]
-fn cancelled_extension_that_arrives_late_cuts_no_belief() {
+fn cancelled_extension_that_arrives_late_leaves_the_guard_accurate() {
     let late = Late::new();
     runtime().block_on(async {
         let mutex = late.mutex(ms(50_000)).with_renew(false);
@@ -99,7 +99,7 @@ fn extension_finds_another_connection_in_time() {
 }
 
 #[test]
-fn extensions_that_overtake_each_other_cut_no_belief() {
+fn extensions_that_overtake_each_other_leave_the_guard_accurate() {
     let late = Late::new();
     runtime().block_on(async {
         let mut guard = late.mutex(ms(6000)).acquire("k").await.unwrap();

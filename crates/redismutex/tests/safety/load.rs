@@ -1,7 +1,7 @@
-//! Renewals go first and wait for nobody: not for a late release, not for a slow network, not for
-//! each other.
+//! Renewals are not delayed by a late release, a slow network or other renewals, and a long queue
+//! does not slow a hand-off.
 
-use crate::support::{Bench, Kind, RENEWED_LEASE, ms, on_both_faces, release_requests};
+use crate::support::{Bench, Kind, RENEWED_LEASE, ms, on_both_apis, release_requests};
 use redismutex::{RedisMutex, blocking};
 use redismutex_testkit::proxy::{Action, Rule};
 use redismutex_testkit::server::Profile;
@@ -10,7 +10,7 @@ use std::time::Instant;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-on_both_faces! {
+on_both_apis! {
     dropped_guard_costs_no_other_lease
     lease_of_a_few_round_trips_costs_no_connections
 }

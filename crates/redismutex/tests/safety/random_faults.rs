@@ -1,6 +1,5 @@
-//! Chance against the one promise: late and lost packets, cancelled calls of every kind, servers
-//! that stand still. No two guards are valid at the same moment, whatever the server allows its
-//! users.
+//! No two guards are valid at once under random faults: late and lost packets, cancelled calls and
+//! frozen servers. This also holds where the server denies messages, companion keys or scripts.
 
 use crate::support::ms;
 use redismutex::{Guard, RedisMutex};
@@ -18,12 +17,12 @@ const LEAST_HELD: usize = 4;
 
 /// How long the attack goes on; longer by hand, to search.
 fn attack_lasts() -> Duration {
-    let asked = std::env::var("REDISMUTEX_HARM_SECONDS").ok();
+    let asked = std::env::var("REDISMUTEX_RANDOM_FAULTS_SECONDS").ok();
     Duration::from_secs(asked.and_then(|it| it.parse().ok()).unwrap_or(2))
 }
 
 fn seed() -> u64 {
-    let asked = std::env::var("REDISMUTEX_HARM_SEED").ok();
+    let asked = std::env::var("REDISMUTEX_RANDOM_FAULTS_SEED").ok();
     asked.and_then(|it| it.parse().ok()).unwrap_or_else(|| u64::from(std::process::id()))
 }
 

@@ -1,13 +1,14 @@
-//! Servers that refuse, close or keep silent: they see few connections, however many wait.
+//! A server that refuses, closes or ignores connections gets few new ones, however many callers
+//! wait.
 
-use crate::support::{Bench, Guard, Kind, Mutex, Turns, ms, on_both_faces};
+use crate::support::{Bench, Guard, Kind, Mutex, Turns, ms, on_both_apis};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Proxy, Server, eventually};
 use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-on_both_faces! {
+on_both_apis! {
     server_in_trouble_sees_five_connections_a_second
     replica_sees_five_connections_a_second
     many_mutexes_of_a_process_make_five_connections_a_second

@@ -1,12 +1,12 @@
-//! We are the user that the URL names, or nobody.
+//! A client logs in as the user in its URL or fails. It never falls back to another user.
 
-use crate::support::{self, Bench, Kind, on_both_faces};
+use crate::support::{self, Bench, Kind, on_both_apis};
 use redismutex::Error;
 use redismutex_testkit::{RENEWED_LEASE, eventually, next_renewal};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-on_both_faces! {
+on_both_apis! {
     user_without_password_is_not_the_default_user
     user_without_password_logs_in_where_none_is_needed
     user_in_the_parameters_is_the_one_who_logs_in

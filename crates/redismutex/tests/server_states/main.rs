@@ -1,5 +1,5 @@
-//! States in which a server refuses some or all of what a lock needs: the error says what to do
-//! about it, and where the state passes, so does the trouble.
+//! Server states that refuse some or all commands of a lock. The error names the remedy, and locks
+//! work again once the state ends.
 
 #![cfg(all(feature = "blocking", feature = "tokio"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]

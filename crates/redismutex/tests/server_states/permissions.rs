@@ -1,6 +1,6 @@
-//! What a user may not do, and keys that hold something else.
+//! Users with restricted ACLs, and keys that hold values of another type.
 
-use crate::support::{Bench, Kind, Mutex, ms, on_both_faces};
+use crate::support::{Bench, Kind, Mutex, ms, on_both_apis};
 use redismutex::Error;
 use redismutex_testkit::{
     BEYOND_PATIENCE, Flavor, LONG_LEASE, PATIENCE, RENEWED_LEASE, Server, eventually, next_renewal,
@@ -8,7 +8,7 @@ use redismutex_testkit::{
 use std::thread;
 use std::time::Instant;
 
-on_both_faces! {
+on_both_apis! {
     without_scripts_valkey_locks_all_the_same
     without_scripts_a_lock_survives_new_connections
     without_scripts_and_without_a_safe_release_nothing_is_taken

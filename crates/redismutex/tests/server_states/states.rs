@@ -1,4 +1,4 @@
-//! How a server is brought into each state that passes, and out of it.
+//! Puts a server into each transient state, and takes it out again.
 
 use crate::support::{Bench, Kind};
 use redismutex_testkit::{Admin, Server, eventually};

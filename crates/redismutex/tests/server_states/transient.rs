@@ -1,7 +1,8 @@
-//! States that pass: who waits for longer than they last never sees them.
+//! Transient server states, such as `BUSY`: a caller that waits longer than they last gets no
+//! error.
 
 use crate::states::State;
-use crate::support::{Bench, Kind, ms, on_both, on_both_faces};
+use crate::support::{Bench, Kind, ms, on_both, on_both_apis};
 use redismutex::Error;
 use redismutex_testkit::{BEYOND_PATIENCE, PATIENCE, RENEWED_LEASE, eventually, next_renewal};
 use std::thread;
@@ -44,7 +45,7 @@ in_each_state! {
     busy: Busy
 }
 
-on_both_faces! {
+on_both_apis! {
     too_many_clients_pass
     memory_is_needed_for_no_renewal_and_no_hand_off
 }

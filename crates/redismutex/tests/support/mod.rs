@@ -1,4 +1,4 @@
-//! Both APIs of the library behind one, so that what is promised of both is tested once.
+//! Shared helpers: one interface to the async and the blocking API, and a server behind a proxy.
 
 #![allow(dead_code, unused_macros, unused_imports, reason = "no test program uses all of it")]
 
@@ -337,21 +337,21 @@ fn is_renewal(args: &[Vec<u8>]) -> bool {
 pub(crate) fn on_both(test: fn(Kind)) {
     thread::scope(|scope| {
         let run = |kind| {
-            let builder = thread::Builder::new().name(format!("{kind:?} face"));
+            let builder = thread::Builder::new().name(format!("{kind:?} API"));
             builder.spawn_scoped(scope, move || test(kind)).unwrap()
         };
-        let faces = [Kind::Async, Kind::Blocking].map(run);
-        let failed = faces.map(|face| face.join().is_err());
+        let apis = [Kind::Async, Kind::Blocking].map(run);
+        let failed = apis.map(|api| api.join().is_err());
         assert_eq!(failed, [false; 2], "[async, blocking]: see above");
     });
 }
 
 /// Makes tests, for both APIs, of functions that take a [`Kind`].
-macro_rules! on_both_faces {
+macro_rules! on_both_apis {
     ($($name:ident)*) => {
-        mod on_both_faces {
+        mod on_both_apis {
             $(#[test] fn $name() { crate::support::on_both(super::$name); })*
         }
     };
 }
-pub(crate) use on_both_faces;
+pub(crate) use on_both_apis;

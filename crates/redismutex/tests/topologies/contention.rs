@@ -1,4 +1,4 @@
-//! What a lock costs that many want: requests, and the time until the next one has it.
+//! Measures a contended lock: the requests for each grant, and the time between two holders.
 
 use crate::ms;
 use redismutex::RedisMutex;

@@ -47,8 +47,8 @@ impl Tried {
     /// The median of the ratios between this place and `other`, lock by lock. Times drift with the
     /// scheduler, so only neighbours are compared.
     fn ratios_to(&self, other: &Self) -> [f64; 2] {
-        [0, 1].map(|face| {
-            let pairs = self.times[face].iter().zip(&other.times[face]);
+        [0, 1].map(|api| {
+            let pairs = self.times[api].iter().zip(&other.times[api]);
             median(pairs.map(|(own, other)| own.div_duration_f64(*other)))
         })
     }

@@ -1,5 +1,5 @@
-//! Addresses that Sentinels or a cluster announce, and that lead to another server than they mean.
-//! A proxy stands for the address, and is turned to its next owner.
+//! Sentinels or a cluster announce an address that now leads to a different server. A proxy plays
+//! the address, and the test redirects it.
 
 use crate::{builder, connect, ms};
 use redismutex::Error;

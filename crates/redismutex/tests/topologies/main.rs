@@ -1,7 +1,6 @@
-//! What happens to locks when servers go, come back, or pass their locks on: Sentinel, Cluster,
-//! several that vote.
+//! Locks under Sentinel, in a cluster and on a quorum, while servers fail, return or move slots.
 //!
-//! What every place does with locks while nothing fails is in `tests/contract`.
+//! `tests/contract` covers each topology while nothing fails.
 
 #![cfg(all(feature = "tokio", feature = "blocking"))]
 #![allow(clippy::unwrap_used, reason = "a test ends where something is missing")]

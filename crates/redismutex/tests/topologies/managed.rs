@@ -1,4 +1,4 @@
-//! Managed servers and proxies, which keep commands from their users.
+//! Managed servers and proxies that disable some commands.
 
 use crate::{builder, ms};
 use redismutex::Error;

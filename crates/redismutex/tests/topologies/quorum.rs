@@ -1,4 +1,4 @@
-//! Several servers that vote: how long callers wait for them, and who gets a free lock.
+//! A quorum of servers: how long callers wait for them, and who gets a free lock.
 
 use crate::contention::{calls_of, scripts_run};
 use crate::{builder, ms};

@@ -1,4 +1,4 @@
-//! The votes that several servers give, lose and get back.
+//! How a holder gains, loses and regains the votes of a quorum's servers.
 
 use crate::quorum::{start, urls};
 use crate::{Waiter, builder, connect, hand_on, ms};

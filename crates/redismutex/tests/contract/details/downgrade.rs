@@ -1,4 +1,4 @@
-//! `Guard::downgrade`.
+//! `Guard::downgrade`, which turns an exclusive lock into a shared one.
 
 use super::connect;
 use crate::any_api::RENEWED_LEASE;

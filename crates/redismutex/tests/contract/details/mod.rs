@@ -1,4 +1,4 @@
-//! Details of shares, several keys and single flight that need servers of their own.
+//! Tests that start their own servers, and so do not run on every setup.
 
 #![cfg(feature = "blocking")]
 

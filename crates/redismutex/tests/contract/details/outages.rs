@@ -25,7 +25,7 @@ fn a_renewed_lock_is_given_back_after_an_outage() {
 }
 
 #[tokio::test]
-async fn a_look_at_a_silent_server_ends_without_any_acquire_before() {
+async fn holder_times_out_at_a_silent_server_before_any_acquire() {
     let server = Server::start();
     let mutex = RedisMutex::connect(server.url()).await.unwrap();
     let paused = server.pause();

@@ -1,4 +1,4 @@
-//! `acquire_all`.
+//! `acquire_all`, which locks several keys at once.
 
 use super::connect;
 use crate::any_api::RENEWED_LEASE;
