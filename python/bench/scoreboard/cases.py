@@ -19,7 +19,7 @@ from typing import NamedTuple, Optional
 import redis
 from proxy import Proxy
 
-from conftest import Server
+from support.servers import Server
 
 KEY = "scoreboard"
 #: Seconds of slack for a process to wake up on a busy machine.

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import Optional
 
-from conftest import free_port
+from support.servers import free_port
 
 
 class Proxy:

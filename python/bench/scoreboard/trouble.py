@@ -12,9 +12,9 @@ import cases
 import redis
 from cases import Outcome, Testbed
 
-from conftest import eventually, free_port, server_binary
-from test_tls import Encrypted
-from test_topologies import knows
+from support.servers import free_port, knows, server_binary
+from support.tls import Encrypted
+from support.waiting import eventually
 
 
 def slow_link(testbed: Testbed) -> Outcome:

@@ -11,9 +11,11 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import eventually, free_port, run_script, unix_only
 from redismutex import Lock, MutexConfigError, RedisMutex, aio
-from test_topologies import cluster, port_of  # noqa: F401 (fixture)
+from support.host import unix_only
+from support.processes import run_script
+from support.servers import free_port, port_of
+from support.waiting import eventually
 
 HOUR = 3600
 
@@ -134,7 +136,7 @@ def test_later_change_of_the_sentinels_is_noticed(key):
     assert f":{port}/" in Lock(client, key)._mutex._binding.server["url"]
 
 
-def test_cluster_client_may_change_or_be_collected(cluster, key):  # noqa: F811
+def test_cluster_client_may_change_or_be_collected(cluster, key):
     client = redis.RedisCluster("127.0.0.1", port_of(cluster))
     first = RedisMutex(client)._binding
     assert use(client, key) == "native" and RedisMutex(client, expiry=9)._binding is first

@@ -9,9 +9,10 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import PATIENCE, PATIENT, Server, eventually_async
 from redismutex import RedisMutex, aio
 from redismutex._transport import event_loop
+from support.servers import Server
+from support.waiting import PATIENCE, PATIENT, eventually_async
 
 
 class Provider(redis.CredentialProvider):

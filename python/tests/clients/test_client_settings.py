@@ -8,10 +8,11 @@ from redis.backoff import NoBackoff
 from redis.maint_notifications import MaintenanceState
 from redis.retry import Retry
 
-from conftest import PATIENCE, PATIENT, free_port, unix_only
 from redismutex import MutexError, MutexUnavailableError, RedisMutex
 from redismutex._redis_py import detection
-from test_topologies import sentinel  # noqa: F401 (fixture)
+from support.host import unix_only
+from support.servers import free_port
+from support.waiting import PATIENCE, PATIENT
 
 pytestmark = pytest.mark.filterwarnings("ignore:MultiDBClient is an experimental")
 
@@ -90,7 +91,7 @@ def test_multi_db_client_gets_one_warning_about_a_switch(server, own_server, cap
 @unix_only
 @pytest.mark.parametrize("is_shared", [False, True])
 @pytest.mark.parametrize("user", ["", "app"])
-def test_login_of_freds_url_is_offered_to_sentinels_that_ask(sentinel, key, is_shared, user):  # noqa: F811
+def test_login_of_freds_url_is_offered_to_sentinels_that_ask(sentinel, key, is_shared, user):
     port, primary = sentinel
     for server in [primary, redis.Redis("127.0.0.1", port)][: 1 + is_shared]:
         for name in "app", "default":

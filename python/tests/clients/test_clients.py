@@ -31,13 +31,11 @@ from kombu.transport.redis import PrefixedStrictRedis
 from opentelemetry.instrumentation.redis import RedisInstrumentor
 from werkzeug.local import LocalProxy
 
-from conftest import LONG_LEASE, PATIENCE, PATIENT, Server, eventually, leftovers, run_program
-from redismutex import (
-    MutexConfigError,
-    MutexLockError,
-    RedisMutex,
-    aio,
-)
+from redismutex import MutexConfigError, MutexLockError, RedisMutex, aio
+from support.locks import leftovers
+from support.processes import run_program
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, eventually
 
 
 def excludes(client: Any, written: bytes, key: str, conn: redis.StrictRedis) -> RedisMutex:

@@ -16,10 +16,12 @@ import redis.asyncio
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from conftest import LIMITS, LONG_LEASE, PATIENCE, PATIENT, Server, eventually, eventually_async, leftovers, queued
 from redismutex import RedisMutex, aio
 from redismutex._transport.client.aio import TaskWaiter
 from redismutex._transport.client.waiters import ThreadWaiter
+from support.locks import leftovers, queued
+from support.servers import Server
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT, eventually, eventually_async
 
 THREADS = 20
 

@@ -7,8 +7,8 @@ import logging
 import pytest
 import redis
 
-from conftest import PATIENT
 from redismutex import MutexError, RedisMutex
+from support.waiting import PATIENT
 
 
 def failing(server, error, times):

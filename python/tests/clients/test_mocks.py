@@ -13,8 +13,10 @@ import redis
 import redis.asyncio
 import wrapt
 
-from conftest import LONG_LEASE, PATIENT, Server, run_program
 from redismutex import MutexLockError, MutexUnavailableError, RedisMutex, aio
+from support.processes import run_program
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENT
 
 
 def test_mock_of_set_decides_who_has_the_lock(server: Server, conn: redis.StrictRedis, key: str) -> None:

@@ -14,22 +14,12 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import (
-    LIMITS,
-    LONG_LEASE,
-    PATIENCE,
-    PATIENT,
-    Stopwatch,
-    eventually,
-    eventually_async,
-    leftovers,
-    queued,
-    requests,
-    run_script,
-    unix_only,
-)
 from redismutex import RedisMutex, aio
-from surroundings import PATCH
+from support.host import unix_only
+from support.locks import leftovers, queued, requests
+from support.processes import run_script
+from support.runtimes import PATCH
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT, Stopwatch, eventually, eventually_async
 
 
 class Subclassed(redis.StrictRedis):

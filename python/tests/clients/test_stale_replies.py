@@ -10,8 +10,8 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import LONG_LEASE, eventually
 from redismutex import MutexError, RedisMutex, aio
+from support.waiting import LONG_LEASE, eventually
 
 SETTINGS = {"transport": "client", "expiry": LONG_LEASE, "blocking": False}
 

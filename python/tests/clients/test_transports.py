@@ -18,62 +18,12 @@ import valkey.asyncio
 from redis.backoff import ConstantBackoff, NoBackoff
 from redis.retry import Retry
 
-from conftest import (
-    LONG_LEASE,
-    PATIENCE,
-    PATIENT,
-    SHORT_LEASE,
-    Server,
-    eventually_async,
-    leftovers,
-    renewed,
-    run_script,
-    unix_only,
-)
-from redismutex import (
-    BlockTimeExceedError,
-    LockLost,
-    MutexConfigError,
-    MutexUnavailableError,
-    RedisMutex,
-    aio,
-    with_redismutex,
-)
-
-
-def works(mutex: RedisMutex, conn: Any, key: str) -> None:
-    """Exclusion, waiting, renewal and loss through this mutex."""
-    mutex.delay, mutex.block_time, mutex.expiry = 0.05, PATIENCE, LONG_LEASE
-    with mutex.acquire_lock(key):
-        assert conn.exists(key)
-        assert mutex.try_acquire(key) is None
-        thread = threading.Thread(target=lambda: mutex.acquire(key).release())
-        thread.start()
-        time.sleep(0.15)
-        mutex.extend(600)
-        assert conn.pttl(key) > 500_000
-        assert thread.is_alive()
-    thread.join(PATIENCE)
-    assert not thread.is_alive()
-    with mutex.acquire_all([f"{key}:2", key]):
-        assert conn.exists(key) and conn.exists(f"{key}:2")
-    guard = mutex.acquire(key)
-    holder = mutex.holder(key)
-    assert holder is not None
-    assert holder.value == guard.value
-    conn.delete(key)
-    with pytest.raises(LockLost):
-        guard.extend(5)
-    guard = mutex.acquire(key)
-    conn.delete(key)
-    with pytest.raises(LockLost):
-        guard.release()
-    mutex.block_time = 0.2
-    conn.set(key, "somebody", ex=LONG_LEASE)
-    with pytest.raises(BlockTimeExceedError):
-        mutex.acquire_lock(key)
-    assert mutex.release_by_force(key) is True
-    assert leftovers(conn, key) == []
+from redismutex import LockLost, MutexConfigError, MutexUnavailableError, RedisMutex, aio, with_redismutex
+from support.host import unix_only
+from support.locks import renewed, works
+from support.processes import run_script
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually_async
 
 
 @unix_only

@@ -10,11 +10,12 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import PATIENT, Server
 from redismutex import MutexConfigError, MutexUnavailableError, RedisMutex, _core, aio
 from redismutex._transport.client.blocking import drive
 from redismutex._transport.client.commands import Dialect
 from redismutex._types import NativeSettings, ShareOptions
+from support.servers import Server
+from support.waiting import PATIENT
 
 TOKEN = "ours"
 SETTINGS: NativeSettings = {

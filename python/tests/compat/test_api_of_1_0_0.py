@@ -11,11 +11,12 @@ from typing import Any
 import pytest
 import redis
 
-from conftest import LONG_LEASE, PATIENCE, PATIENT, has_lease, leftovers
 from redismutex import RedisMutex
 from redismutex.decorators import with_redismutex
 from redismutex.errors import BlockTimeExceedError, MutexLockError, MutexUnlockError
 from redismutex.mutex import DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY
+from support.locks import has_lease, leftovers
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT
 
 
 @pytest.fixture

@@ -13,8 +13,10 @@ from pathlib import PurePosixPath
 import pytest
 import redis
 
-from conftest import PATIENT, ROOT, eventually, leftovers, unix_only
 from redismutex import HeldMutex, MutexLockError, MutexUnlockError, RedisMutex, aio, local, with_redismutex
+from support.host import ROOT, unix_only
+from support.locks import leftovers
+from support.waiting import PATIENT, eventually
 
 
 @pytest.fixture

@@ -8,7 +8,9 @@ import sys
 import pytest
 import redis
 
-from conftest import LIMITS, LONG_LEASE, PATIENCE, PATIENT, Server, leftovers
+from support.locks import leftovers
+from support.servers import Server
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT
 
 # What an old process does: SET NX EX until it is granted, then GET, compare and DEL.
 OLD = (

@@ -9,8 +9,12 @@ import sys
 import pytest
 import redis
 
-from conftest import LIMITS, Server, leftovers, run_program, unix_only
-from surroundings import PATCH, SPAWN
+from support.host import unix_only
+from support.locks import leftovers
+from support.processes import run_program
+from support.runtimes import PATCH, SPAWN
+from support.servers import Server
+from support.waiting import LIMITS
 
 EXAMPLES = [
     """

@@ -7,7 +7,7 @@ import pkgutil
 import sys
 
 import redismutex
-from conftest import ROOT
+from support.host import ROOT
 
 PROTOCOLS = {"__call__", "__enter__", "__exit__", "__aenter__", "__aexit__", "__await__", "__bool__"}
 REQUIRES = " requires "

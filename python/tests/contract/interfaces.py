@@ -4,7 +4,6 @@ They are coroutines so that one text serves threads and asyncio. With threads th
 """
 
 import asyncio
-import inspect
 import subprocess
 import threading
 from functools import partial
@@ -12,15 +11,12 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import redismutex
-from conftest import LONG_LEASE, PATIENCE, run_program
+from support.processes import run_program
+from support.waiting import LONG_LEASE, PATIENCE, done
 
 
 class Busy(Exception):
     """Stands for the results by which an interface says that the lock is busy."""
-
-
-async def done(outcome):
-    return await outcome if inspect.isawaitable(outcome) else outcome
 
 
 def finish(coroutine):

@@ -9,9 +9,11 @@ from urllib.parse import urlencode
 
 import pytest
 
-from conftest import PATIENCE, ROOT, eventually, free_port, run_program
-from test_tls import Encrypted, listens
-from test_topologies import follows, port_of
+from support.host import ROOT
+from support.processes import run_program
+from support.servers import follows, free_port, listens, port_of
+from support.tls import Encrypted
+from support.waiting import PATIENCE, eventually
 
 HOST = "127.0.0.1"
 PATIENT = f"socket_timeout={PATIENCE}"

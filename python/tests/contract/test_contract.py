@@ -17,12 +17,12 @@ import redis
 import redis.asyncio
 
 import redismutex
-from conftest import LONG_LEASE, PATIENCE, ROOT, end_other_tasks, eventually, unix_only
 from contract.interfaces import COMMANDS, PYTHON, Busy, Caller, done, finish
 from contract.setups import SETUPS
 from redismutex import BlockTimeExceedError, MutexConfigError, MutexLockError, MutexUnavailableError, aio
-from relay import Relay
-from test_topologies import cluster, sentinel  # noqa: F401 (fixtures)
+from support.host import ROOT, unix_only
+from support.relay import Relay
+from support.waiting import LONG_LEASE, PATIENCE, end_other_tasks, eventually
 
 pytestmark = unix_only
 

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 import pytest
 import redis
 
-from conftest import LONG_LEASE, PATIENCE, SHORT_LEASE, Server, eventually
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE, eventually
 
 WORKER = """
 import os, sys

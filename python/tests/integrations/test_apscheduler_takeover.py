@@ -14,9 +14,11 @@ from apscheduler.jobstores.redis import RedisJobStore
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.schedulers.background import BackgroundScheduler
 
-from conftest import LONG_LEASE, PATIENCE, eventually, free_port, queued
 from redismutex import RedisMutex
 from redismutex.apscheduler import start_in_one_process
+from support.locks import queued
+from support.servers import free_port
+from support.waiting import LONG_LEASE, PATIENCE, eventually
 
 RUNS = []
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import importlib.metadata
 
-from conftest import run_script
+from support.processes import run_script
 
 
 def test_module_imports_or_names_the_supported_version():

@@ -14,9 +14,10 @@ import celery
 import pytest
 import redis
 
-from conftest import PATIENCE, PATIENT, Server, eventually
 from redismutex import MutexConfigError, MutexLockError, MutexUnavailableError, RedisMutex
 from redismutex.celery import MutexTask
+from support.servers import Server
+from support.waiting import PATIENCE, PATIENT, eventually
 
 JOBS = """
 import os, signal, time

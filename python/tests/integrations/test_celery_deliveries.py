@@ -13,11 +13,11 @@ import celery
 import pytest
 from celery.exceptions import Ignore
 
-from celery_worker import Worker
-from conftest import LIMITS, LONG_LEASE, PATIENCE, PATIENT, eventually
-from latency import LatencyProxy
 from redismutex import MutexConfigError, RedisMutex
 from redismutex.celery import MutexTask
+from support.celery_worker import Worker
+from support.relay import Relay
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT, eventually
 
 TASKS = (
     LIMITS
@@ -114,7 +114,7 @@ def waits_with_a_permit(self, name):
 
 @pytest.fixture(scope="module")
 def worker(server, tmp_path_factory):
-    with LatencyProxy(server.port) as proxy:
+    with Relay(server.port, round_trip=0.04) as proxy:
         with Worker(tmp_path_factory.mktemp("celery"), TASKS, server.port, proxy.url, processes=2) as worker:
             yield worker
 

@@ -9,10 +9,11 @@ import time
 
 import pytest
 
-from celery_worker import Worker
-from conftest import LONG_LEASE, eventually, queued, requests
 from redismutex import RedisMutex
-from test_documents import example
+from support.celery_worker import Worker
+from support.documents import example
+from support.locks import queued, requests
+from support.waiting import LONG_LEASE, eventually
 
 TASKS = int(os.environ.get("REDISMUTEX_TEST_JOBS", "12"))
 KILLED = TASKS // 3

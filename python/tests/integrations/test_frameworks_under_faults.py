@@ -15,9 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from celery_worker import Worker
-from conftest import LIMITS, eventually
-from latency import LatencyProxy
+from support.celery_worker import Worker
+from support.relay import Relay
+from support.waiting import LIMITS, eventually
 
 JOBS = int(os.environ.get("REDISMUTEX_TEST_JOBS", "20"))
 pytestmark = pytest.mark.timeout(300 + JOBS)
@@ -88,7 +88,7 @@ def test_each_celery_task_runs_to_its_end_once(own_server, tmp_path):
         return not conn.exists(worker.queue, "unacked")
 
     with (
-        LatencyProxy(server.port) as proxy,
+        Relay(server.port, round_trip=0.04) as proxy,
         Worker(tmp_path, TASKS, server.port, proxy.url, 2 * IN_FLIGHT) as worker,
     ):
         with ThreadPoolExecutor(IN_FLIGHT) as drivers:
@@ -136,7 +136,7 @@ SECONDS_BETWEEN_JOBS = 0.05
 def test_each_fire_time_runs_once_unless_its_leader_is_killed(own_server, store):
     server = own_server()
     conn = server.client()
-    with LatencyProxy(server.port) as proxy, contextlib.ExitStack() as stack:
+    with Relay(server.port, round_trip=0.04) as proxy, contextlib.ExitStack() as stack:
         processes = {}
         for index in range(KILLS + 1):
             adds = store == "memory" or index == 0

@@ -12,9 +12,9 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
-from conftest import LIMITS, PATIENCE, eventually, free_port
-from test_greenlets import end
-from test_topologies import sentinel, sentinel_failover  # noqa: F401 (fixtures)
+from support.processes import end
+from support.servers import free_port
+from support.waiting import LIMITS, PATIENCE, eventually
 
 WEB = (
     LIMITS
@@ -67,7 +67,7 @@ def answers(url):
         return False
 
 
-def test_gevent_workers_keep_the_contract(sentinel_failover, quiet_server, tmp_path):  # noqa: F811
+def test_gevent_workers_keep_the_contract(sentinel_failover, quiet_server, tmp_path):
     """One server with --preload and one without share a lock. The first worker of each blocks its
     hub for three leases, while workers that are forked later serve requests through a failover."""
     (locks, fail_over), witness = sentinel_failover, quiet_server.client()

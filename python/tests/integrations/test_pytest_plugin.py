@@ -5,7 +5,8 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from conftest import LIMITS, run_program
+from support.processes import run_program
+from support.waiting import LIMITS
 
 TESTS = (
     LIMITS

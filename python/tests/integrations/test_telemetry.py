@@ -15,9 +15,10 @@ from celery import Celery
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
-from conftest import LONG_LEASE, PATIENT, Server, eventually
 from redismutex import BlockTimeExceedError, LockLost, RedisMutex, _log, aio, telemetry
 from redismutex.celery import MutexTask
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENT, eventually
 
 Read = Callable[[str], Any]
 

@@ -15,20 +15,11 @@ import valkey
 from redis.exceptions import LockError, LockNotOwnedError
 
 import redismutex
-from conftest import (
-    LONG_LEASE,
-    PATIENCE,
-    SHORT_LEASE,
-    eventually,
-    eventually_async,
-    has_lease,
-    leftovers,
-    queued,
-    requests,
-    run_script,
-    unix_only,
-)
 from redismutex import Lock, MutexConfigError, MutexLockError, RedisMutex, aio
+from support.host import unix_only
+from support.locks import has_lease, leftovers, queued, requests
+from support.processes import run_script
+from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE, eventually, eventually_async
 
 HOUR = 3600
 

@@ -15,9 +15,10 @@ import redis.lock
 import valkey
 from redis.exceptions import LockNotOwnedError
 
-from conftest import PATIENCE, SHORT_LEASE, eventually, eventually_async, has_lease, leftovers, queued
 from redismutex import Lock, MutexConfigError, MutexPausedError, RedisMutex, aio
 from redismutex.guard import Holding
+from support.locks import has_lease, leftovers, queued
+from support.waiting import PATIENCE, SHORT_LEASE, eventually, eventually_async
 
 HOUR = 3600
 # Like the script of celery-redbeat, this one replaces the time whatever `replace_ttl` says.

@@ -8,9 +8,8 @@ import pytest
 import redis.asyncio
 from redis.exceptions import LockNotOwnedError
 
-from conftest import PATIENCE, end_other_tasks, eventually_async
-from contract.interfaces import done
 from redismutex import Lock, aio
+from support.waiting import PATIENCE, done, end_other_tasks, eventually_async
 
 HOUR = 3600
 

@@ -7,8 +7,8 @@ import time
 import pytest
 import redis.asyncio
 
-from conftest import LONG_LEASE, PATIENCE, eventually
 from redismutex import BlockTimeExceedError, MutexLockError, RedisMutex, aio
+from support.waiting import LONG_LEASE, PATIENCE, eventually
 
 CALLS = {
     "acquire": lambda mutex, key: mutex.acquire(key),

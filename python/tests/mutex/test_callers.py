@@ -8,9 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis.asyncio
 
-from conftest import LONG_LEASE, PATIENCE, eventually, run_script
 from redismutex import BlockTimeExceedError, MutexLockError, RedisMutex, aio
-from test_django import Project
+from support.django_project import Project
+from support.processes import run_script
+from support.waiting import LONG_LEASE, PATIENCE, eventually
 
 SETTINGS = {"reentrant": True, "expiry": LONG_LEASE}
 

@@ -9,9 +9,11 @@ from contextlib import contextmanager
 import pytest
 import redis.asyncio
 
-from conftest import PATIENT, requests, unix_only
 from redismutex import Lock, RedisMutex, aio
-from test_topologies import cluster, port_of, sentinel  # noqa: F401
+from support.host import unix_only
+from support.locks import requests
+from support.servers import port_of
+from support.waiting import PATIENT
 
 HOUR = 3600
 

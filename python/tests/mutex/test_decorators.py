@@ -19,8 +19,9 @@ from django.conf import settings
 from django.http import FileResponse, HttpResponse, StreamingHttpResponse
 from werkzeug.local import LocalProxy
 
-from conftest import PATIENCE, PATIENT, Server
 from redismutex import RedisMutex, with_redismutex
+from support.servers import Server
+from support.waiting import PATIENCE, PATIENT
 
 if not settings.configured:
     settings.configure(DEFAULT_CHARSET="utf-8")

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from conftest import LONG_LEASE, PATIENCE, PATIENT
 from redismutex import MutexError, MutexLockError, MutexUnlockError, RedisMutex, aio
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT
 
 
 @pytest.mark.parametrize("call_has_ended", [False, True])

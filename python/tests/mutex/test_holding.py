@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 import redis
 
-from conftest import LONG_LEASE, PATIENCE, PATIENT, eventually, has_lease, leftovers, requests
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -23,6 +22,8 @@ from redismutex import (
     RedisMutex,
     with_redismutex,
 )
+from support.locks import has_lease, leftovers, requests
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, eventually
 
 
 class Body(BaseException):

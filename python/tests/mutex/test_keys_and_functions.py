@@ -12,7 +12,6 @@ import pytest
 import redis
 
 import redismutex
-from conftest import LONG_LEASE, PATIENCE, PATIENT, eventually, has_lease, leftovers, requests
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -24,6 +23,8 @@ from redismutex import (
     RedisMutex,
     with_redismutex,
 )
+from support.locks import has_lease, leftovers, requests
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, eventually
 
 
 @pytest.mark.parametrize("expiry", [59.5, timedelta(seconds=59, milliseconds=500)])

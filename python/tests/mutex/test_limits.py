@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from conftest import PATIENT
 from redismutex import MutexConfigError, MutexError, RedisMutex, aio
+from support.waiting import PATIENT
 
 LONGEST_KEY = 512 * 1024
 

@@ -14,9 +14,10 @@ import pytest
 from freezegun import freeze_time
 
 import redismutex
-from conftest import PATIENT, run_script
 from redismutex import MutexConfigError, MutexError, MutexUnavailableError, RedisMutex, local
 from redismutex._core import PrivateServer
+from support.processes import run_script
+from support.waiting import PATIENT
 
 # Elsewhere nobody can tell where a process works.
 linux = pytest.mark.skipif(not Path("/proc/self/cwd").exists(), reason="needs /proc")

@@ -11,8 +11,10 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import LONG_LEASE, PATIENCE, SHORT_LEASE, Server, eventually, eventually_async, queued, renewed
 from redismutex import LockLost, RedisMutex, aio
+from support.locks import queued, renewed
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE, eventually, eventually_async
 
 
 def lines(caplog: pytest.LogCaptureFixture) -> list[tuple[str, str]]:

@@ -8,9 +8,13 @@ import httpx
 import pytest
 import redis
 
-from conftest import PATIENCE, eventually, free_port, queued, requests, run_program, unix_only
 from redismutex import Lock, RedisMutex
-from relay import Relay
+from support.host import unix_only
+from support.locks import queued, requests
+from support.processes import run_program
+from support.relay import Relay
+from support.servers import free_port
+from support.waiting import PATIENCE, eventually
 
 
 def record_ttl(conn, key):

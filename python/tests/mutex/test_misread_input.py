@@ -9,7 +9,6 @@ import uuid
 import celery
 import pytest
 
-from conftest import LONG_LEASE, run_script
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -23,7 +22,9 @@ from redismutex import (
 )
 from redismutex.celery import MutexTask
 from redismutex.django import with_cache_lock
-from test_django import Project
+from support.django_project import Project
+from support.processes import run_script
+from support.waiting import LONG_LEASE
 
 
 def user_warnings(caught):

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 import trio
 
-from conftest import PATIENT, leftovers, unix_only
 from redismutex import LockLost, RedisMutex, aio, with_redismutex
+from support.host import unix_only
+from support.locks import leftovers
+from support.waiting import PATIENT
 
 
 @pytest.mark.parametrize("kind", [RedisMutex, aio.RedisMutex])

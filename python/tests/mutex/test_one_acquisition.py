@@ -17,8 +17,10 @@ import httpx
 import pytest
 import redis
 
-from conftest import LONG_LEASE, PATIENCE, PATIENT, Server, eventually, leftovers
 from redismutex import HeldMutex, LockLost, MutexLockError, MutexUnlockError, RedisMutex, aio
+from support.locks import leftovers
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, eventually
 
 
 def test_exit_stacks_release_their_own_lock(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:

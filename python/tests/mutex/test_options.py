@@ -17,21 +17,6 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import (
-    LIMITS,
-    LONG_LEASE,
-    PATIENCE,
-    PATIENT,
-    SHORT_LEASE,
-    Server,
-    Stopwatch,
-    eventually,
-    has_lease,
-    leftovers,
-    renewed,
-    requests,
-    run_script,
-)
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -41,6 +26,10 @@ from redismutex import (
     RedisMutex,
     aio,
 )
+from support.locks import has_lease, leftovers, renewed, requests
+from support.processes import run_script
+from support.servers import Server
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, Stopwatch, eventually
 
 # --- for one call
 

@@ -9,8 +9,9 @@ import threading
 import pytest
 import redis
 
-from conftest import LONG_LEASE, PATIENT, leftovers
 from redismutex import BlockTimeExceedError, Lock, MutexLockError, RedisMutex, aio, with_redismutex
+from support.locks import leftovers
+from support.waiting import LONG_LEASE, PATIENT
 
 
 def test_recursive_function_fails_at_once(conn, key, transport):

@@ -13,7 +13,6 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import LIMITS, PATIENCE, PATIENT, eventually, leftovers, run_script, unix_only
 from redismutex import (
     LockLost,
     MutexConfigError,
@@ -23,6 +22,10 @@ from redismutex import (
     aio,
     with_redismutex,
 )
+from support.host import unix_only
+from support.locks import leftovers
+from support.processes import run_script
+from support.waiting import LIMITS, PATIENCE, PATIENT, eventually
 
 SETTINGS = {"reentrant": True, **PATIENT}
 

@@ -5,8 +5,8 @@ import traceback
 import pytest
 import redis
 
-from conftest import PATIENT
 from redismutex import MutexError, RedisMutex, aio
+from support.waiting import PATIENT
 
 PASSWORD = "S3cret"
 TEXTS = [

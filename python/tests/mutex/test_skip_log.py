@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 
-from conftest import LONG_LEASE, PATIENT
 from redismutex import RedisMutex, once, with_redismutex
+from support.waiting import LONG_LEASE, PATIENT
 
 
 def work():

@@ -2,8 +2,9 @@
 
 import uuid
 
-from conftest import run_script, unix_only
 from redismutex import RedisMutex
+from support.host import unix_only
+from support.processes import run_script
 
 
 def test_token_is_a_version_4_uuid(server):

@@ -1,43 +1,24 @@
 """`wait_for_release=False`: a lock costs one round trip."""
 
 import asyncio
-import contextlib
-import threading
 
 import pytest
 
-import latency
-from conftest import LIMITS, PATIENT, eventually, run_script, unix_only
 from redismutex import LockLost, MutexConfigError, RedisMutex, aio
 from redismutex.decorators import with_redismutex
+from support.host import unix_only
+from support.processes import run_script
+from support.relay import Relay
+from support.waiting import LIMITS, PATIENT, eventually
 
 SETTINGS = {**PATIENT, "wait_for_release": False}
 
 
 @pytest.fixture
-def replies():
-    """An event that lets the replies of `proxy` through while it is set."""
-    replies = threading.Event()
-    replies.set()
-    yield replies
-    replies.set()
-
-
-@pytest.fixture
-def proxy(server, replies, monkeypatch):
+def proxy(server):
     # The server must know the scripts of shares, or their release would have to be sent again.
     RedisMutex(server.url, shared=True, **PATIENT).acquire("wait_for_release").release()
-
-    def send(chunks, target):
-        with contextlib.suppress(OSError):
-            is_to_client = target.getpeername()[1] != server.port
-            for _, data in iter(chunks.get, None):
-                if is_to_client:
-                    replies.wait()
-                target.sendall(data)
-
-    monkeypatch.setattr(latency, "send", send)
-    with latency.LatencyProxy(server.port) as proxy:
+    with Relay(server.port) as proxy:
         yield proxy
 
 
@@ -50,23 +31,23 @@ def proxy(server, replies, monkeypatch):
         lambda mutex, key: mutex.acquire_all([key, f"{key}:2"]),
     ],
 )
-def test_a_release_returns_while_its_reply_is_held_back(proxy, replies, conn, key, acquire):
+def test_a_release_returns_while_its_reply_is_held_back(proxy, conn, key, acquire):
     def released():
         return not conn.exists(key, f"{key}:2")
 
     async def main():
         held = await acquire(aio.RedisMutex(proxy.url, **SETTINGS), key)
-        replies.clear()
+        proxy.replies_pass.clear()
         await held.release()
         eventually(released)
-        replies.set()
+        proxy.replies_pass.set()
 
     held = acquire(RedisMutex(proxy.url, **SETTINGS), key)
-    replies.clear()
+    proxy.replies_pass.clear()
     # A release that waited would raise after two seconds.
     held.release()
     eventually(released)
-    replies.set()
+    proxy.replies_pass.set()
     asyncio.run(main())
 
 

@@ -11,9 +11,10 @@ import redis.asyncio
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from conftest import LONG_LEASE, PATIENCE, eventually, eventually_async, leftovers, queued
 from redismutex import BlockTimeExceedError, MutexConfigError, MutexUnavailableError, RedisMutex, aio, single_flight
 from redismutex._mutex import lockless
+from support.locks import leftovers, queued
+from support.waiting import LONG_LEASE, PATIENCE, eventually, eventually_async
 
 # A call that waits for the server, or for a lease, takes longer than a test waits.
 LONG = {"expiry": LONG_LEASE, "block_time": LONG_LEASE}

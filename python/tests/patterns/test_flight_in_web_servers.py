@@ -22,8 +22,11 @@ from urllib.parse import urlencode
 
 import pytest
 
-from conftest import HERE, LONG_LEASE, PATIENCE, eventually, free_port, queued, unix_only
-from web_app import COMPUTATION_SECONDS
+from support.host import ROOT, unix_only
+from support.locks import queued
+from support.servers import free_port
+from support.waiting import LONG_LEASE, PATIENCE, eventually
+from support.web_app import COMPUTATION_SECONDS
 
 pytestmark = unix_only
 
@@ -35,8 +38,9 @@ RECOVERY_SECONDS = DEFAULT_LEASE + 2 * COMPUTATION_SECONDS
 WORKERS = 4
 # Both servers would replace a worker that stalls. A thread waits on after its request's deadline.
 SERVERS = {
-    "uvicorn": f"--factory web_app:asynchronous --port {{port}} --timeout-worker-healthcheck {PATIENCE}",
-    "gunicorn": "web_app:threaded() -b 127.0.0.1:{port} -k gthread --threads 200 --timeout 0 --no-control-socket",
+    "uvicorn": f"--factory support.web_app:asynchronous --port {{port}} --timeout-worker-healthcheck {PATIENCE}",
+    "gunicorn": "support.web_app:threaded() -b 127.0.0.1:{port} -k gthread --threads 200 "
+    "--timeout 0 --no-control-socket",
 }
 
 
@@ -52,7 +56,7 @@ class Service:
         self.name, self.place, self.port = name, place, free_port()
         command = [sys.executable, "-m", name, *SERVERS[name].format(port=self.port).split()]
         command += ["--workers", str(WORKERS), "--log-level", "warning"]
-        path = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(HERE)]))
+        path = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(ROOT / "python/tests")]))
         environment = {**os.environ, "PYTHONPATH": path, "REDIS_URL": redis_url}
         self._process = subprocess.Popen(command, cwd=place, env=environment, start_new_session=True)
         self._clients = ThreadPoolExecutor(1000)

@@ -1,5 +1,7 @@
 """`lead` and `next_holder`, for threads and for asyncio."""
 
+# ruff: noqa: F811
+
 from __future__ import annotations
 
 import asyncio
@@ -9,45 +11,19 @@ import sys
 import threading
 import time
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import pytest
-import redis
-import redis.asyncio
 
-from conftest import (
-    LONG_LEASE,
-    PATIENCE,
-    Server,
-    end_other_tasks,
-    eventually,
-    eventually_async,
-    leftovers,
-    queued,
-    run_script,
-    unix_only,
-)
-from redismutex import MutexLockError, MutexUnavailableError, RedisMutex, aio
-from test_topologies import sentinel, sentinel_failover  # noqa: F401
-
-# `lead` and `repeat` must wait although these settings say not to.
-IMPATIENT: dict[str, Any] = {"blocking": False, "block_time": 0, "delay": 0.05, "expiry": LONG_LEASE}
-
-
-@pytest.fixture
-def mutex(conn: redis.StrictRedis, transport: Any) -> RedisMutex:
-    return RedisMutex(conn, transport=transport, **IMPATIENT)
-
-
-@pytest.fixture
-async def aio_mutex(server: Server, transport: Any) -> AsyncIterator[aio.RedisMutex]:
-    client = redis.asyncio.from_url(server.url)
-    yield aio.RedisMutex(client, transport=transport, **IMPATIENT)
-    await end_other_tasks()
-    await client.aclose()
+from redismutex import MutexLockError, MutexUnavailableError, RedisMutex
+from support.host import unix_only
+from support.impatient import IMPATIENT, aio_mutex, mutex  # noqa: F401 (fixtures)
+from support.locks import leftovers, queued
+from support.processes import run_script
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENCE, eventually, eventually_async
 
 
 def test_standby_takes_over_and_returns_the_value(mutex, conn, key):

@@ -11,7 +11,10 @@ import time
 import httpx
 import pytest
 
-from conftest import PATIENCE, ROOT, eventually, free_port, run_script, unix_only
+from support.host import ROOT, unix_only
+from support.processes import run_script
+from support.servers import free_port
+from support.waiting import PATIENCE, eventually
 
 COMMANDS = {
     "fastapi_leader": "uvicorn fastapi_leader:app --workers 3 --timeout-worker-healthcheck 60 --port {}",

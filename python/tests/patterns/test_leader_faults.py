@@ -16,11 +16,11 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import LONG_LEASE, PATIENCE, SHORT_LEASE, end_other_tasks, eventually, eventually_async, unix_only
 from redismutex import MutexConfigError, MutexUnavailableError, RedisMutex, aio
 from redismutex._runtime.scheduler import Scheduler
 from redismutex._runtime.wait_log import WaitLog
-from test_tls import encrypted  # noqa: F401 (fixture)
+from support.host import unix_only
+from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE, end_other_tasks, eventually, eventually_async
 
 YEARS = 9 * 365 * 86400
 
@@ -71,7 +71,7 @@ def test_signal_at_the_start_of_a_wait_does_not_silence_later_waits(key, caplog)
     log.end(key, has_failed=True)
 
 
-def test_untrusted_certificate_is_logged(encrypted, key, caplog):  # noqa: F811
+def test_untrusted_certificate_is_logged(encrypted, key, caplog):
     mutex = RedisMutex(encrypted.client(**encrypted.files("ssl_ca_certs")))
     with background(lambda stop: WAITS["lead"](mutex, key, stop)):
         eventually(lambda: logged(caplog, "certificate"))

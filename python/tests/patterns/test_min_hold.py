@@ -6,8 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis.asyncio
 
-from conftest import LONG_LEASE, PATIENT, eventually, requests
 from redismutex import BlockTimeExceedError, MutexConfigError, RedisMutex, aio, with_redismutex
+from support.locks import requests
+from support.waiting import LONG_LEASE, PATIENT, eventually
 
 HOUR = 3600
 

@@ -16,8 +16,11 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import LIMITS, PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, leftovers, renewed, unix_only
 from redismutex import Done, LockLost, MutexConfigError, RedisMutex, Turn, aio, once
+from support.host import unix_only
+from support.locks import leftovers, renewed
+from support.servers import Server
+from support.waiting import LIMITS, PATIENCE, PATIENT, SHORT_LEASE, eventually
 
 # No test should meet the end of its period.
 DAYS = timedelta(days=1000)

@@ -8,8 +8,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from conftest import PATIENT
 from redismutex import Done, MutexConfigError, RedisMutex, aio, once
+from support.waiting import PATIENT
 
 YEARLY = "0 9 1 1 *"
 NEW_YORK = "America/New_York"

@@ -12,9 +12,9 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 
-from conftest import PATIENCE, eventually
 from redismutex import MutexConfigError, RedisMutex, aio
-from test_lead import aio_mutex, mutex  # noqa: F401
+from support.impatient import aio_mutex, mutex  # noqa: F401 (fixtures)
+from support.waiting import PATIENCE, eventually
 
 # ruff: noqa: F811
 

@@ -14,7 +14,6 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import PATIENCE, PATIENT, SHORT_LEASE, end_other_tasks, eventually, eventually_async, unix_only
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -24,6 +23,8 @@ from redismutex import (
     RedisMutex,
     aio,
 )
+from support.host import unix_only
+from support.waiting import PATIENCE, PATIENT, SHORT_LEASE, end_other_tasks, eventually, eventually_async
 
 SETTINGS = {**PATIENT, "delay": 0.05}
 

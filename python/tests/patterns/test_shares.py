@@ -15,18 +15,6 @@ import redis.asyncio
 from apscheduler.schedulers.background import BackgroundScheduler
 from celery.exceptions import Ignore
 
-from conftest import (
-    LONG_LEASE,
-    PATIENCE,
-    PATIENT,
-    SHORT_LEASE,
-    end_other_tasks,
-    eventually,
-    eventually_async,
-    leftovers,
-    renewed,
-    unix_only,
-)
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -39,6 +27,17 @@ from redismutex import (
 )
 from redismutex.apscheduler import start_in_one_process
 from redismutex.celery import MutexTask
+from support.host import unix_only
+from support.locks import leftovers, renewed
+from support.waiting import (
+    LONG_LEASE,
+    PATIENCE,
+    PATIENT,
+    SHORT_LEASE,
+    end_other_tasks,
+    eventually,
+    eventually_async,
+)
 
 
 @pytest.fixture

@@ -12,7 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis.asyncio
 
-from conftest import (
+from redismutex import LockLost, MutexConfigError, MutexLockError, RedisMutex, aio, single_flight
+from support.host import unix_only
+from support.locks import leftovers, queued, requests
+from support.waiting import (
     LONG_LEASE,
     PATIENCE,
     PATIENT,
@@ -20,12 +23,7 @@ from conftest import (
     end_other_tasks,
     eventually,
     eventually_async,
-    leftovers,
-    queued,
-    requests,
-    unix_only,
 )
-from redismutex import LockLost, MutexConfigError, MutexLockError, RedisMutex, aio, single_flight
 
 # A waiter that gets no message sleeps for the whole lease, which is longer than a test waits.
 LONG = {"expiry": LONG_LEASE, "block_time": LONG_LEASE}

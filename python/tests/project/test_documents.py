@@ -10,23 +10,17 @@ import pytest
 import redis
 
 import redismutex
-from conftest import LONG_LEASE, ROOT, Server, run_script
+from support.documents import SWITCH_RECIPE
+from support.host import ROOT
+from support.processes import run_script
+from support.servers import Server
+from support.waiting import LONG_LEASE
 
 DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 # job_queues.py runs these examples, with packages that only `cargo xtask frameworks` installs.
 DOCUMENTS.remove(ROOT / "docs/integrations/job-queues.md")
 # test_tutorial.py runs these programs, which need terminals and each other.
 DOCUMENTS.remove(ROOT / "docs/start/tutorial.md")
-
-
-def example(page: str, heading: str) -> str:
-    """The first block of Python under a heading of a page in docs/."""
-    _, section = (ROOT / "docs" / page).read_text().split(f"# {heading}\n")
-    return section.split("```python\n")[1].split("```")[0]
-
-
-# This example changes redis-py for a whole process, so it runs only in child processes.
-SWITCH_RECIPE = example("start/packages.md", "Packages that use redis-py's lock")
 
 
 def blocks() -> list[Any]:

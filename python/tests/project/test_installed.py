@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 import redismutex
-from conftest import PATIENCE, run_program, run_script
+from support.processes import run_program, run_script
+from support.waiting import PATIENCE
 
 MODULE = [sys.executable, "-m", "redismutex"]
 

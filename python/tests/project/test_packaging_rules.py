@@ -6,7 +6,8 @@ import subprocess
 import sys
 import time
 
-from conftest import PATIENCE, ROOT, unix_only
+from support.host import ROOT, unix_only
+from support.waiting import PATIENCE
 
 # Stands in for maturin: says when it packs, and packs what is staged once a line arrives.
 FAKE_MATURIN = """

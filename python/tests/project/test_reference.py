@@ -7,7 +7,7 @@ import runpy
 
 import pytest
 
-from conftest import ROOT
+from support.host import ROOT
 
 GENERATOR = runpy.run_path(str(ROOT / "xtask/src/site/python_api.py"))
 

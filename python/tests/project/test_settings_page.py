@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from conftest import ROOT
 from redismutex import Lock, RedisMutex
+from support.host import ROOT
 
 # Flags of `run` that choose the command, its keys, hooks and output, or repeat a default.
 OTHER_FLAGS = [

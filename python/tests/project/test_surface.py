@@ -14,10 +14,13 @@ import pytest
 import redis
 
 import redismutex
-from conftest import PATIENT, ROOT, Server, run_script
 from redismutex import MutexConfigError, RedisMutex, aio
 from redismutex._settings import FlightOptions, LockOptions
 from redismutex.decorators import once, single_flight, with_redismutex
+from support.host import ROOT
+from support.processes import run_script
+from support.servers import Server
+from support.waiting import PATIENT
 
 SETTINGS = {
     "blocking": True, "block_time": 5, "delay": 0.5, "expiry": 7, "renew": False, "max_hold": None,

@@ -21,7 +21,10 @@ from pathlib import Path
 import pytest
 import redis
 
-from conftest import PATIENCE, ROOT, eventually, free_port, queued, server_binary, unix_only
+from support.host import ROOT, unix_only
+from support.locks import queued
+from support.servers import free_port, server_binary
+from support.waiting import PATIENCE, eventually
 
 PAGE = ROOT / "docs/start/tutorial.md"
 PAGE_PORT = "6390"

@@ -13,17 +13,6 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import (
-    LONG_LEASE,
-    PATIENCE,
-    PATIENT,
-    SHORT_LEASE,
-    Server,
-    eventually,
-    eventually_async,
-    leftovers,
-    renewed,
-)
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -33,6 +22,9 @@ from redismutex import (
     with_redismutex,
 )
 from redismutex.aio import RedisMutex
+from support.locks import leftovers, renewed
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually, eventually_async
 
 
 @pytest.fixture

@@ -13,25 +13,13 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import (
-    LONG_LEASE,
-    PATIENCE,
-    PATIENT,
-    SHORT_LEASE,
-    WINDOWS,
-    Server,
-    eventually,
-    eventually_async,
-    leftovers,
-    queued,
-    renewed,
-    requests,
-    rests,
-    unix_only,
-)
 from redismutex import MutexUnavailableError
 from redismutex import RedisMutex as BlockingMutex
 from redismutex.aio import RedisMutex
+from support.host import WINDOWS, unix_only
+from support.locks import leftovers, queued, renewed, requests, rests
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually, eventually_async
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")

@@ -18,19 +18,11 @@ from typing import Any, Callable
 import pytest
 import redis
 
-from conftest import (
-    LIMITS,
-    LONG_LEASE,
-    PATIENCE,
-    PATIENT,
-    SHORT_LEASE,
-    Server,
-    eventually,
-    leftovers,
-    renewed,
-    run_script,
-)
 from redismutex import LockLost, MutexUnlockError, RedisMutex
+from support.locks import leftovers, renewed
+from support.processes import run_script
+from support.servers import Server
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 

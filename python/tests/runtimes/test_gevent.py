@@ -7,11 +7,11 @@ import sys
 
 import pytest
 
-from conftest import LIMITS, eventually, leftovers, run_program
-from surroundings import PATCH
-from test_pause import pause
-from test_tls import encrypted  # noqa: F401 (a fixture)
-from test_topologies import cluster, port_of, sentinel  # noqa: F401 (fixtures)
+from support.locks import leftovers, pause
+from support.processes import run_program
+from support.runtimes import PATCH
+from support.servers import port_of
+from support.waiting import LIMITS, eventually
 
 START = (
     LIMITS
@@ -281,7 +281,7 @@ for place in (
 """
 
 
-def test_cluster_sentinel_and_tls(server, key, cluster, sentinel, encrypted):  # noqa: F811
+def test_cluster_sentinel_and_tls(server, key, cluster, sentinel, encrypted):
     tls = {"port": encrypted.port, **encrypted.files()}
     check(TOPOLOGIES, server, key, *map(json.dumps, (port_of(cluster), sentinel[0], tls)))
 

@@ -4,17 +4,18 @@ after."""
 from __future__ import annotations
 
 import os
-import signal
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
 import redis
 
-from conftest import LIMITS, PATIENCE, Server, eventually, leftovers, run_program, run_script
-from surroundings import PATCH, SPAWN
+from support.locks import leftovers
+from support.processes import end, run_program, run_script
+from support.runtimes import PATCH, SPAWN
+from support.servers import Server
+from support.waiting import LIMITS, PATIENCE, eventually
 
 MAKE = (
     LIMITS
@@ -137,16 +138,6 @@ for work in (lambda: early.acquire_lock(sys.argv[2]), lambda: RedisMutex(sys.arg
 """
     ran = run_program([sys.executable, "-c", script, server.url, key])
     assert ran.stdout == "refused native\n" * 2, ran.stderr
-
-
-def end(process: subprocess.Popen[Any]) -> None:
-    process.send_signal(signal.SIGTERM)
-    try:
-        process.wait(PATIENCE)
-    except subprocess.TimeoutExpired:
-        process.kill()
-        process.wait()
-        raise
 
 
 TASKS = (

@@ -6,7 +6,8 @@ import sys
 
 import pytest
 
-from conftest import Server, run_script
+from support.processes import run_script
+from support.servers import Server
 
 SCRIPT = """
 import sys

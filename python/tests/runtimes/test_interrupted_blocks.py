@@ -20,10 +20,12 @@ import pytest
 import redis
 
 import redismutex
-from conftest import PATIENCE, PATIENT, Server, eventually, leftovers
 from redismutex import RedisMutex
 from redismutex._runtime import lease_log, scheduler
 from redismutex._runtime.scheduler import Scheduler
+from support.locks import leftovers
+from support.servers import Server
+from support.waiting import PATIENCE, PATIENT, eventually
 
 OURS = (str(Path(redismutex.__file__).parent), __file__)
 

@@ -12,7 +12,10 @@ from typing import Callable
 import pytest
 import redis
 
-from conftest import LIMITS, LONG_LEASE, PATIENCE, PATIENT, Server, Stopwatch, eventually, leftovers, run_script
+from support.locks import leftovers
+from support.processes import run_script
+from support.servers import Server
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT, Stopwatch, eventually
 
 WAITS = (
     LIMITS

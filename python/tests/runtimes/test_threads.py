@@ -11,19 +11,10 @@ from typing import Any, Callable
 import pytest
 import redis
 
-from conftest import (
-    LONG_LEASE,
-    PATIENCE,
-    PATIENT,
-    SHORT_LEASE,
-    Server,
-    eventually,
-    leftovers,
-    queued,
-    renewed,
-    rests,
-)
 from redismutex import Guard, LockLost, MutexUnavailableError, MutexUnlockError, RedisMutex
+from support.locks import leftovers, queued, renewed, rests
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually
 
 
 def test_one_object_in_many_threads(conn: redis.StrictRedis, key: str, transport: str) -> None:

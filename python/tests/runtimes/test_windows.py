@@ -11,8 +11,10 @@ import pytest
 import redis.asyncio
 
 import redismutex
-from conftest import PATIENT, eventually, leftovers, run_script
 from redismutex import MutexConfigError, RedisMutex, aio
+from support.locks import leftovers
+from support.processes import run_script
+from support.waiting import PATIENT, eventually
 
 pytestmark = pytest.mark.skipif(sys.platform != "win32", reason="for Windows: `cargo xtask windows`")
 

@@ -11,9 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from conftest import PATIENCE, PATIENT, run_script
 from redismutex import RedisMutex
-from relay import Relay
+from support.processes import run_script
+from support.relay import Relay
+from support.waiting import PATIENCE, PATIENT
 
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 SO_ATTACH_FILTER, SO_DETACH_FILTER, BPF_RET = 26, 27, 6

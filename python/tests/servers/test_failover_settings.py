@@ -10,8 +10,10 @@ import fakeredis
 import pytest
 import redis
 
-from conftest import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, has_lease
 from redismutex import MutexConfigError, MutexUnavailableError, RedisMutex, aio, with_redismutex
+from support.locks import has_lease
+from support.servers import Server
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually
 
 
 def test_lease_counts_once_the_replicas_have_it(own_server: Callable[..., Server], key: str) -> None:

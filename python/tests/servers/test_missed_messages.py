@@ -3,8 +3,9 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from conftest import PATIENCE, eventually, queued
 from redismutex import Lock, RedisMutex
+from support.locks import queued
+from support.waiting import PATIENCE, eventually
 
 HOUR = 3600
 

@@ -5,12 +5,12 @@ import valkey
 import valkey.asyncio
 from redis._parsers import _RESP3Parser
 
-from conftest import LONG_LEASE
 from redismutex import RedisMutex, aio
-from test_topologies import cluster, port_of  # noqa: F401
+from support.servers import port_of
+from support.waiting import LONG_LEASE
 
 
-async def test_valkey_cluster_is_native(cluster, key):  # noqa: F811
+async def test_valkey_cluster_is_native(cluster, key):
     address = {"host": "127.0.0.1", "port": port_of(cluster)}
     with valkey.ValkeyCluster(**address) as client:
         with RedisMutex(client, transport="native", expiry=LONG_LEASE).acquire(key) as guard:

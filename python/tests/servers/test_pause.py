@@ -13,24 +13,10 @@ from typing import Any
 import pytest
 import redis
 
-from conftest import LONG_LEASE, PATIENCE, PATIENT, ROOT, Server, eventually
-from redismutex import MutexPausedError, MutexUnavailableError, RedisMutex, aio, with_redismutex
-
-
-def pause(server: Server) -> RedisMutex:
-    """Restarts the server without its data, and returns a mutex that has noticed."""
-    mutex = RedisMutex(server.url, expiry=LONG_LEASE, block_time=0.1)
-    mutex.acquire("warm", block_time=PATIENCE).release()
-    server.kill()
-    server.start()
-
-    def is_paused() -> bool:
-        with pytest.raises(MutexUnavailableError) as raised:
-            mutex.acquire("free")
-        return isinstance(raised.value, MutexPausedError)
-
-    eventually(is_paused)
-    return mutex
+from redismutex import MutexPausedError, aio, with_redismutex
+from support.host import ROOT
+from support.locks import pause
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, eventually
 
 
 def pause_warnings(caplog: pytest.LogCaptureFixture) -> list[str]:

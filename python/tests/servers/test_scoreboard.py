@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from conftest import PATIENCE, ROOT
+from support.host import ROOT
+from support.waiting import PATIENCE
 
 PLACE = ROOT / "python/bench/scoreboard"
 sys.path.append(str(PLACE))

@@ -13,9 +13,12 @@ from urllib.parse import urlencode
 import pytest
 import redis
 
-from conftest import PATIENCE, ROOT, eventually, free_port, run_program, server_binary, unix_only
 from redismutex import MutexError, RedisMutex
-from test_tls import Encrypted, listens
+from support.host import ROOT, unix_only
+from support.processes import run_program
+from support.servers import free_port, listens, server_binary
+from support.tls import Encrypted
+from support.waiting import PATIENCE, eventually
 
 pytestmark = unix_only
 HOST = "127.0.0.1"

@@ -16,8 +16,11 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, leftovers, renewed, unix_only
 from redismutex import MutexUnavailableError, RedisMutex, aio
+from support.host import unix_only
+from support.locks import leftovers, renewed
+from support.servers import Server
+from support.waiting import PATIENCE, PATIENT, SHORT_LEASE, eventually
 
 Admin = redis.StrictRedis
 

@@ -27,10 +27,13 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import redismutex
-from conftest import LONG_LEASE, PATIENT, Server, eventually, free_port, run_program, server_binary, unix_only
 from redismutex import Lock, MutexConfigError, MutexUnavailableError, RedisMutex, aio
-from relay import Relay
-from test_tls import Encrypted
+from support.host import unix_only
+from support.processes import run_program
+from support.relay import Relay
+from support.servers import Server, free_port, server_binary
+from support.tls import Encrypted
+from support.waiting import LONG_LEASE, PATIENT, done, eventually
 
 pytestmark = pytest.mark.timed
 
@@ -50,11 +53,6 @@ def at_once(cases: dict[str, Callable[[], Any]]) -> None:
         runs = {name: pool.submit(run, case) for name, case in cases.items()}
     failed = [f"{name}: {one.exception()!r}" for name, one in runs.items() if one.exception()]
     assert not failed, f"{len(failed)} of {len(cases)} failed:\n" + "\n".join(failed)
-
-
-async def done(outcome: Any) -> Any:
-    """The result of a call to either API."""
-    return await outcome if inspect.isawaitable(outcome) else outcome
 
 
 def new_key() -> str:

@@ -3,42 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from collections.abc import Callable
 
 import fakeredis
 import pytest
 import redis
 import redis.asyncio
 
-from conftest import (
-    PATIENT,
-    SHORT_LEASE,
-    Server,
-    eventually,
-    free_port,
-    server_binary,
-    unix_only,
-)
 from redismutex import MutexConfigError, RedisMutex, aio
-from test_transports import works
+from support.host import unix_only
+from support.locks import works
+from support.servers import Server, follows, free_port, port_of, promoted
+from support.waiting import PATIENT, SHORT_LEASE, eventually
 
 # --- a cluster
-
-
-@pytest.fixture
-def cluster(own_server: Callable[..., Server]) -> redis.StrictRedis:
-    """The only server of a cluster."""
-    server = own_server("--cluster-enabled", "yes")
-    plain = redis.StrictRedis(host="127.0.0.1", port=server.port)
-    plain.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-    eventually(lambda: b"cluster_state:ok" in plain.execute_command("CLUSTER", "INFO", NEVER_DECODE=True))
-    return plain
-
-
-def port_of(server: redis.StrictRedis) -> int:
-    return int(server.connection_pool.connection_kwargs["port"])
 
 
 def test_key_with_odd_braces_works_on_a_cluster(cluster: redis.StrictRedis, key: str) -> None:
@@ -53,28 +31,6 @@ def test_key_with_odd_braces_works_on_a_cluster(cluster: redis.StrictRedis, key:
 # --- Sentinel
 
 
-@pytest.fixture
-def sentinel(own_server: Callable[..., Server], tmp_path: Path) -> Iterator[tuple[int, redis.StrictRedis]]:
-    """The port of a Sentinel that knows the service `it`, and the primary of that."""
-    server, place = own_server(), own_server()
-    place.kill()
-    config = tmp_path / "sentinel.conf"
-    config.write_text(f"port {place.port}\nsentinel monitor it 127.0.0.1 {server.port} 1\n")
-    with subprocess.Popen([server_binary(), str(config), "--sentinel"], stdout=subprocess.DEVNULL) as process:
-        try:
-            eventually(lambda: knows(redis.Sentinel([("127.0.0.1", place.port)])))
-            yield place.port, redis.StrictRedis(host="127.0.0.1", port=server.port)
-        finally:
-            process.kill()
-
-
-def knows(sentinel: redis.Sentinel) -> bool:
-    try:
-        return bool(sentinel.discover_master("it"))
-    except redis.ConnectionError:
-        return False
-
-
 @pytest.mark.parametrize(("library", "kind"), [(redis, RedisMutex), (redis.asyncio, aio.RedisMutex)])
 async def test_client_of_a_replica_is_refused(library, kind):
     with pytest.raises(MutexConfigError, match="master_for"):
@@ -82,38 +38,6 @@ async def test_client_of_a_replica_is_refused(library, kind):
 
 
 # --- failovers
-
-
-def promoted(replica: redis.StrictRedis) -> bool:
-    return bool(replica.info("replication")["role"] == "master")
-
-
-def follows(replica: redis.StrictRedis) -> bool:
-    return replica.info("replication").get("master_link_status") == "up"
-
-
-@pytest.fixture
-def sentinel_failover(
-    sentinel: tuple[int, redis.StrictRedis], own_server: Callable[..., Server]
-) -> tuple[str, Callable[[], None]]:
-    """A URL, and what makes another server the primary there."""
-    port, primary = sentinel
-    place = redis.StrictRedis(host="127.0.0.1", port=port)
-    replica = own_server("--replicaof", f"127.0.0.1 {port_of(primary)}").client()
-
-    def begins() -> bool:
-        """Once the Sentinel knows the replica well."""
-        try:
-            return bool(place.execute_command("SENTINEL", "FAILOVER", "it"))
-        except redis.ResponseError:
-            return False
-
-    def fail_over() -> None:
-        eventually(lambda: follows(replica))
-        eventually(begins)
-        eventually(lambda: promoted(replica))
-
-    return f"redis+sentinel://127.0.0.1:{port}/it/0", fail_over
 
 
 @pytest.fixture

@@ -8,8 +8,9 @@ import subprocess
 
 import pytest
 
-from celery_worker import Worker
-from conftest import LONG_LEASE, PATIENCE, eventually, free_port
+from support.celery_worker import Worker
+from support.servers import free_port
+from support.waiting import LONG_LEASE, PATIENCE, eventually
 
 TASKS = """
 from kombu import Exchange, Queue

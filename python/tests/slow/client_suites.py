@@ -10,7 +10,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from conftest import Server, run_program
+from support.processes import run_program
+from support.servers import Server
 
 FILES = ["tests/test_lock.py", "tests/test_asyncio/test_lock.py"]
 # The options that name servers. Their defaults are fixed ports, and the tests call FLUSHDB.

@@ -8,9 +8,10 @@ import sys
 
 import pytest
 
-from conftest import LONG_LEASE, eventually, run_program
 from redismutex import RedisMutex
-from test_documents import example
+from support.documents import example
+from support.processes import run_program
+from support.waiting import LONG_LEASE, eventually
 
 # The arguments of `python -m` that start the worker, and a program that sends one job.
 QUEUES = {

@@ -15,9 +15,12 @@ from typing import Any, Callable
 
 import pytest
 
-from conftest import LIMITS, PATIENCE, Server, Stopwatch, eventually, queued, run_program
 from redismutex import MutexPausedError, RedisMutex
-from test_documents import SWITCH_RECIPE
+from support.documents import SWITCH_RECIPE
+from support.locks import queued
+from support.processes import run_program
+from support.servers import Server
+from support.waiting import LIMITS, PATIENCE, Stopwatch, eventually
 
 
 class Process:

@@ -9,8 +9,8 @@ import threading
 import time
 from typing import Optional
 
-from conftest import PATIENCE, eventually
-from latency import LatencyProxy, send, spawn
+from support.servers import free_port
+from support.waiting import PATIENCE, eventually
 
 
 class Flow:
@@ -23,12 +23,18 @@ class Flow:
         self.last_reply = b""
 
 
-class Relay(LatencyProxy):
+class Relay:
     def __init__(self, port: int, round_trip: float = 0.0, bytes_per_second: int = 0) -> None:
-        super().__init__(port)
+        self._port = port
+        self._listener = socket.create_server(("127.0.0.1", free_port()))
+        self._sockets = [self._listener]
+        self.port = self._listener.getsockname()[1]
         self.url = f"redis://127.0.0.1:{self.port}/1"
         #: What the clients have sent, in the pieces in which it was read.
         self.requests: list[bytes] = []
+        #: While this is cleared, replies wait and requests still pass.
+        self.replies_pass = threading.Event()
+        self.replies_pass.set()
         self._held: Optional[Flow] = None
         self._round_trip = round_trip
         self._bytes_per_second = bytes_per_second
@@ -36,6 +42,17 @@ class Relay(LatencyProxy):
         self._flows: list[Flow] = []
         self._wanted: Optional[bytes] = None
         self._closes = self._is_silent = False
+
+    def __enter__(self):
+        spawn(self._accept)
+        return self
+
+    def __exit__(self, *_):
+        self.replies_pass.set()
+        for one in self._sockets:
+            with contextlib.suppress(OSError):
+                one.shutdown(socket.SHUT_RDWR)
+            one.close()
 
     def fall_silent(self) -> None:
         """Drops all bytes from now on, those of new connections too."""
@@ -86,6 +103,7 @@ class Relay(LatencyProxy):
                     self._note_request(flow, source, data)
                 else:
                     flow.last_reply = data
+                    self.replies_pass.wait()
                 if not flow.passes.wait(2 * PATIENCE):
                     return
                 chunks.put((max(time.monotonic(), flow.established) + self._round_trip / 2, data))
@@ -100,3 +118,15 @@ class Relay(LatencyProxy):
             flow.passes.clear()
             if self._closes:
                 client.shutdown(socket.SHUT_WR)
+
+
+def spawn(work, *args):
+    threading.Thread(target=work, args=args, daemon=True).start()
+
+
+def send(chunks, target):
+    with contextlib.suppress(OSError):
+        for due, data in iter(chunks.get, None):
+            time.sleep(max(0, due - time.monotonic()))
+            target.sendall(data)
+        target.shutdown(socket.SHUT_RDWR)

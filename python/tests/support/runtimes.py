@@ -1,5 +1,5 @@
-"""What Python programs run in: code that patches it in and starts several flows of a program at
-once."""
+"""Source text for child processes: `PATCH` applies the monkey patches of gevent or eventlet, and
+`SPAWN` defines `spawn` and `join` for each kind of concurrency."""
 
 from __future__ import annotations
 

@@ -1,0 +1,40 @@
+"""Runs and ends child processes, within a time limit."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+from typing import Any
+
+from support.waiting import PATIENCE
+
+
+def run_program(
+    command: list[Any], timeout: float = 4 * PATIENCE, **kwargs: Any
+) -> subprocess.CompletedProcess[str]:
+    """Runs a program and captures its output, which is shown if the program hangs. The program may
+    wait several times, each time for PATIENCE."""
+    try:
+        return subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False, **kwargs)
+    except subprocess.TimeoutExpired as hang:
+        for output in (hang.stdout, hang.stderr):
+            print(output.decode(errors="replace") if isinstance(output, bytes) else output or "")
+        raise
+
+
+def run_script(
+    script: str, *args: str, timeout: float = PATIENCE, **kwargs: Any
+) -> subprocess.CompletedProcess[str]:
+    """Runs Python in a process of its own, with warnings as errors."""
+    return run_program([sys.executable, "-W", "error", "-c", script, *args], timeout, **kwargs)
+
+
+def end(process: subprocess.Popen[Any]) -> None:
+    process.send_signal(signal.SIGTERM)
+    try:
+        process.wait(PATIENCE)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.wait()
+        raise

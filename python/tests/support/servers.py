@@ -1,0 +1,152 @@
+"""Private Redis servers and their ports, and the state of replicas and Sentinels."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import os
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+import redis
+import redis.asyncio
+
+from support import wine
+from support.host import ROOT, WINDOWS
+from support.waiting import PATIENCE, eventually
+
+
+def server_binary() -> str:
+    """As the other tests of the workspace find it."""
+    named = os.environ.get("REDISMUTEX_SERVER")
+    downloaded = [
+        ROOT / "target/servers/valkey-9.1/bin/valkey-server",
+        ROOT / "target/servers/redis-6.2/bin/redis-server",
+    ]
+    found = [named, shutil.which("valkey-server"), shutil.which("redis-server"), *map(str, downloaded)]
+    for binary in found:
+        if binary and os.access(binary, os.X_OK):
+            return binary
+    pytest.exit("no server: install redis-server or valkey-server, or set REDISMUTEX_SERVER to its path")
+
+
+# A UDP socket on a port's number keeps other test processes from choosing it while nothing listens
+# there. It stays until exit, because a client that outlives its test would take the next server on
+# that port for its own after a restart, and begin a pause there.
+_port_claims: list[socket.socket] = []
+
+
+def free_port() -> int:
+    """Reserves a port. A cluster's bus, 10000 above it, is free too. Both are below the ports that
+    the system gives away itself."""
+    while True:
+        port = random.SystemRandom().randrange(10000, 20000)
+        claim = socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            claim.bind(("127.0.0.1", port))
+            for number in (port, port + 10000):
+                with socket.socket() as probe:
+                    probe.bind(("127.0.0.1", number))
+        except OSError:
+            claim.close()
+        else:
+            _port_claims.append(claim)
+            return port
+
+
+@atexit.register
+def _close_port_claims() -> None:
+    for claim in _port_claims:
+        claim.close()
+
+
+class Server:
+    """One server of our own: on a free port and on a unix socket.
+
+    The clients and the URL of a `patient` server wait for PATIENCE for a reply. They say so by
+    `socket_timeout`, which both transports obey, whereas `reply_timeout` needs the native one.
+    """
+
+    def __init__(self, *options: str, patient: bool = False) -> None:
+        self.options = options
+        self.timeouts: dict[str, Any] = {"socket_timeout": PATIENCE} if patient else {}
+        self.dir = tempfile.mkdtemp(prefix="redismutex-test-")
+        self.path = f"{self.dir}/s"
+        self.port = free_port()
+        self.start()
+
+    def start(self) -> None:
+        address = ["--port", str(self.port), "--bind", "127.0.0.1"]
+        options = [*address, "--save", "", "--appendonly", "no", "--loglevel", "warning", *self.options]
+        if WINDOWS:
+            self.process = wine.ServerProcess(options, Path(self.dir).name)
+        else:
+            place = ["--unixsocket", self.path, "--dir", self.dir]
+            # Its warnings go to the captured output of the test.
+            self.process = subprocess.Popen([server_binary(), *place, *options])
+        eventually(self._answers)
+
+    def _answers(self) -> bool:
+        """Asks on the unix socket, where no other server can answer. A server replies only after it
+        has bound all its ports."""
+        assert self.process.poll() is None, "the server has exited"
+        family, address = (socket.AF_INET, ("127.0.0.1", self.port)) if WINDOWS else (socket.AF_UNIX, self.path)
+        with contextlib.suppress(OSError), socket.socket(family) as probe:
+            probe.settimeout(PATIENCE)
+            probe.connect(address)
+            probe.sendall(b"PING\r\n")
+            return bool(probe.recv(100))
+        return False
+
+    @property
+    def url(self) -> str:
+        return self.url_with()
+
+    def url_with(self, **parameters: Any) -> str:
+        return f"redis://127.0.0.1:{self.port}/1?{urlencode({**self.timeouts, **parameters})}".rstrip("?")
+
+    def client(self, **kwargs: Any) -> redis.StrictRedis:
+        return redis.StrictRedis(host="127.0.0.1", port=self.port, db=1, **{**self.timeouts, **kwargs})
+
+    def signal(self, name: str) -> None:
+        self.process.send_signal(name if WINDOWS else getattr(signal, name))
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def end(self) -> None:
+        self.kill()
+        shutil.rmtree(self.dir, ignore_errors=True)
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def port_of(server: redis.StrictRedis) -> int:
+    return int(server.connection_pool.connection_kwargs["port"])
+
+
+def knows(sentinel: redis.Sentinel) -> bool:
+    try:
+        return bool(sentinel.discover_master("it"))
+    except redis.ConnectionError:
+        return False
+
+
+def promoted(replica: redis.StrictRedis) -> bool:
+    return bool(replica.info("replication")["role"] == "master")
+
+
+def follows(replica: redis.StrictRedis) -> bool:
+    return replica.info("replication").get("master_link_status") == "up"

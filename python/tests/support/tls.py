@@ -1,0 +1,93 @@
+"""A TLS proxy in front of a server, with certificates that a test can renew."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import redis
+import redis.asyncio
+
+from support.servers import Server, free_port
+from support.waiting import PATIENCE
+
+# Before a server, for not all of them are built with TLS. It asks for certificates.
+PROXY = """
+import asyncio, ssl, sys
+port, server, place = int(sys.argv[1]), int(sys.argv[2]), sys.argv[3]
+context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=f"{place}/ca.pem")
+context.load_cert_chain(f"{place}/server.pem", f"{place}/server.key")
+context.verify_mode = ssl.CERT_REQUIRED
+
+async def relay(reader, writer):
+    try:
+        while data := await reader.read(65536):
+            writer.write(data)
+            await writer.drain()
+    except OSError:
+        pass
+    finally:
+        writer.close()
+
+async def serve(reader, writer):
+    plain_reader, plain_writer = await asyncio.open_connection("127.0.0.1", server)
+    await asyncio.gather(relay(reader, plain_writer), relay(plain_reader, writer))
+
+async def main():
+    async with await asyncio.start_server(serve, "127.0.0.1", port, ssl=context) as listening:
+        print("ready", flush=True)
+        await listening.serve_forever()
+
+asyncio.run(main())
+"""
+
+
+class Encrypted:
+    """A server behind TLS, with an authority and certificates of its own."""
+
+    def __init__(self, server: Server, place: Path) -> None:
+        self.port = free_port()
+        self.place = place
+        self._command = [sys.executable, "-c", PROXY, str(self.port), str(server.port), str(place)]
+        self.start()
+
+    def start(self, *reissue: str) -> None:
+        """`reissue`: an openssl command that replaces one of the new certificates."""
+        self._certify()
+        if reissue:
+            self._openssl(*reissue)
+        self._process = subprocess.Popen(self._command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        assert self._process.stdout is not None
+        assert self._process.stdout.readline().strip() == b"ready"
+
+    def signal(self, number: int) -> None:
+        self._process.send_signal(number)
+
+    def end(self) -> None:
+        self._process.kill()
+        self._process.communicate()
+
+    def files(self, *without: str) -> dict[str, str]:
+        """What a client is told."""
+        files = {"ssl_certfile": "client.pem", "ssl_keyfile": "client.key", "ssl_ca_certs": "ca.pem"}
+        return {name: str(self.place / file) for name, file in files.items() if name not in without}
+
+    def client(self, host: str = "127.0.0.1", **settings: Any) -> redis.StrictRedis:
+        return redis.StrictRedis(host=host, port=self.port, db=1, ssl=True, **settings)
+
+    def _certify(self) -> None:
+        new = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+        authority = ["-addext", "keyUsage=critical,keyCertSign,cRLSign", "-keyout", "ca.key", "-out", "ca.pem"]
+        self._openssl("req", "-x509", *new, *authority, "-days", "2", "-subj", "/CN=ca")
+        (self.place / "ext").write_text(
+            "subjectAltName=DNS:localhost,IP:127.0.0.1\nbasicConstraints=CA:FALSE\nauthorityKeyIdentifier=keyid\n"
+        )
+        for name in ("server", "client"):
+            self._openssl("req", *new, "-keyout", f"{name}.key", "-out", f"{name}.csr", "-subj", f"/CN={name}")
+            sign = ["-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial", "-days", "2", "-extfile", "ext"]
+            self._openssl("x509", "-req", "-in", f"{name}.csr", *sign, "-out", f"{name}.pem")
+
+    def _openssl(self, *words: str) -> None:
+        subprocess.run(["openssl", *words], check=True, capture_output=True, cwd=self.place, timeout=PATIENCE)
