@@ -1,167 +1,47 @@
-"""The settings of a mutex: types, defaults and validation.
-
-Pickled mutexes refer to `UnsetInt` and `UnsetFloat` by this module's name.
-"""
+"""The constructor of both mutexes, and the settings that can be assigned later."""
 
 from __future__ import annotations
 
 import inspect
-import math
 import os
-import sys
-from contextlib import suppress
-from dataclasses import dataclass, field, replace
-from datetime import timedelta
-from enum import Enum
-from functools import lru_cache, partial, wraps
+from dataclasses import replace
+from functools import partial
 from operator import attrgetter
-from pathlib import PurePath
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    Callable,
-    Literal,
-    Optional,
-    SupportsFloat,
-    TypedDict,
-    TypeVar,
-    Union,
-    get_args,
+from typing import Any, Callable, Optional, Union, get_args
+
+from .._types import NativeSettings, ShareOptions
+from ..errors import MutexConfigError
+from .cache import remember
+from .connection import failover
+from .defaults import (
+    DEFAULT_BLOCK_TIME,
+    DEFAULT_DELAY,
+    DEFAULT_EXPIRY,
+    MUTEX_DEFAULT,
+    MutexDefault,
+    UnsetFloat,
+    UnsetInt,
+)
+from .options import Options, native_settings
+from .values import (
+    AfterFailover,
+    AfterRestart,
+    OnLost,
+    OnUnavailable,
+    Seconds,
+    TransportChoice,
+    choice,
+    optional_lease,
+    seconds,
+    share_options,
+    string,
+    switch,
+    waiting,
 )
 
-from . import _core
-from ._types import FailoverSettings, LockWait, NativeSettings, ShareOptions
-from ._warn import warn_caller
-from .errors import MutexConfigError
-
-Seconds = Union[SupportsFloat, timedelta]
-#: The action at the end of a `with` block whose lock was lost.
-OnLost = Literal["raise", "log"]
-#: The action of `get_or_compute` if the server is down, full or paused.
-OnUnavailable = Literal["raise", "compute"]
-#: The action of a decorated function or task whose lock is busy.
-OnBusy = Literal["raise", "skip", "retry", "requeue"]
-#: Whether a restarted server waits for earlier leases to end before granting locks.
-AfterFailover = Literal["pause", "settle", "grant_at_once"]
-AfterRestart = AfterFailover
-TransportChoice = Literal["auto", "native", "client"]
 _TRANSPORTS = get_args(TransportChoice)
-T = TypeVar("T")
-C = TypeVar("C", bound=type)
-
-
-class UnsetInt(int):
-    """An `int` default that the user did not set, so checks for conflicting settings skip it."""
-
-
-class UnsetFloat(float):
-    """The `float` counterpart of `UnsetInt`."""
-
-
-DEFAULT_BLOCK_TIME = UnsetInt(_core.DEFAULT_BLOCK_TIME)
-DEFAULT_DELAY = UnsetFloat(_core.DEFAULT_DELAY)
-DEFAULT_EXPIRY = UnsetInt(_core.DEFAULT_EXPIRY)
-
-
-class MutexDefault(Enum):
-    """Marks an option that a call did not pass, so the setting of the mutex applies."""
-
-    MUTEX_DEFAULT = "that of the mutex"
-
-    # That of `Enum` is written in Python, and each call looks this value up in a cache.
-    if not TYPE_CHECKING:
-        __hash__ = object.__hash__
-
-    def __repr__(self) -> str:
-        return f"<{self.value}>"
-
-
-MUTEX_DEFAULT = MutexDefault.MUTEX_DEFAULT
-
-
-def seconds(name: str, value: Any, is_lease: bool = False) -> float:
-    """Converts `value` to seconds, or raises an error that names the setting."""
-    if type(value) is float or (type(value) is int and 0 <= value <= _core.LONGEST):
-        _core.check_seconds(name, value, is_lease)
-        return float(value)
-    if isinstance(value, timedelta):
-        value = value.total_seconds()
-    # `__float__` also admits `Decimal` and numpy numbers.
-    if isinstance(value, (bool, complex)) or not hasattr(value, "__float__"):
-        raise TypeError(f"{name} is a number of seconds or a timedelta, not {value!r}")
-    try:
-        number = float(value)
-    except OverflowError:
-        number = math.inf
-    _core.check_seconds(name, number, is_lease)
-    return number
-
-
-def waiting(value: Any) -> float:
-    """Converts a `block_time` to seconds; `None` means no limit."""
-    return _core.LONGEST if value is None else seconds("block_time", value)
-
-
-def _lease(name: str, value: Any) -> Optional[float]:
-    """Converts the length of a lease to seconds, unless it is `None`."""
-    return None if value is None else seconds(name, value, is_lease=True)
-
-
-def count(name: str, value: Any) -> int:
-    if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < 2**32:
-        raise MutexConfigError(f"{name} must be a non-negative integer, not {value!r}")
-    return value
-
-
-_SWITCH_WORDS = {
-    **dict.fromkeys(("true", "yes", "on", "1"), True),
-    **dict.fromkeys(("false", "no", "off", "0", ""), False),
-}
-# Released programs may pass any object for these switches.
-_LENIENT_SWITCHES = ("blocking", "renew", "raw_keys")
-
-
-def switch(name: str, value: Any, advice: str = "") -> bool:
-    """Converts an on/off setting. Text, as from the environment, counts as what it says."""
-    if value in (True, False):
-        return bool(value)
-    text = value.decode(errors="replace") if isinstance(value, bytes) else value
-    meant = _SWITCH_WORDS.get(text.strip().lower()) if isinstance(text, str) else None
-    problem = f"{name} is True or False, not {value!r}"
-    if meant is None:
-        if name not in _LENIENT_SWITCHES:
-            raise MutexConfigError(problem + advice)
-        meant = bool(value)
-    warn_caller(f"{problem}: it is taken as {meant}")
-    return meant
-
-
-#: A plain mutex, which is also the write lock of a read-write lock.
-WHOLE_LOCK = ShareOptions()
-
-
-def share_options(limit: Any, permits: Any, shared: Any) -> ShareOptions:
-    """Validates the settings of a semaphore or a read lock."""
-    options = ShareOptions(
-        None if limit is None else count("limit", limit),
-        count("permits", permits),
-        switch("shared", shared, ": to cap the holders, set limit"),
-    )
-    _core.check_share(options, is_quorum=False)
-    return options
-
-
-def _text(name: str, value: Any) -> str:
-    if not isinstance(value, str):
-        raise TypeError(f"{name} is a str, not {value!r}")
-    return value
-
-
-def choice(choices: Any, name: str, value: Any) -> Any:
-    """Checks that `value` is one of the `Literal` type `choices`."""
-    if value not in get_args(choices):
-        raise MutexConfigError(f"{name} is {' or '.join(map(repr, get_args(choices)))}, not {value!r}")
-    return value
+# Programs make a mutex for each call, and validating its arguments takes as long as a request.
+_validated: dict[object, Options] = {}
 
 
 def _as_given(check: Callable[[str, Any], object]) -> Callable[[str, Any], Any]:
@@ -183,133 +63,6 @@ def _assignable(
         self._frozen = replace(self._frozen, **{name: check(name, value)})
 
     return property(get or attrgetter(f"_frozen.{name}"), assign, doc=doc)
-
-
-class _CommonOptions(TypedDict, total=False):
-    """For type checkers: the settings that all decorators and `Lock` take, and only by keyword."""
-
-    max_hold: Optional[Seconds]
-    transport: TransportChoice
-    prefix: str
-    label: str
-    longest_lease: Optional[Seconds]
-    after_restart: Optional[AfterRestart]
-    acknowledged_by: Optional[int]
-    after_failover: Optional[AfterFailover]
-    fence_retention: Optional[Seconds]
-    reply_timeout: Optional[Seconds]
-
-
-class _LimitOptions(_CommonOptions, total=False):
-    limit: Optional[int]
-    permits: int
-    shared: bool
-    min_hold: Seconds
-
-
-class LockOptions(_LimitOptions, total=False):
-    """The keyword-only settings of `with_redismutex`."""
-
-    on_lost: OnLost
-    renew: bool
-    reentrant: bool
-    wait_for_release: bool
-
-
-class NamedLockOptions(_LimitOptions, total=False):
-    """The settings that `Lock` has beyond those of redis-py."""
-
-    expiry: Seconds
-
-
-class RunOptions(_CommonOptions, total=False):
-    """The settings of `once` and `single_flight`, which always renew and take the whole lock."""
-
-    on_lost: OnLost
-    block_time: Optional[Seconds]
-    delay: Seconds
-    expiry: Seconds
-
-
-class FlightOptions(RunOptions, total=False):
-    """The settings of `single_flight`."""
-
-    on_unavailable: OnUnavailable
-
-
-@dataclass(frozen=True, eq=False)
-class Options:
-    """The validated settings of a mutex. Mutexes with equal arguments share one value, so it is
-    compared by identity. A pickle names each field with a leading underscore."""
-
-    blocking: bool = True
-    block_time: Optional[Seconds] = DEFAULT_BLOCK_TIME
-    delay: Seconds = DEFAULT_DELAY
-    expiry: Seconds = DEFAULT_EXPIRY
-    renew: bool = False
-    max_hold: Optional[Seconds] = None
-    prefix: str = ""
-    label: str = ""
-    on_lost: OnLost = "raise"
-    # The rest are no attributes of the mutex, so that a subclass's own `limit` or `shared` cannot
-    # turn it into a semaphore.
-    wanted: TransportChoice = "auto"
-    failover: FailoverSettings = field(default_factory=lambda: NO_FAILOVER)
-    share: ShareOptions = WHOLE_LOCK
-    reentrant: bool = False
-    wait_for_release: bool = True
-    min_hold: float = 0.0
-    on_unavailable: OnUnavailable = "raise"
-    is_lock: bool = False
-
-    def capped_expiry(self, longest_lease: Optional[float]) -> Seconds:
-        if isinstance(self.expiry, UnsetInt) and longest_lease is not None:
-            return min(self.expiry, longest_lease)
-        return self.expiry
-
-
-@lru_cache(maxsize=256, typed=True)
-def native_settings(
-    options: Options,
-    process: int,
-    longest_lease: Optional[float],
-    block_time: Union[Seconds, MutexDefault, None],
-    expiry: Union[Seconds, MutexDefault],
-    share: ShareOptions,
-) -> NativeSettings:
-    """The settings for `_core`, with the overrides of one call. Callers share the result."""
-    longest = waiting(options.block_time if isinstance(block_time, MutexDefault) else block_time)
-    delay = max(seconds("delay", options.delay), _core.SHORTEST_DELAY)
-    lasts = options.expiry if isinstance(expiry, MutexDefault) else expiry
-    handed = None if options.renew else seconds("expiry", options.capped_expiry(longest_lease))
-    return {
-        "block_time": longest,
-        # Cap `delay` at `block_time`, because the last attempt is made at `block_time` anyway.
-        "delay": min(delay, longest) if longest >= _core.SHORTEST_DELAY else delay,
-        "expiry": None if isinstance(lasts, UnsetInt) else seconds("expiry", lasts, is_lease=True),
-        "renew": options.renew,
-        "max_hold": _lease("max_hold", options.max_hold),
-        "min_hold": options.min_hold,
-        "label": options.label or _default_label(process),
-        "share": share,
-        "wait_for_release": options.wait_for_release,
-        "on_unavailable": options.on_unavailable,
-        "fence_retention": None,
-        "lock": LockWait(handed, isinstance(options.expiry, UnsetInt)) if options.is_lock else None,
-    }
-
-
-# Programs make a mutex for each call, and validating its arguments takes as long as a request.
-_validated: dict[object, Options] = {}
-
-
-def remember(cache: dict[object, T], key: object, value: T) -> None:
-    """Keeps `cache` small, since a program may pass another `label` each time."""
-    if len(cache) >= 256:
-        cache.clear()
-    # An argument need not be hashable.
-    with suppress(TypeError):
-        cache[key] = value
 
 
 class Settings:
@@ -543,11 +296,11 @@ class Settings:
     )
     renew: bool = _assignable("renew", switch, "Whether the lease is renewed until the lock is released.")
     max_hold: Optional[Seconds] = _assignable(
-        "max_hold", _as_given(_lease), "Longest time to keep renewing a lock, in seconds; `None`: no limit."
+        "max_hold", _as_given(optional_lease), "Longest time to keep renewing a lock, in seconds; `None`: no limit."
     )
-    prefix: str = _assignable("prefix", _text, "Prepended to each key.")
+    prefix: str = _assignable("prefix", string, "Prepended to each key.")
     label: str = _assignable(
-        "label", _text, "Shown when the lock is inspected. If empty: host, process id and program."
+        "label", string, "Shown when the lock is inspected. If empty: host, process id and program."
     )
     on_lost: OnLost = _assignable(
         "on_lost",
@@ -601,93 +354,3 @@ def check_settings(**settings: Any) -> None:
         if name not in SETTINGS:
             raise TypeError(f"RedisMutex has no setting {name!r}; its settings are {', '.join(SETTINGS)}")
     Settings(None, **settings)
-
-
-def takes(options: type) -> Callable[[C], C]:
-    """For a class whose constructor ends in `**settings: Unpack[options]`. Lists those settings in
-    its signature, with their defaults, and refuses all other keywords."""
-
-    def decorate(cls: Any) -> Any:
-        init = cls.__init__
-        own = inspect.signature(init)
-        added = (SETTINGS[name].replace(kind=inspect.Parameter.KEYWORD_ONLY) for name in options.__annotations__)
-        signature = own.replace(parameters=[*list(own.parameters.values())[:-1], *added])
-        names = frozenset(signature.parameters)
-
-        @wraps(init)
-        def checked(*args: Any, **kwargs: Any) -> None:
-            for name in kwargs:
-                if name not in names:
-                    raise TypeError(f"{init.__qualname__}() got an unexpected keyword argument {name!r}")
-            init(*args, **kwargs)
-
-        vars(checked)["__signature__"] = signature
-        cls.__init__ = checked
-        return cls
-
-    return decorate
-
-
-#: The value when no failover setting is given, so the URL or the core's defaults apply.
-NO_FAILOVER: FailoverSettings = {
-    "longest_lease": None,
-    "skips_restart_pause": None,
-    "acknowledged_by": None,
-    "skips_failover_pause": None,
-    "fence_retention": None,
-    "reply_timeout": None,
-}
-
-
-def failover(
-    longest_lease: Optional[Seconds] = None,
-    after_restart: Optional[AfterRestart] = None,
-    acknowledged_by: Optional[int] = None,
-    after_failover: Optional[AfterFailover] = None,
-    fence_retention: Optional[Seconds] = None,
-    reply_timeout: Optional[Seconds] = None,
-) -> FailoverSettings:
-    longest = _lease("longest_lease", longest_lease)
-    for name, policy in (("after_restart", after_restart), ("after_failover", after_failover)):
-        if policy not in (None, "pause", "settle", "grant_at_once"):
-            raise MutexConfigError(f"{name} is 'pause' or 'grant_at_once', not {policy!r}")
-    if acknowledged_by is not None:
-        count("acknowledged_by", acknowledged_by)
-    at_once = None if after_restart is None else after_restart == "grant_at_once"
-    skips_failover_pause = None if after_failover is None else after_failover == "grant_at_once"
-    return {
-        "longest_lease": longest,
-        "skips_restart_pause": at_once,
-        "acknowledged_by": acknowledged_by,
-        "skips_failover_pause": skips_failover_pause,
-        "fence_retention": _lease("fence_retention", fence_retention),
-        "reply_timeout": _lease("reply_timeout", reply_timeout),
-    }
-
-
-def refuse_through_client(settings: FailoverSettings, reason: str) -> None:
-    """Raises `MutexConfigError` if a failover setting is given: the client transport has none."""
-    if settings["reply_timeout"] is not None:
-        raise MutexConfigError(
-            f"reply_timeout needs the native transport, but locks go through the client: {reason}. "
-            "Set the client's socket_timeout instead"
-        )
-    if settings != NO_FAILOVER:
-        raise MutexConfigError(
-            "fence_retention, longest_lease, after_failover, after_restart and acknowledged_by need the native "
-            f"transport, but locks go through the client: {reason}"
-        )
-
-
-@lru_cache(maxsize=1)
-def _default_label(process: int) -> str:
-    """`process` is the key of the cache, so that a forked child gets a label of its own."""
-    # A file name need not be valid UTF-8.
-    return _core.holder_label(_program().encode("utf-8", "replace").decode())
-
-
-def _program() -> str:
-    """The script's name, such as `manage.py`, or `jobs` for `python -m jobs`. Empty in a REPL."""
-    path = PurePath((getattr(sys, "argv", None) or [""])[0])
-    name = path.parent.name if path.name == "__main__.py" else path.name
-    return "" if name == "-c" else name

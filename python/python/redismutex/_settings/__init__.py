@@ -1,0 +1,63 @@
+"""The settings of a mutex: types, defaults and validation."""
+
+from .attributes import SETTINGS, Settings, check_settings
+from .cache import remember
+from .connection import NO_FAILOVER, failover, refuse_through_client
+from .defaults import (
+    DEFAULT_BLOCK_TIME,
+    DEFAULT_DELAY,
+    DEFAULT_EXPIRY,
+    MUTEX_DEFAULT,
+    MutexDefault,
+    UnsetFloat,
+    UnsetInt,
+)
+from .keywords import FlightOptions, LockOptions, NamedLockOptions, RunOptions, takes
+from .options import Options
+from .values import (
+    WHOLE_LOCK,
+    OnBusy,
+    OnLost,
+    OnUnavailable,
+    Seconds,
+    TransportChoice,
+    choice,
+    count,
+    seconds,
+    switch,
+    waiting,
+)
+
+__all__ = [
+    "DEFAULT_BLOCK_TIME",
+    "DEFAULT_DELAY",
+    "DEFAULT_EXPIRY",
+    "MUTEX_DEFAULT",
+    "NO_FAILOVER",
+    "SETTINGS",
+    "WHOLE_LOCK",
+    "FlightOptions",
+    "LockOptions",
+    "MutexDefault",
+    "NamedLockOptions",
+    "OnBusy",
+    "OnLost",
+    "OnUnavailable",
+    "Options",
+    "RunOptions",
+    "Seconds",
+    "Settings",
+    "TransportChoice",
+    "UnsetFloat",
+    "UnsetInt",
+    "check_settings",
+    "choice",
+    "count",
+    "failover",
+    "refuse_through_client",
+    "remember",
+    "seconds",
+    "switch",
+    "takes",
+    "waiting",
+]

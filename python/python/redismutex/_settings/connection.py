@@ -1,0 +1,59 @@
+"""The settings that belong to a native connection, and not to one lock."""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from .._types import FailoverSettings
+from ..errors import MutexConfigError
+from .values import AfterFailover, AfterRestart, Seconds, count, optional_lease
+
+#: The value when no failover setting is given, so the URL or the core's defaults apply.
+NO_FAILOVER: FailoverSettings = {
+    "longest_lease": None,
+    "skips_restart_pause": None,
+    "acknowledged_by": None,
+    "skips_failover_pause": None,
+    "fence_retention": None,
+    "reply_timeout": None,
+}
+
+
+def failover(
+    longest_lease: Optional[Seconds] = None,
+    after_restart: Optional[AfterRestart] = None,
+    acknowledged_by: Optional[int] = None,
+    after_failover: Optional[AfterFailover] = None,
+    fence_retention: Optional[Seconds] = None,
+    reply_timeout: Optional[Seconds] = None,
+) -> FailoverSettings:
+    longest = optional_lease("longest_lease", longest_lease)
+    for name, policy in (("after_restart", after_restart), ("after_failover", after_failover)):
+        if policy not in (None, "pause", "settle", "grant_at_once"):
+            raise MutexConfigError(f"{name} is 'pause' or 'grant_at_once', not {policy!r}")
+    if acknowledged_by is not None:
+        count("acknowledged_by", acknowledged_by)
+    at_once = None if after_restart is None else after_restart == "grant_at_once"
+    skips_failover_pause = None if after_failover is None else after_failover == "grant_at_once"
+    return {
+        "longest_lease": longest,
+        "skips_restart_pause": at_once,
+        "acknowledged_by": acknowledged_by,
+        "skips_failover_pause": skips_failover_pause,
+        "fence_retention": optional_lease("fence_retention", fence_retention),
+        "reply_timeout": optional_lease("reply_timeout", reply_timeout),
+    }
+
+
+def refuse_through_client(settings: FailoverSettings, reason: str) -> None:
+    """Raises `MutexConfigError` if a failover setting is given: the client transport has none."""
+    if settings["reply_timeout"] is not None:
+        raise MutexConfigError(
+            f"reply_timeout needs the native transport, but locks go through the client: {reason}. "
+            "Set the client's socket_timeout instead"
+        )
+    if settings != NO_FAILOVER:
+        raise MutexConfigError(
+            "fence_retention, longest_lease, after_failover, after_restart and acknowledged_by need the native "
+            f"transport, but locks go through the client: {reason}"
+        )

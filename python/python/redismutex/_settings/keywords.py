@@ -1,0 +1,89 @@
+"""The settings that the decorators and `Lock` take as `**settings`."""
+
+from __future__ import annotations
+
+import inspect
+from functools import wraps
+from typing import Any, Callable, Optional, TypedDict, TypeVar
+
+from .attributes import SETTINGS
+from .values import AfterFailover, AfterRestart, OnLost, OnUnavailable, Seconds, TransportChoice
+
+C = TypeVar("C", bound=type)
+
+
+class _CommonOptions(TypedDict, total=False):
+    """For type checkers: the settings that all decorators and `Lock` take, and only by keyword."""
+
+    max_hold: Optional[Seconds]
+    transport: TransportChoice
+    prefix: str
+    label: str
+    longest_lease: Optional[Seconds]
+    after_restart: Optional[AfterRestart]
+    acknowledged_by: Optional[int]
+    after_failover: Optional[AfterFailover]
+    fence_retention: Optional[Seconds]
+    reply_timeout: Optional[Seconds]
+
+
+class _LimitOptions(_CommonOptions, total=False):
+    limit: Optional[int]
+    permits: int
+    shared: bool
+    min_hold: Seconds
+
+
+class LockOptions(_LimitOptions, total=False):
+    """The keyword-only settings of `with_redismutex`."""
+
+    on_lost: OnLost
+    renew: bool
+    reentrant: bool
+    wait_for_release: bool
+
+
+class NamedLockOptions(_LimitOptions, total=False):
+    """The settings that `Lock` has beyond those of redis-py."""
+
+    expiry: Seconds
+
+
+class RunOptions(_CommonOptions, total=False):
+    """The settings of `once` and `single_flight`, which always renew and take the whole lock."""
+
+    on_lost: OnLost
+    block_time: Optional[Seconds]
+    delay: Seconds
+    expiry: Seconds
+
+
+class FlightOptions(RunOptions, total=False):
+    """The settings of `single_flight`."""
+
+    on_unavailable: OnUnavailable
+
+
+def takes(options: type) -> Callable[[C], C]:
+    """For a class whose constructor ends in `**settings: Unpack[options]`. Lists those settings in
+    its signature, with their defaults, and refuses all other keywords."""
+
+    def decorate(cls: Any) -> Any:
+        init = cls.__init__
+        own = inspect.signature(init)
+        added = (SETTINGS[name].replace(kind=inspect.Parameter.KEYWORD_ONLY) for name in options.__annotations__)
+        signature = own.replace(parameters=[*list(own.parameters.values())[:-1], *added])
+        names = frozenset(signature.parameters)
+
+        @wraps(init)
+        def checked(*args: Any, **kwargs: Any) -> None:
+            for name in kwargs:
+                if name not in names:
+                    raise TypeError(f"{init.__qualname__}() got an unexpected keyword argument {name!r}")
+            init(*args, **kwargs)
+
+        vars(checked)["__signature__"] = signature
+        cls.__init__ = checked
+        return cls
+
+    return decorate

@@ -1,0 +1,76 @@
+"""All settings of a mutex as one value, and their form for `_core`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Optional, Union
+
+from .. import _core
+from .._types import FailoverSettings, LockWait, NativeSettings, ShareOptions
+from .connection import NO_FAILOVER
+from .defaults import DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, MutexDefault, UnsetInt
+from .label import default_label
+from .values import WHOLE_LOCK, OnLost, OnUnavailable, Seconds, TransportChoice, optional_lease, seconds, waiting
+
+
+@dataclass(frozen=True, eq=False)
+class Options:
+    """The validated settings of a mutex. Mutexes with equal arguments share one value, so it is
+    compared by identity. A pickle names each field with a leading underscore."""
+
+    blocking: bool = True
+    block_time: Optional[Seconds] = DEFAULT_BLOCK_TIME
+    delay: Seconds = DEFAULT_DELAY
+    expiry: Seconds = DEFAULT_EXPIRY
+    renew: bool = False
+    max_hold: Optional[Seconds] = None
+    prefix: str = ""
+    label: str = ""
+    on_lost: OnLost = "raise"
+    # The rest are no attributes of the mutex, so that a subclass's own `limit` or `shared` cannot
+    # turn it into a semaphore.
+    wanted: TransportChoice = "auto"
+    failover: FailoverSettings = field(default_factory=lambda: NO_FAILOVER)
+    share: ShareOptions = WHOLE_LOCK
+    reentrant: bool = False
+    wait_for_release: bool = True
+    min_hold: float = 0.0
+    on_unavailable: OnUnavailable = "raise"
+    is_lock: bool = False
+
+    def capped_expiry(self, longest_lease: Optional[float]) -> Seconds:
+        if isinstance(self.expiry, UnsetInt) and longest_lease is not None:
+            return min(self.expiry, longest_lease)
+        return self.expiry
+
+
+@lru_cache(maxsize=256, typed=True)
+def native_settings(
+    options: Options,
+    process: int,
+    longest_lease: Optional[float],
+    block_time: Union[Seconds, MutexDefault, None],
+    expiry: Union[Seconds, MutexDefault],
+    share: ShareOptions,
+) -> NativeSettings:
+    """The settings for `_core`, with the overrides of one call. Callers share the result."""
+    longest = waiting(options.block_time if isinstance(block_time, MutexDefault) else block_time)
+    delay = max(seconds("delay", options.delay), _core.SHORTEST_DELAY)
+    lasts = options.expiry if isinstance(expiry, MutexDefault) else expiry
+    handed = None if options.renew else seconds("expiry", options.capped_expiry(longest_lease))
+    return {
+        "block_time": longest,
+        # Cap `delay` at `block_time`, because the last attempt is made at `block_time` anyway.
+        "delay": min(delay, longest) if longest >= _core.SHORTEST_DELAY else delay,
+        "expiry": None if isinstance(lasts, UnsetInt) else seconds("expiry", lasts, is_lease=True),
+        "renew": options.renew,
+        "max_hold": optional_lease("max_hold", options.max_hold),
+        "min_hold": options.min_hold,
+        "label": options.label or default_label(process),
+        "share": share,
+        "wait_for_release": options.wait_for_release,
+        "on_unavailable": options.on_unavailable,
+        "fence_retention": None,
+        "lock": LockWait(handed, isinstance(options.expiry, UnsetInt)) if options.is_lock else None,
+    }
