@@ -6,7 +6,7 @@ import inspect
 import os
 from dataclasses import replace
 from functools import partial
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any, Callable, Optional, Union, get_args
 
 from .._types import NativeSettings, ShareOptions
@@ -221,12 +221,7 @@ class Settings:
         The client transport, `once`, `get_or_compute` and a mutex that overrides
         `generate_unique_id` always wait for the reply.
         """
-        switches = blocking, renew, shared, reentrant, wait_for_release
-        connection = longest_lease, after_restart, acknowledged_by, after_failover, fence_retention, reply_timeout
-        arguments = (
-            *switches, *connection, block_time, delay, expiry, max_hold, transport, prefix, label, on_lost, limit,
-            permits, min_hold, on_unavailable,
-        )  # fmt: skip
+        arguments = _settings_among(locals())
         # The types count too, because `limit=True` is an error although it equals `limit=1`.
         key = (type(self), arguments, *map(type, arguments))
         try:
@@ -237,7 +232,9 @@ class Settings:
             raise MutexConfigError(f"transport is one of {', '.join(_TRANSPORTS)}, not {transport!r}")
         options = known or Options(
             wanted=transport,
-            failover=failover(*connection),
+            failover=failover(
+                longest_lease, after_restart, acknowledged_by, after_failover, fence_retention, reply_timeout
+            ),
             share=share_options(limit, permits, shared),
             reentrant=switch("reentrant", reentrant),
             wait_for_release=switch("wait_for_release", wait_for_release),
@@ -253,7 +250,9 @@ class Settings:
                 # `renew` as passed: `renew="false"` with a long `block_time` must keep running.
                 self._check(renews=bool(renew))
             # A subclass may override the properties, and text for a switch warns each time.
-            if type(self).__module__.startswith("redismutex.") and {*map(type, switches)} == {bool}:
+            if type(self).__module__.startswith("redismutex.") and {*map(type, _switches_among(arguments))} == {
+                bool
+            }:
                 remember(_validated, key, self._frozen)
         self._begin()
 
@@ -346,6 +345,9 @@ class Settings:
 
 #: The name, type and default of every setting: the constructor's parameters after `redis_conn`.
 SETTINGS = dict(list(inspect.signature(Settings).parameters.items())[1:])
+# Both follow the signature, so that the key of `_validated` cannot lack a new setting.
+_settings_among = itemgetter(*SETTINGS)
+_switches_among = itemgetter(*(at for at, it in enumerate(SETTINGS.values()) if isinstance(it.default, bool)))
 
 
 def check_settings(**settings: Any) -> None:
