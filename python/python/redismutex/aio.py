@@ -6,9 +6,9 @@ import asyncio
 import contextlib
 import inspect
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Generator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Iterable
 from types import TracebackType
-from typing import Any, Callable, Literal, Optional, TypeVar, Union, cast
+from typing import Any, Callable, Optional, TypeVar, Union, cast
 
 from . import _calls, _log
 from ._blocks import enclosed, enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
@@ -16,7 +16,7 @@ from ._calls import Call, Transport
 from ._compat.aio_held_mutex import AsyncLockMixin, HeldMutex
 from ._compat.stack import HeldLock, HeldLockStack
 from ._keys import Key, KeyLike, Name, mark_key
-from ._lock.base import BaseLock, Token, raise_translated
+from ._lock.aio import AsyncLock
 from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn
 from ._mutex.aio_several_keys import MultiGuard
 from ._mutex.aio_term import run_until_lost
@@ -31,9 +31,8 @@ from ._runtime.flow import lock_owner
 from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, OnUnavailable, Options, Seconds, count, seconds
 from ._transport import aio_native, event_loop
 from ._transport.client.aio import TaskWaiter, drive
-from ._transport.client.commands import Action
 from ._types import AsyncGrant, DoneRecord, NativeSettings, ShareOptions
-from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, _ForkError
+from .errors import BlockTimeExceedError, LockLost, MutexError, _ForkError
 from .guard import Holder
 from .periods import Done, Zone, skipped, when
 
@@ -603,114 +602,10 @@ class Turns(AsyncIterator[Turn]):
                     return turn
 
 
-class Lock(BaseLock):
+class Lock(AsyncLock):
     """A lock on one key that stands in for that of `redis.asyncio`; see `redismutex.Lock`."""
 
     _mutex_class = RedisMutex
-    _module = "asyncio.lock"
-
-    def _home(self) -> object:
-        return weakref.ref(asyncio.get_running_loop())
-
-    async def acquire(
-        self,
-        blocking: Optional[bool] = None,
-        blocking_timeout: Optional[Seconds] = None,
-        token: Optional[Token] = None,
-        *,
-        sleep: Optional[Seconds] = None,
-    ) -> bool:
-        """Acquires the lock, and returns whether it succeeded; see `redismutex.Lock.acquire`.
-
-        Args:
-            blocking: Whether to wait for a busy lock. The default is that of the constructor.
-            blocking_timeout: The longest wait, in seconds. The default is that of the constructor.
-            token: An owner token of your own. By default a new one is generated.
-            sleep: The seconds between two polls. The default is that of the constructor.
-        """
-        return await _run(self._acquire(sleep, blocking, blocking_timeout, token))
-
-    async def release(self) -> None:
-        """Releases the lock of `local.token`. Raises `LockNotOwnedError` if it has been lost."""
-        await drive(self._release())
-
-    async def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
-        """Makes the lease longer. If no time would be left, the lease stays as it is.
-
-        Args:
-            additional_time: The seconds to add to the rest of the lease.
-            replace_ttl: Whether `additional_time` replaces the rest of the lease instead. The
-                default is `False`.
-        """
-        self._check_extension("extend")
-        return await self.do_extend(additional_time, replace_ttl)
-
-    async def reacquire(self) -> Literal[True]:
-        """Sets the lease to `timeout` again."""
-        self._check_extension("reacquire")
-        return await self.do_reacquire()
-
-    async def locked(self) -> bool:
-        """Whether any client holds the lock."""
-        return await _run(self._locked())
-
-    async def owned(self) -> bool:
-        """Whether the server has the lock under `local.token`."""
-        return await _run(self._owned())
-
-    async def do_acquire(self, token: Token) -> bool:
-        """One plain `SET NX`. `acquire` polls an override of this method, as with `token`.
-
-        Args:
-            token: The owner token to store under the key.
-        """
-        return bool(await self._plain(None).do_acquire(token))
-
-    async def do_release(self, expected_token: Token) -> None:
-        """Releases the lock if it is held under a given token.
-
-        Args:
-            expected_token: The holder's owner token, which may come from another process.
-        """
-        await _run(self._do_release(expected_token))
-
-    async def do_extend(self, additional_time: Seconds, replace_ttl: bool) -> Literal[True]:
-        """The step of `extend` that a subclass may override.
-
-        Args:
-            additional_time: The seconds that were passed to `extend`.
-            replace_ttl: Whether they replace the rest of the lease.
-        """
-        return await _run(self._extend("extend", additional_time, replace_ttl))
-
-    async def do_reacquire(self) -> Literal[True]:
-        """The step of `reacquire` that a subclass may override."""
-        return await _run(self._extend("reacquire", self.timeout, replaces=True))
-
-    async def __aenter__(self) -> Lock:
-        if not await self.acquire():
-            raise self._not_acquired()
-        return self
-
-    async def __aexit__(
-        self, kind: object = None, error: Optional[BaseException] = None, trace: object = None
-    ) -> None:
-        def release() -> Generator[Action, Any, None]:
-            yield self.release
-
-        try:
-            # `drive` restores a cancellation that an override of `release` swallows.
-            await drive(release())
-        except Exception as failure:
-            self._failed_exit(failure, error)
-
-
-async def _run(work: Generator[Action, Any, T]) -> T:
-    """Runs an operation of `Lock`."""
-    try:
-        return await drive(work)
-    except MutexConfigError as error:
-        raise_translated(error)
 
 
 def _task() -> Optional[asyncio.Task[Any]]:

@@ -28,8 +28,11 @@ from ._frameworks.celery_task import (
     retry_later,
     task_of,
 )
-from ._frameworks.common import connect, log_skip, without_frames
+from ._frameworks.common import log_skip, without_frames
 from ._frameworks.deferred import deferred_function, deferred_result, is_coroutine_function
+
+# cloudpickle has stored this name with each function that an earlier release decorated.
+from ._frameworks.mutex_cache import MutexCache as _MutexCache
 from ._frameworks.templates import parameter_names, warn_if_template
 from ._keys import KeyLike, key_list
 from ._log import logger
@@ -486,36 +489,6 @@ class single_flight(with_redismutex):
         if not isinstance(data, (str, bytes, bytearray, memoryview)):
             raise TypeError(f"the serializer's dumps must return bytes or str, not {type(data).__name__}")
         return data.encode() if isinstance(data, str) else data
-
-
-class _MutexCache:
-    """The mutex of one decorated function: created at the first call, and again if `conn`
-    changes."""
-
-    def __init__(self, decorator: with_redismutex[Any], kind: Any) -> None:
-        self._decorator = decorator
-        self._kind = kind
-        self._made: tuple[Any, Any] = (None, None)
-
-    def locate(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Any]:
-        """The mutex and the key of one call; with `keys=`, a list of keys."""
-        # Django's error page and Sentry leave out this frame, whose `conn` may hold a password.
-        __traceback_hide__ = True
-        keys = self._decorator._keys_for(args, kwargs)
-        conn = self._decorator.conn
-        if hasattr(type(conn), "_locate_locks"):
-            # `conn` stands for a Django cache, which prefixes the key and chooses its shard.
-            conn, keys = conn._locate_locks(keys)
-        # Read `_made` only once, because another thread may replace it.
-        made = self._made
-        if made[0] is not conn or made[1] is None:
-            made = self._made = (conn, connect(self._kind, conn, self._decorator._settings))
-        return made[1], keys[0] if self._decorator._lock_keys is None else keys
-
-    def invalidate(self, /, *args: Any, **kwargs: Any) -> Any:
-        """Invalidates the result of a call with these arguments. Awaitable for an `async def`."""
-        mutex, key = self.locate(args, kwargs)
-        return mutex.invalidate(key)
 
 
 def _name(function: Any) -> str:

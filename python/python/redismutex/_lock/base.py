@@ -19,7 +19,7 @@ from .._blocks import is_held_under, keeping_cancellation, self_wait_error
 from .._frameworks.common import renewed_expiry
 from .._keys import KeyLike, Name, as_bytes
 from .._redis_py import detection, proxies
-from .._runtime.lease_log import kept_guards
+from .._runtime.kept_guards import kept_guards
 from .._settings import (
     WHOLE_LOCK,
     NamedLockOptions,

@@ -7,22 +7,18 @@ import itertools
 import time
 import weakref
 from functools import partial
-from typing import TYPE_CHECKING, Union
+from typing import TYPE_CHECKING
 
 from .. import _core, _log
+from .kept_guards import kept_guards
 from .threads import ProcessLocal, start, starts_greenlets
 
 if TYPE_CHECKING:
-    from .._mutex.aio_guard import Guard as AsyncGuard
-    from ..guard import Guard, Holding
+    from ..guard import Holding
 
 _THREAD_WAIT_SECONDS = 3600.0
 # A greenlet must not wait inside the extension, which would block all others.
 _GREENLET_SLEEP_SECONDS = 0.1
-
-#: The guards of each `Lock` without a timeout, by owner token. They outlive their `Lock` objects.
-#: With each is the result of `BaseLock._home` at its acquisition.
-kept_guards: dict[object, tuple[Union[Guard, AsyncGuard], object]] = {}
 
 
 class LeaseLog:
