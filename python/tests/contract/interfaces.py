@@ -12,19 +12,11 @@ from typing import Any, NamedTuple
 
 import redismutex
 from support.processes import run_program
-from support.waiting import LONG_LEASE, PATIENCE, done
+from support.waiting import LONG_LEASE, PATIENCE, done, finish
 
 
 class Busy(Exception):
     """Stands for the results by which an interface says that the lock is busy."""
-
-
-def finish(coroutine):
-    try:
-        coroutine.send(None)
-    except StopIteration as end:
-        return end.value
-    raise AssertionError("a blocking call has suspended")
 
 
 class Caller(NamedTuple):

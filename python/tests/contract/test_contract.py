@@ -17,12 +17,12 @@ import redis
 import redis.asyncio
 
 import redismutex
-from contract.interfaces import COMMANDS, PYTHON, Busy, Caller, done, finish
+from contract.interfaces import COMMANDS, PYTHON, Busy, Caller
 from contract.setups import SETUPS
 from redismutex import BlockTimeExceedError, MutexConfigError, MutexLockError, MutexUnavailableError, aio
 from support.host import ROOT, unix_only
 from support.relay import Relay
-from support.waiting import LONG_LEASE, PATIENCE, end_other_tasks, eventually
+from support.waiting import LONG_LEASE, PATIENCE, done, end_other_tasks, eventually, finish
 
 pytestmark = unix_only
 

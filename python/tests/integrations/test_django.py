@@ -6,7 +6,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -15,9 +14,9 @@ import redis
 from redismutex import RedisMutex
 from support.django_project import Project
 from support.host import ROOT
-from support.locks import pause
+from support.locks import pause, queued
 from support.servers import Server
-from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually
 
 
 @pytest.fixture
@@ -79,7 +78,7 @@ def test_command_runs_once_at_a_time(project: Project, conn: redis.StrictRedis, 
         assert "held by someone else" in err
         assert project.run("with_redismutex", "-n", "--quiet-busy", key, "job", "0") == (0, "", "")
         waiting = project.begin("with_redismutex", key, "job", "0")
-        time.sleep(0.5)
+        eventually(lambda: queued(conn, f"app:1:{key}"))
         assert waiting.poll() is None
     finally:
         first.kill()

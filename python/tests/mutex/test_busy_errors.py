@@ -2,13 +2,13 @@
 
 import pickle
 import threading
-import time
 
 import pytest
 import redis.asyncio
 
 from redismutex import BlockTimeExceedError, MutexLockError, RedisMutex, aio
-from support.waiting import LONG_LEASE, PATIENCE, eventually
+from support.locks import queued
+from support.waiting import LONG_LEASE, PATIENCE, done, eventually, finish
 
 CALLS = {
     "acquire": lambda mutex, key: mutex.acquire(key),
@@ -61,32 +61,45 @@ async def test_asyncio_error_names_the_holder(server, held, transport, call, set
 
 @pytest.fixture
 def crowded(conn, key):
-    """`key`, with eleven waiters that each hold it for 0.3 s."""
+    """`key`, with eleven waiters that each hold it for 0.3 s and queue again, until the test ends."""
+    stop = threading.Event()
     mutex = RedisMutex(conn, expiry=LONG_LEASE, block_time=PATIENCE)
 
     def work():
-        with mutex.acquire(key):
-            time.sleep(0.3)
+        while not stop.is_set():
+            with mutex.acquire(key):
+                stop.wait(0.3)
 
     workers = [threading.Thread(target=work) for _ in range(11)]
-    with mutex.acquire(key):
-        for worker in workers:
-            worker.start()
-        eventually(lambda: conn.zcard(f"redismutex:{{{key}}}:queue") == 11)
-    yield key
+    try:
+        with mutex.acquire(key):
+            for worker in workers:
+                worker.start()
+            eventually(lambda: queued(conn, key) == 11)
+        yield key
+    finally:
+        stop.set()
     for worker in workers:
         worker.join()
 
 
+async def assert_tells_of_a_long_queue(mutex, key):
+    # A stall can stretch one hold over most of the wait, and then the error rightly says that.
+    for _ in range(5):
+        with pytest.raises(BlockTimeExceedError) as raised:
+            await done(mutex.acquire(key))
+        if "was held by" not in str(raised.value):
+            break
+    raised.match("changed hands during the wait")
+
+
 def test_error_tells_of_a_long_queue(conn, crowded, transport):
-    with pytest.raises(BlockTimeExceedError, match="changed hands during the wait"):
-        RedisMutex(conn, transport=transport, block_time=1.5).acquire(crowded)
+    finish(assert_tells_of_a_long_queue(RedisMutex(conn, transport=transport, block_time=1.5), crowded))
 
 
 async def test_asyncio_error_tells_of_a_long_queue(server, crowded, transport):
     async with redis.asyncio.from_url(server.url) as client:
-        with pytest.raises(BlockTimeExceedError, match="changed hands during the wait"):
-            await aio.RedisMutex(client, transport=transport, block_time=1.5).acquire(crowded)
+        await assert_tells_of_a_long_queue(aio.RedisMutex(client, transport=transport, block_time=1.5), crowded)
 
 
 def test_error_tells_of_a_long_hold_only_if_it_knows(conn, held, transport):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from decimal import Decimal
 from fractions import Fraction
@@ -22,7 +23,7 @@ from redismutex import (
     RedisMutex,
     with_redismutex,
 )
-from support.locks import has_lease, leftovers, requests
+from support.locks import has_lease, leftovers, queued, requests
 from support.waiting import LONG_LEASE, PATIENCE, PATIENT, eventually
 
 
@@ -337,7 +338,12 @@ def test_equal_settings_are_fine_and_renewal_lifts_the_rule(conn: redis.StrictRe
 
 def test_blocking_may_be_turned_on_later(conn: redis.StrictRedis, key: str) -> None:
     mutex = RedisMutex(conn, blocking=False, delay=0.1, **PATIENT)
-    conn.set(key, "somebody", px=150)
-    mutex.blocking = True
-    with mutex.acquire_lock(key):
-        pass
+    with ThreadPoolExecutor() as pool:
+        with RedisMutex(conn, **PATIENT).acquire(key):
+            with pytest.raises(MutexLockError):
+                mutex.acquire_lock(key)
+            mutex.blocking = True
+            waiter = pool.submit(lambda: mutex.acquire_lock(key).release())
+            eventually(lambda: queued(conn, key) or waiter.done())
+            assert not waiter.done()
+        waiter.result(PATIENCE)

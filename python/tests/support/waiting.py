@@ -74,3 +74,12 @@ class Stopwatch:
 async def done(outcome: Any) -> Any:
     """The result of a call to either API."""
     return await outcome if inspect.isawaitable(outcome) else outcome
+
+
+def finish(coroutine):
+    """Runs a coroutine that never suspends, without an event loop."""
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        return end.value
+    raise AssertionError("a blocking call has suspended")
