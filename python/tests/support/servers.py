@@ -17,7 +17,6 @@ from urllib.parse import urlencode
 
 import pytest
 import redis
-import redis.asyncio
 
 from support import wine
 from support.host import ROOT, WINDOWS

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import redis
-import redis.asyncio
 
 from support.servers import Server, free_port
 from support.waiting import PATIENCE
