@@ -257,20 +257,13 @@ async def test_prefix_of_an_asyncio_client_is_followed(server: Server, conn: red
 # --- the database
 
 
-def test_select_on_a_single_connection_counts(server: Server, key: str) -> None:
-    client = redis.StrictRedis(host="127.0.0.1", port=server.port, single_connection_client=True)
+@pytest.mark.parametrize(("kind", "prefix"), [(redis.StrictRedis, ""), (Prefixed, "app:")])
+def test_select_on_a_single_connection_counts(server: Server, key: str, kind: Any, prefix: str) -> None:
+    client = kind(host="127.0.0.1", port=server.port, single_connection_client=True)
     client.execute_command("SELECT", 3)
     with RedisMutex(client, **PATIENT).acquire_lock(key):
-        assert client.exists(key)
-        assert redis.StrictRedis(host="127.0.0.1", port=server.port, db=3).exists(key)
-    client.close()
-
-
-def test_select_counts_behind_a_prefix(server: Server, key: str) -> None:
-    client = Prefixed(host="127.0.0.1", port=server.port, single_connection_client=True)
-    client.execute_command("SELECT", 3)
-    with RedisMutex(client, **PATIENT).acquire_lock(key):
-        assert redis.StrictRedis(host="127.0.0.1", port=server.port, db=3).exists(f"app:{key}")
+        assert client.exists(prefix + key)
+        assert redis.StrictRedis(host="127.0.0.1", port=server.port, db=3).exists(prefix + key)
     client.close()
 
 

@@ -13,7 +13,7 @@ import redis
 
 from redismutex import RedisMutex
 from redismutex.decorators import with_redismutex
-from redismutex.errors import BlockTimeExceedError, MutexLockError, MutexUnlockError
+from redismutex.errors import MutexLockError, MutexUnlockError
 from redismutex.mutex import DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY
 from support.locks import has_lease, leftovers
 from support.waiting import LONG_LEASE, PATIENCE, PATIENT
@@ -95,16 +95,6 @@ def test_not_blocking_and_busy(mutex: RedisMutex, conn: redis.StrictRedis, key: 
         mutex.acquire_lock(key)
     assert time.monotonic() - begin < PATIENCE
     assert conn.get(key) == b"somebody"
-
-
-def test_block_time_exceeded(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    conn.set(key, "somebody", ex=LONG_LEASE)
-    mutex.block_time, mutex.delay = 0.6, 0.1
-    begin = time.monotonic()
-    with pytest.raises(BlockTimeExceedError):
-        mutex.acquire_lock(key)
-    assert 0.6 <= time.monotonic() - begin < PATIENCE
-    assert leftovers(conn, key) == [key]
 
 
 def test_waits_for_a_holder_that_dies(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:

@@ -260,7 +260,7 @@ def test_one_lock_does_not_protect_two_blocks(mutex: RedisMutex, conn: redis.Str
     assert leftovers(conn, key) == []
 
 
-@pytest.mark.parametrize(("block_time", "delay"), [(1, 0.5), (0.2, 0.2), (0.2, LONG_LEASE)])
+@pytest.mark.parametrize(("block_time", "delay"), [(1, 0.5), (0.6, 0.1), (0.2, 0.2), (0.2, LONG_LEASE)])
 def test_block_time_is_kept(
     mutex: RedisMutex, conn: redis.StrictRedis, key: str, block_time: float, delay: float
 ) -> None:
@@ -270,6 +270,7 @@ def test_block_time_is_kept(
     with pytest.raises(BlockTimeExceedError):
         mutex.acquire_lock(key)
     assert block_time <= time.monotonic() - begin < PATIENCE
+    assert leftovers(conn, key) == [key]
 
 
 def test_wall_clock_does_not_matter(

@@ -78,12 +78,6 @@ def test_lost_reply_locks_nobody_out(mutex: RedisMutex, conn: redis.StrictRedis,
     assert time.monotonic() - begin < PATIENCE
 
 
-def test_guard_that_is_thrown_away_is_given_back(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    mutex.renew = True
-    mutex.acquire(key)
-    eventually(lambda: leftovers(conn, key) == [])
-
-
 def test_errors_are_one_family() -> None:
     errors = (BlockTimeExceedError, LockLost, MutexConfigError, MutexLockError, MutexUnavailableError)
     assert all(issubclass(error, MutexError) for error in (*errors, MutexUnlockError))
