@@ -1,7 +1,5 @@
-"""A client that is more than its connection: its names for keys, what is around it, and mocks.
-
-Each is asked where its own SET would write, for there redismutex 1.0.0 has the lock.
-"""
+"""Clients that encode or prefix keys, or are wrapped or instrumented. The lock must be where the
+client's own SET would write, because redismutex 1.0.0 keeps it there."""
 
 from __future__ import annotations
 

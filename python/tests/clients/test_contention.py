@@ -1,5 +1,5 @@
-"""Many who want the same lock through clients that poll: as much work as with 1.0.0, and
-everybody's turn comes."""
+"""Many waiters for one lock over the client transport: throughput stays that of 1.0.0, and no
+waiter starves."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a test puts in the place of a server is not bypassed."""
+"""A mock or fake that replaces a client in a user's tests is used, and not bypassed."""
 
 from __future__ import annotations
 

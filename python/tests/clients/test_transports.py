@@ -1,4 +1,4 @@
-"""Which way to the server is taken, and that every kind of client does."""
+"""Which clients get the native transport and which the client transport, and that each can lock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Old processes and new ones on the same key: they exclude each other, both ways."""
+"""redismutex 1.0.0 and today's version exclude each other on one key, in both directions."""
 
 from __future__ import annotations
 

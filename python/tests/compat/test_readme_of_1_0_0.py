@@ -1,5 +1,5 @@
-"""The README of redismutex 1.0.0: its examples as they stand there and the nine things that it
-says, wherever programs of that time run."""
+"""The examples and the nine claims in the README of redismutex 1.0.0 still hold, with threads,
+greenlets, asyncio and forked workers."""
 
 from __future__ import annotations
 

@@ -1,7 +1,5 @@
-"""Every interface goes through every flow on every set-up, or is refused at once.
-
-The rows and the columns are in `contract/`.
-"""
+"""Each way to take a lock (interfaces.py) is tried on each kind of deployment (setups.py). It must
+pass every scenario there, or be refused at once."""
 
 import asyncio
 import contextlib

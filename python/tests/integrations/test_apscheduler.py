@@ -1,4 +1,4 @@
-"""Several processes with a scheduler each, of which one runs the jobs."""
+"""APScheduler in several processes, of which only one runs the jobs."""
 
 from __future__ import annotations
 

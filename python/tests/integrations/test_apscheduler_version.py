@@ -1,4 +1,4 @@
-"""The gate runs this with APScheduler 3 and with APScheduler 4."""
+"""The integration accepts APScheduler 3 and refuses 4. The gate runs this with both."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The fixture that others use in their tests."""
+"""The pytest plugin that the package offers for its users' tests."""
 
 from __future__ import annotations
 

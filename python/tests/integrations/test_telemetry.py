@@ -1,4 +1,4 @@
-"""What OpenTelemetry is told of locks."""
+"""What `redismutex.telemetry` reports to OpenTelemetry."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Functions under a lock: when the connection is touched, and which bodies would run too late."""
+"""The decorators: when they first use the connection, and how they refuse functions, such as
+generators, whose work would run after the release."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Blocks, releases and waiting, where 1.0.0 made mistakes."""
+"""`with` blocks, releases and waiting: regression tests for the bugs of 1.0.0."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keys, decorated functions, errors and times, where 1.0.0 made mistakes."""
+"""Keys, decorated functions, errors and durations: regression tests for the bugs of 1.0.0."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The private server: shared, started once, ours alone."""
+"""The private local server: it starts once, serves several processes, and admits only its user."""
 
 from __future__ import annotations
 

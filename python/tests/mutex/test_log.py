@@ -1,4 +1,4 @@
-"""What the log tells, of locks of every kind."""
+"""Log messages about acquisitions, long waits, failing renewals and lost locks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""One key for each order: what released locks cost the server and the tools."""
+"""Many short-lived keys, such as one for each order: what they cost the server and the tools after
+their release."""
 
 import contextlib
 import subprocess

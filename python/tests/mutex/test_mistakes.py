@@ -1,4 +1,5 @@
-"""Slips in a program get the intended result or a clear message."""
+"""Common mistakes, such as a misspelt setting or a doubled prefix, get the intended result or a
+clear message."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""Each acquisition is released by what `acquire_lock` returned, wherever and whenever that is
-left."""
+"""The object that `acquire_lock` returns releases its own acquisition and no other, in whichever
+thread or task its block ends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Options for one call, taking over by token, log lines, copies."""
+"""Settings for a single call, `adopt`, log lines, and copies of a mutex."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Exactly one run in each period, on however many hosts."""
+"""`once`: exactly one run in each period, on however many hosts."""
 
 from __future__ import annotations
 

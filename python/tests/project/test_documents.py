@@ -1,4 +1,4 @@
-"""Every block of Python in the documents, in the order in which they stand there."""
+"""Runs the Python examples of the READMEs and the manual."""
 
 from __future__ import annotations
 

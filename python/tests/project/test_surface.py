@@ -1,4 +1,4 @@
-"""What an editor, a type checker and a log see."""
+"""The signatures, types, help and `repr` that editors, type checkers and logs show."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The asyncio face: locks by task, cancelling, loops."""
+"""`aio.RedisMutex`: which task owns a lock, cancellation, and event loops."""
 
 from __future__ import annotations
 

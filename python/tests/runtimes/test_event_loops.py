@@ -1,4 +1,4 @@
-"""asyncio's loops, several and of several kinds, and the connection that they read."""
+"""The native connection with several event loops, and with loops of different kinds."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""gevent and eventlet as they are: sockets and threads patched before this package is imported, and
-after."""
+"""Locks under gevent and eventlet, with monkey patches applied before or after the import."""
 
 from __future__ import annotations
 

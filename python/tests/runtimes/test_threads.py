@@ -1,4 +1,5 @@
-"""Threads that share one object, and the news of a loss."""
+"""One mutex in several threads: ownership, shared connections, renewal, and notice of a lost
+lock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""What a mutex says about the servers' failovers; what follows from it is the core's to test."""
+"""The failover settings, such as `acknowledged_by` and `longest_lease`, are validated and take
+effect. The Rust tests cover the failovers themselves."""
 
 from __future__ import annotations
 

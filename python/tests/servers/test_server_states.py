@@ -1,4 +1,4 @@
-"""A server that refuses for a while costs no lock, whichever way leads to it."""
+"""A held lock survives a server that refuses commands for a while, on either transport."""
 
 from __future__ import annotations
 

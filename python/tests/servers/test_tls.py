@@ -1,4 +1,4 @@
-"""Encrypted connections: made as the client makes its own, with certificates that are renewed."""
+"""TLS: the native transport follows the client's settings, and picks up renewed certificates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sentinel, clusters and servers that vote, for threads and for asyncio."""
+"""Sentinel, Redis Cluster and quorums of independent servers, for threads and for asyncio."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ from support.waiting import PATIENCE, eventually
 
 
 def server_binary() -> str:
-    """As the other tests of the workspace find it."""
+    """The server's executable, found as the Rust tests find it."""
     named = os.environ.get("REDISMUTEX_SERVER")
     downloaded = [
         ROOT / "target/servers/valkey-9.1/bin/valkey-server",

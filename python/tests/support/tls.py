@@ -12,7 +12,7 @@ import redis
 from support.servers import Server, free_port
 from support.waiting import PATIENCE
 
-# Before a server, for not all of them are built with TLS. It asks for certificates.
+# A proxy, because not every server is built with TLS. It requires a client certificate.
 PROXY = """
 import asyncio, ssl, sys
 port, server, place = int(sys.argv[1]), int(sys.argv[2]), sys.argv[3]
