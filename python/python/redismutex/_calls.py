@@ -6,15 +6,38 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, NamedTuple, Optional, Protocol, Union
+from collections.abc import Awaitable
+from typing import Callable, NamedTuple, Optional, Protocol, TypeVar, Union
 
 from ._keys import Name
-from ._types import ComputedResult, NativeSettings, NewLease, OwnRelease, Schedule
+from ._types import (
+    AsyncGrant,
+    ComputedResult,
+    DoneRecord,
+    Grant,
+    HolderRecord,
+    NativeSettings,
+    NewLease,
+    OwnRelease,
+    Schedule,
+)
 
 #: A function that a blocking transport calls while it waits. Its exception ends the call.
 CheckStop = Optional[Callable[[], None]]
 #: How often a wait in Python calls its `CheckStop`.
 STOP_POLL_SECONDS = 0.1
+
+G = TypeVar("G")
+R = TypeVar("R")
+G_contra = TypeVar("G_contra", contravariant=True)
+R_co = TypeVar("R_co", covariant=True)
+
+
+class Returning(Protocol[G_contra, R_co]):
+    """`Returning[G, R]` is a `Call` whose outcome is an `R` on a transport whose grants are `G`."""
+
+    def outcome(self, grant: G_contra) -> R_co:
+        """Only type checkers use this method, because a `NamedTuple` cannot have a generic base."""
 
 
 class Acquire(NamedTuple):
@@ -25,12 +48,18 @@ class Acquire(NamedTuple):
     waits: bool
     check_stop: CheckStop = None
 
+    def outcome(self, grant: G) -> G:
+        raise NotImplementedError
+
 
 class TryAcquire(NamedTuple):
     """A grant, or `None` if the lock is busy."""
 
     key: Name
     token: Optional[str]
+
+    def outcome(self, grant: G) -> Optional[G]:
+        raise NotImplementedError
 
 
 class AcquireAll(NamedTuple):
@@ -39,12 +68,18 @@ class AcquireAll(NamedTuple):
     keys: list[Name]
     token: Optional[str]
 
+    def outcome(self, grant: G) -> list[G]:
+        raise NotImplementedError
+
 
 class Adopt(NamedTuple):
     """A grant of the lock that is held under the owner token `token`."""
 
     key: Name
     token: str
+
+    def outcome(self, grant: G) -> G:
+        raise NotImplementedError
 
 
 class Once(NamedTuple):
@@ -56,11 +91,17 @@ class Once(NamedTuple):
     check_stop: CheckStop = None
     retry_delay: float = 0.0
 
+    def outcome(self, grant: G) -> Union[G, DoneRecord]:
+        raise NotImplementedError
+
 
 class JoinFlight(NamedTuple):
     """The stored result as `bytes`, or the grant under which to compute it."""
 
     key: Name
+
+    def outcome(self, grant: G) -> Union[G, bytes]:
+        raise NotImplementedError
 
 
 class Write(NamedTuple):
@@ -72,11 +113,17 @@ class Write(NamedTuple):
     #: For how many seconds to retry while the server is unavailable.
     timeout: float
 
+    def outcome(self, grant: object) -> None:
+        raise NotImplementedError
+
 
 class Inspect(NamedTuple):
     """The `HolderRecord`, or `None` if the lock is free."""
 
     key: Name
+
+    def outcome(self, grant: object) -> Optional[HolderRecord]:
+        raise NotImplementedError
 
 
 class InspectWithPause(NamedTuple):
@@ -84,11 +131,17 @@ class InspectWithPause(NamedTuple):
 
     key: Name
 
+    def outcome(self, grant: object) -> tuple[Optional[HolderRecord], bool]:
+        raise NotImplementedError
+
 
 class ReleaseByForce(NamedTuple):
     """Whether the lock was held."""
 
     key: Name
+
+    def outcome(self, grant: object) -> bool:
+        raise NotImplementedError
 
 
 Call = Union[
@@ -102,5 +155,11 @@ class Transport(Protocol):
     """Runs lock operations on a server with fixed settings."""
 
     def configured(self, settings: NativeSettings) -> Transport: ...
-    def call(self, call: Call) -> Any:
-        """The outcome of `call`. An asyncio transport returns an awaitable of it."""
+    def call(self, call: Returning[Grant, R]) -> R: ...
+
+
+class AsyncTransport(Protocol):
+    """The `Transport` of asyncio."""
+
+    def configured(self, settings: NativeSettings) -> AsyncTransport: ...
+    def call(self, call: Returning[AsyncGrant, R]) -> Awaitable[R]: ...

@@ -13,13 +13,12 @@ from typing import TYPE_CHECKING, Any, Callable, Optional
 from . import _core
 
 if TYPE_CHECKING:
-    from ._calls import Call
     from .guard import Holding
 
 logger = logging.getLogger("redismutex")
 #: Set by `telemetry.measure`. `with meter(label, call) as measured:` surrounds each acquisition,
 #: on the caller's thread, and `measured(outcome)` replaces its outcome.
-meter: Optional[Callable[[str, Call], AbstractContextManager[Callable[[Any], Any]]]] = None
+meter: Optional[Callable[[str, object], AbstractContextManager[Callable[[Any], Any]]]] = None
 
 # A wait of at least this length is logged at level INFO.
 LONG_WAIT_SECONDS = 1.0

@@ -12,7 +12,7 @@ from typing import Any, Callable, Optional, TypeVar, Union, cast
 
 from . import _calls, _log
 from ._blocks import enclosed, enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
-from ._calls import Call, Transport
+from ._calls import AsyncTransport, Returning
 from ._compat.aio_held_mutex import AsyncLockMixin, HeldMutex
 from ._compat.stack import HeldLock, HeldLockStack
 from ._keys import Key, KeyLike, Name, mark_key
@@ -64,7 +64,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
     """
 
     _is_async = True
-    _ready: Optional[tuple[event_loop.LoopConnections, Options, Transport]]
+    _ready: Optional[tuple[event_loop.LoopConnections, Options, AsyncTransport]]
 
     def _begin(self) -> None:
         self._stacks: weakref.WeakKeyDictionary[Any, HeldLockStack[Guard]] = weakref.WeakKeyDictionary()
@@ -316,7 +316,8 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
                 exception. Either way, it is logged.
         """
         check_work(work, is_async=True)
-        candidate, expiry = Candidate(self, key, retry_delay), seconds("expiry", self.expiry)
+        candidate: Candidate[Guard] = Candidate(self, key, retry_delay)
+        expiry = seconds("expiry", self.expiry)
         if await self._is_inside_block_of(candidate.name):
             raise self_wait_error(candidate.key, waits=True, can_reenter=False)
         try:
@@ -489,7 +490,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             # The caller holds this lock and must not wait, but one attempt may find the run done.
             settings["block_time"] = 0.0
         try:
-            begun: Union[AsyncGrant, DoneRecord] = await self._request_grant(call, settings)
+            begun = await self._request_grant(call, settings)
         except BlockTimeExceedError:
             if is_nested:
                 raise self_wait_error(key, waits=True, can_reenter=False) from None
@@ -521,7 +522,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
                 return is_held_under(await self._call(_calls.Inspect(name)), tokens)
         return False
 
-    async def _request_grant(self, call: Call, settings: Optional[NativeSettings]) -> Any:
+    async def _request_grant(self, call: Returning[AsyncGrant, T], settings: Optional[NativeSettings]) -> T:
         """Runs an acquisition and returns its outcome."""
         outcome, log = None, self._begin_wait(call, settings)
         try:
@@ -541,7 +542,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
     def _guard(self, key: Key, grant: AsyncGrant, since: float) -> Guard:
         return self._track(Guard(key, grant, self._frozen.on_lost), since)
 
-    async def _call(self, call: Call, settings: Optional[NativeSettings] = None) -> Any:
+    async def _call(self, call: Returning[AsyncGrant, T], settings: Optional[NativeSettings] = None) -> T:
         """Returns the outcome of `call`. `settings` override those of the mutex for this call."""
         try:
             ready = self._transport()
@@ -551,7 +552,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             ready = self._transport()
             return await (ready if settings is None else ready.configured(settings)).call(call)
 
-    def _transport(self) -> Transport:
+    def _transport(self) -> AsyncTransport:
         """The transport for the running loop and the current settings."""
         loop = event_loop.current()
         if self._binding.patch_state is not patches.state():

@@ -12,7 +12,7 @@ from typing import Any, Callable, Optional, TypeVar, Union, cast, overload
 
 from . import _calls, _core, _log
 from ._blocks import enclosed, enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
-from ._calls import Call, Transport
+from ._calls import Returning, Transport
 from ._compat.held_mutex import BlockingLockMixin, HeldMutex
 from ._compat.stack import HeldLock, ThreadStacks
 from ._keys import Key, KeyLike, Name, mark_key
@@ -47,6 +47,7 @@ from .periods import Done, Turn, Zone, skipped, when
 
 __all__ = ["DEFAULT_BLOCK_TIME", "DEFAULT_DELAY", "DEFAULT_EXPIRY", "HeldMutex", "RedisMutex", "Turns"]
 
+R = TypeVar("R")
 T = TypeVar("T")
 
 
@@ -459,7 +460,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             MutexConfigError: A fault occurred that waiting does not mend.
         """
         check_work(work, is_async=False)
-        candidate = Candidate(self, key, retry_delay, stop)
+        candidate: Candidate[Guard] = Candidate(self, key, retry_delay, stop)
         if self._is_inside_block_of(candidate.name):
             raise self_wait_error(candidate.key, waits=True, can_reenter=False)
         try:
@@ -716,7 +717,9 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
                 return is_held_under(self._call(_calls.Inspect(name)), tokens)
         return False
 
-    def _request_grant(self, call: Call, settings: Optional[NativeSettings], wrap: Callable[[Any], T]) -> T:
+    def _request_grant(
+        self, call: Returning[Grant, R], settings: Optional[NativeSettings], wrap: Callable[[R], T]
+    ) -> T:
         """Runs an acquisition and returns `wrap` of its outcome. After any exception, even from a
         signal handler, the grant is released, because the traceback would keep it alive."""
         outcome, log = None, self._begin_wait(call, settings)
@@ -741,7 +744,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
     def _guard(self, key: Key, grant: Grant, since: float) -> Guard:
         return self._track(Guard(key, grant, self._frozen.on_lost), since)
 
-    def _call(self, call: Call, settings: Optional[NativeSettings] = None) -> Any:
+    def _call(self, call: Returning[Grant, R], settings: Optional[NativeSettings] = None) -> R:
         """Returns the outcome of `call`. `settings` override those of the mutex for this call."""
         try:
             return self._transport(settings).call(call)

@@ -19,7 +19,7 @@ from typing import Any, Callable, Optional
 from opentelemetry.metrics import Histogram, Meter, MeterProvider, get_meter
 
 from . import __version__, _log
-from ._calls import NO_GRANT, Adopt, Call
+from ._calls import NO_GRANT, Adopt
 from .errors import BlockTimeExceedError, LockLost, MutexUnavailableError
 
 __all__ = ["measure"]
@@ -82,7 +82,7 @@ class _Instruments:
         return outcome if isinstance(outcome, NO_GRANT) else _MeasuredGrant(outcome, self, attributes)
 
     @contextmanager
-    def acquisition(self, label: str, call: Call) -> Iterator[Callable[[Any], Any]]:
+    def acquisition(self, label: str, call: object) -> Iterator[Callable[[Any], Any]]:
         attributes, since = self._attributes(label), _log.now()
         if isinstance(call, Adopt):
             # An adoption never waits.

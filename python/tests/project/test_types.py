@@ -1,19 +1,43 @@
-"""mypy sees the mutexes, guards and records under `Lock`."""
+"""mypy sees the types inside the package: it rejects misspelled names and a wrong call."""
 
 import sys
 
-from conftest import PATIENCE, ROOT, run_program, unix_only
+from support.host import ROOT, unix_only
+from support.processes import run_program
+from support.waiting import PATIENCE
 
-TYPOS = {"guard.leak()": "guard.laek()", "_frozen.min_hold": "_min_hlod", '["holders"]': '["holdres"]'}
+PACKAGE = ROOT / "python/python/redismutex"
+WRONG_CALL = ("Inspect(self._lookup_name", "ReleaseByForce(self._lookup_name", 'incompatible type "bool"')
+# For each file: the right text, the mistake that replaces it, and a part of mypy's error.
+MISTAKES = {
+    "_lock/base.py": [
+        ("guard.leak()", "guard.laek()", '"laek"'),
+        ("_frozen.min_hold", "_min_hlod", '"_min_hlod"'),
+        ('["holders"]', '["holdres"]', '"holdres"'),
+        ("self.local.grant", "self.local.grnat", '"grnat"'),
+    ],
+    "_mutex/attempts.py": [
+        ("self.guard._give_back()", "self.guard._give_bakc()", '"_give_bakc"'),
+        ('record["value"]', 'record["valeu"]', '"valeu"'),
+    ],
+    "mutex.py": [WRONG_CALL],
+    "aio.py": [WRONG_CALL],
+}
 
 
 @unix_only
-def test_mypy_rejects_typos_under_lock(tmp_path):
-    source, changed = ROOT / "python/python/redismutex/_lock/base.py", tmp_path / "base.py"
-    text = source.read_text()
-    for right, wrong in TYPOS.items():
-        text = text.replace(right, wrong, 1)
-    changed.write_text(text)
-    options = ["--no-site-packages", "--cache-dir", str(tmp_path), "--shadow-file", str(source), str(changed)]
-    ran = run_program([sys.executable, "-m", "mypy", *options, str(source)], 4 * PATIENCE, cwd=tmp_path)
-    assert all(word in ran.stdout for word in ('"laek"', '"_min_hlod"', '"holdres"')), ran.stdout
+def test_mypy_rejects_mistakes_in_the_package(tmp_path):
+    command = [sys.executable, "-m", "mypy", "--no-site-packages", "--cache-dir", str(tmp_path)]
+    expected = []
+    for number, (name, mistakes) in enumerate(MISTAKES.items()):
+        text, changed = (PACKAGE / name).read_text(), tmp_path / f"changed_{number}.py"
+        for right, wrong, error in mistakes:
+            assert right in text, f"{name} has changed: choose another place for {wrong}"
+            text = text.replace(right, wrong, 1)
+            expected.append((f"redismutex/{name}:", error))
+        changed.write_text(text)
+        command += ["--shadow-file", str(PACKAGE / name), str(changed)]
+    ran = run_program([*command, str(PACKAGE / "__init__.py")], 4 * PATIENCE, cwd=tmp_path)
+    lines = ran.stdout.splitlines()
+    accepted = [(file, error) for file, error in expected if not any(file in it and error in it for it in lines)]
+    assert not accepted, ran.stdout

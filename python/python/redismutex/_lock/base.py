@@ -12,7 +12,7 @@ from functools import lru_cache, partial
 from importlib import import_module
 from math import inf
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Optional, Union
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Optional, Protocol, Union
 
 from .. import _calls, _core, _log
 from .._blocks import is_held_under, keeping_cancellation, self_wait_error
@@ -78,6 +78,15 @@ class OwnGrant(NamedTuple):
     longest_lease: float = 0.0
     #: Whether a release has failed, and so may have succeeded in the background.
     is_releasing: bool = False
+
+
+class LocalState(Protocol):
+    """`Lock.local`. Its attributes are unset in a thread that has not acquired."""
+
+    #: A `Token` or `None`. It is untyped as in redis-py, whose users call `token.decode()`.
+    token: Any
+    #: The first fields of an `OwnGrant`.
+    grant: Union[OwnGrant, tuple[bytes, Optional[int], float, float, float], tuple[()]]
 
 
 @takes(NamedLockOptions)
@@ -149,7 +158,7 @@ class BaseLock:
         self.raise_on_release_error = raise_on_release_error
         self._on_pause = on_pause if on_pause == "return_false" else choice(OnPause, "on_pause", on_pause)
         # Not a subclass of `threading.local`, which gevent may replace after this import.
-        self.local: Any = threading.local() if thread_local else SimpleNamespace()
+        self.local: LocalState = threading.local() if thread_local else SimpleNamespace()
         self.local.token = None
         delay = _duration("sleep", sleep)
         options = _options(delay, not timeout, settings) if settings else _default_options(delay, not timeout)

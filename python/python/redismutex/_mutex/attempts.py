@@ -12,7 +12,7 @@ import time
 import weakref
 from collections.abc import Generator, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union
+from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Union
 
 from .. import _calls, _core, _log
 from .._keys import Key, KeyLike, Name
@@ -21,14 +21,19 @@ from .._settings import WHOLE_LOCK, Seconds, count, seconds
 from .._transport.client.commands import Action
 from .._types import DoneRecord, NativeSettings, Schedule
 from ..errors import LockLost, MutexConfigError, MutexUnavailableError
-from ..guard import Holder, Holding
+from ..guard import Guard, Holder, Holding
 from ..periods import Turn, skipped
 from .base import BaseMutex
 
 if TYPE_CHECKING:
+    from .aio_guard import Guard as AsyncGuard
     from .aio_guard import Turn as AsyncTurn
 
 G = TypeVar("G", bound="Union[Turn, AsyncTurn]")
+H = TypeVar("H", bound="Union[Guard, AsyncGuard]")
+R = TypeVar("R")
+#: The `_call` of either mutex.
+Ask = Callable[[_calls.Returning[Any, object]], object]
 
 
 class Stopped(BaseException):
@@ -90,11 +95,11 @@ class Attempts:
         return None if self._stop is None else self._check_stop
 
 
-class Candidate(Attempts):
+class Candidate(Attempts, Generic[H]):
     """One call of `lead`."""
 
     #: The guard of the current term.
-    guard: Any = None
+    guard: Optional[H] = None
 
     def __init__(
         self, mutex: BaseMutex, key: KeyLike, retry_delay: Optional[Seconds], stop: Optional[threading.Event] = None
@@ -109,7 +114,7 @@ class Candidate(Attempts):
         call = _calls.Acquire(self.name, self._mutex._token(), True, self._stop_check())
         return call, {**self._mutex._native_settings(block_time=None), "renew": True, "wait_for_release": True}
 
-    def elected(self, kind: Callable[..., Holding], grant: object) -> None:
+    def elected(self, kind: Callable[..., H], grant: object) -> None:
         self.guard = self._mutex._track(kind(self.key, grant), self._since, renews=True)
 
     @contextlib.contextmanager
@@ -120,6 +125,7 @@ class Candidate(Attempts):
             yield
         except Exception as error:
             failure = error
+        assert self.guard is not None
         is_lost = self.guard._loss_logged or self.guard.lost.is_set()
         if is_lost:
             _log.lost(self.guard)
@@ -195,7 +201,7 @@ class Job(Attempts):
         self._has_fault = True
         wait_log().reported(self, self._mutex._lock_id(self.name)[1], str(error))
 
-    def recover(self, ask: Callable[[_calls.Call], Any]) -> Generator[Action, Any, None]:
+    def recover(self, ask: Ask) -> Generator[Action, Any, None]:
         """Clears the fault if the server answers, because the attempt may then wait for long."""
         if self._has_fault:
             yield partial(ask, _calls.Inspect(self.name))
@@ -236,8 +242,13 @@ class Job(Attempts):
         return outcome
 
 
+def _outcome(ask: Ask, call: _calls.Returning[object, R]) -> Generator[Action, R, R]:
+    """Keeps the type of the outcome, which a plain `yield` would lose."""
+    return (yield partial(ask, call))
+
+
 def watch_holder(
-    mutex: BaseMutex, ask: Callable[[_calls.Call], Any], key: KeyLike, seen: Optional[Holder]
+    mutex: BaseMutex, ask: Ask, key: KeyLike, seen: Optional[Holder]
 ) -> Generator[Action, Any, Optional[Holder]]:
     """The steps of `next_holder`, for `drive`."""
     if seen is not None and not isinstance(seen, Holder):
@@ -245,7 +256,7 @@ def watch_holder(
     call = _calls.InspectWithPause(mutex._lookup_name(key))
     watch, token = _core.HolderWatch(), None if seen is None else seen.value
     while True:
-        record, is_paused = yield partial(ask, call)
-        if watch.has_changed(token, record and record["value"], is_paused):
+        record, is_paused = yield from _outcome(ask, call)
+        if watch.has_changed(token, None if record is None else record["value"], is_paused):
             return None if record is None else Holder._of(record)
         yield max(seconds("delay", mutex.delay), _core.SHORTEST_DELAY)

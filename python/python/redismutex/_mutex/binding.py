@@ -7,7 +7,7 @@ import weakref
 from typing import TYPE_CHECKING, Any, Callable, Optional, Union
 
 from .. import _core, _log
-from .._calls import Transport
+from .._calls import AsyncTransport, Transport
 from .._redis_py import detection, patches, tls_fallback
 from .._redis_py.snapshot import ClientSnapshot
 from .._settings import NO_FAILOVER, Options, TransportChoice, refuse_through_client, remember
@@ -57,7 +57,7 @@ class Binding:
         self.for_options: Optional[tuple[Options, Transport]] = None
         self.for_call: Optional[tuple[NativeSettings, Transport]] = None
         #: The result of `NativeTransport.weakly`, for the event loop that last used this binding.
-        self.in_loop: Optional[Callable[[LoopConnections, NativeSettings], Optional[Transport]]] = None
+        self.in_loop: Optional[Callable[[LoopConnections, NativeSettings], Optional[AsyncTransport]]] = None
 
     @classmethod
     def of(cls, client: Any, options: Options) -> Binding:
