@@ -17,6 +17,8 @@ mod load;
 mod random_faults;
 mod reconnect_rate;
 mod runtimes;
+#[path = "../support/stalls.rs"]
+mod stalls;
 #[path = "../support/mod.rs"]
 mod support;
 mod vanished_host;

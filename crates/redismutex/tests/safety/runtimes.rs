@@ -1,5 +1,6 @@
 //! An idle runtime, a panicking waker or a runtime on another thread disturbs no other caller.
 
+use crate::stalls::time_without_stalls;
 use crate::support::{Bench, Kind, RENEWED_LEASE, await_renewal, ms};
 use redismutex::{Error, RedisMutex};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually};
@@ -7,7 +8,6 @@ use std::future::Future;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 use std::thread;
-use std::time::Instant;
 
 /// Wakes the wait for a loss by a panic.
 struct Broken;
@@ -53,12 +53,10 @@ fn connection_of_an_idle_runtime_is_read_by_the_next() {
     let mutex = idle.block_on(RedisMutex::connect(server.url())).unwrap();
     for number in 0..5 {
         let another = runtime();
-        let begun = Instant::now();
-        another.block_on(async {
-            let guard = mutex.acquire("k").await.unwrap();
-            guard.release().await.unwrap();
-        });
-        assert!(begun.elapsed() < ms(900), "runtime {number}: {:?}", begun.elapsed());
+        let round = async { mutex.acquire("k").await.unwrap().release().await.unwrap() };
+        let took = time_without_stalls(&server, || another.block_on(round));
+        // A reply that no runtime reads costs at least a second.
+        assert!(took < ms(900), "runtime {number}: {took:?}");
         if number % 2 == 0 {
             drop(another);
         } else {

@@ -1,5 +1,6 @@
 //! A cluster whose primaries fail over, stop and die.
 
+use crate::stalls::time_without_stalls;
 use crate::{Waiter, builder, connect, hand_on, ms, until_replicated};
 use redismutex::Error;
 use redismutex_testkit::cluster::Failover;
@@ -174,9 +175,9 @@ fn stopped_shard_disturbs_no_lock_on_another() {
     // Until the lease has been renewed at the replica, which takes over.
     while admin.pttl(&there) <= left {
         left = admin.pttl(&there);
-        let turn = Instant::now();
-        mutex.acquire(cluster.key_at(sound)).unwrap().release().unwrap();
-        assert!(turn.elapsed() < ms(2000), "{:?}", turn.elapsed());
+        let key = cluster.key_at(sound);
+        let turn = time_without_stalls(sound, || mutex.acquire(&key).unwrap().release().unwrap());
+        assert!(turn < ms(2000), "{turn:?}");
         assert!(moved.is_valid(), "lost after {:?}", begun.elapsed());
         thread::sleep(ms(20));
     }

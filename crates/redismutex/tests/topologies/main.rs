@@ -16,6 +16,8 @@ mod quorum;
 mod resp_quirks;
 mod sentinel;
 mod slot_migration;
+#[path = "../support/stalls.rs"]
+mod stalls;
 mod votes;
 
 use redismutex::blocking::{Builder, Guard, RedisMutex};
