@@ -1,21 +1,19 @@
-//! Drives an [`Acquisition`] against one server or a quorum.
+//! Acquires a lock on one server or a quorum.
 
 mod fault_reporter;
 pub(super) mod flight;
 pub(super) mod pause;
+mod round;
 
-use super::holding::claim::Claim;
 use super::quorum::waiting::QuorumWaiter;
 use super::waiting::local_queue::ReleaseNotice;
-use super::waiting::mailboxes::{Mail, MailboxGuard};
-use super::{Env, Event, EventKind, HeldLock, Lane, Lease, LocalCaller, Route, Servers, within};
-use crate::machine::{Acquisition, Failure, Jitter, LeaseState, Requester, Step};
-use crate::protocol::{AcquireReply, BusyReply, Fault, LockKeys};
+use super::{Env, Event, EventKind, HeldLock, LocalCaller, Servers};
+use crate::machine::{Failure, Jitter};
+use crate::protocol::{Fault, LockKeys};
 use crate::{Instant, Settings};
 use fault_reporter::FaultReporter;
-use std::future::poll_fn;
+use round::acquire_in_one_round;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// Why an acquisition failed.
@@ -224,175 +222,6 @@ async fn acquire_on_quorum<E: Env>(
         has_to_wait = true;
     }
     Err(Failure::Busy)
-}
-
-async fn acquire_in_one_round<E: Env>(
-    call: &mut AcquireCall<'_, E>,
-    settings: &Settings,
-    token: Arc<str>,
-) -> Result<HeldLock<E>, Failure> {
-    let AcquireCall { servers, keys, started, .. } = *call;
-    let env = servers.env();
-    let id = servers.inbox().mailboxes.new_id();
-    let (label, previous_token) = (settings.label.clone(), call.previous_token.clone());
-    let requester =
-        Requester { keys: keys.clone(), token: token.clone(), label, id, previous_token };
-    let channel = servers.subscribed_channel(keys);
-    let mut acquisition = Acquisition::new(requester, settings, started, channel);
-    acquisition.limit_reply_validity(servers.reply_validity());
-    if let [Route::Cluster(_)] = servers.voters() {
-        acquisition.check_for_failovers();
-    }
-    let mut mailbox: Option<MailboxGuard> = None;
-    let mut claim = Claim::new(servers.clone(), keys.clone(), token.clone());
-    let mut has_reported_pause = false;
-    // Explains the failover pause, if the last reply reported one.
-    let mut paused: Option<Box<Fault>> = None;
-    loop {
-        let now = env.now();
-        let newest_follower = call.leader.as_ref().and_then(|it| it.newest_follower(None));
-        newest_follower.into_iter().for_each(|started| acquisition.add_caller(now, started));
-        acquisition.set_limits(env.limits());
-        match acquisition.step(now) {
-            Step::Ask(request, until) => {
-                if acquisition.queue_entry().is_some() {
-                    mailbox.get_or_insert_with(|| {
-                        servers.inbox().mailboxes.register(id, &keys.lock, token.clone())
-                    });
-                }
-                (call.requests, call.asked_at, call.is_asking) = (call.requests + 1, now, true);
-                claim.arm(acquisition.queue_entry(), acquisition.longest_lease());
-                claim.set_first_entry(acquisition.first_entry());
-                let response = claim.ask(request, until).await;
-                call.is_asking = false;
-                let (connection, now) = (response.connection, env.now());
-                // In a moving slot a pause comes as a fault. A quorum reports its pauses itself.
-                if let Err(fault) = &response.reply
-                    && fault.pause_left().is_some()
-                    && !servers.is_quorum()
-                {
-                    pause::report(servers.node(keys).env(), None, fault.clone());
-                }
-                paused = match response.reply.as_ref().map(AcquireReply::parse) {
-                    Ok(Ok(AcquireReply::Busy(BusyReply { pause_left: Some(left), .. }))) => {
-                        Some(Box::new(pause::met(&servers.node(keys), Some(keys), left)))
-                    }
-                    _ => None,
-                };
-                if response.reply.is_ok() {
-                    call.faults.answered();
-                }
-                acquisition.on_response(now, response);
-                if acquisition.misses_messages() {
-                    servers.node(keys).warn_of_polling(&keys.lock);
-                }
-                match &paused {
-                    Some(paused) => call.faults.store(Some(paused)),
-                    None => call.faults.record(acquisition.last_fault()),
-                }
-                if let Some(left) = acquisition.pause_left(now)
-                    && !std::mem::replace(&mut has_reported_pause, true)
-                {
-                    let (key, label) = (keys.lock.clone(), settings.label.clone());
-                    env.report(Event { key, label, kind: EventKind::WaitsForPause { left } });
-                }
-                if let Some(mailbox) = &mailbox {
-                    mailbox.relies_on(connection);
-                    // The waiter may get no message if the connection closed before `relies_on` or
-                    // lacks our subscription, so treat both as a disconnect.
-                    if let Some(connection) = connection
-                        && !servers.reaches(keys, connection, acquisition.listens())
-                    {
-                        acquisition.disconnected(env.now());
-                    }
-                }
-            }
-            Step::Subscribe(deadline) => {
-                if let Some(mailbox) = &mailbox {
-                    // The old connection may have closed, so unbind the mailbox. An unbound mailbox
-                    // is woken when the primary changes.
-                    mailbox.relies_on(None);
-                }
-                let outcome = within(env, deadline.until, Box::pin(servers.subscribe(keys))).await;
-                let silent = || {
-                    let node = servers.node(keys);
-                    let connection = node.current(Lane::Callers);
-                    connection.iter().for_each(|it| node.suspect(it, now, Duration::MAX));
-                    Err(Fault::unknown("no reply to SUBSCRIBE in time"))
-                };
-                acquisition.subscribed(now, env.now(), outcome.unwrap_or_else(silent));
-                call.faults.record(acquisition.last_fault());
-            }
-            Step::Wait(until) => match mail(env, mailbox.as_ref(), until, |waker| {
-                call.leader.as_ref().and_then(|it| it.newest_follower(Some(waker)))
-                    > newest_follower
-            })
-            .await
-            {
-                Some(Mail::Message(message)) => {
-                    if !servers.trusts_pushes(keys, message.connection) {
-                        acquisition.distrust_pushed_grants();
-                    }
-                    acquisition.pushed(env.now(), &message);
-                }
-                Some(Mail::Disconnected) => acquisition.disconnected(env.now()),
-                None => {}
-            },
-            Step::Granted(granted) => {
-                let hold_until = settings.max_hold.map(|longest| now + longest);
-                let mut state = LeaseState::new(granted.end, settings.expiry, hold_until)
-                    .with_reply_validity(servers.reply_validity(), granted.deadline);
-                if !settings.renew {
-                    state = state.without_renewal();
-                }
-                if servers.replaces_leases(keys) {
-                    state.may_be_shortened(now, settings.expiry, claim.doubt());
-                }
-                let fence = granted.fence;
-                let lease = Lease::new(keys.clone(), token, settings.label.clone(), fence, state);
-                let held = HeldLock::new(claim, mailbox, lease, now);
-                let (waited, requests) = (started.until(now), acquisition.requests());
-                env.report(held.lease().event(EventKind::Acquired { waited, requests, fence }));
-                return Ok(held);
-            }
-            Step::Failed(Failure::Unavailable(fault)) if fault.pause_left().is_some() => {
-                return Err(Failure::Unavailable(paused.map_or(fault, |it| *it)));
-            }
-            Step::Failed(computed @ Failure::Computed(_)) => {
-                // The script that returned the result has released the lock and the queue entry.
-                claim.finish();
-                return Err(computed);
-            }
-            Step::Failed(Failure::Busy) => {
-                claim.refused();
-                return Err(Failure::Busy);
-            }
-            Step::Failed(failure) => return Err(failure),
-        }
-    }
-}
-
-/// Waits for mail. `None` at `until`, or once `is_interrupted` says so.
-async fn mail<E: Env>(
-    env: &E,
-    mailbox: Option<&MailboxGuard>,
-    until: Instant,
-    is_interrupted: impl Fn(&Waker) -> bool,
-) -> Option<Mail> {
-    match mailbox {
-        Some(mailbox) => {
-            env.waits_for(mailbox.connection());
-            let next = poll_fn(|cx| match mailbox.poll(cx) {
-                Poll::Pending if is_interrupted(cx.waker()) => Poll::Ready(None),
-                polled => polled.map(Some),
-            });
-            within(env, until, next).await.flatten()
-        }
-        None => {
-            env.sleep_until(until).await;
-            None
-        }
-    }
 }
 
 #[cfg(test)]

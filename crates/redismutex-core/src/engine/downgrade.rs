@@ -1,7 +1,7 @@
 //! Turns a write lock into a read lock, with no moment at which the lock is free.
 
 use super::acquire::{FailureEvent, acquire_from};
-use super::release::send_extension;
+use super::extend::send_extension;
 use super::{AcquireError, Env, EventKind, HeldLock, Lease};
 use crate::machine::{ExtensionResult, LeaseState, LossReason};
 use crate::protocol::plain::Dialect;

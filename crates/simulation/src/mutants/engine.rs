@@ -196,7 +196,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     source(
         "renewal goes on past max_hold",
         Rough,
-        "engine/acquire.rs",
+        "engine/acquire/round.rs",
         "settings.max_hold.map(|longest| now + longest)",
         "settings.max_hold.and(None)",
     ),

@@ -1,0 +1,240 @@
+//! Executes the steps of one [`Acquisition`]. A single server needs one such round; a quorum needs
+//! one for each try.
+
+use super::{AcquireCall, pause};
+use crate::engine::{
+    Claim, Env, Event, EventKind, HeldLock, Lane, Lease, Mail, MailboxGuard, Route, within,
+};
+use crate::machine::{
+    Acquisition, Failure, GrantedLease, LeaseState, Requester, Response, Step, WaiterId,
+};
+use crate::protocol::{AcquireReply, BusyReply, Fault};
+use crate::{Instant, Settings};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+pub(super) async fn acquire_in_one_round<E: Env>(
+    call: &mut AcquireCall<'_, E>,
+    settings: &Settings,
+    token: Arc<str>,
+) -> Result<HeldLock<E>, Failure> {
+    let AcquireCall { servers, keys, .. } = *call;
+    let env = servers.env();
+    let mut round = Round::new(call, settings, token);
+    loop {
+        let now = env.now();
+        let newest_follower = call.leader.as_ref().and_then(|it| it.newest_follower(None));
+        newest_follower.into_iter().for_each(|started| round.acquisition.add_caller(now, started));
+        round.acquisition.set_limits(env.limits());
+        match round.acquisition.step(now) {
+            Step::Ask(request, until) => {
+                round.before_request(call, now);
+                let response = round.claim.ask(request, until).await;
+                round.on_response(call, settings, response);
+            }
+            Step::Subscribe(deadline) => {
+                if let Some(mailbox) = &round.mailbox {
+                    // The old connection may have closed, so unbind the mailbox. An unbound mailbox
+                    // is woken when the primary changes.
+                    mailbox.relies_on(None);
+                }
+                let outcome = within(env, deadline.until, Box::pin(servers.subscribe(keys))).await;
+                let silent = || {
+                    let node = servers.node(keys);
+                    let connection = node.current(Lane::Callers);
+                    connection.iter().for_each(|it| node.suspect(it, now, Duration::MAX));
+                    Err(Fault::unknown("no reply to SUBSCRIBE in time"))
+                };
+                round.acquisition.subscribed(now, env.now(), outcome.unwrap_or_else(silent));
+                call.faults.record(round.acquisition.last_fault());
+            }
+            Step::Wait(until) => match mail(env, round.mailbox.as_ref(), until, |waker| {
+                call.leader.as_ref().and_then(|it| it.newest_follower(Some(waker)))
+                    > newest_follower
+            })
+            .await
+            {
+                Some(Mail::Message(message)) => {
+                    if !servers.trusts_pushes(keys, message.connection) {
+                        round.acquisition.distrust_pushed_grants();
+                    }
+                    round.acquisition.pushed(env.now(), &message);
+                }
+                Some(Mail::Disconnected) => round.acquisition.disconnected(env.now()),
+                None => {}
+            },
+            Step::Granted(granted) => return Ok(round.into_held(call, settings, granted, now)),
+            Step::Failed(failure) => return Err(round.fail(failure)),
+        }
+    }
+}
+
+/// The state of one round. Only the loop above awaits, which keeps its future small.
+struct Round<E: Env> {
+    claim: Claim<E>,
+    /// Registered before the first request that may queue.
+    mailbox: Option<MailboxGuard>,
+    acquisition: Acquisition,
+    waiter_id: WaiterId,
+    token: Arc<str>,
+    has_reported_pause: bool,
+    /// Explains the failover pause, if the last reply reported one.
+    paused: Option<Box<Fault>>,
+}
+
+impl<E: Env> Round<E> {
+    fn new(call: &AcquireCall<'_, E>, settings: &Settings, token: Arc<str>) -> Self {
+        let AcquireCall { servers, keys, started, .. } = *call;
+        let id = servers.inbox().mailboxes.new_id();
+        let (label, previous_token) = (settings.label.clone(), call.previous_token.clone());
+        let requester =
+            Requester { keys: keys.clone(), token: token.clone(), label, id, previous_token };
+        let channel = servers.subscribed_channel(keys);
+        let mut acquisition = Acquisition::new(requester, settings, started, channel);
+        acquisition.limit_reply_validity(servers.reply_validity());
+        if let [Route::Cluster(_)] = servers.voters() {
+            acquisition.check_for_failovers();
+        }
+        Self {
+            claim: Claim::new(servers.clone(), keys.clone(), token.clone()),
+            mailbox: None,
+            acquisition,
+            waiter_id: id,
+            token,
+            has_reported_pause: false,
+            paused: None,
+        }
+    }
+
+    /// Prepares for a message about the next request, and for undoing that request.
+    fn before_request(&mut self, call: &mut AcquireCall<'_, E>, now: Instant) {
+        let AcquireCall { servers, keys, .. } = *call;
+        if self.acquisition.queue_entry().is_some() {
+            self.mailbox.get_or_insert_with(|| {
+                servers.inbox().mailboxes.register(self.waiter_id, &keys.lock, self.token.clone())
+            });
+        }
+        (call.requests, call.asked_at, call.is_asking) = (call.requests + 1, now, true);
+        self.claim.arm(self.acquisition.queue_entry(), self.acquisition.longest_lease());
+        self.claim.set_first_entry(self.acquisition.first_entry());
+    }
+
+    /// Passes a response to the state machine, and reports its fault or failover pause.
+    fn on_response(
+        &mut self,
+        call: &mut AcquireCall<'_, E>,
+        settings: &Settings,
+        response: Response,
+    ) {
+        let AcquireCall { servers, keys, .. } = *call;
+        let env = servers.env();
+        call.is_asking = false;
+        let (connection, now) = (response.connection, env.now());
+        // In a moving slot a pause comes as a fault. A quorum reports its pauses itself.
+        if let Err(fault) = &response.reply
+            && fault.pause_left().is_some()
+            && !servers.is_quorum()
+        {
+            pause::report(servers.node(keys).env(), None, fault.clone());
+        }
+        self.paused = match response.reply.as_ref().map(AcquireReply::parse) {
+            Ok(Ok(AcquireReply::Busy(BusyReply { pause_left: Some(left), .. }))) => {
+                Some(Box::new(pause::met(&servers.node(keys), Some(keys), left)))
+            }
+            _ => None,
+        };
+        if response.reply.is_ok() {
+            call.faults.answered();
+        }
+        self.acquisition.on_response(now, response);
+        if self.acquisition.misses_messages() {
+            servers.node(keys).warn_of_polling(&keys.lock);
+        }
+        match &self.paused {
+            Some(paused) => call.faults.store(Some(paused)),
+            None => call.faults.record(self.acquisition.last_fault()),
+        }
+        if let Some(left) = self.acquisition.pause_left(now)
+            && !std::mem::replace(&mut self.has_reported_pause, true)
+        {
+            let (key, label) = (keys.lock.clone(), settings.label.clone());
+            env.report(Event { key, label, kind: EventKind::WaitsForPause { left } });
+        }
+        if let Some(mailbox) = &self.mailbox {
+            mailbox.relies_on(connection);
+            // The waiter may get no message if the connection closed before `relies_on` or
+            // lacks our subscription, so treat both as a disconnect.
+            if let Some(connection) = connection
+                && !servers.reaches(keys, connection, self.acquisition.listens())
+            {
+                self.acquisition.disconnected(env.now());
+            }
+        }
+    }
+
+    /// Starts the lease of a granted lock, and reports the acquisition.
+    fn into_held(
+        self,
+        call: &AcquireCall<'_, E>,
+        settings: &Settings,
+        granted: GrantedLease,
+        now: Instant,
+    ) -> HeldLock<E> {
+        let AcquireCall { servers, keys, started, .. } = *call;
+        let Self { claim, mailbox, token, .. } = self;
+        let hold_until = settings.max_hold.map(|longest| now + longest);
+        let mut state = LeaseState::new(granted.end, settings.expiry, hold_until)
+            .with_reply_validity(servers.reply_validity(), granted.deadline);
+        if !settings.renew {
+            state = state.without_renewal();
+        }
+        if servers.replaces_leases(keys) {
+            state.may_be_shortened(now, settings.expiry, claim.doubt());
+        }
+        let fence = granted.fence;
+        let lease = Lease::new(keys.clone(), token, settings.label.clone(), fence, state);
+        let held = HeldLock::new(claim, mailbox, lease, now);
+        let (waited, requests) = (started.until(now), self.acquisition.requests());
+        servers.env().report(held.lease().event(EventKind::Acquired { waited, requests, fence }));
+        held
+    }
+
+    /// Gives up the claim, and returns the failure for the caller.
+    fn fail(self, failure: Failure) -> Failure {
+        match failure {
+            Failure::Unavailable(fault) if fault.pause_left().is_some() => {
+                return Failure::Unavailable(self.paused.map_or(fault, |it| *it));
+            }
+            // The script that returned the result has released the lock and the queue entry.
+            Failure::Computed(_) => self.claim.finish(),
+            Failure::Busy => self.claim.refused(),
+            Failure::Unavailable(_) | Failure::Permanent(_) => {}
+        }
+        failure
+    }
+}
+
+/// Waits for mail. `None` at `until`, or once `is_interrupted` says so.
+async fn mail<E: Env>(
+    env: &E,
+    mailbox: Option<&MailboxGuard>,
+    until: Instant,
+    is_interrupted: impl Fn(&Waker) -> bool,
+) -> Option<Mail> {
+    match mailbox {
+        Some(mailbox) => {
+            env.waits_for(mailbox.connection());
+            let next = poll_fn(|cx| match mailbox.poll(cx) {
+                Poll::Pending if is_interrupted(cx.waker()) => Poll::Ready(None),
+                polled => polled.map(Some),
+            });
+            within(env, until, next).await.flatten()
+        }
+        None => {
+            env.sleep_until(until).await;
+            None
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Drives the extension of a held lock.
+
+use super::failover::restorable_lease::RestorableLease;
+use super::{Dispatch, Env, EventKind, HeldLock, Lane, Lease, Servers};
+use crate::machine::{Extension, ExtensionResult};
+use crate::protocol::Fault;
+use crate::{DEFAULT_REPLY_TIMEOUT, Instant};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The shortest timeout of an extension, unless the lease ends sooner.
+const SHORTEST_EXTENSION_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How an extension ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExtendOutcome {
+    /// The lease has the new length.
+    Extended,
+    /// The lock is lost.
+    Lost,
+    /// The server refused the extension.
+    Refused(Fault),
+}
+
+/// Sets the lease to `expiry` from now.
+///
+/// # Cancel safety
+/// If the future is dropped, the server has the old or the new TTL, and the guard uses the shorter.
+pub async fn extend<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> ExtendOutcome {
+    let servers = held.claim.servers().clone();
+    let env = servers.env();
+    let lease = held.lease().clone();
+    loop {
+        let (now, before) = (env.now(), lease.deadline());
+        let Some(extension) = lease.extend(now, expiry) else {
+            return ExtendOutcome::Lost;
+        };
+        held.claim.arm(None, expiry);
+        if lease.deadline() < before {
+            held.renewal.reschedule();
+        }
+        match send_extension(&servers, &lease, extension, now).await {
+            ExtensionResult::Extended(_) => {
+                held.renewal.reschedule();
+                return ExtendOutcome::Extended;
+            }
+            ExtensionResult::Lost => return ExtendOutcome::Lost,
+            ExtensionResult::Refused(fault) => return ExtendOutcome::Refused(fault),
+            ExtensionResult::RetryAt(when) => env.sleep_until(when).await,
+        }
+    }
+}
+
+/// Sends an extension or a renewal that was started at `now`, and reports a loss that it reveals.
+pub(super) async fn send_extension<E: Env>(
+    servers: &Servers<E>,
+    lease: &Arc<Lease>,
+    extension: Extension,
+    now: Instant,
+) -> ExtensionResult {
+    let env = servers.env();
+    let request = lease.request(&extension);
+    // Wait for half of the time until the deadline, which leaves time to reconnect.
+    let timeout = lease.valid_for(now) / 2;
+    let timeout = timeout.clamp(SHORTEST_EXTENSION_TIMEOUT, DEFAULT_REPLY_TIMEOUT);
+    let ask = servers.ask(Lane::Callers, request, lease.deadline().min(now + timeout));
+    let ask = ask.made_for(Some(RestorableLease { lease: lease.clone(), releases: false }));
+    let in_flight = ExtensionInFlight { env, lease, extension: Some(extension), ask };
+    let (extended, kind) = in_flight.result(timeout).await;
+    if let Some(lost @ EventKind::Lost { .. }) = kind {
+        env.report(lease.event(lost));
+    }
+    extended
+}
+
+/// An extension in flight. If dropped without a reply, it is recorded as possibly executed.
+struct ExtensionInFlight<'a, E: Env> {
+    env: &'a E,
+    lease: &'a Lease,
+    extension: Option<Extension>,
+    ask: Dispatch<E>,
+}
+
+impl<E: Env> ExtensionInFlight<'_, E> {
+    async fn result(mut self, timeout: Duration) -> (ExtensionResult, Option<EventKind>) {
+        let response = (&mut self.ask).await;
+        if response.reply.is_err() {
+            self.ask.suspect(timeout);
+        }
+        let Some(extension) = self.extension.take() else { return (ExtensionResult::Lost, None) };
+        self.ask.record_write(self.lease, &extension);
+        self.lease.on_response(self.env.now(), &extension, response)
+    }
+}
+
+impl<E: Env> Drop for ExtensionInFlight<'_, E> {
+    fn drop(&mut self) {
+        if let Some(extension) = &self.extension {
+            self.ask.record_write(self.lease, extension);
+            self.lease.abandoned(self.env.now(), extension);
+            self.ask.suspect(Duration::MAX);
+        }
+    }
+}
