@@ -317,6 +317,14 @@ mod blocking_redis_mutex {
     ) -> Result<T, Error> {
         It::lead(it, a, b)
     }
+    fn lead_with_retry<T, E: std::fmt::Display>(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: Duration,
+        c: impl FnMut(&redismutex::blocking::Guard) -> Result<T, E>,
+    ) -> Result<T, Error> {
+        It::lead_with_retry(it, a, b, c)
+    }
 }
 
 mod blocking_server {
@@ -876,6 +884,14 @@ mod redis_mutex {
         b: impl FnOnce(redismutex::Lease) -> F + Clone,
     ) -> Result<F::Output, Error> {
         It::lead(it, a, b).await
+    }
+    async fn lead_with_retry<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: Duration,
+        c: impl FnOnce(redismutex::Lease) -> F + Clone,
+    ) -> Result<T, Error> {
+        It::lead_with_retry(it, a, b, c).await
     }
 }
 

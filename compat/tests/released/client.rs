@@ -1,63 +1,11 @@
 //! A client that sends the scripts, keys and arguments that a release sent.
 
 use crate::{ERA, KEY, companion};
-use redismutex_testkit::{Admin, LONG_LEASE, Reply, Server};
-use std::path::Path;
+use redismutex_testkit::{Admin, LONG_LEASE, Release, Reply, Server};
 use std::time::Duration;
 
-/// The values of `$FENCE_RETENTION_MS`, `$QUEUE_ENTRY` and `$GRANT_RECORD` in the recorded scripts.
+/// How long a grant record outlives its lease.
 const FENCE_RETENTION_MS: u128 = 600_000;
-const QUEUE_ENTRY: &str = "^(%d+) (%d+) (%d+) (%S+) (%d+) ";
-const GRANT_RECORD: &str = "^(%d+) (%d+) ";
-
-/// A released version, named after its commit. The oldest comes first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Release {
-    /// Only the scripts that acquire and release are recorded.
-    V91ccbe9,
-    /// The first release with the failover pause.
-    Vdbbe4cf,
-    /// The first release with shares, single flight and the proof of a lossless failover.
-    V1fc203ca,
-    /// 2.1.0, the first release with block times in the queue, invalidation and byte counts.
-    V0588b954,
-    /// 2.2.0, the first release with a bookmark in the queue.
-    V835ba92d,
-}
-
-impl Release {
-    /// `first` and all later releases. Prints each, so that a failure shows which one it was.
-    pub(crate) fn since(first: Self) -> impl Iterator<Item = Self> {
-        let all =
-            [Self::V91ccbe9, Self::Vdbbe4cf, Self::V1fc203ca, Self::V0588b954, Self::V835ba92d]
-                .into_iter();
-        all.filter(move |release| *release >= first).inspect(|release| println!("{release:?}"))
-    }
-
-    fn file(self, name: &str) -> String {
-        let commit = format!("{self:?}").split_off(1);
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(commit).join("lua");
-        let read = |kind| std::fs::read_to_string(folder.join(kind).join(name)).ok();
-        // An `--#include` line names the parts of shares and flights without their folder.
-        ["", "share", "flight"].into_iter().find_map(read).unwrap()
-    }
-
-    /// A recorded script, put together from its files as the release did.
-    fn script(self, name: &str) -> String {
-        if self == Self::V91ccbe9 {
-            let parts = [name, "common.lua", &name.replace(".lua", "_queued.lua")];
-            return parts.map(|part| self.file(part)).concat();
-        }
-        let resolve = |line: &str| match line.trim().strip_prefix("--#include ") {
-            Some(part) => self.script(part),
-            None => line
-                .replace("$QUEUE_ENTRY", QUEUE_ENTRY)
-                .replace("$GRANT_RECORD", GRANT_RECORD)
-                .replace("$FENCE_RETENTION_MS", &FENCE_RETENTION_MS.to_string()),
-        };
-        self.file(name).split_inclusive('\n').map(resolve).collect()
-    }
-}
 
 /// One acquisition of [`KEY`]. As in the release, the prefix of its token selects the kind of lock.
 pub(crate) struct ReleasedClient {
@@ -101,7 +49,7 @@ impl ReleasedClient {
     }
 
     fn eval(&self, name: &str, keys: &[String], args: &[&str]) -> Reply {
-        let head = ["EVAL".to_owned(), self.release.script(name), keys.len().to_string()];
+        let head = ["EVAL".to_owned(), self.release.script(name, true), keys.len().to_string()];
         let words = head.iter().chain(keys).map(String::as_str).chain(args.iter().copied());
         let reply = self.connection.cmd(&words.collect::<Vec<_>>());
         assert!(!reply.is_error(), "{name}: {reply:?}");
@@ -122,6 +70,13 @@ impl ReleasedClient {
         let name = if self.release >= Release::V0588b954 { "check_era.lua" } else { "settle.lua" };
         let reply = self.eval(name, &[ERA.to_owned()], &args);
         (reply.parts()[0].text().unwrap(), reply.parts()[1].int().unwrap())
+    }
+
+    /// As `settle` with `acknowledged_by=1`, when a replica has just connected and confirmed `id`.
+    pub(crate) fn settle_with_new_replica(&self, id: &str) -> i64 {
+        let [lease, _] = lease_and_retention();
+        let args = [&lease, "", id, "released", self.scope, "replicas=1,0"];
+        self.eval("check_era.lua", &[ERA.to_owned()], &args).parts()[1].int().unwrap()
     }
 
     fn owner(&self) -> String {
@@ -217,14 +172,27 @@ impl ReleasedClient {
     }
 
     /// Returns `run`, `done` or `wait` for the present period.
-    pub(crate) fn begin_once(&self, period: Duration) -> String {
+    pub(crate) fn begin_once(
+        &self,
+        period: Duration,
+        tries: u32,
+        delay: Option<Duration>,
+    ) -> String {
         let (kept, owner) = (period.as_millis().to_string(), self.owner());
         let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
         let due = now - now % period.as_millis();
         let (due, next) = (due.to_string(), (due + period.as_millis()).to_string());
-        let args = [self.token, &due, &next, "1", &kept, &owner];
+        let (tries, delay) = (tries.to_string(), delay.map(|it| it.as_millis().to_string()));
+        let mut args = vec![self.token, &due, &next, &tries, &kept, &owner];
+        args.extend(delay.as_deref());
         let reply = self.eval("once_begin.lua", &[KEY.to_owned(), companion("last")], &args);
         reply.parts()[0].text().unwrap()
+    }
+
+    /// Returns whether the end of the run was recorded.
+    pub(crate) fn end_once(&self, exit_code: u8) -> bool {
+        let args = [self.token, &exit_code.to_string()];
+        self.eval("once_end.lua", &[KEY.to_owned(), companion("last")], &args) == Reply::Int(1)
     }
 }
 

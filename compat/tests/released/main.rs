@@ -9,12 +9,16 @@ mod block_time;
 mod bookmark;
 mod client;
 mod flight;
+mod marks;
+mod once;
 mod shares;
 
-use client::{Release, ReleasedClient};
+use client::ReleasedClient;
+use redismutex::Error;
 use redismutex::blocking::RedisMutex;
-use redismutex::{Error, Once};
-use redismutex_testkit::{Admin, LONG_LEASE, ManualSentinel, PATIENCE, Server, eventually};
+use redismutex_testkit::{
+    Admin, LONG_LEASE, ManualSentinel, PATIENCE, Release, Server, eventually,
+};
 use std::time::Duration;
 
 const KEY: &str = "job";
@@ -99,31 +103,6 @@ fn released_and_current_waiters_share_one_queue() {
             assert!(third.release());
         });
         assert!(fences.is_sorted_by(|a, b| a < b), "{fences:?}");
-    }
-}
-
-#[test]
-fn a_period_of_once_has_one_run_across_versions() {
-    for release in Release::since(Release::Vdbbe4cf) {
-        // Long enough that no test sees two periods.
-        let period = Duration::from_secs(9 * 365 * 24 * 3600);
-        let server = Server::start();
-        let (released, current) =
-            (ReleasedClient::connect(release, &server, "old"), current_client(&server));
-
-        released.acquire(None).unwrap();
-        assert_eq!(released.begin_once(period), "run");
-        assert!(released.release());
-        let Once::Done { last, .. } = current.once(KEY, period).unwrap() else {
-            panic!("it ran twice")
-        };
-        assert_eq!(last.label.as_deref(), Some("released"));
-
-        server.admin().del(&companion("last"));
-        let Once::Run(turn) = current.once(KEY, period).unwrap() else { panic!("it did not run") };
-        turn.finish(0).unwrap();
-        released.acquire(None).unwrap();
-        assert_eq!(released.begin_once(period), "done");
     }
 }
 
@@ -217,23 +196,6 @@ impl Service {
         let fields: Vec<_> = lineage.splitn(10, ' ').collect();
         assert_eq!(fields[2].split(',').next(), Some(&*self.first_id), "{lineage}");
         assert_eq!((fields[3], fields[9]), ("failover", "released"), "{lineage}");
-    }
-}
-
-/// Earlier scripts write no marks and drop those they find, so their pause is early for nobody.
-#[test]
-fn upgrade_and_rollback_cause_no_pause_with_acknowledged_by() {
-    for release in Release::since(Release::V1fc203ca) {
-        let service = Service::start(release);
-        let url = format!("{}?acknowledged_by=1", service.sentinel.url());
-        let takes_the_lock = || connect(url.clone()).acquire(KEY).unwrap().release().unwrap();
-        takes_the_lock();
-        let released = service.fail_over();
-        takes_the_lock();
-        assert!(released.connection.get("redismutex:{0}:lineage").unwrap().contains("=1;"));
-        assert_eq!(released.settle(&service.first_id).1, 0);
-        assert!(released.acquire(None).is_some() && released.release());
-        takes_the_lock();
     }
 }
 

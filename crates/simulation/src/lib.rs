@@ -40,4 +40,3 @@ pub use plan::{Condition, FaultMix, Plan};
 pub use run::shrink::shrink;
 pub use run::{Outcome, run, traced};
 pub use tally::Tally;
-pub use world::old_scripts::{script_of_2_1, script_of_2_2};

@@ -1,5 +1,6 @@
 //! The statistics of a run.
 
+use crate::plan::Release;
 use crate::time::{MILLISECOND, Nanos, SECOND};
 use std::fmt;
 
@@ -58,14 +59,8 @@ pub struct Tally {
     pub planned: u64,
     /// The failovers whose pause a proof has ended.
     pub proved: u64,
-    /// Requests of processes that run the scripts of an earlier release.
-    pub old_scripts: u64,
-    /// The part of `old_scripts` that is of the release 1fc203ca.
-    pub scripts_of_1fc203ca: u64,
-    /// The part of `old_scripts` that is of the release 0588b954.
-    pub scripts_of_0588b954: u64,
-    /// The part of `old_scripts` that is of the release 835ba92d.
-    pub scripts_of_835ba92d: u64,
+    /// Requests of processes that run the scripts of an earlier release, for each release.
+    pub old_scripts: [u64; Release::ALL.len()],
     /// In `FaultMix::Vanishing`, how often a grant passed over a waiter after its block time.
     pub overdue: u64,
     /// Locks acquired by processes with other settings.
@@ -103,10 +98,12 @@ impl Tally {
         sum!(simulated, events, scripts, requests, external_acquisitions, external_renewals);
         sum!(acquisitions, by_message, given_up, cancelled, renewals, extensions, losses);
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
-        sum!(overdue, scripts_of_1fc203ca, scripts_of_0588b954, scripts_of_835ba92d);
-        sum!(planned, proved, old_scripts, outsider_acquisitions, long_acquisitions, status_reads);
+        sum!(planned, proved, overdue, outsider_acquisitions, long_acquisitions, status_reads);
         sum!(shares, joined, downgrades, several_keys);
         sum!(computations, results, passed, invalidations, overtaken);
+        for (own, more) in self.old_scripts.iter_mut().zip(other.old_scripts) {
+            *own += more;
+        }
         self.longest_free = self.longest_free.max(other.longest_free);
         self.longest_over = self.longest_over.max(other.longest_over);
         self.most_dials = self.most_dials.max(other.most_dials);
@@ -162,8 +159,8 @@ impl fmt::Display for Tally {
              {refusals} periods of refusals; {moves} slots moved",
             self.faults()
         )?;
-        let Self { planned, proved, old_scripts, outsider_acquisitions, long_acquisitions, .. } =
-            self;
+        let old_scripts: u64 = self.old_scripts.iter().sum();
+        let Self { planned, proved, outsider_acquisitions, long_acquisitions, .. } = self;
         writeln!(
             f,
             "{planned} failovers were planned, {proved} were proved lossless; {old_scripts} requests \

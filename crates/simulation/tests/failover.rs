@@ -1,6 +1,7 @@
 //! Failovers that forget the last grants. Many: `cargo xtask simulate --failovers N`.
 
 use redismutex_simulation::{Condition, FaultMix, Plan, Tally, do_without, play_late_client, run};
+use redismutex_testkit::Release;
 use std::time::Duration;
 
 /// No condition that is dropped here needs more runs to be missed.
@@ -42,10 +43,9 @@ fn simulated_failovers_keep_locks_exclusive_and_alive() {
     let all = sound(FaultMix::Failovers, 0..30);
     assert!(all.failovers > 100 && all.acquisitions > 500 && all.by_message > 200, "{all:?}");
     assert!(all.planned > 10 && all.proved > 10, "{all:?}");
-    let later = [all.scripts_of_1fc203ca, all.scripts_of_0588b954, all.scripts_of_835ba92d];
-    assert!(later.iter().all(|count| *count > 10), "{all:?}");
-    let of_dbbe4cf = all.old_scripts - later.iter().sum::<u64>();
-    let mixed = [of_dbbe4cf, all.long_acquisitions, all.outsider_acquisitions, all.joined];
+    let releases = &all.old_scripts[Release::Vdbbe4cf as usize..];
+    assert!(releases.iter().all(|count| *count > 10), "{all:?}");
+    let mixed = [all.long_acquisitions, all.outsider_acquisitions, all.joined];
     assert!(mixed.iter().all(|count| *count > 10), "{all:?}");
 }
 
@@ -54,7 +54,7 @@ fn simulated_partitions_keep_locks_exclusive_with_default_settings() {
     let has_splits = |seed: &u64| Plan::of(*seed).under(FaultMix::Failovers).has_splits();
     let all = sound(FaultMix::Failovers, (16..).filter(has_splits).take(8));
     assert!(all.splits > 10 && all.unconfirmed > 10 && all.acquisitions > 200, "{all:?}");
-    assert!(all.scripts_of_1fc203ca > 10, "{all:?}");
+    assert!(all.old_scripts[Release::V1fc203ca as usize] > 10, "{all:?}");
 }
 
 #[test]

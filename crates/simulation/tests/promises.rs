@@ -1,6 +1,7 @@
 //! What the gate runs of the simulation. Many seeds: `cargo xtask simulate`.
 
 use redismutex_simulation::{FaultMix, Outcome, Plan, Tally, hold_over_slow_link, run, traced};
+use redismutex_testkit::Release;
 use std::time::Duration;
 
 /// Panics with all that there is to know where a promise is broken.
@@ -29,7 +30,8 @@ fn simulated_processes_keep_every_promise() {
 fn simulated_hosts_that_vanish_get_no_lock_after_their_block_time() {
     let mut all = Tally::default();
     (0..6).for_each(|seed| all.add(&sound(&Plan::of(seed).under(FaultMix::Vanishing))));
-    assert!(all.crashes > 10 && all.overdue > 10 && all.scripts_of_1fc203ca > 10, "{all:?}");
+    assert!(all.crashes > 10 && all.overdue > 10, "{all:?}");
+    assert!(all.old_scripts[Release::V1fc203ca as usize] > 10, "{all:?}");
 }
 
 #[test]

@@ -10,6 +10,7 @@
 //! - [`Proxy`] drops, delays, duplicates and cuts traffic between client and server.
 //! - [`RealProxy`] starts twemproxy or Envoy in front of a server.
 //! - [`SimulatedServer`] runs real scripts in memory, in virtual time.
+//! - [`Release`] assembles the recorded scripts of a released version.
 //! - [`Rng`] is a seeded random number generator.
 //! - [`history`] records when each process held a lock, and finds overlaps.
 //! - [`child`] runs parts of a test in child processes.
@@ -33,6 +34,7 @@ pub mod proxy;
 mod random;
 #[cfg(unix)]
 mod real_proxy;
+mod release;
 mod resp;
 mod rng;
 pub mod sentinels;
@@ -51,6 +53,7 @@ pub use proxy::Proxy;
 pub use random::{random_key, random_key_named};
 #[cfg(unix)]
 pub use real_proxy::RealProxy;
+pub use release::Release;
 pub use resp::Reply;
 pub use rng::Rng;
 pub use sentinels::Sentinels;

@@ -33,7 +33,7 @@ pub fn write_copy(to: &Path) -> io::Result<()> {
         copy(&root.join("crates").join(name), &to.join("crates").join(name))?;
     }
     for folder in Release::ALL.map(Release::folder) {
-        copy(&root.join(folder), &to.join(folder))?;
+        copy(&root.join(&folder), &to.join(folder))?;
     }
     let core = to.join("crates/redismutex-core/src");
     for (number, mutant) in mutants().enumerate() {

@@ -6,7 +6,7 @@ pub(crate) mod failover;
 pub(crate) mod faults;
 pub(crate) mod message;
 pub(crate) mod network;
-pub(crate) mod old_scripts;
+mod old_scripts;
 pub(crate) mod peers;
 pub(crate) mod planned;
 pub(crate) mod process;

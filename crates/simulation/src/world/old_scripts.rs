@@ -4,12 +4,6 @@ use crate::plan::Release;
 use redismutex_core::protocol::{Gate, Script};
 use redismutex_testkit::{LoadedScript, Reply, SimulatedServer};
 use std::collections::BTreeMap;
-use std::path::Path;
-
-/// The values of `$FENCE_RETENTION_MS`, `$QUEUE_ENTRY` and `$GRANT_RECORD` in the recorded scripts.
-const FENCE_RETENTION_MS: &str = "600000";
-const QUEUE_ENTRY: &str = "^(%d+) (%d+) (%d+) (%S+) (%d+) ";
-const GRANT_RECORD: &str = "^(%d+) (%d+) ";
 
 /// The old scripts that one server has compiled, by release, file name and failover check.
 #[derive(Default)]
@@ -86,7 +80,7 @@ impl OldScripts {
         name: &'static str,
         has_gate: bool,
     ) -> LoadedScript {
-        let compile = || machine.load(&assemble(release, name, has_gate));
+        let compile = || machine.load(&release.script(name, has_gate));
         *self.0.entry((release, name, has_gate)).or_insert_with(compile)
     }
 }
@@ -101,31 +95,4 @@ fn settle_args(args: &[Vec<u8>]) -> Vec<Vec<u8>> {
         _ => args[4..].to_vec(),
     };
     [&args[..3], &scope].concat()
-}
-
-/// The script `name` of the release 2.1.0, with its includes.
-pub fn script_of_2_1(name: &str) -> String {
-    assemble(Release::V0588b954, name, true)
-}
-
-/// A script of 2.2.0, with or without its failover check.
-pub fn script_of_2_2(name: &str, has_gate: bool) -> String {
-    assemble(Release::V835ba92d, name, has_gate)
-}
-
-fn assemble(release: Release, name: &str, has_gate: bool) -> String {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(release.folder());
-    let read = |kind| std::fs::read_to_string(folder.join(kind).join(name)).ok();
-    // An `--#include` line names the parts of shares and flights without their folder.
-    let text = ["", "share", "flight"].into_iter().find_map(read);
-    let text = text.unwrap_or_else(|| panic!("{release:?} has no {name}"));
-    let expand = |line: &str| match line.trim().strip_prefix("--#include ") {
-        Some("gate.lua") if !has_gate => String::new(),
-        Some(part) => assemble(release, part, has_gate),
-        None => line
-            .replace("$QUEUE_ENTRY", QUEUE_ENTRY)
-            .replace("$GRANT_RECORD", GRANT_RECORD)
-            .replace("$FENCE_RETENTION_MS", FENCE_RETENTION_MS),
-    };
-    text.split_inclusive('\n').map(expand).collect()
 }

@@ -1,6 +1,6 @@
 //! The server's handling of incoming messages: handshakes, requests and Pub/Sub.
 
-use crate::plan::{Condition, FaultMix, Release};
+use crate::plan::{Condition, FaultMix};
 use crate::time::SECOND;
 use crate::world::message::{Call, Downstream, ServerInfo, Upstream, has_replication_id};
 use crate::world::peers::SurvivingData;
@@ -127,10 +127,7 @@ impl World {
             _ if call.is_info() => self.info_with_replicas(number, call),
             _ if call.is_client_list() => self.list_replicas(number, call),
             Some(release) => {
-                self.tally.old_scripts += 1;
-                self.tally.scripts_of_1fc203ca += u64::from(release == Release::V1fc203ca);
-                self.tally.scripts_of_0588b954 += u64::from(release == Release::V0588b954);
-                self.tally.scripts_of_835ba92d += u64::from(release == Release::V835ba92d);
+                self.tally.old_scripts[release as usize] += 1;
                 self.servers[number].run_old(release, call)
             }
             None => self.servers[number].run(call),

@@ -3,7 +3,7 @@
 
 use super::{SECOND, START};
 use redismutex_core::protocol::failover::{EraScope, ReplicaConfirmation, check_era};
-use redismutex_testkit::{LoadedScript, Replication, Reply, Rng, SimulatedServer};
+use redismutex_testkit::{LoadedScript, Release, Replication, Reply, Rng, SimulatedServer};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -276,7 +276,7 @@ const CHANGES: [(&str, &str); 2] = [
 #[test]
 fn generated_states_are_decided_as_in_2_1() {
     let mut machine = SimulatedServer::new();
-    let released = MORE_INFO.to_owned() + &redismutex_simulation::script_of_2_1("check_era.lua");
+    let released = MORE_INFO.to_owned() + &Release::V0588b954.script("check_era.lua", true);
     let released = CHANGES.iter().fold(released, |script, (old, new)| script.replace(old, new));
     let unmarked = current_source().replace("if marks ~= '' then", "if false then");
     let (released, current) = (machine.load(&released), machine.load(&unmarked));

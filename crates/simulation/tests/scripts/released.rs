@@ -1,20 +1,8 @@
-//! The scripts of the locks give the replies, data and messages of 2.2.0, in generated states.
-//!
-//! These differences are deliberate:
-//!
-//! 1. A request that is refused leaves the TTL of the grant record as it was.
-//! 2. The test of PUBLISH, on a channel without subscribers, has another text.
-//! 3. If PUBSUB is refused, a script counts the subscribers of a channel only once.
-//! 4. A share's script, like a mutex's, also tells the deserted channel of an overdue waiter to ask
-//!    again.
-//! 5. A script that a refused command ends may have written other things first.
-//! 6. `store.lua` reads 2 000 waiters at most, and `once_begin.lua` takes a delay. No state here
-//!    has either.
+//! The scripts of the locks give the replies, data and messages of 2.3.0, in generated states.
 
 use super::{SECOND, START, lint::protocol};
 use redismutex_core::protocol::{Gate, assemble};
-use redismutex_simulation::script_of_2_2;
-use redismutex_testkit::{LoadedScript, Reply, Rng, SimulatedServer};
+use redismutex_testkit::{LoadedScript, Release, Reply, Rng, SimulatedServer};
 use std::collections::BTreeMap;
 
 /// Each script's file, keys and arguments. `gate` stands for the keys of the failover check. A word
@@ -37,7 +25,7 @@ const CALLS: &[(&str, &str, &str)] = &[
     ("kinds/mutex/release_batch", "lock queue era", "$token $length $kept?"),
     ("kinds/mutex/renew_batch", "lock grant", "$token $length $ms $kept"),
     ("failover/restore", "all era shown", "$token $ms $owner $kept $fence $history $vote"),
-    ("kinds/once/once_begin", "lock last", "$token 0 9999999999999 3 $kept $owner"),
+    ("kinds/once/once_begin", "lock last", "$token 0 9999999999999 3 $kept $owner $ms?"),
     ("kinds/once/once_end", "lock last", "$token $vote"),
     (
         "kinds/flight/acquire",
@@ -97,16 +85,10 @@ fn data(server: &SimulatedServer) -> BTreeMap<String, (Reply, Vec<Reply>)> {
     server.keys().into_iter().map(read).collect()
 }
 
-fn messages(server: &SimulatedServer, kind: &str) -> Vec<(String, String, bool)> {
+fn messages(server: &SimulatedServer) -> Vec<(String, String, bool)> {
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    let all =
-        server.published().into_iter().map(|it| (text(it.channel), text(it.message), it.sharded));
-    all.filter(|(channel, message, _)| {
-        let asks_the_dead =
-            kind == "share" && channel.ends_with("dead") && message.starts_with("0 ");
-        !(channel.ends_with(":test") || message == "0 0 0 0 0 " || asks_the_dead)
-    })
-    .collect()
+    let all = server.published().into_iter();
+    all.map(|it| (text(it.channel), text(it.message), it.sharded)).collect()
 }
 
 /// Draws the words of `pattern`, often for the client that holds the lock.
@@ -168,7 +150,7 @@ fn disturb(server: &SimulatedServer, rng: &mut Rng, now: u64) {
     };
 }
 
-/// The first difference from 2.2.0 of today's scripts, after `edit`.
+/// The first difference from 2.3.0 of today's scripts, after `edit`.
 fn difference(edit: impl Fn(String) -> String) -> Option<String> {
     let (mut old, mut new) = (SimulatedServer::new(), SimulatedServer::new());
     let mut load = |file: &str, gate| -> [LoadedScript; 2] {
@@ -178,7 +160,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
         let name = ["kinds/", "mutex/", "once/", "failover/"]
             .iter()
             .fold(file, |it, folder| it.trim_start_matches(folder));
-        let released = script_of_2_2(&format!("{name}.lua"), gate != Gate::Off);
+        let released = Release::Vb67c6348.script(&format!("{name}.lua"), gate != Gate::Off);
         [old.load(&released), new.load(&edit(assemble(&text, gate)))]
     };
     let scripts: Vec<_> =
@@ -209,8 +191,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
             let args = arguments(pattern, kind, &old, rng, channels);
             let (refusal, is_primary) =
                 (rng.chance(0.1).then(|| *rng.pick(REFUSALS)), rng.chance(0.98));
-            let record_ttl = run(&old, &["PTTL", "grant"]);
-            let [mut before, after] = [0, 1].map(|side| {
+            let [before, after] = [0, 1].map(|side| {
                 let server = [&old, &new][side];
                 server.refuse(refusal);
                 server.change_replication(|it| {
@@ -219,21 +200,8 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
                 let reply = server.run(scripts[number][gate][side], &keys, &args);
                 server.refuse(None);
                 server.change_replication(|it| it.is_primary = true);
-                (reply, data(server), messages(server, kind))
+                (reply, data(server), messages(server))
             });
-            if let (Reply::Error(one), Reply::Error(other)) = (&before.0, &after.0)
-                && (refusal.is_some() || !is_primary)
-                && one.split(' ').next() == other.split(' ').next()
-            {
-                continue;
-            }
-            let is_granted = match &after.0 {
-                Reply::Bulk(fence) => fence[0] != b'-',
-                reply => [Reply::Int(1), Reply::Array(vec![Reply::Int(1)])].contains(reply),
-            };
-            if !is_granted && after.1.get("grant").is_some_and(|it| it.0 == record_ttl) {
-                before.1.entry("grant".into()).and_modify(|it| it.0 = record_ttl);
-            }
             if before != after {
                 let args = String::from_utf8(args.join(&b'|')).unwrap();
                 return Some(format!(
@@ -246,7 +214,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
 }
 
 #[test]
-fn scripts_do_what_those_of_2_2_did() {
+fn scripts_do_what_those_of_2_3_did() {
     if let Some(difference) = difference(|source| source) {
         panic!("{difference}");
     }

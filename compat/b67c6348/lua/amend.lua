@@ -1,0 +1,49 @@
+-- amend.lua: ends a failover pause or sets its length, at an operator's request.
+--
+-- KEYS[1] era      an era record (see era.lua)
+-- ARGV[1] history  the replication id that the operator has seen
+-- ARGV[2] scope    'server': the record describes the server; 'slot': one slot of a cluster node
+-- ARGV[3] longest  the new length in ms, or '' to end the pause
+-- ARGV[4] client   the operator's name, stored with a new length
+-- returns 1 done, 0 the replication id has changed, or a pause prevents a new length
+
+-- The start of an ended pause, in 2001. Older clients reopen a pause in state 2, or one whose end
+-- alone was moved. No longer lease revives a pause that began this long ago, and no slot move does.
+local LONG_AGO = '1000000000000000'
+
+--#include role.lua
+--#include clock.lua
+--#include records.lua
+
+local info, refusal = read_replication()
+if refusal then return refusal end
+local now_us, failure = read_clock()
+if failure then return failure end
+if not string.find(info, 'master_replid:' .. ARGV[1], 1, true) then return 0 end
+local is_server = ARGV[2] == 'server'
+local record = read_era(KEYS[1])
+-- A slot without a record inherits from its server.
+if not record then return is_server and 0 or 1 end
+local lineage = is_server and read_lineage(KEYS[1]) or {}
+local history, since, longest, state = record.history, record.since, record.longest, record.state
+
+if ARGV[3] == '' then
+  -- A late proof would bring back the previous primary's pause.
+  lineage.former_run = nil
+  if since ~= LONG_AGO then lineage.lifted = since end
+  history, since, state = ARGV[1], LONG_AGO, PAUSED
+else
+  local new, is_recent = tonumber(ARGV[3]), now_us - since < 1000 * (longest + 1)
+  if history ~= ARGV[1] or state == UNCONFIRMED or (state == PAUSED and is_recent) then return 0 end
+  if new > longest and not is_recent then
+    -- The pause must stay over with the new length, also for a slot that moves (see inherit.lua).
+    since = digits(math.min(tonumber(since), now_us - 2000 * (new + 1000)))
+    -- Its mark moves with it (see marks.lua).
+    lineage.ancestors = lineage.ancestors and string.gsub(lineage.ancestors, '!' .. record.since, '!' .. since)
+  end
+  longest, lineage.longest, lineage.setter = new, ARGV[3], ARGV[4]
+end
+local kept = math.max(redis.call('PTTL', KEYS[1]), 2 * longest)
+write_era(KEYS[1], history, { since = since, state = state }, longest, kept)
+if lineage.history == history then write_lineage(KEYS[1], lineage) end
+return 1

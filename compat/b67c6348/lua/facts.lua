@@ -1,0 +1,126 @@
+-- facts.lua: reads all that check_era.lua needs to decide. Times are in us of the server's clock.
+--
+--   now, scope       the server's time, and the argument `scope`
+--   history          master_replid; nil if scripts get none, and then most facts are missing
+--   previous         master_replid2
+--   has_predecessor  whether `previous` is set, as it is after a promotion
+--   record           the era record, or nil
+--   longest          the length of the pause in ms: the greater of the record's and the caller's
+--   caller           { history, is_new, knew_this, knew_other, name, longest }: what the client saw
+--                    last. `longest` is set only if the client lengthens the pause
+--   needs_replicas   whether replicas must follow this server before its pause begins
+--   is_followed      whether they do
+--   replicas         the caller's `acknowledged_by`
+--   linked_since     since when all replicas have been connected, as far as the caller knows
+--   marks            the marks of the server's pauses (see marks.lua)
+--   sole_since       since when the previous primary cannot have granted, if the caller knows that
+--   node             in a cluster, the node's pause if another slot's record has it. If the caller
+--                    passed it, also { is_passed, ancestors, lifted }
+--   own_pause        the slot's own pause, if the one in `record` is inherited from `node`
+--   earlier_since    in a cluster, the latest start of a pause in other slots' records with an
+--                    older replication id; '' if those have no pause
+--   is_plain_slot    whether the key is a slot's that stores nothing about its node
+--   lineage          the lineage record as stored
+--   run, bytes_read  run_id, and total_net_repl_input_bytes
+--   has_evicted, has_flushed   whether the statistics show that data was lost in this way
+--   started          the latest time at which the server's process can have started
+--   is_restart       whether `history` surely comes from a restart, and not from a failover
+
+--#include records.lua
+
+local NO_HISTORY = string.rep('0', 40)
+
+local function info_section(section)
+  local text = redis.pcall('INFO', section)
+  return type(text) == 'string' and text or ''
+end
+
+-- If the slot that stores a node's record has just arrived, the node's pause is recorded in another
+-- slot. Such `keys` cannot be declared in KEYS; if the server refuses them, they count as absent.
+-- Returns the facts `node` and `earlier_since`.
+local function search_former_homes(keys, facts)
+  local node, earlier_since
+  for key in string.gmatch(keys, '%S+') do
+    local other = read_era(key)
+    if other and other.history == facts.history then
+      local counts = other.state == PAUSED
+        or (other.state == PRISTINE and facts.caller.is_new and not facts.needs_replicas)
+      if counts and other.since <= facts.now then
+        node = other
+        if other.state == PAUSED then break end
+      end
+    elseif other then
+      local began = other.state == PRISTINE and '' or other.state == PAUSED and other.since or facts.now
+      if began >= (earlier_since or '') then earlier_since = began end
+    end
+  end
+  return node, earlier_since
+end
+
+-- The server must show no sign of replicas, because a promoted server clears `master_replid2` when
+-- its first one attaches.
+local function is_restart(facts, replication)
+  -- In a replicated service, a replica may restart as the primary without any sign of a failover.
+  if facts.scope == 'service' then return false end
+  local no_replicas = { 'connected_slaves:0\r', 'repl_backlog_active:0\r', 'master_replid2:' .. NO_HISTORY }
+  for _, word in ipairs(no_replicas) do
+    if not string.find(replication, word, 1, true) then return false end
+  end
+  return true
+end
+
+-- `args` are those of check_era.lua, and `replication` is the reply to INFO replication.
+local function gather_facts(key, args, replication, now)
+  local longest, known, followed, name, scope = args[1], args[2], args[3], args[4], args[5]
+  local history, record = string.match(replication, 'master_replid:(%x+)'), read_era(key)
+  local facts = { now = now, scope = scope, history = history, record = record }
+  local recorded = record and record.longest or 0
+  facts.longest = math.max(recorded, tonumber(longest))
+  if not history then return facts end
+
+  facts.previous = string.match(replication, 'master_replid2:(%x+)') or NO_HISTORY
+  facts.has_predecessor = facts.previous ~= NO_HISTORY
+  facts.needs_replicas, facts.is_followed = followed ~= '-', followed == history
+  local replicas, linked_ms = string.match(args[#args], '^replicas=(%d+),(%d+)$')
+  facts.replicas, facts.linked_since = tonumber(replicas or 0), digits(now - (linked_ms or 0) * 1000)
+  facts.caller = {
+    history = string.match(known, '^%x+'),
+    is_new = known == '',
+    knew_this = known == history,
+    knew_other = known ~= '' and known ~= history,
+    name = name,
+    longest = facts.longest > recorded and longest or nil,
+  }
+
+  if scope == 'service' and args[6] == history then facts.sole_since = digits(now - args[7] * 1000) end
+
+  local is_recorded = record and record.history == history
+  if (scope == 'slot' or scope == 'home') and args[6] == history then
+    local ancestors = args[9] ~= '' and args[9] or nil
+    facts.node = { is_passed = true, since = args[7], state = args[8], ancestors = ancestors, lifted = args[10] }
+    facts.is_plain_slot = scope == 'slot'
+  else
+    facts.lineage = read_lineage(key)
+    if scope == 'shard' and not is_recorded and not facts.caller.knew_this then
+      facts.node, facts.earlier_since = search_former_homes(args[6], facts)
+    end
+  end
+  facts.marks = string.match((facts.lineage or facts.node).ancestors or '', '!.*;') or ''
+  if facts.node and record and record.state ~= PRISTINE then facts.own_pause = read_inherited(key, record) end
+  -- Every slot of a cluster gets here once an hour, so it reads no more INFO than it needs.
+  if facts.is_plain_slot and (is_recorded or not record) then return facts end
+
+  local server, stats = info_section('server'), info_section('stats')
+  facts.run = string.match(server, 'run_id:(%x+)')
+  facts.bytes_read = string.match(stats, 'total_net_repl_input_bytes:(%d+)')
+  if is_recorded then return facts end
+
+  facts.has_evicted = string.find(stats, 'evicted_keys:[1-9]')
+  -- A flush deletes the records too, so a new client finds its only trace in the statistics.
+  facts.has_flushed = string.find(info_section('commandstats'), 'cmdstat_flush%a+:calls=[1-9]')
+  -- The uptime may be rounded up.
+  local seconds = string.match(server, 'uptime_in_seconds:(%d+)')
+  facts.started = digits(now - math.max(0, (seconds or 0) - 1) * 1000000)
+  facts.is_restart = is_restart(facts, replication)
+  return facts
+end

@@ -1,0 +1,28 @@
+-- inspect.lua: read the holder and the waiters. Changes nothing.
+--
+-- KEYS    lock, queue, seen, grant (see keys.lua), last (see once_begin.lua), and, if the server
+--         may have forgotten grants, era (see era.lua)
+-- ARGV[1] most  how many waiters to list; unless it is 0, up to 100 holders of a group are listed
+-- returns {server time us, token or nil, left ms, grant or nil, number of waiters,
+--          {waiter, ticket, waiter, ticket, ...}, last run or nil, era record or nil,
+--          the holders of a group (see list_holders.lua) or nil}
+
+--#include clock.lua
+local now_us, failure = read_clock()
+if failure then return failure end
+local last, holder, holders = tonumber(ARGV[1]) - 1, redis.call('GET', KEYS[1]), false
+if holder and string.sub(holder, 1, 7) == '~group:' then
+  --#include list_holders.lua
+  holders = list_holders(last >= 0 and 100 or 0, now_us)
+end
+return {
+  tonumber(now_us),
+  holder,
+  redis.call('PTTL', KEYS[1]),
+  redis.call('GET', KEYS[4]),
+  redis.call('ZCARD', KEYS[2]),
+  last >= 0 and redis.call('ZRANGE', KEYS[2], '0', string.format('%.0f', last), 'WITHSCORES') or {},
+  redis.call('GET', KEYS[5]),
+  KEYS[6] and redis.call('GET', KEYS[6]) or false,
+  holders,
+}

@@ -1,0 +1,28 @@
+-- prove.lua: ends the failover pause, after the client has checked at the previous primary that
+-- this server has all its writes.
+--
+-- KEYS[1] era      the server's era record (see era.lua and records.lua)
+-- ARGV[1] history  the replication id that was checked
+-- ARGV[2] run      the run_id of the previous primary
+-- returns 1 the pause is ended, 0 the records no longer wait for this proof
+
+--#include role.lua
+--#include clock.lua
+--#include records.lua
+
+local info, refusal = read_replication()
+if refusal then return refusal end
+local now_us, failure = read_clock()
+if failure then return failure end
+local key, history = KEYS[1], ARGV[1]
+local record, lineage = read_era(key), read_lineage(key)
+-- Another failover may have happened since the check.
+if not string.find(info, 'master_replid:' .. history, 1, true) then return 0 end
+if not record or record.history ~= history or record.state ~= PAUSED then return 0 end
+if lineage.history ~= history or lineage.former_run ~= ARGV[2] then return 0 end
+
+lineage.former_run, lineage.lifted = nil, record.since
+local former = { since = lineage.former_since, state = lineage.former_state }
+write_era(key, history, carried_over(former, record.longest, now_us), record.longest, KEPT_MS)
+write_lineage(key, lineage)
+return 1

@@ -1,0 +1,107 @@
+-- records.lua: reads and writes an era record (see era.lua), and the two records beside it. A pause
+-- is a table { since, state }.
+--
+-- A lineage record is "<history> <run> <ancestors> <cause> <former run> <former since> <former
+-- state> <lifted> <longest> <setter>", with "-" for an empty field:
+--   history, run  the server's replication id and run_id
+--   ancestors     its earlier replication ids, newest first, separated by commas. Byte counts
+--                 follow as further items, "#<last 16 digits of an id>=<bytes>;": how much
+--                 the primary with that id had read as a replica. Older clients copy this list and
+--                 may cut it short, so each count names its id and ends with ';'. The last item
+--                 holds the marks of marks.lua
+--   cause         why its last failover pause began
+--   former ...    while a proof may still end the pause: the run_id of the previous primary, and
+--                 the start and state of that primary's pause
+--   lifted        the start of the pause that a proof has ended
+--   setter        the client that raised the length of the pause to <longest> ms
+--
+-- The record `inherited` keeps a slot's own pause while the slot has its node's (see inherit.lua):
+-- "<history> <since of the inherited pause> <own since> <own state>".
+--
+-- These two keys are not in KEYS, so that an ACL that allows only the era key loses only the proof.
+
+-- 400 days, so that even a yearly job finds the records, and begins no pause.
+local KEPT_MS = 34560000000
+-- The pause waits for replicas, has begun, or is not needed because no grant is known to be lost.
+local UNCONFIRMED, PAUSED, PRISTINE = '0', '1', '2'
+local LINEAGE_FIELDS = { 'history', 'run', 'ancestors', 'cause', 'former_run', 'former_since',
+  'former_state', 'lifted', 'longest' }
+
+local function get(key)
+  local text = key and redis.pcall('GET', key)
+  return type(text) == 'string' and text or ''
+end
+
+-- Lua drops digits when it formats a time in microseconds by itself.
+local function digits(number) return string.format('%.0f', number) end
+
+-- The key `name` in the slot of the era key `key`.
+local function beside(key, name) return key and string.sub(key, 1, -4) .. name end
+
+-- Returns { history, since, longest, state }, which is a pause too, or nil without a record.
+local function read_era(key)
+  local history, since, longest, state = string.match(get(key), '^(%x+) %d+ (%d+) (%d+) ([012])$')
+  return history and { history = history, since = since, longest = tonumber(longest), state = state }
+end
+
+local function write_era(key, history, pause, longest, kept)
+  local over = pause.since
+  if pause.state == UNCONFIRMED then
+    over = string.rep('9', 16)
+  elseif pause.state == PAUSED then
+    over = digits(pause.since + (longest + 1) * 1000)
+  end
+  local record = table.concat({ history, over, pause.since, digits(longest), pause.state }, ' ')
+  -- A server at maxmemory accepts SET only from a script that has already written.
+  redis.call('PEXPIRE', key, digits(kept))
+  redis.call('SET', key, record, 'PX', digits(kept))
+end
+
+local function read_lineage(key)
+  local pattern = '^' .. string.rep('(%S+) ', #LINEAGE_FIELDS) .. '(.*)$'
+  local words, lineage = { string.match(get(beside(key, 'lineage')), pattern) }, {}
+  for at, name in ipairs(LINEAGE_FIELDS) do lineage[name] = words[at] ~= '-' and words[at] or nil end
+  lineage.setter = words[#LINEAGE_FIELDS + 1]
+  return lineage
+end
+
+-- Returns the text of the record.
+local function write_lineage(key, lineage)
+  local text = ''
+  for _, name in ipairs(LINEAGE_FIELDS) do text = text .. (lineage[name] or '-') .. ' ' end
+  text = text .. (lineage.setter or '')
+  redis.pcall('SET', beside(key, 'lineage'), text, 'PX', digits(KEPT_MS))
+  return text
+end
+
+-- The slot's own pause, if the one in its era `record` is inherited. An older client may keep no
+-- such record, and then the inherited pause stays.
+local function read_inherited(key, record)
+  local pattern = '^' .. record.history .. ' ' .. record.since .. ' (%d+) ([012])$'
+  local since, state = string.match(get(beside(key, 'inherited')), pattern)
+  return since and { since = since, state = state }
+end
+
+local function write_inherited(key, history, pause, kept)
+  local record = table.concat({ history, pause.since, pause.replaces.since, pause.replaces.state }, ' ')
+  redis.pcall('SET', beside(key, 'inherited'), record, 'PX', digits(kept))
+end
+
+-- The ms until the longest lease, counted from `since`, has ended.
+local function leases_left(since, longest, now)
+  return math.max(0, math.floor((since - now) / 1000) + longest + 1)
+end
+
+-- The ms for which `pause` still keeps free locks from being granted.
+local function pause_left(pause, longest, now)
+  if pause.state == PRISTINE then return 0 end
+  return pause.state == UNCONFIRMED and longest or leases_left(pause.since, longest, now)
+end
+
+-- The pause after a change of replication id that lost no write. An unfinished pause goes on.
+-- PRISTINE is kept only while a returning client may still turn it into a pause, because it also
+-- makes a slot from another server pause.
+local function carried_over(pause, longest, now)
+  local since = pause.since > now and now or pause.since
+  return { since = since, state = now - since > 1000 * (longest + 1) and PAUSED or pause.state }
+end

@@ -1,0 +1,228 @@
+-- group.lua: the holders of a shared lock. A script calls `load_group`, changes the group with the
+-- functions here, and must call `save` before it returns.
+--
+-- A share's owner token is "~share:<weight>:<limit>:<unique>". A sole share is stored like a mutex.
+-- From the second share on, the lock key holds "~group:<time>" and expires with the longest lease.
+--
+-- The last two KEYS are
+-- shares  sorted set: token -> server time in ms at which its lease ends, and for each distinct
+--         limit: limit -> the sum of those holders' weights, negated. It counts only while the lock
+--         key names a group
+-- labels  hash: token -> "<fence> <label>", for holders with a label
+--
+-- A group is a table:
+--   holder, is_open          the value of the lock key, and whether that names a group
+--   now_us, now              the server's time, as text in us and as a number in ms
+--   weights, stored_weights  the sum of weights for each limit: now, and as `shares` has it
+--   ends, stored_end         when the longest lease ends: now (nil: to be read again), and as the
+--                            lock key has it (nil: the key has to be written)
+--   fence, new_owner         the last fence, and the rest of the grant record if that is new
+--   retention                the ms by which the record of a new grant outlives the lease
+--   messages                 the arguments of each `publish` that `save` has to make
+--   needs_hint, led          whether the first waiters may sleep past the end of a lease, and the
+--                            argument for `hint_first`
+
+--#include keys.lua
+--#include last_grant.lua
+--#include publish.lua
+
+local shares, labels = KEYS[#KEYS - 1], KEYS[#KEYS]
+local SHARE, GROUP, GROUP_LABEL = '^~share:(%d+):(%d+):', '~group:', 'shares'
+
+local function text(number) return string.format('%.0f', number) end
+
+-- The label in `owner`, which is " <length of token> <token><label>".
+local function label_of(owner, token) return string.sub(string.match(owner, '^ %d+ (.*)'), #token + 1) end
+
+-- As `last_grant`, but a missing or malformed record has the fence 0.
+local function last_fence()
+  local fence, token, label = last_grant()
+  if not fence or #fence ~= 16 then return '0', '', '' end
+  return fence, token, label
+end
+
+local function count(group, token, sign)
+  local weight, limit = string.match(token, SHARE)
+  local sum = (group.weights[limit] or 0) + sign * weight
+  group.weights[limit] = sum > 0 and sum or nil
+end
+
+local function close_if_empty(group)
+  if next(group.weights) then return end
+  call('DEL', lock, shares, labels)
+  group.holder, group.is_open, group.stored_weights = false, false, {}
+end
+
+-- Reads the holders, and drops the expired ones. `holder` is the value of the lock key.
+local function load_group(holder, now_us)
+  local now_ms = string.sub(now_us, 1, -4)
+  local group = { holder = holder, is_open = false, now_us = now_us, now = tonumber(now_ms), weights = {},
+    stored_weights = {}, retention = '$FENCE_RETENTION_MS', messages = {}, needs_hint = false }
+  -- A group whose `shares` is missing (evicted) is no group here. Its lock key then counts as an
+  -- exclusive holder, so it admits nobody until it expires.
+  local highest = holder and string.sub(holder, 1, #GROUP) == GROUP
+    and tonumber(call('ZRANGE', shares, '-1', '-1', 'WITHSCORES')[2] or '')
+  if not highest then return group end
+  group.is_open, group.ends, group.stored_end = true, highest, highest
+  -- Scores can be too low after a slot has moved: share_only.lua has lengthened the lock key alone
+  -- and marked it with "!", or this server's clock is ahead. Only the key's TTL is right then.
+  local key_end = group.now + call('PTTL', lock)
+  local is_marked, outlives_scores = string.sub(holder, -1) == '!', key_end > highest + 1
+  -- If this server's clock is behind, the key expires before the scores, and `save` lengthens it.
+  if key_end < highest - 1 then group.stored_end = key_end end
+  if is_marked or outlives_scores then
+    for _, token in ipairs(call('ZRANGE', shares, '0', '+inf', 'BYSCORE')) do
+      call('ZADD', shares, 'GT', text(key_end + 1), token)
+    end
+    group.holder, group.ends, group.stored_end = string.match(holder, '^[^!]*'), nil, nil
+  end
+  -- The sums have negative scores, so they come before the expired holders.
+  local rows = call('ZRANGE', shares, '-inf', '(' .. now_ms, 'BYSCORE', 'WITHSCORES')
+  for at = 1, #rows, 2 do
+    local member, score = rows[at], tonumber(rows[at + 1])
+    if score < 0 then
+      group.weights[member], group.stored_weights[member] = -score, -score
+    else
+      call('ZREM', shares, member)
+      try('HDEL', labels, member)
+      count(group, member, -1)
+    end
+  end
+  close_if_empty(group)
+  return group
+end
+
+local function holds(group, token)
+  return group.holder == token or (group.is_open and call('ZSCORE', shares, token) and true)
+end
+
+-- Whether `token` may join the holders: all weights together must stay within every limit.
+local function fits(group, token)
+  if not group.holder then return true end
+  local weight, limit = string.match(token, SHARE)
+  if not weight then return false end
+  local used, least = tonumber(weight), tonumber(limit)
+  if not group.is_open then
+    local other_weight, other_limit = string.match(group.holder, SHARE)
+    return other_weight and used + other_weight <= math.min(least, tonumber(other_limit))
+  end
+  for other_limit, sum in pairs(group.weights) do
+    used, least = used + sum, math.min(least, tonumber(other_limit))
+  end
+  return used <= least
+end
+
+-- Lengthens the lease of `token` to `lease` ms. An open group gains `token` if it is new.
+local function lengthen(group, token, lease)
+  if group.is_open then
+    local ends = group.now + lease + 1
+    if call('ZADD', shares, 'GT', text(ends), token) == 1 then count(group, token, 1) end
+    group.ends = group.ends and math.max(group.ends, ends)
+  elseif call('PTTL', lock) < tonumber(lease) then
+    call('PEXPIRE', lock, lease)
+  end
+end
+
+-- Makes the lease of the holder `token` end in `lease` ms, even if that shortens it.
+local function replace_lease(group, token, lease)
+  if group.is_open then
+    call('ZADD', shares, text(group.now + lease + 1), token)
+  else
+    call('PEXPIRE', lock, lease)
+  end
+  group.ends, group.needs_hint, group.led = nil, true, nil
+end
+
+local function set_label(token, fence, label)
+  if label ~= '' then try('HSET', labels, token, fence .. ' ' .. label) end
+end
+
+-- Turns a free lock or a sole share into a group.
+local function open_group(group)
+  -- An earlier group's keys remain if its lock key has expired, or was released by force.
+  call('DEL', shares, labels)
+  local first, left = group.holder, call('PTTL', lock)
+  group.holder, group.is_open, group.ends, group.stored_end = GROUP .. group.now_us, true, 0, nil
+  if not first then return end
+  lengthen(group, first, left < 0 and '$FENCE_RETENTION_MS' or left)
+  if group.new_owner then return set_label(first, group.fence, label_of(group.new_owner, first)) end
+  local fence, token, label = last_fence()
+  if token == first then set_label(first, fence, label) end
+end
+
+-- The grant record must name the lock key's value, or a waiting mutex takes it for a foreign lock,
+-- and a valid mutex cannot restore its lock over a stale group.
+local function record(group, fence, label)
+  group.fence = fence
+  group.new_owner = ' ' .. #group.holder .. ' ' .. group.holder .. (group.is_open and GROUP_LABEL or label)
+end
+
+-- Grants `lease` ms to `token`, which holds the lock already or fits. Returns the fence.
+local function give(group, token, label, lease)
+  if not group.holder then
+    call('SET', lock, token, 'PX', lease)
+    group.holder = token
+  else
+    if group.holder ~= token and not group.is_open then open_group(group) end
+    lengthen(group, token, lease)
+  end
+  -- Fences stay text, because formatting a number costs almost as much as a command.
+  local last = group.fence or last_fence()
+  record(group, last < group.now_us and group.now_us or text(last + 1), label)
+  if group.is_open then set_label(token, group.fence, label) end
+  return group.fence
+end
+
+-- Removes `token` from the holders. Returns whether it was one.
+local function leave(group, token)
+  if group.holder == token then
+    group.holder = false
+    return call('DEL', lock) == 1
+  end
+  if not group.is_open or call('ZREM', shares, token) == 0 then return false end
+  try('HDEL', labels, token)
+  count(group, token, -1)
+  group.ends = nil
+  close_if_empty(group)
+  return true
+end
+
+-- The ms until the first lease ends, which is when a permit may become free without a release.
+local function first_lease_left(group)
+  local first = group.is_open
+    and call('ZRANGE', shares, '0', '+inf', 'BYSCORE', 'LIMIT', '0', '1', 'WITHSCORES')[2]
+  return first and math.max(1, first - group.now) or call('PTTL', lock)
+end
+
+-- Stores the changes. Grants are published last, so that a refused command leaves none unrecorded.
+local function save(group, queue_exists)
+  local group_end, stored_end = group.ends, group.stored_end
+  if group.is_open then
+    for limit, sum in pairs(group.weights) do
+      if group.stored_weights[limit] ~= sum then call('ZADD', shares, text(-sum), limit) end
+    end
+    for limit in pairs(group.stored_weights) do
+      if not group.weights[limit] then call('ZREM', shares, limit) end
+    end
+    group_end = group_end or tonumber(call('ZRANGE', shares, '-1', '-1', 'WITHSCORES')[2])
+    if group_end ~= stored_end then
+      call('SET', lock, group.holder, 'PXAT', text(group_end))
+      local kept = text(group_end - group.now + '$FENCE_RETENTION_MS')
+      call('PEXPIRE', shares, kept)
+      try('PEXPIRE', labels, kept)
+      -- A waiting mutex sleeps until the lock key expires, which is now earlier.
+      if stored_end and group_end < stored_end then group.needs_hint, group.led = true, nil end
+    elseif group.new_owner then
+      try('PEXPIRE', labels, text(group_end - group.now + '$FENCE_RETENTION_MS'))
+    end
+  end
+  if group.new_owner then
+    local left = group.is_open and group_end - group.now or math.max(0, call('PTTL', lock))
+    call('SET', grant, group.fence .. group.new_owner, 'PX', text(left + group.retention))
+  end
+  for _, message in ipairs(group.messages) do publish((table.unpack or unpack)(message)) end
+  if group.needs_hint and queue_exists and group.holder then
+    --#include watchers.lua
+    hint_first(math.max(1, first_lease_left(group)), group.led)
+  end
+end
