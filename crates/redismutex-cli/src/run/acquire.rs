@@ -72,18 +72,82 @@ pub(crate) fn acquire(
     if !args.busy.timeout().is_zero() {
         args.keys().try_for_each(|key| check_nesting(key, mutex))?;
     }
-    let keys: BTreeSet<_> = args.keys().map(|key| key.as_bytes().to_vec()).collect();
-    let token = identity::token();
-    let started = Instant::now();
-    let interrupted = Rc::new(Cell::new(None));
-    let budget = Rc::new(WaitBudget::new(args.busy.timeout(), began));
-    // Called regularly during the wait. Returns whether a signal has ended it.
-    let on_tick = {
-        let (signals, interrupted, budget) = (signals.clone(), interrupted.clone(), budget.clone());
+    let wait = Wait::new(args, mutex, began);
+    let on_tick = wait.on_tick(signals, report, is_standby);
+    let schedule = periods.map(OnceSchedule::schedule).transpose()?;
+    let outcome = wait.request_through_pauses(schedule.as_ref(), &on_tick);
+    // The error of a pause has the same text as its warning.
+    let fails_in_pause = outcome.as_ref().is_err_and(|error| error.retry_after().is_some());
+    warn_of_pauses(args.quiet || fails_in_pause, report);
+    report.end_waiting();
+    match (outcome, wait.interrupted.get()) {
+        (Ok(Err((last, next, server_time))), _) => {
+            report_last_run(args, periods, &last, next, report);
+            Ok(AcquireOutcome::HadTurn {
+                left: next.duration_since(server_time).unwrap_or_default(),
+            })
+        }
+        (Ok(Ok(lock)), None) => {
+            if let (HeldLock::Turn(turn), Some(schedule)) = (&lock, periods) {
+                record(args, periods, turn.due(), report);
+                schedule.machine.borrow_mut().run_began(turn.period_end());
+            }
+            for guard in lock.guards() {
+                report.emit(&Event::Acquired { guard, waited: wait.started.elapsed() });
+            }
+            Ok(AcquireOutcome::Held(lock))
+        }
+        // If the lock was granted just as a signal arrived, the signal wins.
+        (Ok(Ok(lock)), Some(number)) => {
+            lock.decline();
+            Ok(AcquireOutcome::Interrupted(number))
+        }
+        (Err(ref error @ Error::BlockTimeExceeded { ref key, waiting, .. }), _) => {
+            let cause = timeout_cause(error, waiting).filter(|_| !args.busy.timeout().is_zero());
+            busy(args, OsStr::from_bytes(key.as_bytes()), cause, mutex, report);
+            Ok(AcquireOutcome::Busy)
+        }
+        (Err(Error::Interrupted), Some(number)) => Ok(AcquireOutcome::Interrupted(number)),
+        (Err(error), _) => Err(error.into()),
+    }
+}
+
+/// Called regularly during the wait. Returns whether a signal has ended it.
+type OnTick = Rc<dyn Fn() -> bool>;
+
+/// One wait for the lock, which may take several requests.
+struct Wait<'a> {
+    args: &'a RunArgs,
+    mutex: &'a RedisMutex,
+    /// The owner token of the first request.
+    token: Option<String>,
+    started: Instant,
+    /// The signal that has ended the wait.
+    interrupted: Rc<Cell<Option<i32>>>,
+    budget: Rc<WaitBudget>,
+}
+
+impl<'a> Wait<'a> {
+    fn new(args: &'a RunArgs, mutex: &'a RedisMutex, began: Instant) -> Self {
+        Self {
+            args,
+            mutex,
+            token: identity::token(),
+            started: Instant::now(),
+            interrupted: Rc::default(),
+            budget: Rc::new(WaitBudget::new(args.busy.timeout(), began)),
+        }
+    }
+
+    /// The callback that notices signals and failover pauses, and starts the status line.
+    fn on_tick(&self, signals: &Rc<Signals>, report: &Reporter, is_standby: bool) -> OnTick {
+        let Self { args, mutex, started, .. } = *self;
+        let keys: BTreeSet<_> = args.keys().map(|key| key.as_bytes().to_vec()).collect();
+        let (interrupted, budget) = (self.interrupted.clone(), self.budget.clone());
+        let (signals, token) = (signals.clone(), self.token.clone());
         let (mutex, report, quiet) = (mutex.clone(), report.clone(), args.quiet);
-        let line = (!quiet).then(|| {
-            wait_status::updater(&mutex, keys.clone(), token.clone(), &report, is_standby)
-        });
+        let line = (!quiet)
+            .then(|| wait_status::updater(&mutex, keys.clone(), token, &report, is_standby));
         let line = RefCell::new(line);
         let next_pause_check = Cell::new(args.busy.wait_out_pause.then_some(started));
         Rc::new(move || {
@@ -99,73 +163,63 @@ pub(crate) fn acquire(
             }
             interrupted.get().is_some()
         })
-    };
-    let schedule = periods.map(OnceSchedule::schedule).transpose()?;
-    let attempt = |mutex: RedisMutex, token: Option<String>| {
-        let own = match token {
-            Some(token) => mutex.with_value(token),
-            None => mutex,
-        };
-        let on_tick = on_tick.clone();
-        interruptible(move || on_tick(), || request(&own, args, schedule.as_ref()))
-    };
-    let mut outcome = attempt(mutex.clone(), token);
-    while let (Err(error), true) = (&outcome, args.busy.wait_out_pause) {
-        outcome = match budget.retry(error, &*on_tick) {
-            // A new owner token, because the last try may still be cleaning up under the old one.
-            Ok(Some(left)) => attempt(mutex.clone().with_block_time(left), identity::token()),
-            Ok(None) => break,
-            Err(interrupted) => Err(interrupted),
-        };
     }
-    // The error of a pause has the same text as its warning.
-    let fails_in_pause = outcome.as_ref().is_err_and(|error| error.retry_after().is_some());
-    warn_of_pauses(args.quiet || fails_in_pause, report);
-    report.end_waiting();
-    match (outcome, interrupted.get()) {
-        (Ok(Err((last, next, server_time))), _) => {
-            // `once --repeat` may ask several times in one period, but reports each run only once.
-            let is_known = record(args, periods, last.due, report);
-            let (key, last) = (&*args.key, &last);
-            report.emit(&match last.is_missed() {
-                true => Event::Missed { key, due: last.due, next, quiet: is_known },
-                false => {
-                    let quiet = is_known || args.quiet || args.quiet_busy;
-                    Event::HadTurn { key, last, next, quiet }
-                }
-            });
-            Ok(AcquireOutcome::HadTurn {
-                left: next.duration_since(server_time).unwrap_or_default(),
-            })
+
+    /// Requests the lock. With `--wait-out-pause`, a request that a pause has ended is repeated.
+    fn request_through_pauses(
+        &self,
+        schedule: Option<&Schedule>,
+        on_tick: &OnTick,
+    ) -> Result<LockOrLastRun, Error> {
+        let Self { args, mutex, .. } = *self;
+        let attempt = |mutex: RedisMutex, token: Option<String>| {
+            let own = match token {
+                Some(token) => mutex.with_value(token),
+                None => mutex,
+            };
+            let on_tick = on_tick.clone();
+            interruptible(move || on_tick(), || request(&own, args, schedule))
+        };
+        let mut outcome = attempt(mutex.clone(), self.token.clone());
+        while let (Err(error), true) = (&outcome, args.busy.wait_out_pause) {
+            outcome = match self.budget.retry(error, on_tick.as_ref()) {
+                // A new owner token: the last try may still be cleaning up under the old one.
+                Ok(Some(left)) => attempt(mutex.clone().with_block_time(left), identity::token()),
+                Ok(None) => break,
+                Err(interrupted) => Err(interrupted),
+            };
         }
-        (Ok(Ok(lock)), None) => {
-            if let (HeldLock::Turn(turn), Some(schedule)) = (&lock, periods) {
-                record(args, periods, turn.due(), report);
-                schedule.machine.borrow_mut().run_began(turn.period_end());
-            }
-            for guard in lock.guards() {
-                report.emit(&Event::Acquired { guard, waited: started.elapsed() });
-            }
-            Ok(AcquireOutcome::Held(lock))
-        }
-        // If the lock was granted just as a signal arrived, the signal wins.
-        (Ok(Ok(lock)), Some(number)) => {
-            lock.decline();
-            Ok(AcquireOutcome::Interrupted(number))
-        }
-        (Err(ref error @ Error::BlockTimeExceeded { ref key, waiting, .. }), _) => {
-            let cause =
-                error.describe_wait("that holder").filter(|_| !args.busy.timeout().is_zero());
-            let cause = cause.map(|cause| match waiting {
-                Some(others @ 1..) => format!("{cause}; {others} more waiting"),
-                _ => cause,
-            });
-            busy(args, OsStr::from_bytes(key.as_bytes()), cause, mutex, report);
-            Ok(AcquireOutcome::Busy)
-        }
-        (Err(Error::Interrupted), Some(number)) => Ok(AcquireOutcome::Interrupted(number)),
-        (Err(error), _) => Err(error.into()),
+        outcome
     }
+}
+
+/// Reports that this period's run has already started, or was missed.
+fn report_last_run(
+    args: &RunArgs,
+    periods: Option<&OnceSchedule<'_>>,
+    last: &LastRun,
+    next: SystemTime,
+    report: &Reporter,
+) {
+    // `once --repeat` may ask several times in one period, but reports each run only once.
+    let is_known = record(args, periods, last.due, report);
+    let key = &*args.key;
+    report.emit(&match last.is_missed() {
+        true => Event::Missed { key, due: last.due, next, quiet: is_known },
+        false => {
+            let quiet = is_known || args.quiet || args.quiet_busy;
+            Event::HadTurn { key, last, next, quiet }
+        }
+    });
+}
+
+/// Why a wait timed out, and how many others still wait.
+fn timeout_cause(error: &Error, waiting: Option<u64>) -> Option<String> {
+    let cause = error.describe_wait("that holder")?;
+    Some(match waiting {
+        Some(others @ 1..) => format!("{cause}; {others} more waiting"),
+        _ => cause,
+    })
 }
 
 /// Prints the library's warning for each failover pause that is new.
