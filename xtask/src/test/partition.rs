@@ -35,11 +35,12 @@ const RUST: &[(&str, &[&str])] = &[
     // The command line.
     ("jobs", &["command::", "ignored_signals::", "lost_exit_code::"]),
     ("jobs", &["busy::", "ends::", "shares::"]),
-    ("tools", &["ls::", "released::"]),
+    ("tools", &["ls::", "inspect::", "wait::", "release::", "released::"]),
 ];
 
 /// The test targets and modules in which all or most tests have `cfg(target_os = "linux")`.
-const LINUX_ONLY: &[&str] = &["jobs", "stopping", "tools::top", "failovers::partitions"];
+const LINUX_ONLY: &[&str] =
+    &["jobs", "stopping", "tools::long_wait", "tools::top", "failovers::partitions"];
 
 /// The main files of `python/tests`.
 const PYTHON: &[&str] = &[

@@ -2,8 +2,9 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::hold::script;
-use crate::support::{Bench, ENDLESS, SHORT_LEASE, binary, eventually, is_alive, output, start};
+use crate::support::{
+    Bench, ENDLESS, SHORT_LEASE, binary, eventually, is_alive, output, script, start,
+};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -50,7 +51,7 @@ fn a_busy_key_is_named_and_no_other_is_kept() {
     let logged = || std::fs::read_to_string(&log).unwrap_or_default();
     assert!(eventually(|| logged().contains("waiting for m")), "{}", logged());
     holder.process.signal(Signal::SIGTERM);
-    waiter.end(None).code(0).stdout_is("in\n");
+    waiter.end().code(0).stdout_is("in\n");
 }
 
 #[test]
@@ -59,7 +60,7 @@ fn the_loss_of_any_key_stops_the_command_and_frees_the_others() {
     let hook = format!("{} wait -w 0 m && echo free", binary().display());
     let mut held = bench.hold(&["--expiry", SHORT_LEASE, "--also", "z", "--on-failure", &hook]);
     assert!(bench.server.admin().del("z"));
-    held.process.end(None).code(79).stderr_has("z was deleted").stdout_is("free\n");
+    held.process.end().code(79).stderr_has("z was deleted").stdout_is("free\n");
     assert!(!is_alive(held.command));
 }
 

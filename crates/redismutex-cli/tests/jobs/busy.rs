@@ -1,8 +1,8 @@
-//! A lock that someone else has.
+//! `run` on a lock that another client holds: waiting, giving up, and the exit code.
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, eventually, output, patience, read, start};
+use crate::support::{Bench, Running, eventually, output, patience, read, start};
 use std::time::{Duration, Instant};
 
 #[test]
@@ -22,10 +22,10 @@ fn a_wait_covers_a_server_that_is_not_back_yet() {
     let file = bench.file("said");
     let mut command = bench.run(&["-w", patience()], &["sh", "-c", "exit 3"]);
     command.stderr(std::fs::File::create(&file).unwrap());
-    let mut run = crate::support::Running(command.spawn().unwrap());
+    let mut run = Running(command.spawn().unwrap());
     assert!(eventually(|| read(&file).contains("refused")), "nobody is told what it waits for");
     bench.server.restart();
-    run.end(None).code(3);
+    run.end().code(3);
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn who_waits_gets_it_as_soon_as_it_is_released_in_order() {
     }
     std::fs::write(&go, "").unwrap();
     for waiter in &mut waiters {
-        waiter.end(None).code(0);
+        waiter.end().code(0);
     }
     assert_eq!(read(&log), "first\nsecond\nthird\n");
     drop(held);

@@ -1,40 +1,41 @@
-//! `redismutex run`: what the command gets from us.
+//! The arguments and the `REDISMUTEX_*` variables that `run` passes to its command.
 
-use crate::common::limits::{long_lease, patience};
-use crate::common::{Tool, out};
+use crate::support::{Bench, long_lease, output, patience};
 
 #[test]
 fn dashes_of_the_command_are_its_own() {
-    let tool = Tool::start();
-    let said = |words: &[&str]| out(&tool.run(words));
+    let bench = Bench::new("command");
+    let said = |words: &[&str]| output(bench.run_words(words)).code(0).stdout;
     assert_eq!(said(&["k", "echo", "-n", "--help", "-w"]), "--help -w");
     assert_eq!(said(&["k", "--", "echo", "-c", "--", "x"]), "-c -- x\n");
     assert_eq!(said(&["-w", patience(), "k", "printf", "%s|", "a b", "", "$HOME"]), "a b||$HOME|");
     assert_eq!(said(&["k", "-c", "echo $((1 + 1)); printf x"]), "2\nx");
+
+    let key = &*bench.key;
+    let echo = ["run", key, "echo", "-n", "-w", "--json", "-c", "--", "x"];
+    output(bench.program(&echo)).code(0).stdout_is("-w --json -c -- x");
+    let sh = ["run", key, "--", "sh", "-c", "echo \"$0 $1\"", "-a", "--b"];
+    output(bench.program(&sh)).code(0).stdout_is("-a --b\n");
 }
 
 #[test]
 fn the_command_finds_its_lock_in_the_environment() {
-    let tool = Tool::start();
-    let (mut running, value) = tool.started(&[
-        "--expiry",
-        long_lease(),
-        "some key",
-        "-c",
-        "echo $REDISMUTEX_VALUE; echo \"$REDISMUTEX_KEY\"; echo $REDISMUTEX_FENCE; \
-         echo $REDISMUTEX_EXPIRES_AT; date +%s; read wait",
-    ]);
-    assert!(!value.is_empty());
-    let key = running.line();
-    assert_eq!(key, "some key");
-    // `read` has ended at once, for there is no input: what was in the key is looked at in another
-    // test.
-    let fence: u64 = running.line().parse().unwrap();
-    let expires: f64 = running.line().parse().unwrap();
-    let now: f64 = running.line().parse().unwrap();
-    assert!(fence > 0);
-    assert!(expires > now + 30.0 && expires < now + 62.0, "{expires} is soon after {now}");
-    running.end();
-    let later = out(&tool.run(&["some key", "-c", "echo $REDISMUTEX_FENCE"]));
-    assert!(later.trim().parse::<u64>().unwrap() > fence, "the fence grows");
+    let bench = Bench::new("env");
+    let script = "echo \"$REDISMUTEX_KEY\"; echo $REDISMUTEX_VALUE; echo $REDISMUTEX_FENCE; \
+                  echo $REDISMUTEX_EXPIRES_AT; date +%s";
+    let mut last_fence = 0;
+    for _ in 0..2 {
+        let words = ["--expiry", long_lease(), "some key", "-c", script];
+        let printed = output(bench.run_words(&words)).code(0).stdout;
+        let [key, value, fence, expires, now] = printed.lines().collect::<Vec<_>>()[..] else {
+            panic!("{printed}")
+        };
+        assert_eq!(key, "some key");
+        assert!(value.len() >= 32, "{value}");
+        let [expires, now] = [expires, now].map(|time| time.parse::<f64>().unwrap());
+        assert!(expires > now + 30.0 && expires < now + 62.0, "{expires} is soon after {now}");
+        let fence: u64 = fence.parse().unwrap();
+        assert!(fence > last_fence, "{fence} after {last_fence}");
+        last_fence = fence;
+    }
 }

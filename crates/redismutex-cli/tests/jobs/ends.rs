@@ -82,16 +82,6 @@ fn wrong_usage_gives_2() {
 }
 
 #[test]
-fn a_dash_in_the_command_is_the_commands_own() {
-    let bench = Bench::new("dashes");
-    let key = &*bench.key;
-    let echo = ["run", key, "echo", "-n", "-w", "--json", "-c", "--", "x"];
-    output(bench.program(&echo)).code(0).stdout_is("-w --json -c -- x");
-    let sh = ["run", key, "--", "sh", "-c", "echo \"$0 $1\"", "-a", "--b"];
-    output(bench.program(&sh)).code(0).stdout_is("-a --b\n");
-}
-
-#[test]
 fn options_may_stand_before_and_after_the_key() {
     let bench = Bench::new("order");
     output(bench.program(&["run", "-n", "--expiry", ENDLESS, &bench.key, "echo", "a"]))
@@ -111,7 +101,7 @@ fn standard_input_and_output_are_the_commands() {
     let mut stdin = cat.0.stdin.take().unwrap();
     stdin.write_all(b"passed on\0whole\n").unwrap();
     drop(stdin);
-    cat.end(None).code(0).stdout_is("passed on\0whole\n").stderr_is("err\n");
+    cat.end().code(0).stdout_is("passed on\0whole\n").stderr_is("err\n");
 }
 
 #[test]
@@ -156,5 +146,5 @@ fn exit_code_is_the_commands_if_the_server_goes_away() {
     let mut held: Running = bench.hold_with(&[], &script).process;
     bench.server.kill9();
     std::fs::write(&flag, "").unwrap();
-    held.end(None).code(7).stderr_has("not released");
+    held.end().code(7).stderr_has("not released");
 }

@@ -1,25 +1,10 @@
-//! What the command finds in its environment, and what it must not find.
+//! What a command inherits from `run`, and that it never sees the server's password.
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, eventually, output, program, read, start};
+use crate::support::{Bench, binary, eventually, output, program, read, start};
 use redismutex_testkit::Server;
-
-#[test]
-fn the_command_finds_key_value_fence_and_expiry() {
-    let bench = Bench::new("env");
-    let script =
-        "echo \"$REDISMUTEX_KEY|$REDISMUTEX_VALUE|$REDISMUTEX_FENCE|$REDISMUTEX_EXPIRES_AT\"";
-    let mut fences = Vec::new();
-    for _ in 0..2 {
-        let said = output(bench.run(&[], &["sh", "-c", script])).code(0);
-        let words: Vec<_> = said.stdout.trim().split('|').collect();
-        assert_eq!(words[0], bench.key);
-        assert!(words[1].len() >= 32 && !words[3].is_empty(), "{words:?}");
-        fences.push(words[2].parse::<u64>().unwrap());
-    }
-    assert!(fences[0] < fences[1], "{fences:?}");
-}
+use std::process::Command;
 
 #[test]
 fn the_value_is_what_stands_under_the_key() {
@@ -38,7 +23,7 @@ fn the_value_is_what_stands_under_the_key() {
 fn values_of_an_outer_lock_are_replaced() {
     let bench = Bench::new("outer");
     let inner = format!("{}-inner", bench.key);
-    let bin = crate::support::binary().display();
+    let bin = binary().display();
     let url = bench.server.url();
     let script = format!("{bin} run --url {url} {inner} -- sh -c 'echo $REDISMUTEX_KEY'");
     output(bench.run(&[], &["sh", "-c", &script])).code(0).stdout_is(&format!("{inner}\n"));
@@ -143,4 +128,20 @@ fn others_see_host_process_and_command_but_no_arguments() {
     let said = output(bench.program(&["inspect", &bench.key])).code(0);
     assert!(said.stdout.contains(&held.process.pid().to_string()), "{said:?}");
     assert!(said.stdout.contains("sh") && !said.stdout.contains("sleep 600"), "{said:?}");
+}
+
+#[test]
+fn descriptors_of_the_caller_reach_the_command() {
+    let bench = Bench::new("fds");
+    let file = bench.file("three");
+    let script = format!(
+        "{} run {} -- sh -c 'echo through >&3' 3> {}",
+        binary().display(),
+        bench.key,
+        file.display()
+    );
+    let mut command = Command::new("sh");
+    command.args(["-c", &script]).env("REDISMUTEX_URL", bench.server.url());
+    output(command).code(0);
+    assert_eq!(read(&file), "through\n");
 }

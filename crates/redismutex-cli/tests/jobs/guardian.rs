@@ -3,7 +3,8 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, ENDLESS, Logged, SHORT_LEASE, eventually, is_alive, output, patience, read, start,
+    Bench, ENDLESS, Logged, Running, SHORT_LEASE, binary, eventually, is_alive, output, parent,
+    patience, read, start,
 };
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -20,13 +21,6 @@ fn kill(pid: i32, signal: Signal) {
     nix::sys::signal::kill(Pid::from_raw(pid), signal).unwrap();
 }
 
-/// The parent of a process.
-fn parent(pid: i32) -> i32 {
-    let stat = read(format!("/proc/{pid}/stat").as_ref());
-    let (_, rest) = stat.rsplit_once(") ").unwrap();
-    rest.split(' ').nth(1).unwrap().parse().unwrap()
-}
-
 #[test]
 fn command_is_told_in_time_when_the_holder_is_stopped() {
     let bench = Bench::new("stop");
@@ -34,7 +28,7 @@ fn command_is_told_in_time_when_the_holder_is_stopped() {
     held.process.signal(Signal::SIGSTOP);
     bench.assert_told_before_the_next(held.command);
     held.process.signal(Signal::SIGCONT);
-    held.process.end(None).code(79).stderr_has("stopped");
+    held.process.end().code(79).stderr_has("stopped");
 }
 
 #[test]
@@ -97,7 +91,7 @@ fn command_that_may_not_be_signalled_is_not_called_ended() {
             Command::new("install").args(["-m", mode]).args([from, to]).status().unwrap().success()
         );
     };
-    install("755", crate::support::binary(), &ours);
+    install("755", binary(), &ours);
     install("4755", Path::new("/usr/bin/setpriv"), &become_root);
     let (up, go) = (bench.file("up"), bench.file("go"));
     let script = format!(
@@ -125,7 +119,7 @@ fn command_ends_when_its_guardian_is_killed() {
     let guardian = parent(held.command);
     assert_ne!(guardian, held.process.pid());
     kill(guardian, Signal::SIGKILL);
-    held.process.end(None).code(70).stderr_has("killed");
+    held.process.end().code(70).stderr_has("killed");
     assert!(!is_alive(held.command) && !bench.server.admin().exists(&bench.key));
 }
 
@@ -144,7 +138,7 @@ fn guardian_survives_a_kill_by_the_name_of_the_command() {
         // The guardian may have ended the command already.
         let _ = nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
-    run.end(None).code(137);
+    run.end().code(137);
     assert!(eventually(|| !is_alive(child)), "it works on without the lock");
 }
 
@@ -154,7 +148,7 @@ fn command_ends_when_its_guardian_is_stopped_and_the_lock_lost() {
     let mut held = bench.hold(&["--expiry", SHORT_LEASE]);
     kill(parent(held.command), Signal::SIGSTOP);
     assert!(bench.server.admin().del(&bench.key));
-    held.process.end(None).code(79);
+    held.process.end().code(79);
     assert!(!is_alive(held.command));
 }
 
@@ -172,7 +166,7 @@ fn job_that_was_stopped_as_a_whole_ends_when_it_goes_on() {
     nix::sys::signal::killpg(group, Signal::SIGSTOP).unwrap();
     output(bench.run(&["-w", patience()], &["true"])).code(0);
     nix::sys::signal::killpg(group, Signal::SIGCONT).unwrap();
-    run.end(None).code(79);
+    run.end().code(79);
 }
 
 /// A pipe that nobody reads and that is full.
@@ -200,14 +194,14 @@ fn full_pipe_on_stderr_holds_up_neither_start_nor_end() {
     let options = ["--json", "--expiry", SHORT_LEASE, "--kill-after", "300ms"];
     let mut command = bench.run(&options, &["sh", "-c", &script]);
     command.stderr(Stdio::from(errors.try_clone().unwrap())).stdout(Stdio::null());
-    let mut run = crate::support::Running(command.spawn().unwrap());
+    let mut run = Running(command.spawn().unwrap());
     // It waits first, for long enough to say so.
     assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     std::thread::sleep(Duration::from_millis(1500));
     busy.process.signal(Signal::SIGTERM);
     assert!(eventually(|| up.exists()), "the command never began");
     assert!(bench.server.admin().del(&bench.key));
-    run.end(None).code(79);
+    run.end().code(79);
     drop(busy);
 }
 
@@ -235,7 +229,7 @@ fn run_works_without_proc() {
         return;
     }
     let bench = Bench::new("no-proc");
-    let bin = crate::support::binary().display();
+    let bin = binary().display();
     let script = format!(
         "umount -l /proc && test ! -e /proc/self && {bin} run {} -- sh -c 'echo ran; exit 4'",
         bench.key
@@ -246,4 +240,16 @@ fn run_works_without_proc() {
     command.stdout(Stdio::from(File::create(bench.file("out")).unwrap())).stderr(Stdio::null());
     let status = command.status().unwrap();
     assert_eq!((status.code(), &*read(&bench.file("out"))), (Some(4), "ran\n"));
+}
+
+#[test]
+fn background_processes_of_the_command_do_not_keep_the_lock() {
+    let bench = Bench::new("daemon");
+    let pid = bench.file("pid");
+    let script = format!("sleep 600 >/dev/null 2>&1 & echo $! > {}", pid.display());
+    output(bench.run(&[], &["sh", "-c", &script])).code(0);
+    assert!(!bench.server.admin().exists(&bench.key));
+    let daemon: i32 = read(&pid).trim().parse().unwrap();
+    assert!(is_alive(daemon), "what was meant to stay was killed");
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(daemon), Signal::SIGKILL).unwrap();
 }

@@ -1,39 +1,13 @@
-//! Locks that outlast one command: `hold` and `lead`.
+//! `hold` keeps a lock over the steps of a shell script, until `release` or the script's end.
 
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, ENDLESS, Logged, SHORT_LEASE, eventually, is_alive, output, patience, read, start,
+    Bench, ENDLESS, PAUSE, eventually, granted_after_the_end, output, patience, script, shells,
+    start,
 };
 use std::process::Command;
-use std::time::{Duration, Instant};
-
-/// Shell code that creates the file `up`, and waits for the file `go` or the end of the test.
-const PAUSE: &str = "echo > $D/up; while [ -d $D ] && [ ! -e $D/go ]; do sleep 0.02; done";
-
-/// A shell script with the program on its PATH, its server, the key in `$K`, the directory in `$D`,
-/// and [`PAUSE`] and the time limits in variables of their names.
-pub fn script(bench: &Bench, shell: &str, text: &str) -> Command {
-    let mut command = Command::new(shell);
-    let bin = crate::support::binary().parent().unwrap().display();
-    command.args(["-c", text]).env("REDISMUTEX_URL", bench.server.url()).env("K", &bench.key);
-    command.env("D", bench.dir.path()).env("PAUSE", PAUSE).env("PATIENCE", patience());
-    command.env("SHORT_LEASE", SHORT_LEASE).env("ENDLESS", ENDLESS);
-    command.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
-    command
-}
-
-/// The shells of this machine that `eval` what `hold` prints.
-pub fn shells() -> impl Iterator<Item = &'static str> {
-    installed(&["sh", "bash", "zsh"])
-}
-
-/// Those of `wanted` that this machine has. `cargo xtask ci` installs all of them.
-pub fn installed(wanted: &[&'static str]) -> std::vec::IntoIter<&'static str> {
-    let is_there = |shell: &&str| redismutex_testkit::is_installed(shell);
-    let shells: Vec<_> = wanted.iter().copied().filter(is_there).collect();
-    shells.into_iter()
-}
+use std::time::Duration;
 
 #[test]
 fn hold_keeps_a_lock_over_the_steps_of_a_script() {
@@ -51,7 +25,7 @@ fn hold_keeps_a_lock_over_the_steps_of_a_script() {
     };
     let scripts: Vec<_> = shells().map(start).collect();
     for (mut shell, key) in scripts {
-        shell.end(None).code(0).stdout_is(&format!("{key}\n1\n0\nfree\n79\n"));
+        shell.end().code(0).stdout_is(&format!("{key}\n1\n0\nfree\n79\n"));
     }
 }
 
@@ -84,7 +58,7 @@ fn hold_tells_its_shell_of_a_loss() {
     let mut shell = start(script(&bench, "sh", &text));
     assert!(eventually(|| up.exists()));
     assert!(bench.server.admin().del(&bench.key));
-    shell.end(None).code(4).stdout_is("told\n");
+    shell.end().code(4).stdout_is("told\n");
 }
 
 #[test]
@@ -157,103 +131,6 @@ fn hold_for_nobody_and_release_of_nothing_say_so() {
 }
 
 #[test]
-fn lead_stands_again_after_a_loss() {
-    let bench = Bench::new("lead");
-    let (log, last) = (bench.file("log"), bench.file("last"));
-    std::fs::write(&log, "").unwrap();
-    let script = format!(
-        "if [ -e {} ]; then exit 5; fi; echo $$ >> {}; exec sleep 600",
-        last.display(),
-        log.display()
-    );
-    // A stall may end this lease, which only adds a term.
-    let words = ["lead", "--expiry", "1s", &bench.key, "--", "sh", "-c", &script];
-    let mut lead = start(bench.program(&words));
-    let terms = || -> Vec<i32> { read(&log).lines().map(|pid| pid.parse().unwrap()).collect() };
-    assert!(eventually(|| !terms().is_empty()));
-    let before = terms().len();
-    assert!(eventually(|| bench.server.admin().del(&bench.key)));
-    assert!(eventually(|| terms().len() > before), "it did not stand again after a loss");
-    // Longer than the lease and the pause after a loss, so that `lead` finds no server.
-    bench.server.kill9();
-    std::thread::sleep(Duration::from_secs(2));
-    assert!(eventually(|| !terms().into_iter().any(is_alive)));
-    std::fs::write(&last, "").unwrap();
-    bench.server.restart();
-    lead.end(None).code(5);
-    assert!(!bench.server.admin().exists(&bench.key));
-}
-
-#[test]
-fn lead_ends_by_a_signal() {
-    let bench = Bench::new("ends");
-    let up = bench.file("up");
-    let script = format!("echo > {}; exec sleep 600", up.display());
-    let mut lead = start(bench.program(&["lead", &bench.key, "--", "sh", "-c", &script]));
-    assert!(eventually(|| up.exists()));
-    lead.signal(nix::sys::signal::Signal::SIGTERM);
-    lead.end(None).code(143);
-    // Also where it waits for a server.
-    let mut command = crate::support::program(&["lead", "k", "true"]);
-    command.env("REDISMUTEX_URL", "redis://127.0.0.1:1/0");
-    let mut lead = Logged::start(command);
-    lead.says("refused");
-    lead.terminate().code(143);
-}
-
-/// It cleans up for longer than the lock lasts.
-#[test]
-fn lead_that_was_asked_to_end_does_not_stand_again() {
-    let bench = Bench::new("asked");
-    let text = "exec redismutex lead --expiry $SHORT_LEASE --kill-after $ENDLESS $K -c \"$JOB\"";
-    let job = "trap 'trap \"\" TERM; eval \"$PAUSE\"; exit 0' TERM; echo up >> $D/log; \
-               while :; do sleep 0.1; done";
-    let mut command = script(&bench, "sh", text);
-    command.env("JOB", job);
-    let mut lead = Logged::start(command);
-    assert!(eventually(|| bench.file("log").exists()));
-    lead.process.signal(nix::sys::signal::Signal::SIGTERM);
-    assert!(eventually(|| bench.file("up").exists()));
-    assert!(bench.server.admin().del(&bench.key));
-    lead.says("lost");
-    std::fs::write(bench.file("go"), "").unwrap();
-    lead.end();
-    assert_eq!(read(&bench.file("log")), "up\n", "it began once more");
-}
-
-#[test]
-fn lead_stands_again_after_a_signal_to_reload() {
-    let bench = Bench::new("reload");
-    let log = bench.file("log");
-    let script = format!(
-        "trap 'echo > {0}.hup' HUP; echo up >> {0}; while :; do sleep 0.1; done",
-        log.display()
-    );
-    let words = ["lead", "--expiry", SHORT_LEASE, &bench.key, "--", "sh", "-c", &script];
-    let mut lead = start(bench.program(&words));
-    assert!(eventually(|| log.exists()));
-    lead.signal(nix::sys::signal::Signal::SIGHUP);
-    assert!(eventually(|| bench.file("log.hup").exists()));
-    bench.server.admin().del(&bench.key);
-    assert!(eventually(|| read(&log).lines().count() == 2));
-    lead.signal(nix::sys::signal::Signal::SIGTERM);
-    lead.end(None).code(143);
-}
-
-#[test]
-fn lead_pauses_while_the_server_is_away() {
-    let mut command = crate::support::program(&["lead", "k", "true"]);
-    command.env("REDISMUTEX_URL", "redis://127.0.0.1:1/0");
-    let began = Instant::now();
-    let mut lead = Logged::start(command);
-    lead.says("refused");
-    std::thread::sleep(Duration::from_secs(1));
-    let said = lead.terminate();
-    let most = 2 + began.elapsed().as_secs();
-    assert!(said.stderr.lines().count() as u64 <= most, "{}", said.stderr);
-}
-
-#[test]
 fn release_by_value_touches_no_other_lock() {
     let bench = Bench::new("two");
     let text = "eval \"$(redismutex hold $K:a)\"; eval \"$(redismutex hold $K:b)\"; \
@@ -271,28 +148,6 @@ fn hold_keeps_no_descriptor_of_its_caller() {
     let mut command = script(&bench, "bash", text);
     command.env("DIR", bench.file("value"));
     output(command).code(0).stdout_is("0\n");
-}
-
-#[test]
-fn lead_passes_to_the_next_host_when_the_first_dies() {
-    let bench = Bench::new("hosts");
-    let log = bench.file("log");
-    let script = format!("echo $WHO >> {}; exec sleep 600", log.display());
-    let host = |who: &str, expiry: &str| {
-        let words = ["lead", "--expiry", expiry, &bench.key, "--", "sh", "-c", &script];
-        let mut command = bench.program(&words);
-        command.env("WHO", who);
-        start(command)
-    };
-    let leaders = || if log.exists() { read(&log) } else { String::new() };
-    let mut first = host("one", SHORT_LEASE);
-    assert!(eventually(|| leaders() == "one\n"));
-    let mut second = host("two", ENDLESS);
-    assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
-    first.0.kill().unwrap();
-    assert!(eventually(|| leaders() == "one\ntwo\n"), "nobody took over: {}", leaders());
-    second.signal(nix::sys::signal::Signal::SIGTERM);
-    second.end(None).code(143);
 }
 
 #[test]
@@ -319,8 +174,8 @@ fn hold_keeps_the_lock_until_the_step_of_a_killed_shell_has_ended() {
         let text =
             format!("eval \"$(redismutex hold --expiry $ENDLESS $K)\" || exit; {step}; true");
         let mut shell = start(script(&bench, "sh", &text));
-        crate::signals::granted_after_the_end(&bench, shell.pid());
-        shell.end(None).code(143);
+        granted_after_the_end(&bench, shell.pid());
+        shell.end().code(143);
     }
 }
 

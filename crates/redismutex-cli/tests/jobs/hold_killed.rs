@@ -2,8 +2,9 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::hold::{installed, script};
-use crate::support::{Bench, eventually, is_alive, output, patience, read, start};
+use crate::support::{
+    Bench, eventually, installed, is_alive, output, patience, read, script, start,
+};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::time::Duration;
@@ -49,7 +50,7 @@ fn hold_outlasts_any_step_of_a_killed_shell() {
         let before = sleeps();
         assert!(eventually(|| sleeps() >= before + 4), "the holder does not poll");
         shell.signal(Signal::SIGTERM);
-        shell.end(None).code(143);
+        shell.end().code(143);
         // Several polls after the end of the shell.
         std::thread::sleep(Duration::from_secs(1));
         let is_held = bench.server.admin().exists(&bench.key);
@@ -100,7 +101,7 @@ fn hold_ends_the_script_and_says_why_when_one_of_its_processes_is_killed() {
         kill(Pid::from_raw(keepers(&bench)[victim]), signal).unwrap();
         assert!(eventually(|| !bench.server.admin().exists(&bench.key) || !is_alive(step)));
         assert!(!is_alive(step), "{signal} to process {victim} freed the lock under the step");
-        shell.end(None).code(143).stdout_is("").stderr_has("the lock was lost");
+        shell.end().code(143).stdout_is("").stderr_has("the lock was lost");
     });
 }
 

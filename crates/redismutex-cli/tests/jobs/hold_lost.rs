@@ -2,9 +2,10 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::hold::script;
-use crate::support::{Bench, await_renewal, eventually, is_alive, output, patience, read, start};
-use crate::terminal::Terminal;
+use crate::support::{
+    Bench, Terminal, await_renewal, eventually, is_alive, output, patience, read, script, start,
+    without_proc,
+};
 use redismutex_testkit::Proxy;
 use redismutex_testkit::proxy::Direction;
 use std::process::Command;
@@ -36,7 +37,7 @@ fn hold_ends_the_running_step_before_the_next_is_granted() {
     let step = pid_of_step(&bench);
     proxy.blackhole(Direction::Both);
     bench.assert_told_before_the_next(step);
-    shell.end(None).code(143).stdout_is("");
+    shell.end().code(143).stdout_is("");
 }
 
 #[test]
@@ -49,7 +50,7 @@ fn hold_tells_its_shell_why_the_lock_was_lost() {
     let mut shell = start(script(&bench, "sh", &text));
     pid_of_step(&bench);
     assert!(bench.server.admin().del(&bench.key));
-    shell.end(None).code(143).stderr_has("deleted");
+    shell.end().code(143).stderr_has("deleted");
 }
 
 #[test]
@@ -63,7 +64,7 @@ fn hold_kills_a_step_that_does_not_obey() {
     let mut shell = start(script(&bench, "sh", &text));
     let step = pid_of_step(&bench);
     assert!(bench.server.admin().del(&bench.key));
-    shell.end(None).stdout_is("");
+    shell.end().stdout_is("");
     assert!(eventually(|| !is_alive(step)));
 }
 
@@ -76,25 +77,12 @@ fn hold_ends_the_step_of_a_killed_shell_when_the_lock_is_lost() {
     let mut shell = start(script(&bench, "sh", &text));
     let step = pid_of_step(&bench);
     shell.signal(nix::sys::signal::Signal::SIGKILL);
-    shell.end(None).code(137);
+    shell.end().code(137);
     // Longer than the holder takes to see that.
     std::thread::sleep(std::time::Duration::from_secs(1));
     await_renewal(&bench.server.admin(), &bench.key);
     assert!(is_alive(step) && bench.server.admin().del(&bench.key), "the lock was given back");
     assert!(eventually(|| !is_alive(step)), "it works on without the lock");
-}
-
-/// What a shell says that cannot see /proc.
-pub fn without_proc(bench: &Bench, text: &str) -> crate::support::Said {
-    let text = format!("umount -l /proc && test ! -e /proc/self && {text}");
-    let plain = script(bench, "sh", &text);
-    let mut command = Command::new("unshare");
-    command.args(["--mount", "--propagation", "private"]);
-    command.arg(plain.get_program()).args(plain.get_args());
-    for (name, value) in plain.get_envs() {
-        command.env(name, value.unwrap_or_default());
-    }
-    output(command)
 }
 
 #[test]
@@ -200,6 +188,6 @@ fn hold_lets_no_further_step_work_in_a_container() {
     let mut container = start(in_container(&bench, &text));
     assert!(eventually(|| up.exists()));
     assert!(bench.server.admin().del(&bench.key));
-    container.end(None);
+    container.end();
     assert_eq!(read(&over), "1\n");
 }

@@ -2,8 +2,10 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::hold::{installed, script, shells};
-use crate::support::{Bench, ENDLESS, SHORT_LEASE, eventually, output, read, start};
+use crate::support::{
+    Bench, ENDLESS, Running, SHORT_LEASE, eventually, installed, output, read, script, shells,
+    start,
+};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::ffi::OsStr;
@@ -24,7 +26,7 @@ const WRAPPED: [(&str, &str); 7] = [
 ];
 
 /// Runs `check` for each wrapper, on a script that has taken the lock and waits for the file `go`.
-fn with_each_wrapper(lease: &str, check: fn(&Bench, crate::support::Running, &str)) {
+fn with_each_wrapper(lease: &str, check: fn(&Bench, Running, &str)) {
     let test = |shell: &str, take: &str| {
         let bench = Bench::new("wrapped");
         let wait = "sh -c 'while test -d $D && ! test -e $D/go; do sleep 0.05; done'";
@@ -49,7 +51,7 @@ fn hold_behind_a_wrapper_lasts_as_long_as_the_shell() {
     with_each_wrapper(ENDLESS, |bench, mut shell, take| {
         let is_held = bench.server.admin().exists(&bench.key);
         std::fs::write(bench.file("go"), "").unwrap();
-        shell.end(None).code(0).stdout_is("went on\n");
+        shell.end().code(0).stdout_is("went on\n");
         assert!(is_held, "{take}");
         assert!(eventually(|| !bench.server.admin().exists(&bench.key)), "{take}");
     });
@@ -62,7 +64,7 @@ fn hold_behind_a_wrapper_ends_the_shell_after_a_loss() {
             std::fs::write(bench.file("go"), "").unwrap();
             panic!("not held: {take}");
         }
-        shell.end(None).code(143).stdout_is("");
+        shell.end().code(143).stdout_is("");
     });
 }
 
@@ -78,7 +80,7 @@ fn hold_that_a_signal_ends_fails_in_the_script_and_leaves_the_queue() {
     // As `timeout` does when its time is over.
     let hold = Pid::from_raw(read(&bench.file("pid")).trim().parse().unwrap());
     kill(hold, Signal::SIGTERM).unwrap();
-    shell.end(None).code(143).stdout_is("");
+    shell.end().code(143).stdout_is("");
     assert!(eventually(|| inspect().contains(r#""waiting":0"#)));
 }
 

@@ -1,9 +1,10 @@
-//! The hooks: which of them run, and that they keep nobody from ending.
+//! Hooks: when each runs, what it reads, and that a signal still ends the program.
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Logged, PATIENCE, eventually, output, read, start};
+use crate::support::{Bench, Logged, binary, eventually, is_alive, output, read, start};
 use nix::sys::signal::Signal;
+use redismutex_testkit::PATIENCE;
 use std::os::unix::fs::PermissionsExt as _;
 
 /// Options with hooks that note what they were told, and where they note it.
@@ -71,9 +72,9 @@ fn signal_ends_a_hook_and_the_wait_for_it() {
     assert!(eventually(|| up.exists()));
     run.signal(Signal::SIGTERM);
     // The hook would be given up after a minute, which is within the whole patience.
-    run.end(Some(PATIENCE / 2)).code(143);
+    run.end_within(PATIENCE / 2).code(143);
     let hook = read(&up).trim().parse().unwrap();
-    assert!(eventually(|| !crate::support::is_alive(hook)), "the hook runs on");
+    assert!(eventually(|| !is_alive(hook)), "the hook runs on");
 }
 
 #[test]
@@ -92,7 +93,7 @@ fn hook_reads_the_end_of_what_the_command_printed() {
     let mut command = std::process::Command::new("bash");
     let script =
         "\"$0\" run --hook-output --on-success \"$1\" \"$2\" seq 99999 | (sleep 0.5; cat > $3)";
-    command.args(["-c", script]).arg(crate::support::binary()).args([&*hook, &*bench.key]);
+    command.args(["-c", script]).arg(binary()).args([&*hook, &*bench.key]);
     command.arg(&log).env("REDISMUTEX_URL", bench.server.url());
     output(command).code(0);
     let (all, told) = (read(&log), read(&mail));
@@ -104,7 +105,7 @@ fn output_is_whole_where_no_hook_wants_it() {
     let bench = Bench::new("whole");
     let mut command = std::process::Command::new("bash");
     let script = "\"$0\" run --hook-output --on-failure true \"$1\" seq 99999 | (sleep 0.5; wc -l)";
-    command.args(["-c", script]).arg(crate::support::binary()).arg(&bench.key);
+    command.args(["-c", script]).arg(binary()).arg(&bench.key);
     command.env("REDISMUTEX_URL", bench.server.url());
     output(command).code(0).stdout_is("99999\n");
 }
@@ -118,7 +119,7 @@ fn signal_ends_the_wait_for_a_reader_of_the_output() {
     run.says("released");
     run.process.signal(Signal::SIGTERM);
     // Any shutdown is cut short after a minute, which is within the whole patience.
-    run.process.end(Some(PATIENCE / 2)).code(143);
+    run.process.end_within(PATIENCE / 2).code(143);
 }
 
 #[test]
@@ -127,7 +128,7 @@ fn reader_that_goes_away_ends_the_command_whose_output_is_kept() {
     let script = "\"$0\" run --hook-output --on-failure true \"$1\" yes | head -1; \
                   echo ${PIPESTATUS[0]}";
     let mut command = std::process::Command::new("bash");
-    command.args(["-c", script]).arg(crate::support::binary()).arg(&bench.key);
+    command.args(["-c", script]).arg(binary()).arg(&bench.key);
     command.env("REDISMUTEX_URL", bench.server.url());
     output(command).code(0).stdout_is("y\n141\n");
 }

@@ -2,14 +2,14 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Said, binary, output, path_with_server};
+use crate::support::{Bench, CommandOutput, binary, output, path_with_server};
 use redismutex_testkit::patient;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Runs `script` with mounts of its own, and with the program as `$0`. `None` unless we are root.
-fn as_root(bench: &Bench, script: &str) -> Option<Said> {
+fn as_root(bench: &Bench, script: &str) -> Option<CommandOutput> {
     if !nix::unistd::Uid::effective().is_root() {
         // The harness hides `eprintln!` in passing tests.
         let _ = std::io::stderr().write_all(b"not root: a test of local failures is left out\n");

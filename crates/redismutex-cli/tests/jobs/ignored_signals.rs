@@ -1,16 +1,32 @@
-//! `redismutex run` and signals that are to be ignored.
+//! Signals that the caller ignores stay ignored, and `run` ignores no others for its command.
 
-use crate::common::{Tool, code, err};
+use crate::support::{Bench, eventually, output, start};
+use nix::sys::signal::Signal;
 
 #[test]
 fn what_nohup_ignores_stays_ignored() {
-    let tool = Tool::start();
+    let bench = Bench::new("ignored");
     let run =
-        tool.command(&["k", "-c", "echo on; kill -HUP $PPID; kill -HUP $$; sleep 0.3; exit 5"]);
+        bench.run_words(&["k", "-c", "echo on; kill -HUP $PPID; kill -HUP $$; sleep 0.3; exit 5"]);
     let mut nohup = std::process::Command::new("nohup");
-    nohup.arg(run.get_program()).args(run.get_args()).env("REDISMUTEX_URL", tool.url());
-    let ended = nohup.stdin(std::process::Stdio::null()).output().unwrap();
-    assert_eq!(code(ended.status), Some(5), "{}", err(&ended));
+    nohup.arg(run.get_program()).args(run.get_args()).env("REDISMUTEX_URL", bench.url());
+    nohup.stdin(std::process::Stdio::null());
+    output(nohup).code(5);
+
+    // The same for a signal to the process that holds the lock.
+    let mut command = std::process::Command::new("nohup");
+    let log = bench.file("log");
+    let script = format!(
+        "echo up > {0}; while [ -e {0} ]; do sleep 0.02; done; sleep 0.3; exit 4",
+        log.display()
+    );
+    let run = bench.run(&[], &["sh", "-c", &script]);
+    command.arg(run.get_program()).args(run.get_args()).env("REDISMUTEX_URL", bench.url());
+    let mut nohup = start(command);
+    assert!(eventually(|| log.exists()));
+    nohup.signal(Signal::SIGHUP);
+    std::fs::remove_file(&log).unwrap();
+    nohup.end().code(4);
 }
 
 #[test]
@@ -18,10 +34,10 @@ fn the_command_has_no_signal_blocked_or_ignored() {
     if !redismutex_testkit::has_procfs("the signal masks of the command") {
         return;
     }
-    let tool = Tool::start();
-    let ended = tool.run(&["k", "grep", "-E", "^Sig(Blk|Ign)", "/proc/self/status"]);
-    assert_eq!(crate::common::out(&ended).lines().count(), 2, "{}", err(&ended));
-    for line in crate::common::out(&ended).lines() {
+    let bench = Bench::new("ignored");
+    let ended = output(bench.run_words(&["k", "grep", "-E", "^Sig(Blk|Ign)", "/proc/self/status"]));
+    assert_eq!(ended.stdout.lines().count(), 2, "{}", ended.stderr);
+    for line in ended.stdout.lines() {
         let mask = line.split_whitespace().nth(1).unwrap();
         // The C library keeps signals 32 and 33 for itself.
         let mask = u64::from_str_radix(mask, 16).unwrap() & 0x7fff_ffff;

@@ -1,8 +1,8 @@
-//! What is said to programs: --json and --status-fd.
+//! The events that `run` reports with `--json`, `--status-fd` and `--verbose`.
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Said, output, read};
+use crate::support::{Bench, CommandOutput, binary, output, read};
 
 fn events(text: &str) -> Vec<String> {
     let name = |line: &str| {
@@ -36,7 +36,7 @@ fn json_tells_that_it_was_busy() {
 fn the_owner_token_is_in_no_report() {
     let bench = Bench::new("token");
     let script = "printf %s \"$REDISMUTEX_VALUE\"";
-    let said: Said = output(bench.run(&["--json"], &["sh", "-c", script])).code(0);
+    let said: CommandOutput = output(bench.run(&["--json"], &["sh", "-c", script])).code(0);
     assert!(!said.stdout.is_empty() && !said.stderr.contains(&said.stdout), "{said:?}");
 }
 
@@ -44,7 +44,7 @@ fn the_owner_token_is_in_no_report() {
 fn a_status_descriptor_is_apart_from_what_the_command_says() {
     let bench = Bench::new("fd");
     let file = bench.file("status");
-    let bin = crate::support::binary().display();
+    let bin = binary().display();
     let script = format!(
         "{bin} run --status-fd 3 {} -- sh -c 'echo out; echo err >&2; exit 4' 3> {}",
         bench.key,
@@ -70,7 +70,7 @@ fn a_status_descriptor_may_be_a_socket() {
     let script = format!(
         "exec 3<>/dev/tcp/127.0.0.1/{}; {} run --status-fd 3 {} true",
         listener.local_addr().unwrap().port(),
-        crate::support::binary().display(),
+        binary().display(),
         bench.key
     );
     let mut command = std::process::Command::new("bash");
@@ -87,7 +87,7 @@ fn a_status_descriptor_may_be_a_socket() {
 #[test]
 fn a_status_pipe_that_nobody_reads_holds_nothing_up() {
     let bench = Bench::new("fifo");
-    let bin = crate::support::binary().display();
+    let bin = binary().display();
     let script = format!(
         "mkfifo {0}; sleep 600 < {0} & exec 3> {0}; kill $!; wait; {bin} run --status-fd 3 {1} echo ran",
         bench.file("fifo").display(),

@@ -1,9 +1,8 @@
-//! Keys that are not what they seem, and keys that a shell could take for code.
+//! Keys with invisible characters, braces, arbitrary bytes or shell syntax.
 
 #![cfg(target_os = "linux")]
 
-use crate::hold::{installed, script};
-use crate::support::{Bench, output};
+use crate::support::{Bench, eventually, installed, output, script, start};
 
 const WARNING: &str = "begins or ends with white space";
 
@@ -68,4 +67,31 @@ fn completions_do_not_run_keys() {
         output(command).stdout_has(&bench.key);
         assert!(!bench.file("RAN").exists(), "{shell}");
     }
+}
+
+#[test]
+fn ls_finds_keys_with_any_braces() {
+    let bench = Bench::new("braces");
+    let mut running = Vec::new();
+    for key in ["{user}:1", "a{b}c{d}", "}{", "{}x"] {
+        let flag = bench.file(&format!("up{}", running.len()));
+        let script = format!("echo > {}; exec sleep 600", flag.display());
+        running.push(start(bench.program(&["run", key, "--", "sh", "-c", &script])));
+        assert!(eventually(|| flag.exists()));
+    }
+    let said = output(bench.program(&["ls", "--json"])).code(0);
+    for key in ["{user}:1", "a{b}c{d}", "}{", "{}x"] {
+        assert!(said.stdout.contains(&format!("\"key\":\"{key}\"")), "{key}: {said:?}");
+    }
+    drop(running);
+}
+
+#[test]
+fn keys_are_bytes() {
+    let bench = Bench::new("bytes");
+    use std::os::unix::ffi::OsStrExt as _;
+    let key = std::ffi::OsStr::from_bytes(b"caf\xe9 \x01");
+    let mut command = bench.program(&["run"]);
+    command.arg(key).args(["--", "sh", "-c", "printf %s \"$REDISMUTEX_KEY\" | od -An -tx1"]);
+    output(command).code(0).stdout_has("63 61 66 e9 20 01");
 }

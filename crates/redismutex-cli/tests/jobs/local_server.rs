@@ -1,8 +1,11 @@
-//! Which server is used, and the private one of --local.
+//! The private server of `--local`, and how options and variables choose a server.
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, ENDLESS, Logged, Said, output, program, start};
+use crate::support::{
+    Bench, CommandOutput, ENDLESS, Logged, binary, eventually, level, output, path_with_server,
+    program, read, start,
+};
 use redismutex_testkit::Server;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
@@ -86,7 +89,7 @@ impl Home {
         command
     }
 
-    fn run(&self, script: &str) -> Said {
+    fn run(&self, script: &str) -> CommandOutput {
         output(self.program(&["run", "--local", "key", "--", "sh", "-c", script]))
     }
 
@@ -132,9 +135,9 @@ fn local_starts_one_server_for_all_and_excludes() {
     let words = ["run", "--local", "key", "--", "sh", "-c", &script];
     let mut all: Vec<_> = (0..8).map(|_| start(home.program(&words))).collect();
     for one in &mut all {
-        one.end(None).code(0);
+        one.end().code(0);
     }
-    let text = crate::support::read(&log);
+    let text = read(&log);
     assert_eq!(text, "in\nout\n".repeat(8), "two were in at once");
     assert_eq!(servers_in(&home), 1);
     let mode = |path: PathBuf| path.metadata().unwrap().permissions().mode() & 0o777;
@@ -161,11 +164,13 @@ fn local_server_neither_evicts_nor_saves_and_can_be_stopped() {
     let url = output(home.program(&["local", "start"])).code(0).stdout.trim().to_owned();
     assert!(url.contains("unix"), "{url}");
     let doctor = output(home.program(&["doctor", "--local"])).code(0);
-    assert!(doctor.stdout.contains("noeviction") || doctor.stdout.contains("evict"), "{doctor:?}");
+    assert_eq!(level(&doctor, "eviction"), "ok", "{doctor:?}");
+    doctor.stdout_has("no append-only file");
     // The URL is one that our own option takes.
     output(home.program(&["run", "--url", &url, "key", "true"])).code(0);
     output(home.program(&["local", "stop"])).code(0);
     assert!(!home.runs());
+    assert!(!home.dir().join("dump.rdb").exists(), "it saved its keys");
     // And a second time, after the first has left its socket behind.
     home.run("exit 3").code(3);
 }
@@ -205,21 +210,18 @@ fn local_server_survives_who_started_it() {
     let words = home.program(&["run", "--local", "key", "sleep", "600"]);
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -S -n 64; exec nice -n 5 setsid \"$@\"", "sh"]);
-    command
-        .arg(words.get_program())
-        .args(words.get_args())
-        .env("PATH", crate::support::path_with_server());
+    command.arg(words.get_program()).args(words.get_args()).env("PATH", path_with_server());
     command.env("REDISMUTEX_LOCAL_DIR", home.dir()).env("REDISMUTEX_SECRET", "hush");
     let run = start(command);
-    assert!(crate::support::eventually(|| home.runs()));
+    assert!(eventually(|| home.runs()));
     let server = server_pid(&home);
-    let stat = crate::support::read(format!("/proc/{server}/stat").as_ref());
+    let stat = read(format!("/proc/{server}/stat").as_ref());
     let words: Vec<_> = stat.rsplit_once(") ").unwrap().1.split(' ').collect();
     assert_ne!(words[3], run.pid().to_string(), "it is in the session of who started it");
     if nix::unistd::Uid::effective().is_root() {
         assert_eq!(words[16], "0", "it has the nice level of who started it");
     }
-    let limits = crate::support::read(format!("/proc/{server}/limits").as_ref());
+    let limits = read(format!("/proc/{server}/limits").as_ref());
     let files = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
     assert_ne!(files.split_whitespace().nth(3), Some("64"), "{files}");
     let environment = std::fs::read(format!("/proc/{server}/environ")).unwrap();
@@ -245,10 +247,10 @@ fn local_server_has_its_own_cgroup_where_systemd_gives_one() {
     std::fs::write(&run, script).unwrap();
     std::fs::set_permissions(&run, std::fs::Permissions::from_mode(0o755)).unwrap();
     let mut command = home.program(&["run", "--local", "key", "true"]);
-    let path = crate::support::path_with_server();
+    let path = path_with_server();
     command.env("PATH", format!("{}:{path}", home.0.path().display()));
     output(command).code(0);
-    assert!(crate::support::read(&run.with_extension("done")).starts_with("--scope "));
+    assert!(read(&run.with_extension("done")).starts_with("--scope "));
     assert_eq!(servers_in(&home), 1, "another one was started beside it");
 }
 
@@ -258,7 +260,7 @@ fn local_lock_is_not_granted_twice_when_its_files_are_deleted() {
     let up = home.0.path().join("up");
     let script = format!("echo > {}; exec sleep 600", up.display());
     let held = start(home.program(&["run", "--local", "key", "--", "sh", "-c", &script]));
-    assert!(crate::support::eventually(|| up.exists()));
+    assert!(eventually(|| up.exists()));
     std::fs::remove_dir_all(home.dir()).unwrap();
     home.run("echo second").code(69).stdout_is("").stderr_has("local stop --force");
     drop(held);
@@ -272,7 +274,7 @@ fn local_stop_names_what_is_held_and_wants_force() {
     let up = home.0.path().join("up");
     let script = format!("echo > {}; exec sleep 600", up.display());
     let _held = start(home.program(&["run", "--local", "key", "--", "sh", "-c", &script]));
-    assert!(crate::support::eventually(|| up.exists()));
+    assert!(eventually(|| up.exists()));
     output(home.program(&["local", "stop"])).code(2).stderr_has("key").stderr_has("--force");
     assert!(home.runs());
     output(home.program(&["local", "stop", "--force"])).code(0);
@@ -282,15 +284,12 @@ fn local_stop_names_what_is_held_and_wants_force() {
 #[test]
 fn the_local_server_holds_no_descriptor_of_whoever_started_it() {
     let home = Home::new();
-    let bin = crate::support::binary().display();
+    let bin = binary().display();
     let script =
         format!("{{ {bin} run --local --status-fd 3 k true; }} 3>&1 >/dev/null 2>&1 | cat");
     let mut command = Command::new("sh");
     command.args(["-c", &script]).env("REDISMUTEX_LOCAL_DIR", home.dir());
-    command
-        .env_remove("REDISMUTEX_URL")
-        .env_remove("REDIS_URL")
-        .env("PATH", crate::support::path_with_server());
+    command.env_remove("REDISMUTEX_URL").env_remove("REDIS_URL").env("PATH", path_with_server());
     // Ends only when nobody holds the pipe any more.
     output(command).code(0).stdout_has("acquired");
 }
@@ -318,15 +317,4 @@ fn a_machine_without_a_server_says_what_to_install() {
     let mut command = home.program(&["run", "--local", "k", "/bin/true"]);
     command.env("PATH", home.0.path()).env("CONDA_PREFIX", "env").env("CONDA_EXE", "conda");
     output(command).code(69).stderr_has("`conda install -c conda-forge valkey-server`");
-}
-
-#[test]
-fn a_wrong_password_is_told_from_an_unreachable_server() {
-    let bench = Bench::new("wrong");
-    let port = bench.server.port();
-    let mut command = program(&["run", "k", "true"]);
-    command.env("REDISMUTEX_URL", format!("redis://me:pw@127.0.0.1:{port}/0"));
-    output(command).code(70);
-    bench.server.admin().cmd(&["LPUSH", &bench.key, "x"]);
-    output(bench.run(&[], &["true"])).code(70);
 }

@@ -1,8 +1,10 @@
-//! A lock that is lost while the command runs.
+//! How `run` renews its lock, and stops the command when the lock is lost.
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Logged, SHORT_LEASE, eventually, is_alive, output, patience, read};
+use crate::support::{
+    Bench, Logged, SHORT_LEASE, eventually, is_alive, output, patience, read, start,
+};
 use redismutex_testkit::Proxy;
 use redismutex_testkit::proxy::Direction;
 use std::process::Command;
@@ -35,12 +37,12 @@ fn term_comes_before_the_server_can_grant_to_another() {
     let (bench, proxy) = behind_proxy("lost");
     let up = bench.file("up");
     let script = format!("echo $$ > {0}.tmp; mv {0}.tmp {0}; exec sleep 600", up.display());
-    let mut holder = crate::support::start(run(&bench, &proxy, &["--expiry", "4s"], &script));
+    let mut holder = start(run(&bench, &proxy, &["--expiry", "4s"], &script));
     assert!(eventually(|| up.exists()));
     proxy.blackhole(Direction::Both);
     // The next one asks the server itself.
     bench.assert_told_before_the_next(read(&up).trim().parse().unwrap());
-    holder.end(None).code(79).stderr_has("lost");
+    holder.end().code(79).stderr_has("lost");
 }
 
 #[test]
@@ -51,11 +53,11 @@ fn a_command_that_does_not_obey_is_killed() {
         bench.file("up").display()
     );
     let options = ["--expiry", SHORT_LEASE, "--kill-after", "300ms"];
-    let mut holder = crate::support::start(run(&bench, &proxy, &options, &script));
+    let mut holder = start(run(&bench, &proxy, &options, &script));
     assert!(eventually(|| bench.file("up").exists() && !read(&bench.file("up")).is_empty()));
     let command: i32 = read(&bench.file("up")).trim().parse().unwrap();
     proxy.blackhole(Direction::Both);
-    holder.end(None).code(79);
+    holder.end().code(79);
     assert!(!is_alive(command));
 }
 
@@ -63,10 +65,10 @@ fn a_command_that_does_not_obey_is_killed() {
 fn on_lost_kill_does_not_ask() {
     let (bench, proxy) = behind_proxy("kill");
     let options = ["--expiry", SHORT_LEASE, "--on-lost", "kill", "--kill-after", "1h"];
-    let mut holder = crate::support::start(run(&bench, &proxy, &options, &notes_its_end(&bench)));
+    let mut holder = start(run(&bench, &proxy, &options, &notes_its_end(&bench)));
     assert!(eventually(|| bench.file("up").exists()));
     proxy.blackhole(Direction::Both);
-    holder.end(None).code(79);
+    holder.end().code(79);
     assert!(!bench.file("told").exists(), "it was asked");
 }
 
@@ -94,7 +96,7 @@ fn a_lock_that_was_taken_away_is_noticed_at_the_next_renewal() {
     let bench = Bench::new("taken");
     let mut holder = bench.hold(&["--expiry", SHORT_LEASE]);
     output(bench.program(&["release", "--force", "--yes", &bench.key])).code(0);
-    holder.process.end(None).code(79).stderr_has("lost");
+    holder.process.end().code(79).stderr_has("lost");
     assert!(!is_alive(holder.command));
 }
 
@@ -125,7 +127,7 @@ fn an_outage_shorter_than_the_lease_is_survived() {
         bench.file("up").display(),
         go.display()
     );
-    let mut holder = crate::support::start(run(&bench, &proxy, &["--expiry", "12s"], &script));
+    let mut holder = start(run(&bench, &proxy, &["--expiry", "12s"], &script));
     assert!(eventually(|| bench.file("up").exists()));
     proxy.cut();
     let admin = bench.server.admin();
@@ -134,7 +136,7 @@ fn an_outage_shorter_than_the_lease_is_survived() {
     proxy.heal();
     assert!(eventually(|| admin.pttl(&bench.key) > 7500), "it was not renewed after the outage");
     std::fs::write(&go, "").unwrap();
-    holder.end(None).code(6);
+    holder.end().code(6);
 }
 
 #[test]
@@ -144,7 +146,7 @@ fn what_a_stopped_holder_finds_when_it_goes_on_is_a_lost_lock() {
     holder.process.signal(nix::sys::signal::Signal::SIGSTOP);
     output(bench.run(&["-w", patience()], &["true"])).code(0);
     holder.process.signal(nix::sys::signal::Signal::SIGCONT);
-    holder.process.end(None).code(79);
+    holder.process.end().code(79);
     assert!(!is_alive(holder.command));
 }
 
@@ -156,7 +158,7 @@ fn told(options: &[&str], lose: fn(&Bench), reason: &str, words: &str) {
         all.extend(json.then_some("--json"));
         let mut held = bench.hold(&all);
         lose(&bench);
-        let said = held.process.end(None).code(79);
+        let said = held.process.end().code(79);
         let expected = if json { format!("\"reason\":\"{reason}\"") } else { words.to_owned() };
         said.stderr_has(&expected);
     };

@@ -1,17 +1,18 @@
-//! The command line as its users meet it: real servers, real signals, a real terminal.
+//! The subcommands that run a job under a lock: `run`, `once`, `hold` and `lead`.
 //!
-//! Each test is a row of the promise that this be plainly better than flock(1), `consul lock` and
-//! `etcdctl lock`. The tests know the program from the outside only, and assert order and bounds,
-//! never exact times.
+//! The tests use real servers, signals and terminals, and assert order and bounds, never exact
+//! times. Most modules run only on Linux, and say so in their first attribute.
 
-#![allow(clippy::unwrap_used, clippy::missing_panics_doc, unreachable_pub)]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+#[path = "../support/mod.rs"]
+mod support;
 
 mod also;
 mod busy;
 mod busy_messages;
 mod command;
-#[path = "../common/mod.rs"]
-mod common;
+mod cost;
 mod ends;
 mod environment;
 mod fallbacks;
@@ -27,8 +28,8 @@ mod ignored_signals;
 mod input;
 mod json;
 mod keys;
+mod lead;
 mod local_server;
-mod looks;
 mod lost;
 mod lost_exit_code;
 mod mistakes;
@@ -39,7 +40,6 @@ mod schedules;
 mod secrets;
 mod shares;
 mod signals;
-mod support;
 mod terminal;
 mod tls;
 mod topologies;

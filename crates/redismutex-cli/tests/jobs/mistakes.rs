@@ -3,7 +3,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, ENDLESS, SHORT_LEASE, output, program};
+use crate::support::{Bench, ENDLESS, SHORT_LEASE, binary, output, program, script};
 
 /// Every command that needs a server.
 fn commands<'a>(options: &[&'a str]) -> Vec<Vec<&'a str>> {
@@ -122,7 +122,7 @@ fn server_that_refuses_gives_70() {
 #[test]
 fn run_that_would_wait_for_itself_gives_2() {
     let bench = Bench::new("nested");
-    let (bin, key) = (crate::support::binary().display(), &bench.key);
+    let (bin, key) = (binary().display(), &bench.key);
     let direct = format!("{bin} run {key} true");
     let between = format!("{bin} run other -- {bin} run -w {ENDLESS} {key} true");
     let wait = format!("{bin} wait -w {ENDLESS} {key}");
@@ -131,7 +131,7 @@ fn run_that_would_wait_for_itself_gives_2() {
     }
     // `hold` tells its token, too.
     let held = format!("eval \"$({bin} hold {key})\"; {bin} run -w {ENDLESS} {key} true");
-    output(crate::hold::script(&bench, "sh", &held)).code(2).stderr_has("wait for itself");
+    output(script(&bench, "sh", &held)).code(2).stderr_has("wait for itself");
     // One that does not wait is told that it is busy; another key is another lock.
     let others = format!(
         "{bin} run -n {key} true; echo $?; {bin} wait -w 0 {key}; echo $?; {bin} run other echo in"
@@ -171,4 +171,29 @@ fn release_says_how_to_delete_what_no_client_owns() {
     bench.server.admin().cmd(&["SET", "k", ""]);
     output(bench.program(&["inspect", "k"])).code(0).stdout_has("none: it never ends");
     output(bench.program(&["release", "--force", "--yes", "k"])).code(70).stderr_has("with DEL");
+}
+
+#[test]
+fn contradicting_options_are_refused_before_the_command_runs() {
+    let bench = Bench::new("contrary");
+    let contrary: [&[&str]; 4] = [
+        &["--min-hold", "60s", "--max-hold", "5s"],
+        &["--min-hold", "9999999d"],
+        &["--wait", "9999999d"],
+        &["--expiry", "9999999d"],
+    ];
+    for options in contrary {
+        output(bench.run(options, &["echo", "ran"])).code(2).stdout_is("").stderr_has(options[0]);
+    }
+}
+
+#[test]
+fn a_wrong_password_is_told_from_an_unreachable_server() {
+    let bench = Bench::new("wrong");
+    let port = bench.server.port();
+    let mut command = program(&["run", "k", "true"]);
+    command.env("REDISMUTEX_URL", format!("redis://me:pw@127.0.0.1:{port}/0"));
+    output(command).code(70);
+    bench.server.admin().cmd(&["LPUSH", &bench.key, "x"]);
+    output(bench.run(&[], &["true"])).code(70);
 }

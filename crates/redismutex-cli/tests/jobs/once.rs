@@ -2,7 +2,9 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, SHORT_LEASE, Said, eventually, output, patience, read, start};
+use crate::support::{
+    Bench, CommandOutput, SHORT_LEASE, eventually, exit_code, output, patience, read, start,
+};
 use std::process::Command;
 
 /// So long that no test sees two periods: 9 years of 365 days.
@@ -13,7 +15,7 @@ fn once(bench: &Bench, options: &[&str], script: &str) -> Command {
     bench.program(&words)
 }
 
-fn events(said: &Said) -> Vec<serde_json::Value> {
+fn events(said: &CommandOutput) -> Vec<serde_json::Value> {
     said.stderr.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
@@ -23,7 +25,7 @@ fn one_of_many_hosts_runs_the_command() {
     let log = bench.file("log");
     let script = format!("echo ran >> {}", log.display());
     let mut hosts: Vec<_> = (0..6).map(|_| start(once(&bench, &[], &script))).collect();
-    let said = hosts.iter_mut().map(|host| host.end(None).code(0).stderr);
+    let said = hosts.iter_mut().map(|host| host.end().code(0).stderr);
     assert_eq!(said.filter(|said| said.contains("had its turn")).count(), 5);
     assert_eq!(read(&log), "ran\n");
 }
@@ -121,7 +123,7 @@ fn repeat_runs_it_in_each_period_on_one_of_the_hosts() {
     for host in &mut hosts {
         host.signal(nix::sys::signal::Signal::SIGTERM);
         // It may have come while the command ran.
-        let code = crate::support::shown(host.end(None).status);
+        let code = exit_code(host.end().status);
         assert!(matches!(code, Some(0 | 143)), "{code:?}");
     }
     let all = read(&log);

@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Logged, await_renewal, eventually, patience, start};
+use crate::support::{Bench, Logged, await_renewal, eventually, output, patience, script, start};
 use std::time::Duration;
 
 const OLD: &str = "old";
@@ -72,12 +72,12 @@ fn wait_covers_a_password_that_changes_meanwhile() {
 fn password_from_a_pipe_outlasts_a_connection() {
     let Change { bench, admin } = Change::begin("pipe");
     let text = "redismutex run --expiry $SHORT_LEASE --password-file <(echo old) $K -c \"$PAUSE\"";
-    let mut run = start(crate::hold::script(&bench, "bash", text));
+    let mut run = start(script(&bench, "bash", text));
     assert!(eventually(|| bench.file("up").exists()));
     admin.cmd(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     await_renewal(&admin, &bench.key);
     std::fs::write(bench.file("go"), "").unwrap();
-    run.end(None).code(0);
+    run.end().code(0);
 }
 
 #[test]
@@ -85,18 +85,18 @@ fn password_that_a_named_pipe_tells_once_serves_all_connections() {
     let Change { bench, admin } = Change::begin("fifo");
     let text = "mkfifo $D/fifo; (echo old > $D/fifo) & \
                 redismutex run --expiry $SHORT_LEASE --password-file $D/fifo $K -c \"$PAUSE\"";
-    let mut run = start(crate::hold::script(&bench, "bash", text));
+    let mut run = start(script(&bench, "bash", text));
     assert!(eventually(|| bench.file("up").exists()));
     await_renewal(&admin, &bench.key);
     std::fs::write(bench.file("go"), "").unwrap();
-    run.end(None).code(0);
+    run.end().code(0);
 }
 
 #[test]
 fn hold_reads_a_password_from_a_pipe() {
     let Change { bench, .. } = Change::begin("held");
     let text = "eval \"$(redismutex hold --password-file <(echo old) $K)\" && echo held";
-    let said = crate::support::output(crate::hold::script(&bench, "bash", text));
+    let said = output(script(&bench, "bash", text));
     said.code(0).stdout_is("held\n");
 }
 
@@ -106,5 +106,5 @@ fn wrong_password_ends_a_run_that_sets_no_limit() {
     let file = change.bench.file("password");
     std::fs::write(&file, "wrong").unwrap();
     let options = ["--password-file", file.to_str().unwrap()];
-    start(change.bench.run(&options, &["true"])).end(None).code(70);
+    start(change.bench.run(&options, &["true"])).end().code(70);
 }

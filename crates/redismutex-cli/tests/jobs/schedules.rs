@@ -139,7 +139,7 @@ fn repeat_logs_a_failed_run_and_pauses_before_it_retries() {
     let line = format!("{}: the run failed with exit code 7", bench.key);
     assert!(eventually(|| logged(&bench, &line) == 1));
     host.signal(Signal::SIGTERM);
-    host.end(None).code(143);
+    host.end().code(143);
 
     let began = Instant::now();
     let options = ["--every", "3285d", "--retry", "3", "--retry-delay", "400ms"];

@@ -2,19 +2,19 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, SHORT_LEASE, Said, binary, output, program, read};
+use crate::support::{Bench, CommandOutput, SHORT_LEASE, binary, output, program, read};
 use redismutex_testkit::Server;
 
 const PASSWORD: &str = "S3cret";
 
-fn with_url(url: &str, words: &[&str]) -> Said {
+fn with_url(url: &str, words: &[&str]) -> CommandOutput {
     let mut command = program(words);
     command.env("REDISMUTEX_URL", url);
     output(command)
 }
 
 #[track_caller]
-fn without_secret(said: Said) -> Said {
+fn without_secret(said: CommandOutput) -> CommandOutput {
     assert!(!format!("{said:?}").contains(PASSWORD), "{said:?}");
     said
 }

@@ -2,8 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::hold::script;
-use crate::support::{Bench, eventually, is_alive, output, program, start};
+use crate::support::{Bench, eventually, is_alive, output, program, script, start};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -23,7 +22,7 @@ fn a_semaphore_admits_up_to_its_limit_and_says_why_not_more() {
     let inspect = || output(bench.program(&["inspect", &bench.key])).stdout;
     assert!(eventually(|| inspect().contains("next")));
     first.process.signal(Signal::SIGTERM);
-    next.end(None).code(0).stdout_is("in\n");
+    next.end().code(0).stdout_is("in\n");
     assert!(is_alive(second.command));
 }
 
@@ -38,7 +37,7 @@ fn readers_run_together_and_do_not_overtake_a_writer() {
     }));
     output(bench.run(&["-n", "-s"], &["true"])).code(1).stderr_has("others are ahead in line");
     readers.iter().for_each(|reader| reader.process.signal(Signal::SIGTERM));
-    writer.end(None).code(0);
+    writer.end().code(0);
 }
 
 #[test]

@@ -3,9 +3,12 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, ENDLESS, eventually, is_alive, output, patience, program, read, start,
+    Bench, ENDLESS, UNHURRIED, binary, eventually, granted_after_the_end, is_alive, output, parent,
+    read, slow_to_end, start, without_proc,
 };
 use nix::sys::signal::Signal;
+use std::process::Command;
+use std::time::Duration;
 
 #[test]
 fn a_signal_ends_the_wait_and_leaves_nothing_in_the_queue() {
@@ -22,7 +25,7 @@ fn a_signal_ends_the_wait_and_leaves_nothing_in_the_queue() {
         let mut waiter = start(bench.run(&[], &["true"]));
         assert!(eventually(|| bench.server.admin().keys_matching("*queue").len() == 1));
         waiter.signal(signal);
-        waiter.end(None).code(code);
+        waiter.end().code(code);
         assert!(bench.server.admin().keys_matching("*queue").is_empty(), "{signal} left a waiter");
     }
 }
@@ -47,7 +50,7 @@ fn each_signal_reaches_the_command_once() {
         let mut held = bench.hold_with(&[], &body).process;
         assert!(eventually(|| log.exists()));
         held.signal(signal);
-        held.end(None).code(7);
+        held.end().code(7);
         assert_eq!(read(&log), format!("ready\n{name}\n"));
     }
 }
@@ -57,7 +60,7 @@ fn a_command_that_does_not_catch_the_signal_dies_of_it() {
     let bench = Bench::new("dies");
     let mut held = bench.hold(&[]);
     held.process.signal(Signal::SIGTERM);
-    held.process.end(None).code(143);
+    held.process.end().code(143);
     assert!(!is_alive(held.command) && !bench.server.admin().exists(&bench.key));
 }
 
@@ -83,41 +86,13 @@ fn without_a_terminal_the_whole_group_of_the_command_hears_it() {
     assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
 }
 
-/// Options with which neither the end of the lease nor KILL comes before [`slow_to_end`] has ended.
-pub const UNHURRIED: [&str; 4] = ["--expiry", ENDLESS, "--kill-after", ENDLESS];
-
-/// A shell that dies of TERM at once, and below it one that takes its time and notes when it has
-/// ended.
-pub fn slow_to_end(bench: &Bench) -> String {
-    format!(
-        "sh -c 'trap \"sleep 0.7; date +%s.%N > {ended}.tmp; mv {ended}.tmp {ended}; exit\" TERM; \
-         echo up > {up}; while :; do sleep 0.02; done'; true",
-        ended = bench.file("ended").display(),
-        up = bench.file("up").display()
-    )
-}
-
-/// Sends TERM to the program with this pid, which runs what is slow to end, and sees who is granted
-/// the lock when. The file `go` says that the signal was sent.
-pub fn granted_after_the_end(bench: &Bench, pid: i32) {
-    assert!(eventually(|| bench.file("up").exists()));
-    let mut next = start(bench.run(&["-w", patience()], &["date", "+%s.%N"]));
-    assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), Signal::SIGTERM).unwrap();
-    std::fs::write(bench.file("go"), "").unwrap();
-    let granted: f64 = next.end(None).code(0).stdout.trim().parse().unwrap();
-    assert!(eventually(|| bench.file("ended").exists()), "what was slow did not end by itself");
-    let ended: f64 = read(&bench.file("ended")).trim().parse().unwrap();
-    assert!(ended < granted, "ended {ended}, granted to another {granted}");
-}
-
 #[test]
 fn the_lock_is_kept_until_all_that_was_told_to_end_has_ended() {
     let bench = Bench::new("slow");
     let script = slow_to_end(&bench);
     let mut run = start(bench.run(&UNHURRIED, &["sh", "-c", &script]));
     granted_after_the_end(&bench, run.pid());
-    run.end(None).code(143);
+    run.end().code(143);
 }
 
 #[test]
@@ -126,7 +101,7 @@ fn processes_that_outlive_a_killed_command_are_ended_before_the_release() {
     // Nobody else hears of this signal.
     let mut held = bench.hold_with(&UNHURRIED, &slow_to_end(&bench));
     granted_after_the_end(&bench, held.command);
-    held.process.end(None).code(143);
+    held.process.end().code(143);
 }
 
 #[test]
@@ -140,34 +115,10 @@ fn processes_that_ignore_term_are_killed_before_the_release() {
     let mut run = start(bench.run(&["--kill-after", "300ms"], &["sh", "-c", &body]));
     assert!(eventually(|| file.exists()));
     run.signal(Signal::SIGTERM);
-    run.end(None).code(143);
+    run.end().code(143);
     let stubborn = read(&file).trim().parse().unwrap();
     assert!(!is_alive(stubborn), "it works on without the lock");
     assert!(!bench.server.admin().exists(&bench.key));
-}
-
-fn parent(pid: i32) -> i32 {
-    let stat = read(format!("/proc/{pid}/stat").as_ref());
-    let (_, rest) = stat.rsplit_once(") ").unwrap();
-    rest.split(' ').nth(1).unwrap().parse().unwrap()
-}
-
-#[test]
-fn what_nohup_ignores_stays_ignored() {
-    let bench = Bench::new("nohup");
-    let mut command = std::process::Command::new("nohup");
-    let log = bench.file("log");
-    let script = format!(
-        "echo up > {0}; while [ -e {0} ]; do sleep 0.02; done; sleep 0.3; exit 4",
-        log.display()
-    );
-    let run = bench.run(&[], &["sh", "-c", &script]);
-    command.arg(run.get_program()).args(run.get_args()).env("REDISMUTEX_URL", bench.server.url());
-    let mut nohup = start(command);
-    assert!(eventually(|| log.exists()));
-    nohup.signal(Signal::SIGHUP);
-    std::fs::remove_file(&log).unwrap();
-    nohup.end(None).code(4);
 }
 
 /// A command that notes each TERM, and the directory of the log.
@@ -226,7 +177,7 @@ fn every_signal_that_can_be_caught_is_passed_on() {
             .args(["-c", &format!("kill -{name} {pid}")])
             .status()
             .unwrap();
-        run.end(None).code(9);
+        run.end().code(9);
     }
 }
 
@@ -256,7 +207,7 @@ fn program_dies_of_the_signal_that_ended_the_command() {
     assert!(eventually(|| bench.server.admin().keys_matching("*queue").len() == 1));
     waiter.signal(Signal::SIGINT);
     let mut waiter = waiter;
-    assert_eq!(waiter.end(None).status.signal(), Some(2));
+    assert_eq!(waiter.end().status.signal(), Some(2));
 }
 
 /// Python can start a program with signals blocked or ignored; a shell cannot block them.
@@ -284,12 +235,12 @@ fn blocked_signals_of_the_caller_do_not_hang_the_program() {
     let mut waiter = start(with_signals(block, &bench.run(&[], &["true"]), &url));
     assert!(eventually(|| bench.server.admin().keys_matching("*queue").len() == 1));
     waiter.signal(Signal::SIGTERM);
-    waiter.end(None).code(143);
+    waiter.end().code(143);
 }
 
 #[test]
 fn a_reader_that_goes_away_is_no_failure() {
-    let bin = crate::support::binary().display();
+    let bin = binary().display();
     let script = format!(
         "set -o pipefail; {bin} man | head -1 >/dev/null; {bin} completions bash | head -1 >/dev/null"
     );
@@ -297,7 +248,6 @@ fn a_reader_that_goes_away_is_no_failure() {
     command.args(["-c", &script]);
     let said = output(command).code(0);
     assert_eq!(said.stderr, "");
-    drop(program(&[]));
 }
 
 #[test]
@@ -310,5 +260,30 @@ fn ignored_signal_stays_ignored_without_proc() {
     let text = "{ trap '' HUP; redismutex run $K -c \"echo up; $PAUSE; sleep 0.3; exit 4\" & \
                 until [ -e $D/up ]; do sleep 0.02; done; kill -HUP $!; echo > $D/go; \
                 wait $!; echo $?; }";
-    crate::hold_lost::without_proc(&bench, text).code(0).stdout_is("up\n4\n");
+    without_proc(&bench, text).code(0).stdout_is("up\n4\n");
+}
+
+#[test]
+fn a_broken_pipe_kills_the_command_as_it_should() {
+    let bench = Bench::new("pipe");
+    let script =
+        format!("{} run {} yes | head -1; echo ${{PIPESTATUS[0]}}", binary().display(), bench.key);
+    let mut command = Command::new("bash");
+    command.args(["-c", &script]).env("REDISMUTEX_URL", bench.server.url());
+    output(command).code(0).stdout_is("y\n141\n").stderr_is("");
+}
+
+#[test]
+fn a_signal_that_comes_with_the_grant_still_ends_it() {
+    let bench = Bench::new("crossing");
+    for round in 0..20 {
+        let mut run = start(bench.run(&["--expiry", ENDLESS], &["sleep", "600"]));
+        std::thread::sleep(Duration::from_millis(round));
+        run.signal(Signal::SIGTERM);
+        let said = run.end();
+        use std::os::unix::process::ExitStatusExt as _;
+        let ended = said.status.code() == Some(143) || said.status.signal() == Some(15);
+        assert!(ended, "after {round} ms: {said:?}");
+        assert!(eventually(|| !bench.server.admin().exists(&bench.key)), "after {round} ms");
+    }
 }

@@ -1,91 +1,18 @@
-//! On a terminal: the line of a wait, the keys that send signals, the full screen.
+//! On a terminal: the status line of a wait, Ctrl-C and job control, and confirmations.
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Logged, SHORT_LEASE, eventually};
+use crate::support::{
+    Bench, Logged, SHORT_LEASE, Terminal, UNHURRIED, binary, eventually, exit_code,
+    granted_after_the_end, is_alive, on_terminal, output, read, slow_to_end,
+};
 use nix::fcntl::OFlag;
-use nix::pty::{OpenptyResult, Winsize, grantpt, openpty, posix_openpt, ptsname_r, unlockpt};
+use nix::pty::{grantpt, posix_openpt, ptsname_r, unlockpt};
 use nix::sys::signal::Signal;
 use std::fs::File;
-use std::io::{Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::process::Command;
 use std::time::{Duration, Instant};
-
-/// A pseudo-terminal with a program on it, in a session of its own.
-pub struct Terminal {
-    child: Child,
-    keys: File,
-    shown: Arc<Mutex<String>>,
-}
-
-/// The program as the leader of a session on the terminal that is behind `slave`.
-fn on_terminal(command: &Command, slave: &File) -> Child {
-    // setsid makes the terminal on standard input the controlling one.
-    let mut outer = Command::new("setsid");
-    outer.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => outer.env(name, value),
-            None => outer.env_remove(name),
-        };
-    }
-    if command.get_envs().all(|(name, _)| name != "TERM") {
-        outer.env("TERM", "xterm-256color");
-    }
-    let end = || slave.try_clone().unwrap();
-    outer.stdin(end()).stdout(end()).stderr(end());
-    outer.spawn().unwrap()
-}
-
-impl Terminal {
-    pub fn start(command: &Command) -> Self {
-        let size = Winsize { ws_row: 24, ws_col: 100, ws_xpixel: 0, ws_ypixel: 0 };
-        let OpenptyResult { master, slave } = openpty(&size, None).unwrap();
-        let child = on_terminal(command, &File::from(slave));
-        let keys = File::from(master);
-        let shown = Arc::new(Mutex::new(String::new()));
-        let (mut screen, seen) = (keys.try_clone().unwrap(), shown.clone());
-        std::thread::spawn(move || {
-            let mut buffer = [0; 4096];
-            while let Ok(count @ 1..) = screen.read(&mut buffer) {
-                seen.lock().unwrap().push_str(&String::from_utf8_lossy(&buffer[..count]));
-            }
-        });
-        Self { child, keys, shown }
-    }
-
-    fn shown(&self) -> String {
-        self.shown.lock().unwrap().clone()
-    }
-
-    #[track_caller]
-    pub fn shows(&self, what: &str) {
-        assert!(eventually(|| self.shown().contains(what)), "no {what:?} in {:?}", self.shown());
-    }
-
-    pub fn press(&mut self, keys: &[u8]) {
-        self.keys.write_all(keys).unwrap();
-    }
-
-    #[track_caller]
-    fn ends(&mut self, code: i32) {
-        let mut status = None;
-        eventually(|| {
-            status = self.child.try_wait().unwrap();
-            status.is_some()
-        });
-        assert_eq!(status.and_then(crate::support::shown), Some(code), "{:?}", self.shown());
-    }
-}
-
-impl Drop for Terminal {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
 
 #[test]
 fn a_wait_shows_a_line_that_is_gone_when_we_get_the_lock() {
@@ -99,7 +26,7 @@ fn a_wait_shows_a_line_that_is_gone_when_we_get_the_lock() {
     waiter.shows("held by web-3 deploy");
     waiter.shows("next");
     std::fs::write(&go, "").unwrap();
-    held.process.end(None).code(0);
+    held.process.end().code(0);
     waiter.ends(0);
     waiter.shows("got it");
     let shown = waiter.shown();
@@ -142,7 +69,7 @@ fn without_a_terminal_the_line_is_plain() {
     waiter.says("waiting");
     let said = waiter.terminate().code(143);
     assert!(!said.stderr.contains('\x1b'), "{said:?}");
-    let said = crate::support::output(bench.run(&["-w", "1.5", "--quiet"], &["true"])).code(1);
+    let said = output(bench.run(&["-w", "1.5", "--quiet"], &["true"])).code(1);
     assert!(!said.stderr.contains("waiting"), "{said:?}");
 }
 
@@ -151,16 +78,16 @@ fn a_status_descriptor_hears_of_the_wait_on_a_terminal_too() {
     let bench = Bench::new("told");
     let held = bench.hold(&["--label", "web-3 deploy"]);
     let file = bench.file("status");
-    let bin = crate::support::binary().display();
+    let bin = binary().display();
     let line = format!("{bin} run --status-fd 3 {} true 3> {}", bench.key, file.display());
     let mut shell = Command::new("sh");
     shell.args(["-c", &line]).env("REDISMUTEX_URL", bench.server.url());
     let mut shell = Terminal::start(&shell);
     shell.shows("\x1b[2mwaiting");
-    assert!(eventually(|| crate::support::read(&file).contains("web-3")));
+    assert!(eventually(|| read(&file).contains("web-3")));
     held.process.signal(Signal::SIGTERM);
     shell.ends(0);
-    let told = crate::support::read(&file);
+    let told = read(&file);
     assert!(told.contains("\"event\":\"waiting\"") && told.contains("web-3"), "{told}");
 }
 
@@ -229,7 +156,7 @@ fn control_s_holds_up_neither_start_nor_end() {
     // Long enough for an update of the line to be held up.
     std::thread::sleep(Duration::from_millis(1100));
     held.process.signal(Signal::SIGTERM);
-    held.process.end(None).code(143);
+    held.process.end().code(143);
     assert!(eventually(|| up.exists()), "the command never began");
     assert!(bench.server.admin().del(&bench.key));
     waiter.ends(79);
@@ -241,7 +168,7 @@ fn control_z_stops_the_job_and_fg_goes_on() {
     let pid = bench.file("pid");
     let line = format!(
         "{} run {} -- sh -c 'echo $$ > {}; read line; echo \"[$line]\"'\n",
-        crate::support::binary().display(),
+        binary().display(),
         bench.key,
         pid.display()
     );
@@ -249,12 +176,12 @@ fn control_z_stops_the_job_and_fg_goes_on() {
     shell.args(["--norc", "--noediting", "-i"]).env("REDISMUTEX_URL", bench.server.url());
     let mut shell = Terminal::start(&shell);
     shell.press(line.as_bytes());
-    assert!(eventually(|| pid.exists() && !crate::support::read(&pid).is_empty()));
+    assert!(eventually(|| pid.exists() && !read(&pid).is_empty()));
     shell.press(b"\x1a");
     shell.shows("Stopped");
     // On a busy machine the command may be the last to stop, and would read what is typed.
-    let stat = format!("/proc/{}/stat", crate::support::read(&pid).trim());
-    assert!(eventually(|| crate::support::read(stat.as_ref()).contains(") T ")));
+    let stat = format!("/proc/{}/stat", read(&pid).trim());
+    assert!(eventually(|| read(stat.as_ref()).contains(") T ")));
     shell.press(b"fg\n");
     shell.press(b"hello\n");
     shell.shows("[hello]");
@@ -281,20 +208,20 @@ fn the_end_of_the_terminal_is_passed_on_to_the_command() {
     let mut leader = on_terminal(&bench.run(&[], &["sh", "-c", &script]), &slave);
     drop(slave);
     assert!(eventually(|| up.exists()));
-    let command: i32 = crate::support::read(&up).trim().parse().unwrap();
+    let command: i32 = read(&up).trim().parse().unwrap();
     drop(terminal);
     assert!(eventually(|| leader.try_wait().unwrap().is_some()), "it runs on without a terminal");
-    assert_eq!(crate::support::shown(leader.wait().unwrap()), Some(129));
-    assert!(!crate::support::is_alive(command) && !bench.server.admin().exists(&bench.key));
+    assert_eq!(exit_code(leader.wait().unwrap()), Some(129));
+    assert!(!is_alive(command) && !bench.server.admin().exists(&bench.key));
 }
 
 #[test]
 fn lock_on_a_terminal_is_held_until_all_processes_have_ended() {
     let bench = Bench::new("slow-tty");
-    let script = crate::signals::slow_to_end(&bench);
-    let run = Terminal::start(&bench.run(&crate::signals::UNHURRIED, &["sh", "-c", &script]));
+    let script = slow_to_end(&bench);
+    let run = Terminal::start(&bench.run(&UNHURRIED, &["sh", "-c", &script]));
     let pid = i32::try_from(run.child.id()).unwrap();
-    crate::signals::granted_after_the_end(&bench, pid);
+    granted_after_the_end(&bench, pid);
 }
 
 #[test]
@@ -315,6 +242,7 @@ fn release_by_force_asks_a_person() {
     for (answer, code, taken) in [("n\n", 1, false), ("\n", 1, false), ("y\n", 0, true)] {
         let mut ask = Terminal::start(&bench.program(&["release", "--force", &bench.key]));
         ask.shows("victim");
+        ask.shows("[y/N]");
         ask.press(answer.as_bytes());
         ask.ends(code);
         assert_eq!(!bench.server.admin().exists(&bench.key), taken, "{answer:?}");
@@ -341,28 +269,6 @@ fn release_by_force_takes_it_from_nobody_else_than_was_shown() {
 }
 
 #[test]
-fn top_shows_the_locks_and_leaves_the_terminal_as_it_was() {
-    let bench = Bench::new("top");
-    let _held = bench.hold(&["--label", "web-3 deploy"]);
-    let mut top = Terminal::start(&bench.program(&["top"]));
-    top.shows("web-3 deploy");
-    top.shows("\x1b[?1049h");
-    top.press(b"q");
-    top.ends(0);
-    top.shows("\x1b[?1049l");
-}
-
-#[test]
-fn top_without_a_terminal_says_what_to_use() {
-    let bench = Bench::new("no-top");
-    let mut command = bench.program(&["top"]);
-    command.stdout(Stdio::piped());
-    let said = crate::support::output(command);
-    assert_ne!(said.status.code(), Some(0));
-    assert!(said.stderr.contains("ls"), "{said:?}");
-}
-
-#[test]
 fn loss_on_a_terminal_ends_all_processes_of_the_command() {
     let bench = Bench::new("family");
     let (file, up) = (bench.file("pid"), bench.file("up"));
@@ -386,8 +292,8 @@ fn loss_on_a_terminal_ends_all_processes_of_the_command() {
     assert!(eventually(|| up.exists()), "{:?}", shell.shown());
     assert!(bench.server.admin().del(&bench.key));
     shell.shows("ended with 79");
-    for pid in crate::support::read(&file).lines() {
+    for pid in read(&file).lines() {
         let pid = pid.parse().unwrap();
-        assert!(!crate::support::is_alive(pid), "{pid} lives on without the lock");
+        assert!(!is_alive(pid), "{pid} lives on without the lock");
     }
 }

@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Said, eventually, output, program, read, start};
+use crate::support::{CommandOutput, eventually, output, program, read, start};
 use redismutex_testkit::server::Port;
 use redismutex_testkit::{Flavor, Server};
 use std::net::TcpStream;
@@ -60,7 +60,7 @@ impl Certificates {
     }
 
     /// `redismutex run` in this directory.
-    fn run(&self, url: &str, options: &str) -> Said {
+    fn run(&self, url: &str, options: &str) -> CommandOutput {
         let mut command = program(&["run", "-n"]);
         command.args(options.split_whitespace()).args(["k", "true"]);
         command.env("REDISMUTEX_URL", url).current_dir(&self.0);

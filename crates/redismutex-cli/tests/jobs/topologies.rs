@@ -1,4 +1,4 @@
-//! Several servers behind the locks: Sentinel, Cluster, a quorum.
+//! The subcommands on Sentinel, Cluster and a quorum.
 
 #![cfg(target_os = "linux")]
 

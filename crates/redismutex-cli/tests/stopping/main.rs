@@ -1,4 +1,5 @@
-//! One table of untidy hosts and jobs, against each way to hold a lock and each way to end a job.
+//! A job is stopped before its lock passes on, even behind sudo or without /proc. Each row of the
+//! table is one such host or job, tried with each way to hold a lock and each way to end a job.
 //!
 //! The rows that need root run in private mount and PID namespaces, and change nothing on the host.
 
@@ -7,6 +8,8 @@
 
 mod process_tree;
 mod scene;
+#[path = "../support/mod.rs"]
+mod support;
 
 use nix::sys::signal::Signal;
 use redismutex_testkit::proxy::Direction;

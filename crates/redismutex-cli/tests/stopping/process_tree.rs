@@ -1,11 +1,11 @@
 //! After a loss, the job has its signal in time on a busy host, and no descendant is left.
 
+use crate::support::{Running, binary, is_ending};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::proxy::Direction;
 use redismutex_testkit::{PATIENCE, Proxy, Server, eventually};
 use std::io::{self, BufRead as _, BufReader};
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 use std::{fs, thread};
@@ -30,19 +30,9 @@ const LOSSES: [&str; 7] = [
     r#"eval "$(redismutex hold --max-hold 300ms $K)" || exit; eval "$JOB""#,
 ];
 
-/// A process that does not outlive the test.
-struct Started(Child);
-
-impl Drop for Started {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// `WRAPPER... sh -c TEXT`, with the program on its PATH.
 fn script(wrapper: &[&str], text: &str, url: &str) -> Command {
-    let bin = Path::new(env!("CARGO_BIN_EXE_redismutex")).parent().unwrap();
+    let bin = binary().parent().unwrap();
     let mut command = Command::new("env");
     command.args(wrapper).args(["sh", "-c", text]).env("REDISMUTEX_URL", url);
     command.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
@@ -57,7 +47,7 @@ fn losses_with_survivors(job: &str) -> Vec<&'static str> {
     for (key, loss) in LOSSES.into_iter().enumerate() {
         let mut command = script(&["setsid"], loss, &server.url());
         command.env("K", key.to_string()).env("JOB", job).stdout(Stdio::piped());
-        let mut shell = Started(command.spawn().unwrap());
+        let mut shell = Running(command.spawn().unwrap());
         let mut output = BufReader::new(shell.0.stdout.take().unwrap());
         output.read_line(&mut String::new()).unwrap();
         if loss.starts_with("exec") {
@@ -102,7 +92,7 @@ fn assert_signalled_without_a_search(holder: &str) {
     let container = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child", "setsid"];
     let mut command = script(&container, text, &server.url());
     command.env("HOLDER", holder).env("JOB", job).current_dir(&dir);
-    let _container = Started(command.spawn().unwrap());
+    let _container = Running(command.spawn().unwrap());
     eventually(|| dir.path().join("up").exists());
     assert!(server.admin().del("k"));
     eventually(|| dir.path().join("told").exists());
@@ -120,15 +110,6 @@ fn hold_signals_its_step_before_it_reads_other_processes() {
     );
 }
 
-/// Whether the process has ended, or has a SIGTERM that it has had no time to obey.
-fn has_its_signal(pid: &str) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-    let pending = field("ShdPnd:").map_or(0, |mask| u64::from_str_radix(mask, 16).unwrap());
-    field("State:").is_none_or(|state| state.starts_with(['Z', 'X']))
-        || pending & 1 << (nix::libc::SIGTERM - 1) != 0
-}
-
 #[test]
 #[ignore = "starts 1 500 idle and 16 busy processes: cargo xtask chaos --busy-host"]
 fn job_has_its_signal_before_the_next_grant_on_a_busy_host() {
@@ -143,14 +124,14 @@ fn job_has_its_signal_before_the_next_grant_on_a_busy_host() {
         let (key, proxy) = (format!("{name}-{number}"), Proxy::start(server.address()));
         let mut command = script(&ONE_CORE, text, &proxy.url());
         command.env("K", &key).env("JOB", "echo $$ > $K.tmp; mv $K.tmp $K; exec sleep 120");
-        let shell = Started(command.current_dir(&dir).spawn().unwrap());
+        let shell = Running(command.current_dir(&dir).spawn().unwrap());
         eventually(|| dir.path().join(&key).exists());
         let job = fs::read_to_string(dir.path().join(&key)).unwrap().trim().to_owned();
         (key, proxy, job, shell)
     };
-    let idle = || Started(Command::new("sleep").arg("180").spawn().unwrap());
+    let idle = || Running(Command::new("sleep").arg("180").spawn().unwrap());
     let busy =
-        || Started(script(&ONE_CORE, "ulimit -t 5; while :; do :; done", "").spawn().unwrap());
+        || Running(script(&ONE_CORE, "ulimit -t 5; while :; do :; done", "").spawn().unwrap());
     let holders = HOLDERS.iter().cycle().take(2 * count).enumerate();
     let holders: Vec<_> = holders.map(start_holder).collect();
     let _idle: Vec<_> = std::iter::repeat_with(idle).take(1500).collect();
@@ -171,4 +152,8 @@ fn job_has_its_signal_before_the_next_grant_on_a_busy_host() {
     });
     println!("{} of {} jobs had their signal in time", 2 * count - late.len(), 2 * count);
     assert!(late.is_empty(), "still at work at the next grant: {late:?}");
+}
+
+fn has_its_signal(pid: &str) -> bool {
+    is_ending(&fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default())
 }

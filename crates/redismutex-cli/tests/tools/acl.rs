@@ -1,31 +1,11 @@
 //! The `ACL SETUSER` lines of docs/operations/permissions.md, on each version of the server.
 
-use crate::common::call;
+use crate::support::{assert_nothing_was_denied, call, on_each_version, run_documented_lines};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, Flavor, LONG_LEASE, ManualSentinel, PATIENCE, Server, server};
-use std::thread;
+use redismutex_testkit::{Cluster, LONG_LEASE, ManualSentinel, PATIENCE, Server};
 
 const KEY: &str = "app:1";
-
-pub(crate) fn on_each_version(test: impl Fn(Flavor) + Sync) {
-    thread::scope(|scope| {
-        for (flavor, _) in server::available() {
-            let (named, test) = (thread::Builder::new().name(flavor.to_string()), &test);
-            named.spawn_scoped(scope, move || test(flavor)).unwrap();
-        }
-    });
-}
-
-/// Runs the first `count` lines. The second is for a cluster.
-pub(crate) fn run_documented_lines(server: &Server, count: usize) {
-    let page = include_str!("../../../../docs/operations/permissions.md");
-    let mut lines = page.lines().filter(|line| line.starts_with("ACL SETUSER "));
-    for _ in 0..count {
-        let reply = server.admin().cmd(&lines.next().unwrap().split(' ').collect::<Vec<_>>());
-        assert!(!reply.is_error(), "{reply:?}");
-    }
-}
 
 /// With this URL, a pause outlasts every wait of a test.
 fn as_app(url: &str) -> String {
@@ -36,11 +16,6 @@ fn succeeds(url: &str, command: &[&str]) {
     let wait = PATIENCE.as_secs().to_string();
     let output = call(url, &[command, &["-w", &wait, KEY, "true"]].concat());
     assert_eq!(output.code, 0, "{command:?}: {output:?}");
-}
-
-pub(crate) fn assert_nothing_was_denied(server: &Server) {
-    let log = server.admin().cmd(&["ACL", "LOG"]);
-    assert!(log.parts().is_empty(), "{log:?}");
 }
 
 #[test]

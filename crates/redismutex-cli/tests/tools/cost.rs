@@ -1,7 +1,7 @@
-//! What looking costs: few round trips, and few questions to the server.
+//! The round trips and commands that `ls` costs, and the tools on a stalled or restarted server.
 
-use crate::common::{PATIENCE, call, held, program, until};
-use redismutex_testkit::{Proxy, Server};
+use crate::support::{call, held, program_at, until, url_of};
+use redismutex_testkit::{PATIENCE, Proxy, Server};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -25,8 +25,8 @@ fn ls_asks_about_many_locks_at_once() {
     for args in [&["ls"][..], &["ls", "lk:*"]] {
         let began = Instant::now();
         let output = call(&proxy.url(), args);
-        assert_eq!(output.out.lines().count(), 501, "{output:?}");
-        assert!(output.out.contains("lk:7 ") && output.out.contains(" me "), "{output:?}");
+        assert_eq!(output.stdout.lines().count(), 501, "{output:?}");
+        assert!(output.stdout.contains("lk:7 ") && output.stdout.contains(" me "), "{output:?}");
         assert!(began.elapsed() < PATIENCE, "{args:?}: {:?}", began.elapsed());
     }
 }
@@ -39,7 +39,7 @@ fn released_locks_cost_next_to_nothing() {
     // The server's own counter would include the requests of other clients.
     let proxy = Proxy::start(server.address());
     let output = call(&proxy.url(), &["ls"]);
-    assert_eq!(output.out.lines().count(), 2, "{output:?}");
+    assert_eq!(output.stdout.lines().count(), 2, "{output:?}");
     let log = proxy.log();
     let names: Vec<_> = log.iter().map(|request| String::from_utf8_lossy(&request[0])).collect();
     assert!(names.len() < 200, "{} commands to find one lock: {names:?}", names.len());
@@ -51,11 +51,11 @@ fn a_lock_is_listed_whatever_may_not_be_asked() {
     let _lock = held(&server, "build", "me");
     for denied in ["-exists", "-strlen", "-evalsha -eval", "-ttl"] {
         let rules = [&["~*", "&*", "+@all"][..], &denied.split(' ').collect::<Vec<_>>()].concat();
-        let url = crate::common::url_of(&server, "modest", &rules);
+        let url = url_of(&server, "modest", &rules);
         for args in [&["ls"][..], &["ls", "b*"]] {
             let output = call(&url, args);
             assert!(
-                output.code == 0 && output.out.contains("build"),
+                output.code == 0 && output.stdout.contains("build"),
                 "{denied} {args:?}: {output:?}"
             );
         }
@@ -68,13 +68,13 @@ fn locks_of_other_tenants_are_not_inspected() {
     grants(&server, "theirs:", 300, true);
     let _lock = held(&server, "ours:1", "me");
     let rules = ["~ours:*", "~redismutex:{ours:*", "&*", "+@all"];
-    let url = crate::common::url_of(&server, "tenant", &rules);
+    let url = url_of(&server, "tenant", &rules);
     let admin = server.admin();
     for args in [&["ls"][..], &["ls", "*"]] {
         admin.cmd(&["CONFIG", "RESETSTAT"]);
         let output = call(&url, args);
-        assert!(output.code == 0 && output.out.contains("ours:1"), "{output:?}");
-        assert_eq!(output.out.lines().count(), 2, "{output:?}");
+        assert!(output.code == 0 && output.stdout.contains("ours:1"), "{output:?}");
+        assert_eq!(output.stdout.lines().count(), 2, "{output:?}");
         let scripts = ["cmdstat_eval", "cmdstat_evalsha"].map(|it| admin.info("commandstats", it));
         let rejected = |said: &String| !said.contains("rejected_calls=0");
         assert!(!scripts.iter().flatten().any(rejected), "{args:?}: {scripts:?}");
@@ -100,7 +100,7 @@ fn a_server_that_stands_still_ends_every_command() {
         &["release", "k", "--value", "token"],
     ];
     let start = |args: &&[&str]| {
-        program(&server.url(), args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
+        program_at(&server.url(), args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
     };
     let mut children: Vec<_> = calls.iter().map(start).collect();
     until("the keys are given up", || children[0].try_wait().unwrap().is_some());
@@ -117,7 +117,7 @@ fn ls_watch_outlives_a_restart_and_says_so() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let errors = tempfile::NamedTempFile::new().unwrap();
     let _lock = held(&server, "before", "me");
-    let mut command = program(&server.url(), &["ls", "*", "--watch=0.05"]);
+    let mut command = program_at(&server.url(), &["ls", "*", "--watch=0.05"]);
     command.stdout(log.reopen().unwrap()).stderr(errors.reopen().unwrap());
     let mut watching = command.spawn().unwrap();
     let said = |file: &tempfile::NamedTempFile, word| {

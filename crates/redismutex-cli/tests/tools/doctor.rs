@@ -1,15 +1,7 @@
 //! `doctor`, on servers and as users that have something wrong with them.
 
-use crate::common::{CommandOutput, call, url_of};
+use crate::support::{call, json, level, url_of};
 use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server, server};
-
-/// The level that was found, by check.
-fn level(output: &CommandOutput, check: &str) -> String {
-    let lines = output.out.lines().filter(|line| !line.is_empty());
-    let mut found = lines.map(|line| line.split_whitespace().take(2).collect::<Vec<_>>());
-    let found = found.find(|words| words.get(1) == Some(&check));
-    found.map(|words| words[0].to_owned()).unwrap_or_else(|| panic!("no {check}: {output:?}"))
-}
 
 #[test]
 fn all_is_well_and_nothing_is_left_behind() {
@@ -24,7 +16,8 @@ fn all_is_well_and_nothing_is_left_behind() {
     assert_eq!(level(&output, "persistence"), "warning");
     assert_eq!(server.admin().keys_matching("*doctor*"), [""; 0]);
 
-    let lines = call(&server.url(), &["doctor", "--json"]).out;
+    let lines = call(&server.url(), &["doctor", "--json"]).code(0).stdout;
+    assert!(lines.lines().all(|line| json(line).is_object()), "{lines}");
     let first: serde_json::Value = serde_json::from_str(lines.lines().next().unwrap()).unwrap();
     assert_eq!((&first["check"], &first["level"]), (&"server".into(), &"ok".into()));
 }
@@ -38,7 +31,7 @@ fn eviction_under_a_memory_limit_needs_a_remedy() {
     server.admin().config_set("maxmemory", "100mb");
     let output = call(&server.url(), &["doctor"]);
     assert_eq!((output.code, &*level(&output, "eviction")), (1, "remedy"), "{output:?}");
-    assert!(output.out.contains("maxmemory-policy noeviction"), "{output:?}");
+    assert!(output.stdout.contains("maxmemory-policy noeviction"), "{output:?}");
 }
 
 #[test]
@@ -51,7 +44,7 @@ fn records_that_take_much_of_maxmemory_are_a_warning() {
     server.admin().cmd(&["EVAL", fill, "0"]);
     let output = call(&server.url(), &["doctor"]);
     assert_eq!((output.code, &*level(&output, "records")), (0, "warning"), "{output:?}");
-    assert!(output.out.contains("fence_retention"), "{output:?}");
+    assert!(output.stdout.contains("fence_retention"), "{output:?}");
 }
 
 #[test]
@@ -110,8 +103,12 @@ fn scripts_that_cannot_publish_are_reported() {
 #[test]
 fn a_user_who_cannot_lock_is_told_the_remedy() {
     let server = Server::start();
-    let may_not: [&[&str]; 2] =
-        [&["~*", "&*", "+@all", "-set", "-evalsha"], &["~*", "&*", "+@read"]];
+    let may_not: [&[&str]; 4] = [
+        &["~*", "&*", "+@all", "-set", "-evalsha"],
+        &["~*", "&*", "+@read"],
+        &["~*", "&*", "+@all", "-set"],
+        &["~*", "&*", "+@read", "+@connection"],
+    ];
     for rules in may_not {
         let output = call(&url_of(&server, "weak", rules), &["doctor"]);
         assert_eq!(
@@ -137,7 +134,7 @@ fn doctor_says_whether_once_will_fail() {
         let url = url_of(&server, "app", &[&rules, more].concat());
         let output = call(&url, &["doctor", "app:*"]);
         assert_eq!((output.code, &*level(&output, "once")), (0, expected), "{output:?}");
-        let row = output.out.lines().find(|line| line.contains("`once` will fail"));
+        let row = output.stdout.lines().find(|line| line.contains("`once` will fail"));
         assert_eq!(row.is_some_and(|it| it.contains("~redismutex:{app:*")), more.is_empty());
         let ran = call(&url, &["once", "--every", "1d", "app:1", "true"]);
         assert_eq!(ran.code == 0, expected == "ok", "{ran:?}");
@@ -154,7 +151,7 @@ fn doctor_warns_when_the_acl_denies_a_check() {
     for check in ["look", "eviction", "replication", "persistence"] {
         assert_eq!(level(&output, check), "warning", "{check}: {output:?}");
     }
-    assert!(!output.out.contains("pw"), "{output:?}");
+    assert!(!output.stdout.contains("pw"), "{output:?}");
 }
 
 /// Follows what `doctor` says until it says no more, and returns the rules that were given.
@@ -163,7 +160,7 @@ fn healed(server: &Server, rules: &[&str]) -> String {
     let mut given = String::new();
     for _ in 0..10 {
         let output = call(&url, &["doctor", "app:*"]);
-        let Some((_, rest)) = output.out.split_once("ACL SETUSER ") else {
+        let Some((_, rest)) = output.stdout.split_once("ACL SETUSER ") else {
             for check in ["acquire", "scripting", "extend", "channels", "release"] {
                 assert_eq!(level(&output, check), "ok", "{rules:?} and {given}: {output:?}");
             }
@@ -203,10 +200,10 @@ fn doctor_tries_a_key_that_this_user_may_use() {
     // One that may not read its own ACL has to say which keys are its own.
     let url = url_of(&server, "app", &[&rules[..], &["-@admin"]].concat());
     let unsaid = call(&url, &["doctor"]);
-    assert!(unsaid.code == 1 && unsaid.out.contains("doctor 'app:*'"), "{unsaid:?}");
+    assert!(unsaid.code == 1 && unsaid.stdout.contains("doctor 'app:*'"), "{unsaid:?}");
     assert_eq!(call(&url, &["doctor", "app:*"]).code, 0);
     let vague = call(&url, &["doctor", "app"]);
-    assert!(vague.code == 2 && vague.err.contains("'app:*'"), "{vague:?}");
+    assert!(vague.code == 2 && vague.stderr.contains("'app:*'"), "{vague:?}");
 }
 
 #[test]
@@ -214,7 +211,7 @@ fn doctor_asks_for_replicas_that_a_primary_has_to_reach() {
     let sentinels = Sentinels::builder().replicas(2).start();
     let output = call(&sentinels.url(), &["doctor"]);
     assert_eq!(level(&output, "replication"), "warning", "{output:?}");
-    assert!(output.out.contains("min-replicas-to-write 1"), "{output:?}");
+    assert!(output.stdout.contains("min-replicas-to-write 1"), "{output:?}");
     sentinels.primary().admin().config_set("min-replicas-to-write", "1");
     let output = call(&sentinels.url(), &["doctor"]);
     assert_eq!(level(&output, "replication"), "ok", "{output:?}");
@@ -225,7 +222,7 @@ fn doctor_compares_the_replicas_with_acknowledged_by() {
     let server = Server::start();
     let output = call(&format!("{}?acknowledged_by=1", server.url()), &["doctor"]);
     assert_eq!(level(&output, "replication"), "remedy", "{output:?}");
-    assert!(output.out.contains("acknowledged_by=1 of 0 connected"), "{output:?}");
+    assert!(output.stdout.contains("acknowledged_by=1 of 0 connected"), "{output:?}");
 }
 
 #[test]
@@ -237,7 +234,7 @@ fn doctor_looks_at_every_server_of_a_cluster() {
     last.admin().config_set("maxmemory-policy", "allkeys-lru");
     let output = call(&cluster.url(), &["doctor"]);
     let named = format!("127.0.0.1:{}: allkeys-lru", last.port());
-    assert!(output.out.contains(&named), "{named} is not in {output:?}");
+    assert!(output.stdout.contains(&named), "{named} is not in {output:?}");
 }
 
 #[test]
@@ -246,12 +243,12 @@ fn doctor_looks_at_every_server_that_votes() {
     servers[2].admin().config_set("maxmemory-policy", "allkeys-lru");
     let urls = servers.each_ref().map(Server::url).join(" ");
     let output = call(&urls, &["doctor"]);
-    assert!(output.out.contains(&format!("{}: allkeys-lru", servers[2].url())), "{output:?}");
+    assert!(output.stdout.contains(&format!("{}: allkeys-lru", servers[2].url())), "{output:?}");
     // All are on this host.
     assert_eq!(level(&output, "quorum"), "warning", "{output:?}");
     servers[1].kill9();
     let output = call(&urls, &["doctor"]);
-    assert!(output.code == 0 && output.out.contains("does not answer"), "{output:?}");
+    assert!(output.code == 0 && output.stdout.contains("does not answer"), "{output:?}");
 }
 
 #[test]
@@ -279,7 +276,7 @@ fn writable_replica_gets_a_warning() {
     server.admin().config_set("replica-read-only", "no");
     let output = call(&server.url(), &["doctor"]);
     assert_eq!(level(&output, "read-only"), "warning");
-    assert!(output.out.contains("CONFIG SET replica-read-only yes"), "{output:?}");
+    assert!(output.stdout.contains("CONFIG SET replica-read-only yes"), "{output:?}");
 }
 
 #[test]
@@ -290,7 +287,7 @@ fn commands_that_scripts_may_not_use_are_named() {
         let server = Server::builder().without(command).start();
         let output = call(&server.url(), &["doctor"]);
         let found: Vec<_> =
-            output.out.lines().filter(|it| it.contains(" does not work: ")).collect();
+            output.stdout.lines().filter(|it| it.contains(" does not work: ")).collect();
         assert!(found.len() == 1 && found[0].contains(command), "{command}: {output:?}");
         assert_eq!(level(&output, "commands"), "warning");
     }
@@ -300,6 +297,7 @@ fn commands_that_scripts_may_not_use_are_named() {
 fn recommended_url_of_a_unix_socket_works() {
     let server = Server::start();
     let output = call(&server.unix_url(), &["doctor"]);
-    let url = output.out.split_whitespace().find(|word| word.contains("longest_lease=")).unwrap();
+    let url =
+        output.stdout.split_whitespace().find(|word| word.contains("longest_lease=")).unwrap();
     assert_eq!(call(url, &["ls"]).code, 0, "{url}");
 }

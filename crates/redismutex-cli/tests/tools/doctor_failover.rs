@@ -1,13 +1,14 @@
 //! What `doctor` says about failovers, and that it leaves the servers as they are.
 
-use crate::common::{CommandOutput, Logged, call, until};
-use crate::pause::{keyspace, plant_foreign_era};
+use crate::support::{
+    CommandOutput, Logged, call, doctor_without_a_trace, plant_foreign_era, program_at, until,
+};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{Cluster, ManualSentinel, PATIENCE, Sentinels, Server};
 use std::time::Duration;
 
 fn row<'a>(output: &'a CommandOutput, check: &str) -> &'a str {
-    let found = output.out.lines().find(|line| line.split_whitespace().nth(1) == Some(check));
+    let found = output.stdout.lines().find(|line| line.split_whitespace().nth(1) == Some(check));
     found.unwrap_or_else(|| panic!("no {check}: {output:?}"))
 }
 
@@ -22,7 +23,7 @@ fn assert_recommends_the_documented_url(output: &CommandOutput, topology: &str) 
     let query = |text: &str| text.split_once('?')?.1.split([' ', '`']).next().map(str::to_owned);
     assert_eq!(query(row(output, "url")), query(documented), "{output:?}");
     assert!(
-        page.contains("`expiry` to 15 s") && output.out.contains("`--expiry 15`"),
+        page.contains("`expiry` to 15 s") && output.stdout.contains("`--expiry 15`"),
         "{output:?}"
     );
 }
@@ -61,7 +62,7 @@ fn doctor_accepts_the_url_that_it_recommends() {
                 "{output:?}"
             );
             assert!(url.ends_with(&format!("?longest_lease=15&acknowledged_by={needed}")), "{url}");
-            assert!(!output.out.contains("margin"), "{output:?}");
+            assert!(!output.stdout.contains("margin"), "{output:?}");
         }
     }
 }
@@ -91,13 +92,6 @@ fn recommended_url_keeps_one_holder_while_the_replicas_move_one_by_one() {
             assert!(!overlaps.join().unwrap(), "two holders with {count} replicas");
         });
     }
-}
-
-pub(crate) fn doctor_without_a_trace(url: &str, servers: &[Server]) -> CommandOutput {
-    let before = keyspace(servers);
-    let output = call(url, &["doctor"]);
-    assert_eq!((output.code, keyspace(servers)), (0, before), "{output:?}");
-    output
 }
 
 #[test]
@@ -133,7 +127,7 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     let output = call(&url.replace("://", "://app:secret@"), &["doctor"]);
     assert!(row(&output, "planned").contains("needs INFO and TIME"), "{output:?}");
     assert!(
-        output.out.contains("repl-backlog-ttl (30)") && !output.out.contains("secret"),
+        output.stdout.contains("repl-backlog-ttl (30)") && !output.stdout.contains("secret"),
         "{output:?}"
     );
 
@@ -168,7 +162,7 @@ fn doctor_advises_min_replicas_only_with_a_spare_replica_and_without_grant_at_on
     let advises = |url: &str| {
         let output = call(url, &["doctor"]);
         assert!(row(&output, "replication").starts_with("warning"), "{output:?}");
-        output.out.contains("min-replicas-to-write")
+        output.stdout.contains("min-replicas-to-write")
     };
     assert_eq!((advises(&sentinel.url()), advises(&at_once)), (false, false));
     let _second = Server::replica_of(&primary);
@@ -206,8 +200,8 @@ fn doctor_and_a_waiting_run_explain_that_two_of_three_hosts_are_down() {
     assert!(row(&output, "partition").starts_with("warning"), "{output:?}");
     assert!(row(&output, "partition").contains("0 of the 2 replicas"), "{output:?}");
     watcher.cmd(&["SENTINEL", "SET", Sentinels::SERVICE, "down-after-milliseconds", "1000"]);
-    until("locks stop", || call(&url, &["run", "-n", "probe", "true"]).err.contains("cut off"));
-    Logged::start(&url, &["run", "key", "true"]).says("may be cut off");
+    until("locks stop", || call(&url, &["run", "-n", "probe", "true"]).stderr.contains("cut off"));
+    Logged::start(program_at(&url, &["run", "key", "true"])).says("may be cut off");
 }
 
 #[test]
@@ -223,8 +217,8 @@ fn doctor_and_pause_name_clients_with_other_settings() {
     let strict = format!("{}?longest_lease=15&acknowledged_by=1&reply_timeout=45", sentinel.url());
     for command in ["pause", "doctor"] {
         let output = call(&strict, &[command]);
-        assert!(output.out.contains("begun with acknowledged_by=0"), "{output:?}");
-        assert!(output.out.contains("has declared a longest_lease of"), "{output:?}");
-        assert!(!call(&outsider, &[command]).out.contains(" mix "));
+        assert!(output.stdout.contains("begun with acknowledged_by=0"), "{output:?}");
+        assert!(output.stdout.contains("has declared a longest_lease of"), "{output:?}");
+        assert!(!call(&outsider, &[command]).stdout.contains(" mix "));
     }
 }

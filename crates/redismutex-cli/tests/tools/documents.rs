@@ -2,8 +2,7 @@
 //!
 //! Examples in Rust are doc tests, examples in Python are tests of the Python package.
 
-use crate::common::limits::patience;
-use crate::common::{CommandOutput, call};
+use crate::support::{CommandOutput, call, patience};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use redismutex_testkit::{Cluster, Flavor, PATIENCE, Server};
@@ -266,7 +265,7 @@ fn commands_of_the_documents_succeed() {
         if output.code != expected {
             failures.push(format!(
                 "{}: exit code {}\n{script}\n{}",
-                block.place, output.code, output.err
+                block.place, output.code, output.stderr
             ));
         }
     }

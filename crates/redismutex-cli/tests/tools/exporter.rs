@@ -1,9 +1,11 @@
 //! `exporter`, asked as Prometheus does.
 
-use crate::common::{PATIENCE, client, fill, held, make_large, program, ran_once, until};
+use crate::support::{
+    behind_plain_key, client, fill, held, make_large, program_at, ran_once, until,
+};
 use redismutex::Once;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{PATIENCE, Proxy, Server};
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -17,7 +19,8 @@ struct Exporter {
 
 impl Exporter {
     fn start(url: &str) -> Self {
-        let mut command = program(url, &["exporter", "--listen", "127.0.0.1:0", "--delay", "0.05"]);
+        let mut command =
+            program_at(url, &["exporter", "--listen", "127.0.0.1:0", "--delay", "0.05"]);
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(child.stderr.take().unwrap()).read_line(&mut line).unwrap();
@@ -95,7 +98,7 @@ fn exporter_tells_holders_waiters_and_hand_offs() {
 fn exporter_counts_a_plain_key_on_which_a_client_waits() {
     let server = Server::start();
     let exporter = Exporter::start(&server.url());
-    crate::timeouts::behind_plain_key(&server, "legacy:1", || {
+    behind_plain_key(&server, "legacy:1", || {
         let line = "redismutex_locks_without_expiry{prefix=\"legacy\"} 1.0";
         until("the key is counted", || exporter.tells(line));
     });

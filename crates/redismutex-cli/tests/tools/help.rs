@@ -1,6 +1,6 @@
-//! Help, manual pages and completions: generated, so they are compared and read by what reads them.
+//! `--help`, the manual pages and the shell completions, and that the manual agrees with them.
 
-use crate::common::call;
+use crate::support::{CommandOutput, binary, call, document, guide, held, program_at};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -36,13 +36,13 @@ fn help_equals_the_committed_file() {
         let args: &[&str] =
             if command == "redismutex" { &["--help"] } else { &[command, "--help"] };
         let help = call(NO_URL, args);
-        assert_eq!((help.code, &*help.err), (0, ""), "{command}");
+        assert_eq!((help.code, &*help.stderr), (0, ""), "{command}");
         let file = dir.join(format!("{command}.txt"));
         if std::env::var_os("UPDATE").is_some_and(|update| update == "1") {
-            std::fs::write(&file, &help.out).unwrap();
+            std::fs::write(&file, &help.stdout).unwrap();
         }
         let is_overview = command == "redismutex" && !cfg!(feature = "top");
-        if !is_overview && std::fs::read_to_string(&file).unwrap_or_default() != help.out {
+        if !is_overview && std::fs::read_to_string(&file).unwrap_or_default() != help.stdout {
             stale.push(file);
         }
     }
@@ -51,26 +51,17 @@ fn help_equals_the_committed_file() {
 
 #[test]
 fn the_exit_codes_stand_in_help_and_page_alike() {
-    let help = call(NO_URL, &["run", "--help"]).out;
-    let page = call(NO_URL, &["man", "run"]).out;
+    let help = call(NO_URL, &["run", "--help"]).stdout;
+    let page = call(NO_URL, &["man", "run"]).stdout;
     for code in ["69", "79", "126", "127", "128+N"] {
         assert!(help.contains(&format!("\n  {code}")), "{code} is not in the help");
         assert!(page.contains(&format!("\\fB{code}\\fR")), "{code} is not on the page");
     }
 }
 
-pub(crate) fn guide() -> String {
-    document("reference/cli.md") + &document("reference/cli-json.md")
-}
-
-fn document(name: &str) -> String {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
-    std::fs::read_to_string(file).unwrap()
-}
-
 #[test]
 fn the_guide_has_the_same_exit_codes() {
-    let (guide, help) = (document("reference/errors.md"), call(NO_URL, &["--help"]).out);
+    let (guide, help) = (document("reference/errors.md"), call(NO_URL, &["--help"]).stdout);
     let (_, table) = help.split_once("Exit codes:\n").unwrap();
     for row in table.lines() {
         let (code, meaning) = row.trim().split_once("  ").unwrap();
@@ -87,7 +78,7 @@ fn the_guide_has_the_same_exit_codes() {
 fn the_guide_names_no_option_that_is_not_there() {
     let mut helps = String::new();
     for command in COMMANDS.into_iter().filter(|command| there(command)) {
-        helps += &call(NO_URL, &[command, "--help"]).out;
+        helps += &call(NO_URL, &[command, "--help"]).stdout;
     }
     let is_name = |c: char| c.is_ascii_lowercase() || c == '-';
     let pages = [
@@ -142,10 +133,10 @@ fn there_is_a_page_for_each_command() {
     for command in COMMANDS.into_iter().filter(|command| there(command)) {
         let page =
             std::fs::read_to_string(dir.path().join(format!("redismutex-{command}.1"))).unwrap();
-        assert_eq!(call(NO_URL, &["man", command]).out, page);
+        assert_eq!(call(NO_URL, &["man", command]).stdout, page);
         assert!(page.contains(".SH SYNOPSIS") && page.contains("EXIT STATUS"), "{page}");
     }
-    let whole = call(NO_URL, &["man"]).out;
+    let whole = call(NO_URL, &["man"]).stdout;
     assert_eq!(std::fs::read_to_string(dir.path().join("redismutex.1")).unwrap(), whole);
     assert!(whole.contains("redismutex\\-ls") && whole.contains("REDISMUTEX_URL"), "{whole}");
     assert_eq!(call(NO_URL, &["man", "nonsense"]).code, 2);
@@ -154,7 +145,7 @@ fn there_is_a_page_for_each_command() {
 #[test]
 fn completions_are_what_their_shell_can_read() {
     for shell in ["bash", "zsh", "fish"] {
-        let script = call(NO_URL, &["completions", shell]).out;
+        let script = call(NO_URL, &["completions", shell]).stdout;
         assert!(script.contains("release") && script.contains("conflict-exit-code"), "{shell}");
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("script");
@@ -178,22 +169,21 @@ fn offered(url: &str, line: &str) -> Vec<String> {
         COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
         _redismutex_with_keys redismutex \"${COMP_WORDS[COMP_CWORD]}\" \"${COMP_WORDS[COMP_CWORD-1]}\"
         printf '%s\\n' \"${COMPREPLY[@]}\"";
-    let mut bash = crate::common::program(url, &[]);
+    let mut bash = program_at(url, &[]);
     let bin = Path::new(bash.get_program()).parent().unwrap().display().to_string();
     bash = Command::new("bash");
     bash.args(["--norc", "-c", words, "bash", line]).env("REDISMUTEX_URL", url);
     bash.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
-    let output: crate::common::CommandOutput = bash.output().unwrap().into();
-    assert_eq!(output.err, "", "{line}");
-    output.out.lines().map(str::to_owned).collect()
+    let output: CommandOutput = bash.output().unwrap().into();
+    assert_eq!(output.stderr, "", "{line}");
+    output.stdout.lines().map(str::to_owned).collect()
 }
 
 #[test]
 fn completions_offer_the_keys_of_locks() {
     let server = redismutex_testkit::Server::start();
     let url = server.url();
-    let _locks =
-        ["deploy/web", "app:one", "app:two"].map(|key| crate::common::held(&server, key, "me"));
+    let _locks = ["deploy/web", "app:one", "app:two"].map(|key| held(&server, key, "me"));
     assert_eq!(offered(&url, "redismutex inspect dep"), ["deploy/web"]);
     for command in ["run -n", "once --every 1h", "lead", "hold", "wait", "release --force"] {
         assert_eq!(
@@ -217,12 +207,12 @@ fn the_lines_of_the_guide_that_install_pages_work() {
     let (_, block) = section.split_once("```sh\n").unwrap();
     let script = block.split("```").next().unwrap();
     let home = tempfile::tempdir().unwrap();
-    let bin = Path::new(env!("CARGO_BIN_EXE_redismutex")).parent().unwrap().display();
+    let bin = binary().parent().unwrap().display();
     let mut shell = Command::new("sh");
     shell.args(["-ec", script]).env("HOME", home.path()).env_remove("XDG_DATA_HOME");
     shell.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
-    let output: crate::common::CommandOutput = shell.output().unwrap().into();
-    assert_eq!((output.code, &*output.err), (0, ""), "{script}");
+    let output: CommandOutput = shell.output().unwrap().into();
+    assert_eq!((output.code, &*output.stderr), (0, ""), "{script}");
     assert!(home.path().join(".local/share/man/man1/redismutex-run.1").exists());
     assert!(home.path().join(".local/share/bash-completion/completions/redismutex").exists());
 }
@@ -230,10 +220,10 @@ fn the_lines_of_the_guide_that_install_pages_work() {
 #[test]
 fn a_reader_that_goes_away_is_no_failure() {
     for args in [&["completions", "bash"][..], &["man"]] {
-        let mut command = crate::common::program(NO_URL, args);
+        let mut command = program_at(NO_URL, args);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         drop(child.stdout.take());
-        let output: crate::common::CommandOutput = child.wait_with_output().unwrap().into();
-        assert_eq!((output.code, &*output.err), (0, ""), "{args:?}");
+        let output: CommandOutput = child.wait_with_output().unwrap().into();
+        assert_eq!((output.code, &*output.stderr), (0, ""), "{args:?}");
     }
 }

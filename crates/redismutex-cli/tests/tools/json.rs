@@ -1,76 +1,10 @@
 //! What `--json` prints is what the guide promises: no field more, no field less.
 
-use crate::common::limits::SHORT_LEASE;
-use crate::common::{CommandOutput, Logged, call, client, held, program, ran_once, until};
+use crate::support::{
+    CommandOutput, Logged, SHORT_LEASE, call, client, held, program_at, ran_once, told, until,
+};
 use redismutex_testkit::Server;
 use serde_json::Value;
-use std::collections::BTreeSet;
-
-/// The names that stand in the guide's row for this event.
-fn promised(event: &str) -> BTreeSet<String> {
-    let guide = crate::help::guide();
-    let start = format!("| `{event}` | ");
-    let row = guide.lines().find_map(|line| line.strip_prefix(&start));
-    let row = row.unwrap_or_else(|| panic!("{event} is not in the guide"));
-    // Commands, options and values stand there, too.
-    let others = [
-        ["ls", "inspect", "doctor", "once", "ok", "warning", "remedy", "--min-hold"],
-        ["max_hold", "taken", "stopped", "not_renewed", "pause", "", "", ""],
-    ];
-    let names = row.split('`').skip(1).step_by(2).filter(|name| !others.concat().contains(name));
-    names.map(str::to_owned).collect()
-}
-
-/// The names of the fields of `last_run` or `shares`, which several events have.
-fn promised_of(object: &str) -> BTreeSet<String> {
-    let guide = crate::help::guide();
-    let paragraph =
-        guide.split("\n\n").find(|it| it.starts_with(&format!("`{object}` has the fields")));
-    let names = paragraph.unwrap().split('`').skip(3).step_by(2).filter(|it| !it.starts_with('_'));
-    names.map(str::to_owned).collect()
-}
-
-/// All names in the object, those of inner ones included, but for a last run and shares.
-fn names(object: &Value, found: &mut BTreeSet<String>) {
-    match object {
-        Value::Object(fields) => {
-            for (name, value) in fields {
-                found.insert(name.clone());
-                if name == "shares" {
-                    let mut inner = BTreeSet::new();
-                    names(value, &mut inner);
-                    assert!(value.is_null() || inner == promised_of("shares"), "{inner:?}");
-                } else if name != "last_run" {
-                    names(value, found);
-                } else if let Value::Object(run) = value {
-                    assert_eq!(
-                        run.keys().cloned().collect::<BTreeSet<_>>(),
-                        promised_of("last_run")
-                    );
-                }
-            }
-        }
-        Value::Array(items) => items.iter().for_each(|item| names(item, found)),
-        _ => {}
-    }
-}
-
-/// The events in `text`, each of which has the fields that the guide promises. Equal neighbours
-/// count once.
-pub(crate) fn told(text: &str) -> Vec<String> {
-    let mut told = Vec::new();
-    for line in text.lines() {
-        let object: Value = serde_json::from_str(line).unwrap();
-        let event = object["event"].as_str().unwrap().to_owned();
-        let mut found = BTreeSet::new();
-        names(&object, &mut found);
-        found.remove("event");
-        assert_eq!(found, promised(&event), "{line}");
-        told.push(event);
-    }
-    told.dedup();
-    told
-}
 
 #[test]
 fn json_has_the_fields_that_the_guide_promises() {
@@ -80,14 +14,14 @@ fn json_has_the_fields_that_the_guide_promises() {
     std::thread::scope(|scope| {
         scope.spawn(|| drop(client(&server, "second").acquire("build").unwrap()));
         let url = server.url();
-        until("it waits", || call(&url, &["inspect", "build"]).out.contains("second"));
+        until("it waits", || call(&url, &["inspect", "build"]).stdout.contains("second"));
         let calls: [(&[&str], &[&str]); 3] = [
             (&["ls", "--json"], &["listed", "ran"]),
             (&["inspect", "build", "--json"], &["inspected"]),
             (&["doctor", "--json"], &["checked"]),
         ];
         for (args, events) in calls {
-            assert_eq!(told(&call(&url, args).out), events, "{args:?}");
+            assert_eq!(told(&call(&url, args).stdout), events, "{args:?}");
         }
         lock.release().unwrap();
     });
@@ -100,7 +34,7 @@ fn json_of_a_run_has_the_fields_that_the_guide_promises() {
     server.admin().cmd(&["LPUSH", "list", "x"]);
     ran_once(&server, "busy", "web-1:7 report", 3);
     let lock = held(&server, "busy", "first");
-    let waiter = Logged::start(&url, &["run", "--json", "busy", "true"]);
+    let mut waiter = Logged::start(program_at(&url, &["run", "--json", "busy", "true"]));
     let lose =
         format!("{} release --force --yes k; exec sleep 600", env!("CARGO_BIN_EXE_redismutex"));
     let runs: [(&[&str], &[&str]); 5] = [
@@ -115,29 +49,29 @@ fn json_of_a_run_has_the_fields_that_the_guide_promises() {
     ];
     for (args, events) in runs {
         let args = [&args[..1], &["--json"], &args[1..]].concat();
-        assert_eq!(told(&call(&url, &args).err), events, "{args:?}");
+        assert_eq!(told(&call(&url, &args).stderr), events, "{args:?}");
     }
     waiter.says("\"event\":\"waiting\"");
     lock.release().unwrap();
-    assert_eq!(told(&waiter.end().err), ["waiting", "acquired", "exited", "released", "done"]);
+    assert_eq!(told(&waiter.end().stderr), ["waiting", "acquired", "exited", "released", "done"]);
 }
 
 #[test]
 fn json_of_a_run_tells_exact_keys_and_harmless_labels() {
     use std::os::unix::ffi::OsStrExt as _;
     let server = Server::start();
-    let mut command = program(&server.url(), &["run", "--json"]);
+    let mut command = program_at(&server.url(), &["run", "--json"]);
     command.arg(std::ffi::OsStr::from_bytes(b"caf\xe9")).arg("true");
     let said: CommandOutput = command.output().unwrap().into();
-    let acquired: Value = serde_json::from_str(said.err.lines().next().unwrap()).unwrap();
+    let acquired: Value = serde_json::from_str(said.stderr.lines().next().unwrap()).unwrap();
     assert_eq!(acquired["key_base64"], "Y2Fm6Q==", "{said:?}");
     // An escape that clears the screen.
     let label = "web\u{9b}2J";
     ran_once(&server, "turn", label, 3);
     let output = call(&server.url(), &["once", "--json", "--every", "3285d", "turn", "true"]);
-    let had_turn: Value = serde_json::from_str(output.err.lines().next().unwrap()).unwrap();
+    let had_turn: Value = serde_json::from_str(output.stderr.lines().next().unwrap()).unwrap();
     assert_eq!(had_turn["last_run"]["label"], label);
-    assert!(!output.err.contains('\u{9b}'), "{output:?}");
+    assert!(!output.stderr.contains('\u{9b}'), "{output:?}");
 }
 
 #[test]
@@ -145,10 +79,10 @@ fn deprecated_fields_tell_the_same_times_in_seconds() {
     let server = Server::start();
     let url = server.url();
     let lock = held(&server, "build", "first");
-    let json = |args: &[&str]| serde_json::from_str::<Value>(&call(&url, args).out).unwrap();
+    let json = |args: &[&str]| serde_json::from_str::<Value>(&call(&url, args).stdout).unwrap();
     let (listed, inspected) = std::thread::scope(|scope| {
         scope.spawn(|| drop(client(&server, "second").acquire("build").unwrap()));
-        until("it waits", || call(&url, &["inspect", "build"]).out.contains("second"));
+        until("it waits", || call(&url, &["inspect", "build"]).stdout.contains("second"));
         let seen = (json(&["ls", "--json"]), json(&["inspect", "build", "--json"]));
         lock.release().unwrap();
         seen

@@ -1,6 +1,6 @@
 //! Limits of size and length: on what users pass in, and on what a broken server sends.
 
-use crate::common::{CommandOutput, call, held, program, until};
+use crate::support::{CommandOutput, call, client, held, program_at, until};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Proxy, Server};
 use std::io::{BufRead, BufReader, Write as _};
@@ -65,7 +65,7 @@ fn endless_or_malformed_scan_is_refused() {
         (mock(empty_page), "10010 steps"),
     ];
     for (url, cause) in cases {
-        let mut ls = program(&url, &["ls"]).stderr(Stdio::piped()).spawn().unwrap();
+        let mut ls = program_at(&url, &["ls"]).stderr(Stdio::piped()).spawn().unwrap();
         // 10 000 round trips can take long on a busy machine, so wait for each step instead.
         while ls.try_wait().unwrap().is_none() {
             let before = SCANS.load(Ordering::Relaxed);
@@ -75,7 +75,7 @@ fn endless_or_malformed_scan_is_refused() {
             });
         }
         let output = CommandOutput::from(ls.wait_with_output().unwrap());
-        assert!(output.code == 70 && output.err.contains(cause), "{cause}: {output:?}");
+        assert!(output.code == 70 && output.stderr.contains(cause), "{cause}: {output:?}");
     }
 }
 
@@ -99,7 +99,7 @@ fn error_of_a_server_is_escaped_and_cut_in_every_subcommand() {
     ];
     for args in calls {
         let output = call(&proxy.url(), args);
-        let said = output.out + &output.err;
+        let said = output.stdout + &output.stderr;
         assert!(said.contains(r"\u{1b}[2J"), "{args:?}: {said:.300?}");
         for line in said.lines() {
             assert!(line.len() < 2200 && !line.contains(char::is_control), "{args:?}: {line:?}");
@@ -115,13 +115,13 @@ fn key_and_label_beyond_their_limits_are_refused() {
     assert_eq!(with_label(1024).code, 0);
     let output = with_label(1025);
     assert!(
-        output.code == 2 && output.err.contains("1025 bytes long, more than 1024"),
+        output.code == 2 && output.stderr.contains("1025 bytes long, more than 1024"),
         "{output:?}"
     );
 
     let longest = "k".repeat(512 * 1024);
     let _lock = held(&server, &longest, "me");
-    let mutex = crate::common::client(&server, "other").with_block_time(std::time::Duration::ZERO);
+    let mutex = client(&server, "other").with_block_time(std::time::Duration::ZERO);
     let busy = mutex.acquire(&longest).unwrap_err().to_string();
     assert!(busy.len() < 1000 && busy.contains("524288 bytes"), "{busy:.1000}");
     let error = mutex.acquire(longest + "k").unwrap_err().to_string();

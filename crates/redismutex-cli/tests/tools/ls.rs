@@ -1,41 +1,40 @@
-//! `ls`, `inspect`, `wait` and `release`.
+//! `ls`: which locks it lists, what it shows of them, and servers that it cannot reach.
 
-use crate::common::{call, client, held, program, ran_once, until, url_of};
+use crate::support::{call, client, held, json, program_at, ran_once, until, url_of};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, patient};
-use serde_json::Value;
 use std::io::{BufRead, BufReader, Read as _};
 use std::process::Stdio;
 use std::thread;
-
-fn json(line: &str) -> Value {
-    serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))
-}
 
 #[test]
 fn ls_tells_who_holds_what_and_how_many_wait() {
     let server = Server::start();
     let url = patient(server.url());
     let nothing = call(&url, &["ls"]);
-    assert_eq!((nothing.code, nothing.out.lines().count()), (0, 1), "{nothing:?}");
+    assert_eq!((nothing.code, nothing.stdout.lines().count()), (0, 1), "{nothing:?}");
 
     let build = held(&server, "build", "web-1:7 make");
     let _odd = held(&server, "a}b {c}", "odd");
     drop(held(&server, "over", "gone"));
+    assert!(!server.admin().keys_matching("*over*grant").is_empty(), "its fence is kept");
     thread::scope(|scope| {
         let waiter = scope.spawn(|| drop(client(&server, "second").acquire("build").unwrap()));
-        until("somebody waits", || call(&url, &["ls"]).out.contains(" 1  "));
-        let listed = call(&url, &["ls"]).out;
+        until("somebody waits", || call(&url, &["ls"]).stdout.contains(" 1  "));
+        let listed = call(&url, &["ls"]).code(0).stdout;
         let lines: Vec<&str> = listed.lines().collect();
         assert!(lines[0].starts_with("KEY") && lines[1].starts_with("a}b {c}"), "{listed}");
         assert!(lines[2].starts_with("build    web-1:7 make"), "{listed}");
         assert!(lines[2].ends_with(&build.fence().unwrap().to_string()), "{listed}");
+        assert!(lines[2].split_whitespace().any(|word| word == "1"), "{listed}");
         assert_eq!(lines.len(), 3, "a lock that was released is none: {listed}");
 
-        let lines = call(&url, &["ls", "--json"]).out;
+        let lines = call(&url, &["ls", "--json"]).code(0).stdout;
         let second = json(lines.lines().nth(1).unwrap());
         assert_eq!(second["key"], "build");
         assert_eq!(second["label"], "web-1:7 make");
         assert_eq!(second["waiting"], 1);
+        assert_eq!(second["fence"], build.fence().map(u64::from).unwrap());
+        assert!(!lines.contains("over"), "{lines}");
         let left = u128::from(second["left_ms"].as_u64().unwrap());
         assert!((1..=LONG_LEASE.as_millis()).contains(&left), "{second}");
         build.release().unwrap();
@@ -53,12 +52,19 @@ fn ls_with_a_pattern_shows_plain_clients_and_no_data() {
     admin.cmd(&["SET", "other", "token"]);
     let _ours = held(&server, "jobs:ours", "me");
 
-    let all = call(&patient(server.url()), &["ls"]).out;
+    let all = call(&patient(server.url()), &["ls"]).code(0).stdout;
     assert!(all.contains("jobs:ours") && !all.contains("jobs:plain"), "{all}");
-    let matching = call(&patient(server.url()), &["ls", "jobs:*", "--json"]).out;
+    let matching = call(&patient(server.url()), &["ls", "jobs:*", "--json"]).code(0).stdout;
     let keys: Vec<_> = matching.lines().map(|line| json(line)["key"].to_string()).collect();
     assert_eq!(keys, ["\"jobs:ours\"", "\"jobs:plain\""]);
-    let everything = call(&patient(server.url()), &["ls", "*"]).out;
+    assert!(!matching.contains("token"), "{matching}");
+    call(&patient(server.url()), &["ls", "jobs:p*"])
+        .code(0)
+        .stdout_has("jobs:plain")
+        .stdout_has("another program");
+    let eternal = call(&patient(server.url()), &["ls", "oth*", "--json"]).code(0).stdout;
+    assert!(json(&eternal)["key"] == "other" && !eternal.contains("token"), "{eternal}");
+    let everything = call(&patient(server.url()), &["ls", "*"]).code(0).stdout;
     assert!(!everything.contains("redismutex:{"), "companions are no locks: {everything}");
     assert!(everything.lines().any(|it| it.starts_with("other") && it.contains("forever")));
     assert_eq!(admin.info("commandstats", "cmdstat_keys"), None, "KEYS stops the server for all");
@@ -77,36 +83,15 @@ fn ls_shows_the_last_runs_of_once() {
         (&["ls", "*mail"], &["{eu}mail"]),
         (&["ls", "other*"], &[]),
     ] {
-        let listed = call(&url, args).out;
+        let listed = call(&url, args).code(0).stdout;
         let runs: Vec<&str> = listed.lines().skip(3).collect();
         let shown: Vec<&str> = runs.iter().map(|it| it.split("  ").next().unwrap()).collect();
         assert_eq!(shown, keys, "{args:?}: {listed}");
         assert!(runs.iter().all(|it| it.contains("web-1:7 send") && it.contains(" ago ")));
     }
-    let listed = call(&url, &["ls", "cron/*"]).out;
+    let listed = call(&url, &["ls", "cron/*"]).code(0).stdout;
     let last: Vec<&str> = listed.lines().last().unwrap().split_whitespace().collect();
     assert_eq!(last[last.len() - 2..], ["3", "1"], "exit code and tries: {listed}");
-}
-
-#[test]
-fn no_value_is_shown() {
-    let server = Server::start();
-    server.admin().cmd(&["SET", "session:7", "a-secret"]);
-    let lock = held(&server, "session:8", "me");
-    let calls: [&[&str]; 5] = [
-        &["ls", "*"],
-        &["ls", "*", "--json"],
-        &["inspect", "session:7"],
-        &["inspect", "session:7", "--json"],
-        &["inspect", "session:8", "--json"],
-    ];
-    for args in calls {
-        let shown = call(&patient(server.url()), args).out;
-        assert!(!shown.contains("a-secret") && !shown.contains(lock.value()), "{args:?}: {shown}");
-    }
-    assert!(
-        call(&patient(server.url()), &["inspect", "session:7"]).out.contains("another program")
-    );
 }
 
 #[test]
@@ -115,11 +100,18 @@ fn a_key_that_may_not_be_read_hides_no_others() {
     let _locks = [held(&server, "ours:a", "me"), held(&server, "theirs:b", "them")];
     let rules = ["~ours:*", "~redismutex:{*", "&*", "+@all"];
     let output = call(&patient(url_of(&server, "half", &rules)), &["ls"]);
-    assert!(output.code == 0 && output.out.contains("ours:a"), "{output:?}");
-    assert!(!output.out.contains("theirs:b"), "{output:?}");
+    assert!(output.code == 0 && output.stdout.contains("ours:a"), "{output:?}");
+    assert!(!output.stdout.contains("theirs:b"), "{output:?}");
+    for plain in ["ours:1", "theirs:1"] {
+        server.admin().cmd(&["SET", plain, "token", "PX", "600000"]);
+    }
+    let output = call(&patient(url_of(&server, "half", &rules)), &["ls", "*:1"])
+        .code(0)
+        .stdout_has("ours:1");
+    assert!(!output.stdout.contains("theirs:1"), "{output:?}");
     let blind = ["~redismutex:{*", "&*", "+@all"];
     let output = call(&patient(url_of(&server, "blind", &blind)), &["ls"]);
-    assert!(output.code == 70 && output.err.contains("NOPERM"), "{output:?}");
+    assert!(output.code == 70 && output.stderr.contains("NOPERM"), "{output:?}");
 }
 
 #[test]
@@ -128,7 +120,7 @@ fn ls_finds_locks_among_many_other_keys() {
     let fill = "for i = 1, 5000 do redis.call('SET', 'data:' .. i, i) end";
     server.admin().cmd(&["EVAL", fill, "0"]);
     let _lock = held(&server, "needle", "me");
-    let listed = call(&patient(server.url()), &["ls"]).out;
+    let listed = call(&patient(server.url()), &["ls"]).code(0).stdout;
     assert_eq!(listed.lines().count(), 2, "{listed}");
 }
 
@@ -136,7 +128,7 @@ fn ls_finds_locks_among_many_other_keys() {
 fn ls_watches_until_nobody_reads() {
     let server = Server::start();
     let _lock = held(&server, "build", "me");
-    let mut command = program(&patient(server.url()), &["ls", "--watch=0.05", "--json"]);
+    let mut command = program_at(&patient(server.url()), &["ls", "--watch=0.05", "--json"]);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     for _ in 0..3 {
@@ -154,70 +146,9 @@ fn a_label_cannot_steer_the_terminal() {
     let server = Server::start();
     let _lock = held(&server, "build\u{1b}[2J", "\u{1b}]0;owned\u{7}");
     for args in [&["ls"][..], &["inspect", "build\u{1b}[2J"]] {
-        let shown = call(&patient(server.url()), args).out;
+        let shown = call(&patient(server.url()), args).code(0).stdout;
         assert!(shown.contains("owned") && !shown.contains(['\u{1b}', '\u{7}']), "{shown:?}");
     }
-}
-
-#[test]
-fn inspect_shows_the_holder_and_the_waiters_in_order() {
-    let server = Server::start();
-    let url = patient(server.url());
-    let first = held(&server, "build", "first");
-    thread::scope(|scope| {
-        for (place, label) in ["second", "third"].into_iter().enumerate() {
-            let server = &server;
-            scope.spawn(move || drop(client(server, label).acquire("build").unwrap()));
-            until("it waits", || {
-                json(&call(&url, &["inspect", "build", "--json"]).out)["waiting"] == place + 1
-            });
-        }
-        let seen = json(&call(&url, &["inspect", "build", "--json"]).out);
-        assert_eq!(seen["holder"]["label"], "first");
-        assert_eq!(seen["holder"]["fence"], first.fence().map(u64::from).unwrap());
-        let labels = seen["waiters"].as_array().unwrap().iter().map(|it| it["label"].as_str());
-        assert_eq!(labels.collect::<Vec<_>>(), [Some("second"), Some("third")]);
-        let shown = call(&url, &["inspect", "build"]).out;
-        let at = |word: &str| shown.find(word).unwrap_or_else(|| panic!("no {word}: {shown}"));
-        assert!(at("first") < at("1.  second") && at("second") < at("2.  third"), "{shown}");
-        first.release().unwrap();
-    });
-    let free = call(&url, &["inspect", "build"]);
-    assert!(free.code == 0 && free.out.contains("nobody"), "{free:?}");
-}
-
-#[test]
-fn wait_ends_when_it_is_free_or_time_is_up_and_takes_nothing() {
-    let server = Server::start();
-    let url = patient(server.url());
-    assert_eq!(call(&url, &["wait", "build"]).code, 0);
-    let lock = held(&server, "build", "me");
-    assert_eq!(call(&url, &["wait", "build", "-w", "0"]).code, 1);
-    assert_eq!(call(&url, &["wait", "build", "-w", "0.3", "-E", "75"]).code, 75);
-    let mut waiting = program(&url, &["wait", "build"]).spawn().unwrap();
-    let seen = || json(&call(&url, &["inspect", "build", "--json"]).out);
-    assert_eq!(seen()["waiting"], 0);
-    assert!(waiting.try_wait().unwrap().is_none());
-    lock.release().unwrap();
-    until("the wait ends", || waiting.try_wait().unwrap().is_some());
-    assert!(waiting.wait().unwrap().success() && seen()["holder"].is_null());
-}
-
-#[test]
-fn release_by_force_is_meant_or_does_not_happen() {
-    let server = Server::start();
-    let url = patient(server.url());
-    let lock = held(&server, "build", "web-1:7 make");
-    assert_eq!(call(&url, &["release", "build"]).code, 2, "without --force");
-    let unasked = call(&url, &["release", "--force", "build"]);
-    assert!(unasked.code == 2 && unasked.err.contains("--yes"), "{unasked:?}");
-    assert!(server.admin().exists("build"));
-
-    let done = call(&url, &["release", "--force", "--yes", "build"]);
-    assert!(done.code == 0 && done.out.contains("web-1:7 make"), "{done:?}");
-    assert!(!server.admin().exists("build") && lock.release().is_err());
-    let nobody = call(&url, &["release", "--force", "--yes", "build"]);
-    assert!(nobody.code == 1 && nobody.out.contains("nobody"), "{nobody:?}");
 }
 
 #[test]
@@ -225,7 +156,7 @@ fn a_server_that_is_not_there_is_code_69() {
     for args in [&["ls"][..], &["inspect", "k"], &["wait", "k"], &["doctor"]] {
         let output = call("redis://127.0.0.1:1", args);
         assert!(
-            output.code == 69 && output.err.starts_with("redismutex: "),
+            output.code == 69 && output.stderr.starts_with("redismutex: "),
             "{args:?}: {output:?}"
         );
     }
@@ -243,8 +174,8 @@ mod cluster {
         let dead = &cluster.servers()[0];
         dead.kill9();
         let output = call(&patient(cluster.url()), &["ls"]);
-        assert!(output.code == 69 && output.out.contains(&key), "{output:?}");
-        assert!(output.err.contains("incomplete"), "{output:?}");
-        assert!(output.err.contains(&dead.address().to_string()), "{output:?}");
+        assert!(output.code == 69 && output.stdout.contains(&key), "{output:?}");
+        assert!(output.stderr.contains("incomplete"), "{output:?}");
+        assert!(output.stderr.contains(&dead.address().to_string()), "{output:?}");
     }
 }

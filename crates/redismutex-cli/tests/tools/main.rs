@@ -1,21 +1,27 @@
-//! The subcommands that look at locks, as their users call them, on real servers.
+//! The subcommands for operators, such as `ls`, `doctor` and `pause`, on real servers. Also checks
+//! the program against its help, the manual and earlier releases.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+#[path = "../support/mod.rs"]
+mod support;
+
 mod acl;
-mod common;
 mod cost;
 mod doctor;
 mod doctor_failover;
 mod documents;
 mod exporter;
 mod help;
+mod inspect;
 mod json;
 mod limits;
+mod long_wait;
 mod ls;
 mod one_address;
 mod pause;
 mod paused_server;
+mod release;
 mod released;
 mod settle_alias;
 mod shares;
@@ -23,4 +29,5 @@ mod timeouts;
 #[cfg(all(feature = "top", target_os = "linux"))]
 mod top;
 mod unusual_keys;
+mod wait;
 mod wait_out_pause;

@@ -1,8 +1,9 @@
 //! A plain URL whose server is a promoted replica, as behind the address of a managed service.
 
-use crate::acl::{assert_nothing_was_denied, on_each_version, run_documented_lines};
-use crate::common::{call, held, until, url_of};
-use crate::doctor_failover::doctor_without_a_trace;
+use crate::support::{
+    assert_nothing_was_denied, call, doctor_without_a_trace, held, on_each_version,
+    run_documented_lines, until, url_of,
+};
 use redismutex_testkit::Server;
 
 const KEY: &str = "app:1";

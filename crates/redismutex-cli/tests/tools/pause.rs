@@ -1,30 +1,17 @@
 //! `pause` shows, proves, ends and sets the failover pause, on real servers.
 
-use crate::common::{CommandOutput, PATIENCE, call, until};
+use crate::support::{CommandOutput, call, keyspace, plant_foreign_era, told, until};
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::era_of;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, Sentinels, Server};
+use redismutex_testkit::{Cluster, PATIENCE, Sentinels, Server};
 use serde_json::Value;
-use std::collections::BTreeMap;
 
 const ERA: &str = "redismutex:{0}:era";
 
-/// Every key of the primaries among `servers`, with its value.
-pub(crate) fn keyspace(servers: &[Server]) -> BTreeMap<(u16, String), Option<String>> {
-    let mut keyspace = BTreeMap::new();
-    for server in servers.iter().filter(|server| server.is_primary()) {
-        let admin = server.admin();
-        for key in admin.keys_matching("*") {
-            keyspace.insert((server.port(), key.clone()), admin.get(&key));
-        }
-    }
-    keyspace
-}
-
 fn statuses(url: &str) -> Vec<Value> {
     let output = call(url, &["pause", "--json"]);
-    output.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    output.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 fn succeeds(url: &str, args: &[&str]) -> CommandOutput {
@@ -37,12 +24,6 @@ fn succeeds(url: &str, args: &[&str]) -> CommandOutput {
 fn grants(url: &str, key: &str) -> bool {
     let guard = RedisMutex::connect(url).unwrap().try_acquire(key);
     guard.is_ok_and(|guard| guard.unwrap().release().is_ok())
-}
-
-/// Stores an era record of another replication id, as a failover without a proof leaves it.
-pub(crate) fn plant_foreign_era(server: &Server, key: &str) {
-    let record = format!("{:040x} 1700000060001000 1700000000000000 60000 1", 1);
-    server.admin().cmd(&["SET", key, &record, "PX", "3600000"]);
 }
 
 /// Runs `settle.lua` of the release dbbe4cf for a client that knew another replication id and
@@ -61,17 +42,17 @@ fn released_client_pauses(server: &Server, key: &str) -> bool {
 fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation() {
     let sentinels = Sentinels::builder().replicas(0).start();
     let (url, primary) = (sentinels.url(), sentinels.primary());
-    assert!(succeeds(&url, &["pause"]).out.contains("no pause"));
+    assert!(succeeds(&url, &["pause"]).stdout.contains("no pause"));
     assert!(keyspace(sentinels.servers()).is_empty());
 
     plant_foreign_era(primary, ERA);
     let before = keyspace(sentinels.servers());
     let output = call(&url, &["pause"]);
-    assert!(output.code == 1 && output.out.contains("the next acquire"), "{output:?}");
-    assert!(output.out.contains("1m 00s, set by unknown"), "{output:?}");
+    assert!(output.code == 1 && output.stdout.contains("the next acquire"), "{output:?}");
+    assert!(output.stdout.contains("1m 00s, set by unknown"), "{output:?}");
     assert_eq!(statuses(&url)[0]["state"], "pending");
     let output = call(&url, &["pause", "--end"]);
-    assert!(output.code == 2 && output.err.contains("two clients may hold"), "{output:?}");
+    assert!(output.code == 2 && output.stderr.contains("two clients may hold"), "{output:?}");
     assert_eq!(call(&url, &["pause", "--set-length", "5"]).code, 1);
     assert_eq!(keyspace(sentinels.servers()), before);
 
@@ -96,13 +77,13 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
         std::thread::sleep(std::time::Duration::from_millis(500));
         primary.admin().cmd(&["REPLICAOF", "NO", "ONE"]);
         let output = proving.join().unwrap();
-        assert!(output.code == 1 && output.err.contains("no proof"), "{output:?}");
+        assert!(output.code == 1 && output.stderr.contains("no proof"), "{output:?}");
     });
 
     primary.admin().cmd(&["FLUSHALL"]);
     let output = call(&format!("{url}?acknowledged_by=1"), &["pause"]);
     assert!(
-        output.out.contains("cause   flush") && output.out.contains("next acquire"),
+        output.stdout.contains("cause   flush") && output.stdout.contains("next acquire"),
         "{output:?}"
     );
 }
@@ -127,7 +108,7 @@ fn pause_after_an_eviction_names_it() {
     assert!(error.contains("eviction") && !error.contains("FLUSHALL"), "{error}");
     assert_eq!(statuses(&url)[0]["cause"], "eviction");
     let output = call(&url, &["doctor"]);
-    assert!(output.out.contains("has evicted its era record"), "{output:?}");
+    assert!(output.stdout.contains("has evicted its era record"), "{output:?}");
 }
 
 #[test]
@@ -137,7 +118,7 @@ fn end_covers_a_restart_that_no_client_has_noticed() {
     mutex.acquire("key").unwrap().release().unwrap();
     server.restart_empty();
     let output = succeeds(&server.url(), &["pause", "--end", "--yes"]);
-    assert!(output.out.contains("no pause was running"), "{output:?}");
+    assert!(output.stdout.contains("no pause was running"), "{output:?}");
     until("the client is back", || mutex.inspect("key").is_ok());
     mutex.try_acquire("key").unwrap().unwrap().release().unwrap();
     assert!(!released_client_pauses(&server, ERA));
@@ -157,7 +138,7 @@ fn length_is_set_on_every_voter_and_begins_no_pause() {
     assert_eq!(keyspace(&servers), before);
     for (length, millis) in [("10m", 600_000), ("20", 20_000)] {
         let output = succeeds(&url, &["pause", "--set-length", length, "--yes"]);
-        assert!(output.out.contains("raise it again"), "{output:?}");
+        assert!(output.stdout.contains("raise it again"), "{output:?}");
         let statuses = statuses(&url);
         assert_eq!(statuses.len(), 3);
         for status in statuses {
@@ -167,7 +148,7 @@ fn length_is_set_on_every_voter_and_begins_no_pause() {
     }
     servers[1].kill9();
     let output = call(&url, &["pause"]);
-    assert!(output.code == 69 && output.out.matches("no pause").count() == 2, "{output:?}");
+    assert!(output.code == 69 && output.stdout.matches("no pause").count() == 2, "{output:?}");
 }
 
 #[test]
@@ -179,7 +160,7 @@ fn prove_lets_an_idle_cluster_restart_its_former_primary() {
     assert!(grants(&url, &key));
     cluster.failover(former, Failover::Planned);
     until("the failover is seen", || statuses(&url).iter().any(|it| it["provable"] == true));
-    assert!(succeeds(&url, &["pause", "--prove"]).out.contains("may be restarted"));
+    assert!(succeeds(&url, &["pause", "--prove"]).stdout.contains("may be restarted"));
     former.kill9();
     let survivor = cluster.owner_of_key(&key).address();
     assert!(grants(&format!("redis+cluster://{survivor}"), &key));
@@ -199,9 +180,9 @@ fn slots_of_a_cluster_are_shown_ended_and_given_the_length() {
     owner.admin().cmd(&["SET", &era, &record, "PX", "3600000"]);
     assert!(!grants(&url, &key));
     let output = call(&url, &["pause", "--json"]);
-    assert!(output.code == 1 && output.out.contains(&format!("\"slot\":{slot},")), "{output:?}");
-    let pausing = output.out.lines().find(|line| line.contains("\"slot\"")).unwrap();
-    assert_eq!(crate::json::told(pausing), ["pause"]);
+    assert!(output.code == 1 && output.stdout.contains(&format!("\"slot\":{slot},")), "{output:?}");
+    let pausing = output.stdout.lines().find(|line| line.contains("\"slot\"")).unwrap();
+    assert_eq!(told(pausing), ["pause"]);
 
     succeeds(&url, &["pause", "--end", "--yes"]);
     assert!(grants(&url, &key));

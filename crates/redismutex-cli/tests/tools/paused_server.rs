@@ -1,6 +1,6 @@
-//! A server that may have forgotten grants: every command that looks says so.
+//! The tools report a server's failover pause.
 
-use crate::common::{Logged, call, until};
+use crate::support::{Logged, call, program_at, told, until};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{Sentinels, Server};
 use std::time::Duration;
@@ -17,11 +17,11 @@ fn every_command_says_so(url: &str, forget: impl FnOnce()) {
     });
     for args in [&["ls"][..], &["ls", "*"], &["inspect", "free"], &["doctor"]] {
         let output = call(url, args);
-        assert!(output.code == 0 && output.out.contains("paused for"), "{args:?}: {output:?}");
+        assert!(output.code == 0 && output.stdout.contains("paused for"), "{args:?}: {output:?}");
     }
-    assert_eq!(crate::json::told(&call(url, &["ls", "--json"]).out), ["settling"]);
+    assert_eq!(told(&call(url, &["ls", "--json"]).stdout), ["settling"]);
     // A holder that was forgotten may be at work.
-    Logged::start(url, &["wait", "free"]).says("paused for");
+    Logged::start(program_at(url, &["wait", "free"])).says("paused for");
     let output = call(url, &["wait", "-w", "0", "free"]);
     assert_eq!(output.code, 1, "{output:?}");
 }
@@ -47,7 +47,7 @@ fn doctor_tells_how_to_end_a_long_pause() {
     drop(mutex);
     assert_eq!(call(&url, &["run", "-n", "new", "true"]).code, 69);
     let output = call(&url, &["doctor"]);
-    assert!(output.out.contains("redismutex pause --end"), "{output:?}");
+    assert!(output.stdout.contains("redismutex pause --end"), "{output:?}");
     assert_eq!(call(&url, &["pause", "--end", "--yes"]).code, 0);
     let output = call(&url, &["run", "-n", "new", "true"]);
     assert_eq!(output.code, 0, "{output:?}");
@@ -78,6 +78,6 @@ fn doctor_names_the_server_of_a_quorum_that_pauses() {
     servers[1].restart_empty();
     until("it pauses", has_era);
     let output = call(&first, &["doctor", "--url", &first, "--url", &second, "--url", &third]);
-    let line = output.out.lines().find(|line| line.contains("has no vote"));
+    let line = output.stdout.lines().find(|line| line.contains("has no vote"));
     assert!(line.is_some_and(|it| it.contains(&servers[1].address().to_string())), "{output:?}");
 }

@@ -1,7 +1,6 @@
 //! Flags, exit codes and `--json` fields only grow from release to release (`compat/README.md`).
 
-use crate::common::{call, client, program, ran_once};
-use crate::pause::plant_foreign_era;
+use crate::support::{call, client, plant_foreign_era, program_at, ran_once};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually, patient};
@@ -43,6 +42,9 @@ const CALLS: &[&str] = &[
     "run --json -n --also busy free true",
     "run --json --also other free true",
     "once --json --every 3285d --max-late 1 late true",
+    "once --every 1h --finish-run free true",
+    // Tabs separate the fields of this calendar, because spaces separate the arguments.
+    "once --json --cron 0/5\t*\t*\t*\t* stepped true",
     // The help leaves out these spellings of flock's options.
     "run -o free true",
     "run --close free true",
@@ -119,7 +121,7 @@ fn add_calls(url: &str, prefix: &str, calls: &[&str], facts: &mut BTreeSet<Strin
     for line in calls {
         let output = call(url, &line.split(' ').collect::<Vec<_>>());
         facts.insert(format!("{prefix}{line}: exits with {}", output.code));
-        for line in output.out.lines().chain(output.err.lines()) {
+        for line in output.stdout.lines().chain(output.stderr.lines()) {
             add_event(line, facts);
         }
     }
@@ -127,7 +129,7 @@ fn add_calls(url: &str, prefix: &str, calls: &[&str], facts: &mut BTreeSet<Strin
 
 /// The events of a wait for `busy` that lasts until it has reported its place, on a slow host too.
 fn add_interrupted_wait(url: &str, facts: &mut BTreeSet<String>) {
-    let mut command = program(url, &["run", "--json", "-w", &PATIENCE.as_secs().to_string()]);
+    let mut command = program_at(url, &["run", "--json", "-w", &PATIENCE.as_secs().to_string()]);
     let mut child = command.args(["busy", "true"]).stderr(Stdio::piped()).spawn().unwrap();
     for line in BufReader::new(child.stderr.take().unwrap()).lines() {
         if add_event(&line.unwrap(), facts).is_some_and(|event| event["place"].is_number()) {
@@ -140,11 +142,11 @@ fn add_interrupted_wait(url: &str, facts: &mut BTreeSet<String>) {
 fn interface() -> BTreeSet<String> {
     let (server, mut facts) = (Server::start(), BTreeSet::new());
     let url = patient(server.url());
-    let help = call(&url, &["--help"]).out;
+    let help = call(&url, &["--help"]).stdout;
     let commands = help.split("\n\n").find(|part| part.starts_with("Commands:")).unwrap();
     let commands = commands.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     for command in commands.filter(|name| !name.is_empty()) {
-        add_flags(command, &call(&url, &["help", command]).out, &mut facts);
+        add_flags(command, &call(&url, &["help", command]).stdout, &mut facts);
     }
     add_flags("redismutex", &help, &mut facts);
 

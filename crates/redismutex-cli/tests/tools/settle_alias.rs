@@ -1,7 +1,6 @@
-//! Users read and write "pause", and "settle" is still understood.
+//! Messages say "pause", and settings still accept the older word "settle".
 
-use crate::common::call;
-use crate::pause::plant_foreign_era;
+use crate::support::{call, plant_foreign_era};
 use redismutex_testkit::Server;
 
 #[test]
@@ -15,7 +14,7 @@ fn both_policies_take_both_words_and_the_error_names_pause() {
         }
         let output = run("wait");
         let remedy = format!("{setting} has to be pause or grant_at_once");
-        assert!(output.code == 2 && output.err.contains(&remedy), "{output:?}");
+        assert!(output.code == 2 && output.stderr.contains(&remedy), "{output:?}");
     }
 }
 
@@ -26,9 +25,9 @@ fn every_message_about_a_pause_says_pause() {
     let url = format!("{}?longest_lease=1h&after_failover=settle", server.url());
     for line in ["run -n k true", "ls", "inspect k", "doctor", "pause"] {
         let output = call(&url, &line.split(' ').collect::<Vec<_>>());
-        let text = format!("{}{}", output.out, output.err).to_lowercase();
+        let text = format!("{}{}", output.stdout, output.stderr).to_lowercase();
         assert!(output.code != 2 && text.contains("pause"), "{line}: {output:?}");
         assert!(!text.contains("settl"), "{line}: {output:?}");
     }
-    assert!(call(&url, &["doctor", "--json"]).out.contains(r#""check":"settling""#));
+    assert!(call(&url, &["doctor", "--json"]).stdout.contains(r#""check":"settling""#));
 }

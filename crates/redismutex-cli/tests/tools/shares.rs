@@ -1,7 +1,6 @@
 //! The subcommands that look at locks, on semaphores and read locks.
 
-use crate::common::{call, client, url_of};
-use crate::json::told;
+use crate::support::{call, client, told, url_of};
 use redismutex::blocking::Guard;
 use redismutex_testkit::Server;
 use serde_json::{Value, json};
@@ -21,7 +20,7 @@ fn ls_and_inspect_show_each_holder_and_no_companion_key() {
     let (url, guards) = (server.url(), two_holders(&server));
     server.admin().cmd(&["SET", "redismutex:{api}:result", "computed"]);
     for args in [&["ls", "--json"][..], &["ls", "--json", "*"], &["inspect", "--json", "api"]] {
-        let out = call(&url, args).out;
+        let out = call(&url, args).stdout;
         assert_eq!(out.lines().count(), 1, "{out}");
         assert!(!out.contains("~share") && !out.contains("~group"), "{out}");
         let lock: Value = serde_json::from_str(&out).unwrap();
@@ -35,8 +34,8 @@ fn ls_and_inspect_show_each_holder_and_no_companion_key() {
         let held_ms = lock.get("held_ms").unwrap_or(&lock["holder"]["held_ms"]);
         assert_eq!(held_ms, &shares["holders"][0]["held_ms"], "{out}");
     }
-    assert_eq!(told(&call(&url, &["ls", "--json"]).out), ["listed"]);
-    let text = call(&url, &["inspect", "api"]).out;
+    assert_eq!(told(&call(&url, &["ls", "--json"]).stdout), ["listed"]);
+    let text = call(&url, &["inspect", "api"]).stdout;
     for part in ["3 of 5 permits", "1.  heavy", "2 permits", "2.  light"] {
         assert!(text.contains(part), "no {part}:\n{text}");
     }
@@ -50,7 +49,7 @@ fn release_takes_one_share_by_its_token_and_all_by_force() {
     assert_eq!(call(&url, &["release", "api", "--value", third.value()]).code, 0);
     let output = call(&url, &["release", "--force", "--yes", "api"]);
     assert_eq!(
-        output.out, "released api, held by heavy and 1 more (3 of 5 permits)\n",
+        output.stdout, "released api, held by heavy and 1 more (3 of 5 permits)\n",
         "{output:?}"
     );
     assert_eq!(call(&url, &["wait", "-w", "0", "api"]).code, 0);
@@ -67,7 +66,7 @@ fn doctor_names_the_rules_that_shares_need() {
     let finding = |rules: &[&str]| {
         let output = call(&url_of(&server, "app", rules), &["doctor", "--json", "app:*"]);
         assert_eq!(output.code, 0, "{output:?}");
-        output.out.lines().find(|line| line.contains("\"shares\"")).unwrap().to_owned()
+        output.stdout.lines().find(|line| line.contains("\"shares\"")).unwrap().to_owned()
     };
     let allowed = finding(&rules);
     assert!(allowed.contains("\"ok\""), "{allowed}");

@@ -1,30 +1,18 @@
 //! The output of `run` and `ls` for a lock on which waits time out.
 
-use crate::common::{call, client, held, until, url_of};
+use crate::support::{behind_plain_key, call, client, held, until, url_of};
 use redismutex_testkit::{Server, patient};
 use std::thread;
 use std::time::Duration;
-
-/// Calls `check` while a client waits for `key`, which a plain SET holds without expiry.
-pub(crate) fn behind_plain_key(server: &Server, key: &str, check: impl FnOnce()) {
-    server.admin().cmd(&["SET", key, "token"]);
-    let mutex = client(server, "waiter");
-    thread::scope(|scope| {
-        scope.spawn(|| drop(mutex.acquire(key).unwrap()));
-        until("it waits", || mutex.inspect(key).unwrap().waiting == 1);
-        check();
-        server.admin().cmd(&["DEL", key]);
-    });
-}
 
 #[test]
 fn run_tells_a_long_queue_from_a_long_hold() {
     let server = Server::start();
     let (url, mutex) = (patient(server.url()), client(&server, "worker"));
     let first = held(&server, "k", "hung");
-    let said = call(&url, &["run", "-w", "0.5", "k", "true"]).err;
+    let said = call(&url, &["run", "-w", "0.5", "k", "true"]).stderr;
     assert!(said.contains("k is busy: held by hung. ") && said.contains("whole wait"), "{said}");
-    let said = call(&url, &["run", "-n", "k", "true"]).err;
+    let said = call(&url, &["run", "-n", "k", "true"]).stderr;
     assert_eq!(said, "redismutex: k is busy: held by hung\n");
     thread::scope(|scope| {
         for _ in 0..11 {
@@ -37,7 +25,7 @@ fn run_tells_a_long_queue_from_a_long_hold() {
         let run = scope.spawn(|| call(&url, &["run", "-w", "2", "k", "true"]));
         until("run waits", || mutex.inspect("k").unwrap().waiting == 12);
         first.release().unwrap();
-        let said = run.join().unwrap().err;
+        let said = run.join().unwrap().stderr;
         assert!(said.contains("changed hands") && said.contains("more waiting"), "{said}");
     });
 }
@@ -45,7 +33,7 @@ fn run_tells_a_long_queue_from_a_long_hold() {
 #[test]
 fn run_says_if_a_plain_key_has_no_expiry() {
     let server = Server::start();
-    let run = || call(&patient(server.url()), &["run", "-w", "0.2", "k", "true"]).err;
+    let run = || call(&patient(server.url()), &["run", "-w", "0.2", "k", "true"]).stderr;
     server.admin().cmd(&["SET", "k", "token"]);
     assert_eq!(run(), "redismutex: k is busy: held by another program. It has no expiry\n");
     server.admin().cmd(&["EXPIRE", "k", "600"]);
@@ -60,11 +48,11 @@ fn ls_shows_a_plain_key_on_which_a_client_waits() {
     for key in ["legacy", "{eu}legacy"] {
         behind_plain_key(&server, key, || {
             let output = call(&url, &["ls"]);
-            let rows: Vec<_> = output.out.lines().skip(1).collect();
+            let rows: Vec<_> = output.stdout.lines().skip(1).collect();
             assert!(matches!(rows[..], [row] if row.starts_with(key)), "{output:?}");
-            assert!(rows[0].contains("forever") && output.err.contains("pattern"), "{output:?}");
+            assert!(rows[0].contains("forever") && output.stderr.contains("pattern"), "{output:?}");
             let output = call(&url, &["ls", "--json"]);
-            assert!(output.out.contains(key) && output.err.is_empty(), "{output:?}");
+            assert!(output.stdout.contains(key) && output.stderr.is_empty(), "{output:?}");
         });
     }
 }
@@ -78,10 +66,10 @@ fn an_empty_list_names_the_database_and_no_password() {
     let url = patient(format!("redis://viewer:pw@{address}"));
     for (args, has_hint) in [(&["ls"][..], true), (&["ls", "b*"], false)] {
         let output = call(&url, args);
-        assert_eq!((output.code, output.out.lines().count()), (0, 1), "{output:?}");
-        assert!(output.err.contains(&address) && !output.err.contains("pw"), "{output:?}");
-        assert_eq!(output.err.contains("pattern"), has_hint, "{output:?}");
+        assert_eq!((output.code, output.stdout.lines().count()), (0, 1), "{output:?}");
+        assert!(output.stderr.contains(&address) && !output.stderr.contains("pw"), "{output:?}");
+        assert_eq!(output.stderr.contains("pattern"), has_hint, "{output:?}");
     }
     let output = call(&url, &["ls", "--json"]);
-    assert_eq!((&*output.out, &*output.err), ("", ""));
+    assert_eq!((&*output.stdout, &*output.stderr), ("", ""));
 }

@@ -1,6 +1,8 @@
 //! `top` on a terminal of its own.
 
-use crate::common::{call, client, held, make_large, program, until};
+use crate::support::{
+    behind_plain_key, call, client, held, make_large, program_at, ran_once, until,
+};
 use nix::fcntl::OFlag;
 use nix::pty::{Winsize, grantpt, openpty, posix_openpt, ptsname_r, unlockpt};
 use nix::sys::signal::{Signal, kill};
@@ -34,7 +36,7 @@ impl Screen {
         let size = Winsize { ws_row: 24, ws_col: 120, ws_xpixel: 0, ws_ypixel: 0 };
         let pty = openpty(Some(&size), None).unwrap();
         let end = || File::from(pty.slave.try_clone().unwrap());
-        let mut command = program(url, args);
+        let mut command = program_at(url, args);
         command.env("TERM", kind).stdin(end()).stdout(end()).stderr(end());
         let child = command.spawn().unwrap();
         let keys = File::from(pty.master);
@@ -95,7 +97,7 @@ fn top_shows_the_locks_and_gives_the_terminal_back() {
 #[test]
 fn top_shows_a_plain_key_on_which_a_client_waits() {
     let server = Server::start();
-    crate::timeouts::behind_plain_key(&server, "legacy", || {
+    behind_plain_key(&server, "legacy", || {
         let screen = Screen::open(&server, &["top", "--delay", "0.05"]);
         until("the key is shown", || screen.shows("legacy"));
     });
@@ -129,7 +131,7 @@ fn slow_ls_shows_progress_only_on_a_terminal_and_erases_it() {
     let proxy = Proxy::start(server.address());
     let delay = Action::DelayReply(Duration::from_millis(300));
     proxy.rule(Rule::when(Matcher::command("SCAN")).then(delay));
-    let mut piped = program(&proxy.url(), &["ls"]);
+    let mut piped = program_at(&proxy.url(), &["ls"]);
     piped.env("TERM", "xterm").stdout(Stdio::piped()).stderr(Stdio::piped());
     let piped = piped.spawn().unwrap();
     let json = Screen::on("xterm", &proxy.url(), &["ls", "--json"]);
@@ -243,10 +245,10 @@ fn top_says_how_old_the_picture_of_a_silent_server_is() {
 #[test]
 fn top_opens_a_lock_with_its_waiters() {
     let server = Server::start();
-    crate::common::ran_once(&server, "build", "nightly", 3);
+    ran_once(&server, "build", "nightly", 3);
     let lock = held(&server, "build", "first");
     thread::scope(|scope| {
-        scope.spawn(|| drop(crate::common::client(&server, "second").acquire("build").unwrap()));
+        scope.spawn(|| drop(client(&server, "second").acquire("build").unwrap()));
         let mut screen = Screen::open(&server, &["top", "--delay", "0.05"]);
         until("the lock is shown", || screen.shows("build"));
         screen.press("\r");
@@ -284,21 +286,7 @@ fn top_survives_a_server_that_goes_away() {
 fn top_without_a_terminal_names_what_needs_none() {
     let server = Server::start();
     let output = call(&server.url(), &["top"]);
-    assert!(output.code == 2 && output.err.contains("ls --watch"), "{output:?}");
-}
-
-#[test]
-fn release_asks_on_a_terminal() {
-    let server = Server::start();
-    let _lock = held(&server, "build", "me");
-    for (answer, code, stays) in [("n\n", 1, true), ("y\n", 0, false)] {
-        let mut screen = Screen::open(&server, &["release", "--force", "build"]);
-        until("it asks", || screen.shows("[y/N]"));
-        screen.press(answer);
-        until("it ends", || screen.child.try_wait().unwrap().is_some());
-        assert_eq!(screen.child.wait().unwrap().code(), Some(code));
-        assert_eq!(server.admin().exists("build"), stays);
-    }
+    assert!(output.code == 2 && output.stderr.contains("ls --watch"), "{output:?}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! Keys and labels that others chose: of any length, with any bytes.
+//! The tools on keys, labels and values of any length and with any bytes.
 
-use crate::common::{call, held};
+use crate::support::{Bench, call, held, output};
 use redismutex_testkit::Server;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -29,8 +29,8 @@ fn text_of_any_length_breaks_no_command() {
     ];
     for args in calls {
         let output = call(&url, args);
-        assert_eq!((output.code, &*output.err), (0, ""), "{:?}", &args[..1]);
-        let longest = output.out.lines().map(str::len).max().unwrap_or_default();
+        assert_eq!((output.code, &*output.stderr), (0, ""), "{:?}", &args[..1]);
+        let longest = output.stdout.lines().map(str::len).max().unwrap_or_default();
         assert!(longest < 500, "{:?} writes a line of {longest} bytes", &args[..1]);
     }
 }
@@ -42,9 +42,9 @@ fn keys_that_are_no_text_are_told_apart() {
     for key in [&b"job:\xfe"[..], b"job:\xff"] {
         admin.cmd(&[b"SET".as_slice(), key, b"token"]);
     }
-    let listed = call(&server.url(), &["ls", "job:*"]).out;
+    let listed = call(&server.url(), &["ls", "job:*"]).stdout;
     assert!(listed.contains(r"job:\xfe") && listed.contains(r"job:\xff"), "{listed}");
-    let objects = call(&server.url(), &["ls", "job:*", "--json"]).out;
+    let objects = call(&server.url(), &["ls", "job:*", "--json"]).stdout;
     let exact = objects.lines().map(|line| {
         serde_json::from_str::<Value>(line).unwrap()["key_base64"].as_str().unwrap().to_owned()
     });
@@ -57,7 +57,7 @@ fn json_steers_no_terminal_and_stays_exact() {
     let (key, label) = ("build\u{9b}2J\u{202e}", "\u{1b}]0;owned\u{7}");
     let _lock = held(&server, key, label);
     for args in [&["ls", "--json"][..], &["inspect", "--json", key]] {
-        let shown = call(&server.url(), args).out;
+        let shown = call(&server.url(), args).stdout;
         assert!(
             shown.trim_end().chars().all(|it| !it.is_control() && it != '\u{202e}'),
             "{shown:?}"
@@ -79,10 +79,23 @@ fn keys_that_differ_in_white_space_get_different_rows() {
     for key in &keys {
         server.admin().cmd(&["SET", key, "token"]);
     }
-    let listed = call(&server.url(), &["ls", "*"]).out;
+    let listed = call(&server.url(), &["ls", "*"]).stdout;
     let cells = listed.lines().skip(1).map(|row| row.split("another program").next().unwrap());
     let visible = cells.map(|cell| cell.replace('\u{a0}', " ").replace('\u{200d}', ""));
     let distinct: BTreeSet<String> = visible.map(|cell| cell.trim().to_owned()).collect();
     assert_eq!(distinct.len(), keys.len(), "{listed}");
     assert!(distinct.contains("a b") && distinct.contains(r#""a\r""#), "{listed}");
+}
+
+#[test]
+fn release_by_force_of_what_is_no_text_says_what_to_do() {
+    let bench = Bench::new("bytes");
+    bench.server.admin().cmd(&[
+        "EVAL",
+        "redis.call('SET', KEYS[1], '\\255\\254')",
+        "1",
+        &bench.key,
+    ]);
+    output(bench.program(&["release", "--force", "--yes", &bench.key])).code(70).stderr_has("DEL");
+    assert!(bench.server.admin().exists(&bench.key));
 }

@@ -1,7 +1,6 @@
 //! Jobs that start during a failover pause.
 
-use crate::common::limits::{ENDLESS, SHORT_LEASE};
-use crate::common::{Logged, call, until};
+use crate::support::{ENDLESS, Logged, SHORT_LEASE, call, program_at, until};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{Sentinels, Server};
 use std::time::{Duration, Instant};
@@ -26,14 +25,14 @@ fn one_of_two_hosts_runs_the_job_after_an_unproved_failover() {
         let _ = sentinels.replacement_of(old);
     });
     let args = ["run", "-n", "--wait-out-pause", "-E", "75", "--min-hold", ENDLESS, "job", "true"];
-    let hosts = [(); 2].map(|()| Logged::start(&url, &args));
+    let hosts = [(); 2].map(|()| Logged::start(program_at(&url, &args)));
     let plain = call(&url, &["run", "-n", "job", "true"]);
-    assert!(plain.code == 69 && plain.err.contains("after a failover,"), "{plain:?}");
-    let mut hosts = hosts.map(Logged::end);
+    assert!(plain.code == 69 && plain.stderr.contains("after a failover,"), "{plain:?}");
+    let mut hosts = hosts.map(|mut host| host.end());
     hosts.sort_by_key(|host| host.code);
     assert_eq!([hosts[0].code, hosts[1].code], [0, 75], "{hosts:?}");
     for host in hosts {
-        assert_eq!(host.err.matches("`redismutex pause`").count(), 1, "{host:?}");
+        assert_eq!(host.stderr.matches("`redismutex pause`").count(), 1, "{host:?}");
     }
 }
 
@@ -44,7 +43,7 @@ fn timeout_runs_only_after_the_pause() {
     pause(&url, ENDLESS, || server.restart_empty());
     let began = Instant::now();
     let args = ["once", "--every", "1h", "-w", "2", "--wait-out-pause", "job", "true"];
-    let host = Logged::start(&url, &args);
+    let mut host = Logged::start(program_at(&url, &args));
     host.says("`redismutex pause`");
     // Longer than its timeout, which must not run.
     std::thread::sleep(Duration::from_millis(2500));

@@ -1,6 +1,6 @@
 //! How a command ends if its lease expires or its server is silent.
 
-use crate::support::{Bench, ENDLESS, Logged, SHORT_LEASE, eventually, output, patience};
+use crate::support::{Bench, ENDLESS, Logged, SHORT_LEASE, eventually, is_alive, output, patience};
 use nix::sys::signal::Signal;
 use redismutex_testkit::Proxy;
 use redismutex_testkit::proxy::Direction;
@@ -9,10 +9,10 @@ use redismutex_testkit::proxy::Direction;
 fn sigkill_ends_the_command_and_the_lock_expires() {
     let bench = Bench::new("kill9");
     let mut held = bench.hold(&["--expiry", SHORT_LEASE]);
-    assert!(crate::support::is_alive(held.command));
+    assert!(is_alive(held.command));
     held.process.0.kill().unwrap();
     held.process.0.wait().unwrap();
-    assert!(eventually(|| !crate::support::is_alive(held.command)), "the command outlived us");
+    assert!(eventually(|| !is_alive(held.command)), "the command outlived us");
     output(bench.run(&["-w", patience()], &["echo", "mine"])).code(0).stdout_is("mine\n");
 }
 

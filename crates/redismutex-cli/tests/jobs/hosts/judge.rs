@@ -1,4 +1,4 @@
-//! What the hosts noted, and whether it may be so.
+//! Checks the hosts' logs for periods in which the job ran twice, or not at all.
 
 use crate::support::read;
 use std::collections::BTreeMap;

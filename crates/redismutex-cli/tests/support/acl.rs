@@ -1,0 +1,28 @@
+//! Creates the ACL user that the manual recommends, and checks that it was denied nothing.
+
+use redismutex_testkit::{Flavor, Server, server};
+use std::thread;
+
+pub(crate) fn on_each_version(test: impl Fn(Flavor) + Sync) {
+    thread::scope(|scope| {
+        for (flavor, _) in server::available() {
+            let (named, test) = (thread::Builder::new().name(flavor.to_string()), &test);
+            named.spawn_scoped(scope, move || test(flavor)).unwrap();
+        }
+    });
+}
+
+/// Runs the first `count` lines. The second is for a cluster.
+pub(crate) fn run_documented_lines(server: &Server, count: usize) {
+    let page = include_str!("../../../../docs/operations/permissions.md");
+    let mut lines = page.lines().filter(|line| line.starts_with("ACL SETUSER "));
+    for _ in 0..count {
+        let reply = server.admin().cmd(&lines.next().unwrap().split(' ').collect::<Vec<_>>());
+        assert!(!reply.is_error(), "{reply:?}");
+    }
+}
+
+pub(crate) fn assert_nothing_was_denied(server: &Server) {
+    let log = server.admin().cmd(&["ACL", "LOG"]);
+    assert!(log.parts().is_empty(), "{log:?}");
+}

@@ -1,0 +1,26 @@
+//! The harness of the command line's tests: `jobs`, `stopping` and `tools` each include it.
+//!
+//! A test usually makes a [`Bench`], builds a command with it, and passes that to [`output()`] or
+//! [`start`]. A test that sets up its own servers uses [`call`] with their URL.
+
+#![allow(dead_code, reason = "each test binary uses its own part")]
+
+mod acl;
+mod bench;
+mod manual;
+mod output;
+mod process;
+mod program;
+mod server;
+mod shell;
+#[cfg(target_os = "linux")]
+mod terminal;
+mod time;
+
+#[allow(unused_imports, reason = "each test binary uses its own part")]
+pub(crate) use self::{
+    acl::*, bench::*, manual::*, output::*, process::*, program::*, server::*, shell::*, time::*,
+};
+#[cfg(target_os = "linux")]
+#[allow(unused_imports, reason = "only `jobs` uses it")]
+pub(crate) use terminal::*;

@@ -1,0 +1,82 @@
+//! A pseudo-terminal on which a test types and reads.
+
+use super::{eventually, exit_code};
+use nix::pty::{OpenptyResult, Winsize, openpty};
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::process::{Child, Command};
+use std::sync::{Arc, Mutex};
+
+/// A pseudo-terminal with a program on it, in a session of its own.
+pub(crate) struct Terminal {
+    pub(crate) child: Child,
+    keys: File,
+    shown: Arc<Mutex<String>>,
+}
+
+impl Terminal {
+    pub(crate) fn start(command: &Command) -> Self {
+        let size = Winsize { ws_row: 24, ws_col: 100, ws_xpixel: 0, ws_ypixel: 0 };
+        let OpenptyResult { master, slave } = openpty(&size, None).unwrap();
+        let child = on_terminal(command, &File::from(slave));
+        let keys = File::from(master);
+        let shown = Arc::new(Mutex::new(String::new()));
+        let (mut screen, seen) = (keys.try_clone().unwrap(), shown.clone());
+        std::thread::spawn(move || {
+            let mut buffer = [0; 4096];
+            while let Ok(count @ 1..) = screen.read(&mut buffer) {
+                seen.lock().unwrap().push_str(&String::from_utf8_lossy(&buffer[..count]));
+            }
+        });
+        Self { child, keys, shown }
+    }
+
+    pub(crate) fn shown(&self) -> String {
+        self.shown.lock().unwrap().clone()
+    }
+
+    #[track_caller]
+    pub(crate) fn shows(&self, what: &str) {
+        assert!(eventually(|| self.shown().contains(what)), "no {what:?} in {:?}", self.shown());
+    }
+
+    pub(crate) fn press(&mut self, keys: &[u8]) {
+        self.keys.write_all(keys).unwrap();
+    }
+
+    #[track_caller]
+    pub(crate) fn ends(&mut self, code: i32) {
+        let mut status = None;
+        eventually(|| {
+            status = self.child.try_wait().unwrap();
+            status.is_some()
+        });
+        assert_eq!(status.and_then(exit_code), Some(code), "{:?}", self.shown());
+    }
+}
+
+impl Drop for Terminal {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// The program as the leader of a session on the terminal that is behind `slave`.
+pub(crate) fn on_terminal(command: &Command, slave: &File) -> Child {
+    // setsid makes the terminal on standard input the controlling one.
+    let mut outer = Command::new("setsid");
+    outer.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => outer.env(name, value),
+            None => outer.env_remove(name),
+        };
+    }
+    if command.get_envs().all(|(name, _)| name != "TERM") {
+        outer.env("TERM", "xterm-256color");
+    }
+    let end = || slave.try_clone().unwrap();
+    outer.stdin(end()).stdout(end()).stderr(end());
+    outer.spawn().unwrap()
+}
