@@ -41,8 +41,12 @@ _blocks: ContextVar[tuple[tuple[ControlFlow, weakref.ref[Any]], ...]] = ContextV
 
 def enter_block(*guards: Any) -> None:
     """Records that the running thread or task has entered one `with` block of `guards`."""
-    if not _is_with_statement(sys._getframe(1)):
-        return
+    if _is_with_statement(sys._getframe(1)):
+        record_block(*guards)
+
+
+def record_block(*guards: Any) -> None:
+    """Records that the running thread or task cannot release `guards` while it waits."""
     unreleased = [block for block in _blocks.get() if not getattr(block[1](), "_done", True)]
     flow = ControlFlow()
     _blocks.set((*unreleased, *[(flow, weakref.ref(guard)) for guard in guards]))

@@ -1,0 +1,78 @@
+"""The rules of a lock that lasts until a database transaction ends, for Django and SQLAlchemy.
+
+A `guard` here has one key or several. For an asyncio guard, `wait` turns an awaitable into its
+result.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Callable
+
+from .._blocks import record_block
+from .._log import logger
+from .._settings import seconds
+from ..errors import LockLost, MutexConfigError, MutexError, MutexUnavailableError
+
+Wait = Callable[[Any], Any]
+
+
+def no_wait(result: Any) -> Any:
+    """The `wait` of a blocking guard."""
+    return result
+
+
+def single_guards(guard: Any) -> list[Any]:
+    """The guard of each key of `guard`."""
+    return getattr(guard, "_guards", [guard])
+
+
+def refuse_settings(user: str, min_hold: object, on_lost: object) -> None:
+    """Raises if the settings contradict a lock that ends with its transaction. `user` names the
+    caller in the error."""
+    if min_hold:
+        raise MutexConfigError(f"{user} ends the lock with the transaction, but min_hold would keep it: leave that out")
+    if on_lost == "log":
+        raise MutexConfigError(f"{user} rolls back after a loss, but on_lost='log' would hide it: leave that out")
+
+
+def refuse_self_wait(guard: Any) -> None:
+    """Until `guard` ends, a plain lock of this thread or task on its keys fails at once."""
+    record_block(*single_guards(guard))
+
+
+def confirm(guard: Any, mutex: Any, wait: Wait = no_wait) -> None:
+    """Raises `LockLost` unless the lock is still held. Call it directly before the commit."""
+    guards = single_guards(guard)
+    # The local clock cannot see that a key was deleted. In an outage, it decides alone.
+    with suppress(MutexUnavailableError):
+        for each in guards if guard.is_valid() else ():
+            holder = wait(mutex.holder(each.key))
+            if holder is None or all(one.value != each.value for one in (holder, *holder.holders)):
+                # Only `extend` can tell a loss from a restart. It does not come first, because in
+                # an outage it retries until the lease has ended.
+                wait(each.extend(max(seconds("expiry", mutex.expiry), each.remaining())))
+    for each in guards:
+        if not each.is_valid():
+            raise LockLost(f"{each.key!r} is no longer held, so its work is not committed", each.key)
+
+
+def release(guard: Any, is_committed: bool, wait: Wait = no_wait) -> None:
+    """Only logs a failure: after a commit, an error would make the caller repeat finished work."""
+    if guard._done:
+        return
+    try:
+        wait(guard.release())
+    except LockLost as error:
+        if is_committed:
+            logger.error("%r was lost, but its transaction has committed", error.key)
+    except MutexError as error:
+        logger.warning("%r could not be released, and will expire: %s", single_guards(guard)[0].key, error)
+
+
+def let_expire(guard: Any) -> None:
+    """Ends `guard` after a COMMIT that got no answer. That may still succeed, so the next holder
+    has to wait for the end of the lease."""
+    if not guard._done:
+        guard.leak()
+        logger.warning("COMMIT got no answer, so %r stays locked until its lease ends", single_guards(guard)[0].key)
