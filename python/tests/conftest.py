@@ -19,6 +19,7 @@ import redis
 pytest.register_assert_rewrite("support")
 
 import redismutex
+from support.postgres import Database, Postgres
 from support.servers import Server, follows, knows, port_of, promoted, server_binary
 from support.tls import Encrypted
 from support.waiting import PATIENT, eventually
@@ -151,3 +152,15 @@ def encrypted(server: Server, tmp_path: Path) -> Iterator[Encrypted]:
     encrypted = Encrypted(server, tmp_path)
     yield encrypted
     encrypted.end()
+
+
+@pytest.fixture(scope="session")
+def postgres() -> Iterator[Postgres]:
+    server = Postgres()
+    yield server
+    server.end()
+
+
+@pytest.fixture
+def database(postgres: Postgres) -> Database:
+    return postgres.create_database()

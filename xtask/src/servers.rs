@@ -38,8 +38,14 @@ fn no_server() -> String {
     format!("no server at all to test against. This installs one: {INSTALL}")
 }
 
-/// Fetches the servers that the gate uses. Fails only if no server at all is available.
+/// Fetches PostgreSQL to where `python/tests/support/postgres.py` looks for it.
+pub(crate) fn fetch_postgres() -> Result {
+    fetch_tools("postgresql", "postgresql==18.6", None).map(drop)
+}
+
+/// Fetches the servers that the gate uses. One version of Redis or Valkey is enough.
 pub(crate) fn command() -> Result {
+    fetch_postgres()?;
     let fetched = [Flavor::VALKEY, Flavor::REDIS_6].map(|flavor| report(&flavor));
     match on_path() {
         Some(binary) => println!("  {:<11} {}  {}", "on PATH", binary.display(), version(&binary)?),
