@@ -11,6 +11,7 @@ from typing import Any, Generic, NoReturn, Optional, TypeVar
 from . import _core, _log
 from ._blocks import enter_block, handle_release_error
 from ._calls import NO_GRANT
+from ._frameworks import early_release
 from ._keys import Key, is_prefixed, mark_key
 from ._runtime.lease_log import lease_log
 from ._settings import OnLost, Seconds, seconds
@@ -19,7 +20,7 @@ from .errors import LockLost, MutexConfigError, MutexError, MutexLockError, Mute
 
 # How often `Lost.wait` checks whether the lock was released.
 _POLL_SECONDS = 0.05
-GUARD_SLOTS = ("_done", "_entered", "_grant", "_is_renewed", "_loss_logged", "_on_lost", "key")
+GUARD_SLOTS = ("_done", "_entered", "_grant", "_is_renewed", "_loss_logged", "_on_lost", "_watch", "key")
 
 _G = TypeVar("_G", bound="Holding")
 
@@ -79,6 +80,7 @@ class Holding:
     _entered: bool
     _on_lost: OnLost
     _is_renewed: bool
+    _watch: Optional[early_release.Watch]
 
     @property
     def value(self) -> str:
@@ -147,6 +149,7 @@ class Holding:
         """Releases the lock in the background, as if the guard were dropped."""
         self._done = True  # type: ignore[misc]  # a slot of the subclasses
         self._grant.give_back()
+        self._watch = None  # type: ignore[misc]  # a slot of the subclasses
 
     def _raise_released(self) -> NoReturn:
         if self._loss_logged:
@@ -219,6 +222,7 @@ class Guard(_core.Block, Holding):
         self._grant: Grant = grant
         self._on_lost = on_lost
         self._done = self._loss_logged = self._entered = self._is_renewed = False
+        self._watch = None
 
     @property
     def lost(self) -> Lost:
@@ -261,6 +265,7 @@ class Guard(_core.Block, Holding):
         quorum, and without scripts. After any other error the lock is lost."""
         with self._downgrading():
             self._grant.downgrade()
+        early_release.exempt(self)
 
     def release(self) -> None:
         """Releases the lock and hands it to the next waiter.
@@ -274,6 +279,9 @@ class Guard(_core.Block, Holding):
             mark_key(error, is_prefixed(self.key))
             _log.lost(self)
             raise
+        finally:
+            if self._watch is not None:
+                early_release.guard_released(self)
 
     def leak(self) -> None:
         """Stops renewal and leaves the key locked until the lease ends. For a lock that outlives
@@ -281,6 +289,7 @@ class Guard(_core.Block, Holding):
         guard.value)`."""
         self._done = True
         self._grant.leak()
+        self._watch = None
 
     def _leave(self, error: Optional[BaseException]) -> None:
         """Called by `__exit__` with the block's exception, if any."""

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Generator
 from typing import Any, Literal, Optional, TypeVar
 
+from ._frameworks import early_release
 from ._lock.base import BaseLock, Token, raise_translated
-from ._settings import Seconds
+from ._runtime.kept_guards import kept_guards
+from ._settings import WHOLE_LOCK, Seconds
 from ._transport.client.blocking import drive
 from ._transport.client.commands import Action
 from .errors import MutexConfigError
@@ -72,10 +75,24 @@ class Lock(BaseLock):
         if isinstance(sleep, bool):
             # `blocking` comes first in `threading.Lock` and in redis-py 3.
             sleep, blocking = None, sleep
-        return _run(self._acquire(sleep, blocking, blocking_timeout, token))
+        is_acquired = _run(self._acquire(sleep, blocking, blocking_timeout, token))
+        if is_acquired and "django.db" in sys.modules:
+            self._watch_transactions()
+        return is_acquired
+
+    def _watch_transactions(self) -> None:
+        options, token = self._mutex._frozen, self._held
+        if options.share == WHOLE_LOCK and not options.min_hold:
+            is_renewed = token in kept_guards
+            self.local.watch = early_release.watch(
+                self.name, lambda: not is_renewed or token in kept_guards, self._timeout()
+            )
 
     def release(self) -> None:
         """Releases the lock of `local.token`. Raises `LockNotOwnedError` if it has been lost."""
+        if "django.db" in sys.modules and (watch := getattr(self.local, "watch", None)):
+            self.local.watch = None
+            watch.released()
         drive(self._release())
 
     def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:

@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
     from .. import aio
+    from .._frameworks.early_release import Watch
     from ..guard import Guard
     from ..mutex import RedisMutex
 
@@ -87,6 +88,8 @@ class LocalState(Protocol):
     token: Any
     #: The first fields of an `OwnGrant`.
     grant: Union[OwnGrant, tuple[bytes, Optional[int], float, float, float], tuple[()]]
+    #: Set only in a Django program.
+    watch: Optional[Watch]
 
 
 @takes(NamedLockOptions)
@@ -364,6 +367,8 @@ class BaseLock:
                 yield partial(self._plain(token).extend, expiry, replace_ttl=True)
         except (LockLost, self._errors().LockNotOwnedError):
             raise self._not_owned(action) from None
+        if expiry >= _MILLISECOND and (watch := getattr(self.local, "watch", None)):
+            watch.extend(expiry)
         return True
 
     def _is_overridden(self, method: str) -> bool:

@@ -63,6 +63,7 @@ class Guard(Holding):
         self._grant: AsyncGrant = grant
         self._on_lost = on_lost
         self._done = self._loss_logged = self._entered = self._is_renewed = False
+        self._watch = None
         self._waiters: set[asyncio.Future[None]] = set()
 
     @property

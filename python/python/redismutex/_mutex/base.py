@@ -7,6 +7,7 @@ import sys
 from typing import TYPE_CHECKING, Any, Optional, SupportsIndex, TypeVar, Union, cast
 
 from .. import _core, _log
+from .._frameworks import early_release
 from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_name, prefixed, warn_if_collection
 from .._redis_py import detection, patches
 from .._runtime.lease_log import lease_log
@@ -22,7 +23,7 @@ from .._settings import (
 )
 from .._types import NativeSettings, ShareOptions
 from ..errors import MutexConfigError, MutexUnavailableError
-from ..guard import Holding
+from ..guard import Guard, Holding
 from . import reentrancy
 from .binding import Binding
 from .typos import warn_if_ignored
@@ -197,17 +198,24 @@ class BaseMutex(Settings):
     def _track(self, guard: G, since: float, renews: bool = False, owner: object = None, keeps: bool = True) -> G:
         """Logs the acquisition that began at `since`, and the later events of a renewed lease.
         `owner`: who may re-enter the lock, if not the running thread or task. `keeps`: whether
-        `min_hold` applies."""
+        `min_hold` and the warning about an early release apply."""
         _log.acquired(guard, since)
         if self._frozen.renew or renews:
             guard._is_renewed = True
             lease_log().add(guard)
+        if "django.db" in sys.modules and keeps and self._is_watched(guard):
+            guard._watch = early_release.watch(guard.key, guard._grant.is_valid)
         if self._frozen.reentrant:
             reentrancy.register(self, guard, owner)
         if keeps and self._frozen.min_hold:
             # Counted from here, because the grant may have waited for the GIL or the event loop.
             guard._grant.keep_for(self._frozen.min_hold)
         return guard
+
+    def _is_watched(self, guard: Holding) -> bool:
+        """Rates and shares protect no rows, and a `Lock` has its own watch, which outlives the guard."""
+        options = self._frozen
+        return isinstance(guard, Guard) and not (options.is_lock or options.min_hold or _core.share_of(guard.value))
 
     def _display_key(self, key: KeyLike, name: Name) -> Key:
         """The value of `mutex.key`: the key as given, or the name in Redis if there is a prefix."""

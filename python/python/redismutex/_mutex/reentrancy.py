@@ -40,6 +40,7 @@ class ReentrantLock:
         self.client = client
         self.grant: Any = guard._grant
         self.is_renewed = guard._is_renewed
+        self.watch = guard._watch
         self.process = os.getpid()
         # Weak references, so that a dropped guard no longer counts.
         self.acquisitions: dict[weakref.ref[CountedGrant], None] = {}
@@ -189,7 +190,7 @@ def reenter(
             _check_nested(key, lock.grant, share)
             grant = _count(lock, key, kind is Guard)
         guard = kind(key, grant, mutex._frozen.on_lost)
-        guard._is_renewed = lock.is_renewed
+        guard._is_renewed, guard._watch = lock.is_renewed, lock.watch
         return wrap(guard)
     except BaseException:
         # The traceback would keep the acquisition, or the whole lock, alive.

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Callable, Generic, NoReturn, Optional, Ty
 
 from .. import _core, _log
 from .._blocks import enter_block, handle_release_error, refusal, self_wait_error
+from .._frameworks import early_release
 from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_list, key_name, mark_key
 from .._settings import WHOLE_LOCK, OnLost, Seconds
 from .._types import NativeSettings, ShareOptions
@@ -151,6 +152,8 @@ class ReleaseBatch(Generic[G]):
     def report(self, errors: list[Optional[MutexError]], failures: list[MutexUnlockError]) -> None:
         """Adds the `errors` of lost or released locks to `failures`, and raises any other."""
         for (guard, grant), error in zip(self._grants.items(), errors):
+            if guard._watch is not None:
+                early_release.guard_released(guard)
             if hasattr(grant, "unmeasured"):
                 grant.end(is_lost=isinstance(error, LockLost))
             if isinstance(error, LockLost):
@@ -215,8 +218,7 @@ class MultiHolding(Generic[G]):
         """Releases the locks that are still held, in the background."""
         self._done = True
         for guard in self._guards:
-            guard._done = True
-            guard._grant.give_back()
+            guard._give_back()
 
     @contextmanager
     def _releasing(self) -> Iterator[list[MutexUnlockError]]:
