@@ -64,7 +64,14 @@ try:
 except MutexConfigError as error:
     print(error)
 """
-    assert "LocMemCache" in project.script(script)
+    assert re.search("LocMemCache.*LOCK_SERVER", project.script(script))
+
+
+def test_command_locks_on_the_lock_server(project, conn, key):
+    words = ("with_redismutex", "--using", "dummy", "-n", "--quiet-busy", key, "job", "0")
+    with RedisMutex(conn, **PATIENT).acquire(f"app:1:{key}"):
+        assert project.run(*words) == (0, "", "")
+    assert project.run(*words) == (0, "works\n", "")
 
 
 def test_command_runs_once_at_a_time(project: Project, conn: redis.StrictRedis, key: str) -> None:
@@ -219,16 +226,22 @@ with cache_lock("report", using="locks"):
 def test_no_password_on_the_error_page(own_server, tmp_path):
     server = own_server("--requirepass", "another")
     script = """
-import os, sys
+import asyncio, os, sys
 from django.conf import settings
 from django.views.debug import ExceptionReporter
 from redismutex import with_redismutex
-from redismutex.django import cache_client, cache_lock, with_cache_lock
+from redismutex.django import acache_lock, cache_client, cache_lock, cache_single_flight, with_cache_lock
 
 settings.DEBUG, settings.SECRET_KEY = True, "test"
 calls = [lambda: cache_lock("key"), lambda: cache_lock("key", transport="client")]
+calls += [lambda: cache_lock("key", using="dummy", atomic=True), lambda: asyncio.run(view())]
+
+async def view():
+    await acache_lock("key", using="dummy")
+
 for decorator in (
     with_cache_lock("key"),
+    cache_single_flight("key", using="dummy"),
     with_cache_lock("key", using="other", transport="client"),
     with_redismutex(cache_client(), "key"),
     with_redismutex(os.environ["TEST_URL"], "key"),

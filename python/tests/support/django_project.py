@@ -28,6 +28,7 @@ settings.configure(
             OPTIONS={"CLIENT_CLASS": "django_redis.client.ShardClient"},
         ),
         "memory": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
+        "dummy": cache("django.core.cache.backends.dummy.DummyCache", LOCK_SERVER=os.environ["TEST_URL"]),
     },
 )
 if __name__ == "__main__":

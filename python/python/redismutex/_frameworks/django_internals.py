@@ -83,3 +83,9 @@ def has_ended_cleanly(db: Any, connection: object) -> bool:
     """Whether the database has confirmed the end of the transaction on `connection`. Otherwise
     Django has replaced that connection, or could not turn its autocommit on again."""
     return bool(_read(db, "autocommit")) and driver_connection(db) is connection
+
+
+def has_failed_to_end(db: Any) -> bool:
+    """While Django drops its commit callbacks: whether COMMIT or ROLLBACK got no answer. After a
+    rollback that succeeds, Django clears `errors_occurred` first."""
+    return bool(_read(db, "errors_occurred")) and not in_transaction(db)

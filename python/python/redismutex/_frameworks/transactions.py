@@ -31,7 +31,9 @@ def refuse_settings(user: str, min_hold: object, on_lost: object) -> None:
     """Raises if the settings contradict a lock that ends with its transaction. `user` names the
     caller in the error."""
     if min_hold:
-        raise MutexConfigError(f"{user} ends the lock with the transaction, but min_hold would keep it: leave that out")
+        raise MutexConfigError(
+            f"{user} ends the lock with the transaction, but min_hold would keep it: leave that out"
+        )
     if on_lost == "log":
         raise MutexConfigError(f"{user} rolls back after a loss, but on_lost='log' would hide it: leave that out")
 
@@ -43,16 +45,20 @@ def refuse_self_wait(guard: Any) -> None:
 
 def confirm(guard: Any, mutex: Any, wait: Wait = no_wait) -> None:
     """Raises `LockLost` unless the lock is still held. Call it directly before the commit."""
-    guards = single_guards(guard)
     # The local clock cannot see that a key was deleted. In an outage, it decides alone.
     with suppress(MutexUnavailableError):
-        for each in guards if guard.is_valid() else ():
+        for each in single_guards(guard) if guard.is_valid() else ():
             holder = wait(mutex.holder(each.key))
             if holder is None or all(one.value != each.value for one in (holder, *holder.holders)):
                 # Only `extend` can tell a loss from a restart. It does not come first, because in
                 # an outage it retries until the lease has ended.
                 wait(each.extend(max(seconds("expiry", mutex.expiry), each.remaining())))
-    for each in guards:
+    confirm_lease(guard)
+
+
+def confirm_lease(guard: Any) -> None:
+    """Raises `LockLost` if a lease has ended by the local clock."""
+    for each in single_guards(guard):
         if not each.is_valid():
             raise LockLost(f"{each.key!r} is no longer held, so its work is not committed", each.key)
 

@@ -11,26 +11,63 @@ command under a lock.
 
 from __future__ import annotations
 
+import asyncio
+import json
 from collections.abc import Iterable
+from contextlib import AbstractContextManager
 from functools import cache
-from typing import Any, Callable, Optional, Union
+from typing import Any, Callable, Literal, NoReturn, Optional, Union, overload
 
 from django.core.cache import caches
 from django.utils.functional import SimpleLazyObject
 
+from .. import aio
 from .._frameworks.common import connect, without_frames
-from .._keys import KeyLike, warn_if_collection
+from .._frameworks.transactions import release
+from .._keys import KeyLike, key_name, warn_if_collection
 from .._log import logger
+from .._mutex.aio_guard import Acquisition
+from .._mutex.flight import Ttl
 from .._settings import switch
-from ..decorators import _Busy, with_redismutex
+from ..decorators import Serializer, _Busy, single_flight, with_redismutex
 from ..errors import MutexConfigError, MutexError
 from ..guard import Guard
 from ..mutex import RedisMutex
+from ._atomic import NOT_ASYNC, AtomicBlock, parse_atomic
 
-__all__ = ["cache_client", "cache_lock", "with_cache_lock"]
+__all__ = ["acache_lock", "cache_client", "cache_lock", "cache_single_flight", "with_cache_lock"]
 
 
-def cache_lock(key: KeyLike, *, using: str = "default", version: Optional[int] = None, **settings: Any) -> Guard:
+@overload
+def cache_lock(
+    key: KeyLike,
+    *,
+    using: str = "default",
+    version: Optional[int] = None,
+    atomic: Literal[False] = False,
+    **settings: Any,
+) -> Guard: ...
+
+
+@overload
+def cache_lock(
+    key: KeyLike,
+    *,
+    using: str = "default",
+    version: Optional[int] = None,
+    atomic: Union[bool, str],
+    **settings: Any,
+) -> AbstractContextManager[Guard, None]: ...
+
+
+def cache_lock(
+    key: KeyLike,
+    *,
+    using: str = "default",
+    version: Optional[int] = None,
+    atomic: Union[bool, str] = False,
+    **settings: Any,
+) -> AbstractContextManager[Guard]:
     """Acquires a lock on the server of a cache: `with cache_lock(key):`.
 
     The lock excludes django-redis's `cache.lock(key)`. To decorate a function, use
@@ -40,16 +77,65 @@ def cache_lock(key: KeyLike, *, using: str = "default", version: Optional[int] =
         key: The name of the lock. The cache adds its key prefix and version.
         using: The name of the cache in Django's `CACHES`. The default is `"default"`.
         version: The cache version that becomes part of the key. The default is that of the cache.
+        atomic: `True`, or the alias of a database, runs the `with` block in `transaction.atomic`
+            and keeps the lock until the outermost transaction ends. If the lock is lost in the
+            block, the block is rolled back and raises `LockLost`. `renew` and `reentrant` are then
+            on by default. With the default, `False`, the call returns a `Guard`.
         **settings: Any setting of `RedisMutex.__init__`.
     """
     # Django's error page leaves out this frame: the repr of a client may show its password.
     __traceback_hide__ = True
+    alias, settings = parse_atomic(atomic, settings)
     client, (name,) = _CacheLockLocator(using, version)._locate_locks([key])
     mutex: RedisMutex = connect(RedisMutex, client, settings)
     try:
-        return mutex.acquire(name)
+        if alias is not None:
+            return AtomicBlock(mutex.acquire(name), mutex, alias)
+        if asyncio._get_running_loop() is None:
+            return mutex.acquire(name)
+        guard = mutex.acquire(name)
+        guard.__class__ = _GuardInEventLoop
+        return guard
     except MutexError as error:
         raise without_frames(error) from error.__cause__
+
+
+class _GuardInEventLoop(Guard):
+    """Explains `async with cache_lock(key)`, for which Python's own error names no remedy."""
+
+    __slots__ = ()
+
+    def __aenter__(self, *_: object) -> NoReturn:
+        release(self, is_committed=False)
+        raise TypeError("cache_lock blocks the event loop: write `async with acache_lock(key):`")
+
+    __aexit__ = __aenter__
+
+
+def acache_lock(
+    key: KeyLike, *, using: str = "default", version: Optional[int] = None, **settings: Any
+) -> Acquisition[aio.Guard]:
+    """Acquires the lock of `cache_lock(key)` in async code: `async with acache_lock(key):`.
+
+    Args:
+        key: The name of the lock. The cache adds its key prefix and version.
+        using: The name of the cache in Django's `CACHES`. The default is `"default"`.
+        version: The cache version that becomes part of the key. The default is that of the cache.
+        **settings: Any setting of `RedisMutex.__init__`.
+    """
+    __traceback_hide__ = True
+    if settings.pop("atomic", False):
+        raise TypeError(NOT_ASYNC)
+    client, (name,) = _CacheLockLocator(using, version)._locate_locks([key])
+    mutex: aio.RedisMutex = connect(aio.RedisMutex, client, settings)
+
+    async def acquire() -> aio.Guard:
+        try:
+            return await mutex.acquire(name)
+        except MutexError as error:
+            raise without_frames(error) from error.__cause__
+
+    return Acquisition(acquire())
 
 
 class with_cache_lock(with_redismutex[_Busy]):
@@ -63,8 +149,13 @@ class with_cache_lock(with_redismutex[_Busy]):
         on_busy: What a call does if it does not get the lock, as in `with_redismutex`. The default
             is `"raise"`.
         keys: Several locks instead of `key`, as in `with_redismutex`.
+        atomic: `True`, or the alias of a database, runs the function in a transaction, as in
+            `cache_lock`. The default is `False`, which an `async def` must keep.
         **settings: Any setting of `RedisMutex.__init__`, except `on_unavailable`.
     """
+
+    # A decorator that an earlier release has pickled lacks this attribute.
+    _database_alias: Optional[str] = None
 
     def __init__(
         self,
@@ -74,16 +165,61 @@ class with_cache_lock(with_redismutex[_Busy]):
         version: Optional[int] = None,
         on_busy: _Busy = "raise",  # type: ignore[assignment]
         keys: Union[Iterable[KeyLike], Callable[..., Iterable[KeyLike]], None] = None,
+        atomic: Union[bool, str] = False,
         **settings: Any,
     ) -> None:
+        self._database_alias, settings = parse_atomic(atomic, settings)
         super().__init__(_CacheLockLocator(using, version), key, on_busy=on_busy, keys=keys, **settings)
+
+    def _acquire(self, mutex: Any, key: Any, **options: Any) -> Any:
+        if self._database_alias is None:
+            return super()._acquire(mutex, key, **options)
+        return AtomicBlock(super()._acquire(mutex, key, **options), mutex, self._database_alias)
+
+    def _around_coroutine(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        if self._database_alias is not None:
+            raise TypeError(NOT_ASYNC)
+        return super()._around_coroutine(function)
+
+
+class cache_single_flight(single_flight):
+    """`single_flight` on the server of a cache. The cache makes the key for each call and for
+    `invalidate`, so a `KEY_FUNCTION` that adds the tenant keeps the tenants' results apart.
+
+    Args:
+        key: The name of the result, or a function of the decorated function's arguments that
+            returns it. It gets the suffix `:single-flight`.
+        using: The name of the cache in Django's `CACHES`. The default is `"default"`.
+        version: The cache version that becomes part of the key. The default is that of the cache.
+        ttl: For how many seconds later calls get the stored result, as in `single_flight`. The
+            default is 5.
+        serializer: Converts the result, as in `single_flight`. The default is the module `json`.
+        **settings: The other settings of `single_flight`.
+    """
+
+    def __init__(
+        self,
+        key: Union[KeyLike, Callable[..., KeyLike], None] = None,
+        *,
+        using: str = "default",
+        version: Optional[int] = None,
+        ttl: Ttl = 5,
+        serializer: Serializer = json,
+        **settings: Any,
+    ) -> None:
+        super().__init__(_CacheLockLocator(using, version), key, ttl=ttl, serializer=serializer, **settings)
+
+    def _keys_for(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> list[KeyLike]:
+        # A cached value under the same key would look like a held lock.
+        return [f"{key_name(key)!s}:single-flight" for key in super()._keys_for(args, kwargs)]
 
 
 def cache_client(using: str = "default", *, raw_keys: bool = False) -> Any:
     """A lazy proxy of a cache's client, for `RedisMutex` and `with_redismutex`.
 
     Its keys lack the cache's prefix and version, so its locks do not exclude those of `cache_lock`.
-    A warning says so once.
+    A warning says so once. If the cache has a `LOCK_SERVER`, the proxy stands for that. With a URL
+    there, it serves only for locks.
 
     Args:
         using: The name of the cache in Django's `CACHES`. The default is `"default"`.
@@ -121,7 +257,8 @@ class _LazyClient(SimpleLazyObject):  # type: ignore[misc]
             client = _client(using)
             if not raw_keys and caches[using].make_key("key") != "key":
                 _warn_of_raw_keys(using)
-            return client
+            # The extension takes no proxy of a string, and a list of one URL means the same.
+            return [client] if isinstance(client, str) else client
 
         super().__init__(resolve)
         # A plain assignment would be forwarded to the client.
@@ -135,20 +272,28 @@ class _LazyClient(SimpleLazyObject):  # type: ignore[misc]
 @cache
 def _warn_of_raw_keys(using: str) -> None:
     logger.warning(
-        "a lock on 'report' through cache_client(%r) does not exclude cache_lock('report'), whose key is %r: "
-        "use with_cache_lock or cache_lock, or pass raw_keys=True if they are meant to differ",
+        "a lock on 'report' through cache_client(%r) does not exclude cache_lock('report'), whose key is %r, and "
+        "all tenants of the cache share such locks and the results of single_flight: use with_cache_lock, "
+        "cache_lock or cache_single_flight, or pass raw_keys=True if they are meant to differ",
         using,
         caches[using].make_key("report"),
     )
 
 
+def _lock_server(using: str) -> Any:
+    """The URL or client in the cache's `LOCK_SERVER`, or `None`."""
+    return caches.settings.get(using, {}).get("LOCK_SERVER")
+
+
 def _is_sharded(using: str) -> bool:
-    """Whether the cache has the `ShardClient` of django-redis or django-valkey."""
-    return hasattr(getattr(caches[using], "client", None), "get_server_name")
+    """Whether the locks go through the `ShardClient` of django-redis or django-valkey."""
+    return _lock_server(using) is None and hasattr(getattr(caches[using], "client", None), "get_server_name")
 
 
 def _client(using: str) -> Any:
     backend = caches[using]
+    if (server := _lock_server(using)) is not None:
+        return server
     if _is_sharded(using):
         raise MutexConfigError(
             f"the cache {using!r} is sharded and has no single client: use cache_lock or with_cache_lock"
@@ -160,5 +305,6 @@ def _client(using: str) -> Any:
         if callable(get_client):
             return get_client(write=True)
     raise MutexConfigError(
-        f"the cache {using!r} is a {type(backend).__name__}: a lock for several processes needs Redis or Valkey"
+        f"the cache {using!r} is a {type(backend).__name__}: a lock for several processes needs Redis or Valkey, "
+        "so name another cache, or add a 'LOCK_SERVER' with a server's URL to this entry of CACHES"
     )

@@ -1,0 +1,174 @@
+"""`atomic=`: a block that is a transaction, and whose lock ends with the outermost transaction.
+
+The block *owns* the transaction if none is open, and otherwise *joins* the open one.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import cache, partial
+from types import TracebackType
+from typing import Any, NoReturn, Optional
+
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
+
+from .. import _core
+from .._frameworks import django_internals, early_release
+from .._frameworks.transactions import (
+    confirm,
+    confirm_lease,
+    let_expire,
+    refuse_self_wait,
+    refuse_settings,
+    release,
+)
+from .._log import logger
+from .._warn import warn_caller
+from ..errors import MutexConfigError
+from ..mutex import RedisMutex
+
+NOT_ASYNC = "Django has no async transactions: use atomic= in a plain function, and call that through sync_to_async"
+
+
+def parse_atomic(atomic: object, settings: dict[str, Any]) -> tuple[Optional[str], dict[str, Any]]:
+    """The alias of the database that `atomic` names, if any, and the settings of the mutex."""
+    if atomic is False:
+        return None, settings
+    alias = DEFAULT_DB_ALIAS if atomic is True else atomic
+    if not isinstance(alias, str):
+        raise TypeError(f"atomic is True, False or the alias of a database in DATABASES, not {atomic!r}")
+    refuse_settings("atomic=", settings.get("min_hold"), settings.get("on_lost"))
+    return alias, {"renew": True, "reentrant": True, **settings}
+
+
+class AtomicBlock:
+    """The context manager of an acquired lock, for one `with` block."""
+
+    def __init__(self, guard: Any, mutex: RedisMutex, alias: str) -> None:
+        early_release.exempt(guard)
+        self._guard = guard
+        self._block = _locked_transaction(guard, mutex, alias)
+        self._unentered = _core.Finalizer(partial(_warn_of_missing_with, guard))
+
+    def __enter__(self) -> Any:
+        self._unentered.cancel()
+        self._guard._enter()
+        return self._block.__enter__()
+
+    def __exit__(
+        self, kind: Optional[type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]
+    ) -> None:
+        self._block.__exit__(kind, error, trace)
+
+    def __aenter__(self, *_: object) -> NoReturn:
+        self._unentered.cancel()
+        release(self._guard, is_committed=False)
+        raise TypeError(NOT_ASYNC)
+
+    __aexit__ = __aenter__
+
+
+def _warn_of_missing_with(guard: Any) -> None:
+    guard._give_back()
+    warn_caller("without a with block, atomic= holds no lock: write `with cache_lock(key, atomic=True):`")
+
+
+@contextmanager
+def _locked_transaction(guard: Any, mutex: RedisMutex, alias: str) -> Iterator[Any]:
+    is_handed_over = False
+    try:
+        if alias not in connections:
+            raise MutexConfigError(
+                f"atomic={alias!r} is not in DATABASES: pass True, or one of {list(connections)}"
+            )
+        db = connections[alias]
+        if django_internals.is_committed_by_hand(db):
+            raise MutexConfigError(
+                f"atomic= cannot follow manual commits, and autocommit is off for {alias!r}: turn it on, "
+                "or commit inside a lock without atomic="
+            )
+        refuse_self_wait(guard)
+        if not django_internals.in_transaction(db):
+            yield from _own(db, guard, mutex)
+            return
+        # A `TestCase` never commits, so there the lock ends with its block.
+        joins = not django_internals.in_test_case(db)
+        if joins and django_internals.is_repeatable_read(db):
+            _warn_of_snapshot(alias)
+        with transaction.atomic(alias):
+            yield guard
+            if not django_internals.needs_rollback(db):
+                confirm(guard, mutex)
+                if joins:
+                    # An earlier callback could raise, or wait for this lock.
+                    django_internals.on_commit_first(db, _JoinedLock(db, guard, mutex))
+                    is_handed_over = True
+    finally:
+        if not is_handed_over:
+            release(guard, is_committed=False)
+
+
+def _own(db: Any, guard: Any, mutex: RedisMutex) -> Iterator[Any]:
+    """Yields `guard` in a new transaction, which commits only if all its locks are still held."""
+    committing = None
+    try:
+        with transaction.atomic(db.alias):
+            db.on_commit(partial(release, guard, is_committed=True))
+            yield guard
+            if not django_internals.needs_rollback(db):
+                locks = dict([(guard, mutex), *_joined_locks(db)])
+                for lock in locks.items():
+                    confirm(*lock)
+                # In an outage, the first lease can end while the later locks are checked.
+                for each in locks:
+                    confirm_lease(each)
+                committing = django_internals.driver_connection(db)
+    except BaseException:
+        if committing is not None:
+            for each in locks:
+                if django_internals.has_ended_cleanly(db, committing):
+                    release(each, is_committed=False)
+                else:
+                    let_expire(each)
+        raise
+
+
+class _JoinedLock:
+    """A commit callback that releases a lock. Django has no callback for a rollback, but it drops
+    this object then. So nothing but Django's list may refer to it."""
+
+    def __init__(self, db: Any, guard: Any, mutex: RedisMutex) -> None:
+        self.guard, self.mutex = guard, mutex
+        # The collector cannot see through a `Finalizer`, so a strong reference would keep `db`.
+        self._dropped = _core.Finalizer(partial(_end_without_commit, weakref.ref(db), guard))
+
+    def __call__(self) -> None:
+        release(self.guard, is_committed=True)
+        self._dropped.cancel()
+
+
+def _joined_locks(db: Any) -> list[tuple[Any, RedisMutex]]:
+    """Leaves out the ended locks, which Django still lists after an interrupted COMMIT."""
+    callbacks = django_internals.commit_callbacks(db)
+    return [
+        (each.guard, each.mutex) for each in callbacks if isinstance(each, _JoinedLock) and not each.guard._done
+    ]
+
+
+def _end_without_commit(reference: weakref.ref[Any], guard: Any) -> None:
+    db = reference()
+    if db is not None and django_internals.has_failed_to_end(db):
+        let_expire(guard)
+    elif not guard._done:
+        guard._give_back()
+
+
+@cache
+def _warn_of_snapshot(alias: str) -> None:
+    logger.warning(
+        "a lock has joined a transaction of the database %r under REPEATABLE READ, which may not see the last "
+        "holder's writes: take the lock before the transaction begins",
+        alias,
+    )
