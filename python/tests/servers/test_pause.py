@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import pickle
-import re
 import subprocess
 import sys
 from typing import Any
@@ -14,7 +13,7 @@ import pytest
 import redis
 
 from redismutex import MutexPausedError, aio, with_redismutex
-from support.host import ROOT
+from support.documents import example
 from support.locks import pause
 from support.waiting import LONG_LEASE, PATIENCE, PATIENT, eventually
 
@@ -82,11 +81,7 @@ def test_celery_retries_when_the_pause_ends(own_server: Any) -> None:
 
 
 def recipe(framework: str) -> str:
-    blocks = re.findall(
-        r"^```python\n(.*?)^```", (ROOT / "docs/integrations/web.md").read_text(), re.MULTILINE | re.DOTALL
-    )
-    (text,) = [block for block in blocks if f"from {framework}" in block]
-    return text
+    return example("integrations/web.md", framework)
 
 
 DJANGO_SITE = """
@@ -107,7 +102,7 @@ def test_django_recipe_answers_503(own_server: Any) -> None:
     """In a process of its own, because Django's settings are global."""
     server = own_server()
     pause(server)
-    command = [sys.executable, "-c", recipe("django") + DJANGO_SITE, server.url]
+    command = [sys.executable, "-c", recipe("Django") + DJANGO_SITE, server.url]
     status, seconds = map(int, subprocess.check_output(command, timeout=PATIENCE).split())
     assert status == 503 and 1 < seconds <= 60
 
@@ -126,7 +121,7 @@ def flask_post(names: dict[str, Any]) -> Any:
     return names["app"].test_client().post("/users/7/export")
 
 
-@pytest.mark.parametrize(("framework", "post"), [("fastapi", fastapi_post), ("flask", flask_post)])
+@pytest.mark.parametrize(("framework", "post"), [("FastAPI", fastapi_post), ("Flask", flask_post)])
 def test_web_recipe_answers_503(own_server: Any, framework: str, post: Any) -> None:
     server = own_server()
     text = recipe(framework)

@@ -1,0 +1,213 @@
+"""Locks that last until the transaction of a SQLAlchemy session ends.
+
+    with Session.begin() as session:
+        transaction_lock(session, mutex, f"order:{pk}")
+        session.get(Order, pk).pay()
+
+The guide is docs/integrations/sqlalchemy.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine
+from functools import cache
+from typing import TYPE_CHECKING, Any, Optional, TypedDict, Union, overload
+from weakref import WeakKeyDictionary, WeakSet
+
+from sqlalchemy import event
+from sqlalchemy.engine import Connection, Engine, ExceptionContext
+from sqlalchemy.exc import DBAPIError
+from sqlalchemy.orm import Session, SessionTransaction, scoped_session
+from sqlalchemy.util import await_only
+
+from . import aio
+from ._frameworks import transactions
+from ._keys import KeyLike
+from ._log import logger
+from ._settings import MUTEX_DEFAULT, Seconds
+from .guard import Guard
+from .mutex import RedisMutex
+
+if TYPE_CHECKING:
+    # `sqlalchemy.ext.asyncio` needs greenlet, which a blocking program may lack.
+    from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session
+    from typing_extensions import Unpack
+
+__all__ = ["transaction_lock"]
+
+_Mutex = Union[RedisMutex, aio.RedisMutex]
+_Guard = Union[Guard, aio.Guard]
+
+
+class _AcquireOptions(TypedDict, total=False):
+    block_time: Optional[Seconds]
+    expiry: Seconds
+    blocking: bool
+    limit: Optional[int]
+    permits: int
+    shared: bool
+
+
+@overload
+def transaction_lock(
+    session: Union[Session, scoped_session[Any]],
+    mutex: RedisMutex,
+    key: KeyLike,
+    **options: Unpack[_AcquireOptions],
+) -> Guard: ...
+@overload
+def transaction_lock(
+    session: Union[AsyncSession, async_scoped_session[Any]],
+    mutex: aio.RedisMutex,
+    key: KeyLike,
+    **options: Unpack[_AcquireOptions],
+) -> Coroutine[Any, Any, aio.Guard]: ...
+def transaction_lock(session: Any, mutex: _Mutex, key: KeyLike, **options: Unpack[_AcquireOptions]) -> Any:
+    """Acquires a lock and holds it until the session commits, rolls back or closes. Await the call
+    for an `AsyncSession`. If the lock is lost, the commit raises `LockLost` and commits nothing.
+
+    Args:
+        session: A `Session`, an `AsyncSession`, or a scoped session of either kind. If it has no
+            transaction, one begins.
+        mutex: A `RedisMutex`, or for an `AsyncSession` an `aio.RedisMutex`.
+        key: The name of the lock. A transaction may ask for the same lock again.
+        **options: The options of `RedisMutex.acquire`.
+
+    Returns:
+        The guard, for its `fence` and `lost`. The session releases it, so do not use it in `with`.
+
+    Raises:
+        MutexLockError: The lock is busy, as in `acquire`.
+        MutexConfigError: The mutex has `min_hold` or `on_lost="log"`.
+    """
+    if hasattr(session, "session_factory") and callable(session):
+        session = session()
+    if not isinstance(getattr(session, "sync_session", session), Session):
+        raise TypeError(
+            f"transaction_lock needs a Session, an AsyncSession or a scoped one, not this {type(session).__name__}"
+        )
+    is_async = not isinstance(session, Session)
+    if not isinstance(mutex, aio.RedisMutex if is_async else RedisMutex):
+        raise TypeError("a Session needs a redismutex.RedisMutex, and an AsyncSession a redismutex.aio.RedisMutex")
+    transactions.refuse_settings("transaction_lock", mutex._frozen.min_hold, mutex._frozen.on_lost)
+    return session.run_sync(_acquire, mutex, key, options) if is_async else _acquire(session, mutex, key, options)
+
+
+class _State:
+    """The locks and connections of an outermost transaction. It must not refer to the session, so
+    that the garbage collector can free the locks of an abandoned one."""
+
+    def __init__(self) -> None:
+        self.locks: dict[object, tuple[_Guard, _Mutex]] = {}
+        self.connections: WeakSet[Connection] = WeakSet()
+        self.is_confirmed = False
+
+    def release(self, is_committed: bool) -> None:
+        locks, self.locks = self.locks, {}
+        if self.is_confirmed and not is_committed and any(one in _unanswered for one in self.connections):
+            for guard, _ in locks.values():
+                transactions.let_expire(guard)
+            return
+        try:
+            while locks:
+                guard, mutex = locks.popitem()[1]
+                transactions.release(guard, is_committed, _wait_of(mutex))
+        finally:
+            # A cancellation or a signal has interrupted the loop if any are left.
+            for guard, _ in locks.values():
+                guard._give_back()
+
+
+_states: WeakKeyDictionary[SessionTransaction, _State] = WeakKeyDictionary()
+# The connections on which the database may have left a COMMIT unanswered.
+_unanswered: WeakSet[Connection] = WeakSet()
+
+
+def _state_of(session: Session) -> _State:
+    # `begin` takes no connection. Without a transaction, `close` would fire no event.
+    return _states.setdefault(session.get_transaction() or session.begin(), _State())
+
+
+def _wait_of(mutex: _Mutex) -> transactions.Wait:
+    return await_only if isinstance(mutex, aio.RedisMutex) else transactions.no_wait
+
+
+def _acquire(session: Session, mutex: _Mutex, key: KeyLike, options: _AcquireOptions) -> _Guard:
+    share = mutex._call_share(
+        options.get("limit", MUTEX_DEFAULT),
+        options.get("permits", MUTEX_DEFAULT),
+        options.get("shared", MUTEX_DEFAULT),
+    )
+    identity = mutex._lock_id(mutex._prefixed_name(key)), share
+    state = _state_of(session)
+    if identity not in state.locks:
+        if any(map(_is_repeatable_read, state.connections)):
+            _warn_of_snapshot()
+        if _confirm not in session.dispatch.before_commit:
+            # A listener of the session runs after those of its class, which may still write.
+            event.listen(session, "before_commit", _confirm)
+        guard = _wait_of(mutex)(mutex.acquire(key, **options))
+        state.locks[identity] = guard, mutex
+        transactions.refuse_self_wait(guard)
+    return state.locks[identity][0]
+
+
+def _is_repeatable_read(connection: Connection) -> bool:
+    level = connection.get_execution_options().get("isolation_level", connection.default_isolation_level)
+    return str(level).upper().startswith("REPEATABLE")
+
+
+@cache
+def _warn_of_snapshot() -> None:
+    logger.warning(
+        "a transaction under REPEATABLE READ took a lock after its first query, so it may not see what the last "
+        "holder wrote: call transaction_lock first"
+    )
+
+
+def _confirm(session: Session) -> None:
+    """Runs for savepoints too, because the outermost transaction may commit while one is open.
+
+    The connection's `commit` event comes later, but an exception there leaves the transaction
+    open, and the pool's next user commits it."""
+    state = _state_of(session)
+    if state.locks:
+        # SQLAlchemy flushes only after this event, and a flush can wait long for a row.
+        session.flush()
+        for guard, mutex in state.locks.values():
+            transactions.confirm(guard, mutex, _wait_of(mutex))
+        state.is_confirmed = True
+
+
+@event.listens_for(Session, "after_begin")
+def _note_connection(session: Session, transaction: SessionTransaction, connection: Connection) -> None:
+    """Listens to all sessions, because a session may connect before it takes a lock."""
+    if transaction.parent is None:
+        _unanswered.discard(connection)
+        _states.setdefault(transaction, _State()).connections.add(connection)
+
+
+@event.listens_for(Engine, "handle_error")
+def _note_unanswered(context: ExceptionContext) -> None:
+    is_refusal = isinstance(context.sqlalchemy_exception, DBAPIError) and not context.is_disconnect
+    # Only a two-phase commit has a statement.
+    may_be_commit = context.statement is None or context.statement.startswith(("COMMIT", "XA COMMIT"))
+    if may_be_commit and not is_refusal and context.connection is not None:
+        _unanswered.add(context.connection)
+
+
+# This listener goes first, because one of the program's could raise, or wait for the lock.
+@event.listens_for(Session, "after_commit", insert=True)
+def _release_after_commit(session: Session) -> None:
+    if not session.in_nested_transaction():
+        _release(session.get_transaction(), is_committed=True)
+
+
+@event.listens_for(Session, "after_transaction_end", insert=True)
+def _release_at_end(session: Session, transaction: SessionTransaction) -> None:
+    _release(transaction, is_committed=False)
+
+
+def _release(transaction: Optional[SessionTransaction], is_committed: bool) -> None:
+    if transaction is not None and (state := _states.pop(transaction, None)):
+        state.release(is_committed)

@@ -1,0 +1,370 @@
+"""`transaction_lock` on PostgreSQL. The tests keep their guards and turn the garbage collector off,
+so that only the session can have released a lock."""
+
+import asyncio
+import contextlib
+import gc
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from sqlalchemy import create_engine, event, select, text
+from sqlalchemy.exc import DBAPIError, IntegrityError, InvalidRequestError
+from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker, create_async_engine
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+
+from redismutex import (
+    BlockTimeExceedError,
+    LockLost,
+    MutexConfigError,
+    MutexLockError,
+    RedisMutex,
+    aio,
+    single_flight,
+)
+from redismutex.sqlalchemy import _warn_of_snapshot, transaction_lock
+from support.accounts import Account, balance, create_account, engine_url
+from support.documents import example
+from support.processes import run_script
+from support.relay import Relay
+from support.waiting import PATIENCE, PATIENT, done, eventually, eventually_async
+
+INCREMENT = text("UPDATE account SET balance = balance + 1")
+WAITING = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
+async_only = pytest.mark.parametrize("kind", ["asyncpg", "psycopg"])
+blocking_only = pytest.mark.parametrize("kind", ["blocking"])
+
+
+@pytest.fixture(scope="module")
+def database(postgres):
+    return postgres.create_database()
+
+
+@pytest.fixture(autouse=True)
+def account(database):
+    create_account(database)
+    gc.disable()
+    yield
+    gc.enable()
+    database.execute("DROP TABLE account")
+
+
+@pytest.fixture(params=["blocking", "asyncpg"])
+def kind(request):
+    return request.param
+
+
+@pytest.fixture
+def mutex(kind, server):
+    return (RedisMutex if kind == "blocking" else aio.RedisMutex)(server.url, renew=True, **PATIENT)
+
+
+@contextlib.asynccontextmanager
+async def open_session(kind, database, **options):
+    if kind == "blocking":
+        session = Session(create_engine(engine_url(database), **options))
+    else:
+        session = AsyncSession(create_async_engine(engine_url(database, kind), **options))
+    try:
+        yield session
+    finally:
+        await done(session.close())
+        await done(session.bind.dispose())
+
+
+@pytest.fixture
+async def session(kind, database):
+    async with open_session(kind, database) as session:
+        yield session
+
+
+async def deposit(session, mutex, key):
+    guard = await done(transaction_lock(session, mutex, key))
+    await done(session.execute(INCREMENT))
+    return guard
+
+
+@contextlib.contextmanager
+def stalled_commit(database):
+    """A deposit's COMMIT waits in this block, to learn whether its balance is unique."""
+    with database.connect(autocommit=False) as rival:
+        rival.execute("INSERT INTO account VALUES (2, 1)")
+        yield
+        rival.rollback()
+
+
+def assert_left_to_expire(guard, conn, caplog):
+    assert conn.get(guard.key).decode() == guard.value and conn.pttl(guard.key) > 0
+    assert "COMMIT got no answer" in caplog.text
+
+
+async def test_each_end_of_a_transaction_releases(session, mutex, key, conn, database):
+    for end in (session.commit, session.rollback, session.close, session.invalidate):
+        for begin in (deposit, transaction_lock):
+            guard = await done(begin(session, mutex, key))
+            assert conn.exists(key)
+            await done(end())
+            assert not conn.exists(key) and not guard.is_valid()
+    assert balance(database) == 1
+
+
+async def test_scoped_session(kind, session, mutex, key, conn):
+    if kind == "blocking":
+        scoped = scoped_session(sessionmaker(session.bind))
+    else:
+        scoped = async_scoped_session(async_sessionmaker(session.bind), asyncio.current_task)
+    guard = await deposit(scoped, mutex, key)
+    assert conn.exists(key)
+    await done(scoped.remove())
+    assert not conn.exists(guard.key)
+
+
+async def test_loss_prevents_each_commit_also_of_the_pools_next_user(session, mutex, key, conn, database):
+    await deposit(session, mutex, key)
+    conn.delete(key)
+    for _ in range(2):
+        with pytest.raises(LockLost):
+            await done(session.commit())
+    await done(session.close())
+    await done(session.execute(select(1)))
+    await done(session.commit())
+    assert balance(database) == 0
+
+
+async def test_loss_during_the_last_flush(session, mutex, key, conn, database):
+    await done(transaction_lock(session, mutex, key))
+    (await done(session.get(Account, 1))).balance = 5
+    event.listen(getattr(session, "sync_session", session), "after_flush", lambda *_: conn.delete(key))
+    with pytest.raises(LockLost):
+        await done(session.commit())
+    assert balance(database) == 0
+
+
+async def test_loss_after_the_check_is_only_logged(session, mutex, key, conn, database, caplog):
+    event.listen(getattr(session.bind, "sync_engine", session.bind), "commit", lambda _: conn.delete(key))
+    await deposit(session, mutex, key)
+    await done(session.commit())
+    assert balance(database) == 1 and "its transaction has committed" in caplog.text
+
+
+async def test_guard_that_was_released_early_prevents_the_commit(session, mutex, key):
+    await done((await deposit(session, mutex, key)).release())
+    with pytest.raises(LockLost):
+        await done(session.commit())
+
+
+@blocking_only
+async def test_lease_decides_in_an_outage(session, own_server, key, database):
+    server = own_server()
+    await deposit(session, RedisMutex(server.url, expiry=60, wait_for_release=False), key)
+    server.kill()
+    session.commit()
+    assert balance(database) == 1
+
+
+async def test_savepoints_end_nothing(session, mutex, key, conn, database):
+    for end in ("rollback", "commit"):
+        savepoint = await done(session.begin_nested())
+        guard = await deposit(session, mutex, key)
+        await done(getattr(savepoint, end)())
+        assert conn.exists(key)
+    await done(session.begin_nested())
+    await done(session.commit())
+    assert not conn.exists(guard.key) and balance(database) == 1
+
+
+async def test_same_key_again(session, mutex, key):
+    guard = await deposit(session, mutex, key)
+    assert await deposit(session, type(mutex)(mutex.redis, prefix=key[:3]), key[3:].encode()) is guard
+    with pytest.raises(MutexLockError, match="itself"):
+        await done(mutex.acquire(key))
+    await done(session.commit())
+    await done((await done(mutex.acquire(key))).release())
+
+
+async def test_read_lock_does_not_pass_for_the_write_lock(session, mutex, key, conn):
+    guard = await done(transaction_lock(session, mutex, key, shared=True))
+    with pytest.raises(MutexLockError, match="itself"):
+        await done(transaction_lock(session, mutex, key))
+    await done(session.commit())
+    assert not conn.exists(guard.key)
+
+
+@blocking_only
+async def test_release_precedes_the_programs_listeners(session, mutex, key, conn, database):
+    sessions, seen = sessionmaker(session.bind), []
+    event.listen(sessions, "after_commit", lambda _: seen.append((conn.exists(key), balance(database))))
+    with sessions.begin() as own:
+        await deposit(own, mutex, key)
+    assert seen == [(0, 1)]
+
+
+async def test_refused_commit_keeps_the_lock_until_the_rollback(session, mutex, key, conn):
+    guard = await deposit(session, mutex, key)
+    session.add(Account(id=2, balance=1))
+    with pytest.raises(IntegrityError):
+        await done(session.commit())
+    assert conn.exists(key)
+    await done(session.rollback())
+    assert not conn.exists(guard.key)
+
+
+@async_only
+@pytest.mark.parametrize("during", ["query", "commit", "shielded commit"])
+async def test_cancellation(during, session, mutex, key, conn, database, caplog):
+    guards = []
+
+    async def work():
+        async with async_sessionmaker(session.bind).begin() as own:
+            await own.execute(select(1))
+            guards.append(await deposit(own, mutex, key))
+            if during == "query":
+                await own.execute(text("SET CONSTRAINTS ALL IMMEDIATE"))
+            elif during == "commit":
+                await own.commit()
+
+    with stalled_commit(database):
+        task = asyncio.create_task(work())
+        await eventually_async(lambda: database.execute(WAITING))
+        task.cancel()
+        # SQLAlchemy 2.1 passes the cancellation on only after a shielded commit has ended.
+        await asyncio.wait([task], timeout=0.1 if during == "shielded commit" else PATIENCE)
+        assert conn.exists(key) == (during != "query")
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    if during == "commit":
+        assert_left_to_expire(guards[0], conn, caplog)
+    else:
+        await eventually_async(lambda: not conn.exists(key) and not session.bind.pool.checkedout())
+        assert balance(database) == (during != "query")
+
+
+@blocking_only
+@pytest.mark.parametrize("error", [SystemExit, TimeoutError])
+async def test_signal_during_commit(error, session, mutex, key, conn, database, caplog):
+    def interrupt(*_):
+        raise error
+
+    def send():
+        eventually(lambda: database.execute(WAITING))
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+
+    previous = signal.signal(signal.SIGUSR1, interrupt)
+    try:
+        with stalled_commit(database), ThreadPoolExecutor() as pool:
+            guard = await deposit(session, mutex, key)
+            pool.submit(send)
+            with pytest.raises(error):
+                session.commit()
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+    session.invalidate()
+    assert_left_to_expire(guard, conn, caplog)
+
+
+async def test_commit_that_lands_after_its_connection_broke(kind, mutex, key, conn, database, caplog):
+    with Relay(database.port) as relay:
+        async with open_session(kind, database, connect_args={"port": relay.port}) as session:
+            guard = await deposit(session, mutex, key)
+            relay.hold_next(b"COMMIT", closes=True)
+            with pytest.raises(DBAPIError):
+                await done(session.commit())
+        assert balance(database) == 0
+        relay.deliver()
+        assert balance(database) == 1
+    assert_left_to_expire(guard, conn, caplog)
+
+
+async def test_repeatable_read_warns_once_of_a_late_lock(kind, mutex, key, database, caplog):
+    _warn_of_snapshot.cache_clear()
+    async with open_session(kind, database, isolation_level="REPEATABLE READ") as session:
+        await done(session.begin())
+        for number, warnings in enumerate([0, 1, 1]):
+            await deposit(session, mutex, f"{key}:{number}")
+            assert caplog.text.count("REPEATABLE READ") == warnings
+
+
+@blocking_only
+def test_block_time_ends_a_deadlock_with_a_row(session, mutex, key, database):
+    def rival():
+        with Session(session.bind) as other, other.begin():
+            transaction_lock(other, mutex, key)
+            other.execute(INCREMENT)
+
+    with ThreadPoolExecutor() as pool, pytest.raises(BlockTimeExceedError), session.begin():
+        session.execute(INCREMENT)
+        pool.submit(rival)
+        eventually(lambda: database.execute(WAITING))
+        transaction_lock(session, mutex, key, block_time=0.2)
+    assert balance(database) == 1
+
+
+@blocking_only
+def test_recipe_refreshes_an_object_that_was_loaded_before_the_lock(session, mutex, server, database):
+    names = {"Account": Account}
+    exec(example("integrations/sqlalchemy.md", "Usage").replace("redis://localhost:6379/1", server.url), names)
+    session.expire_on_commit = False
+    with session.begin():
+        stale = session.get(Account, 1)
+        database.execute("UPDATE account SET balance = 10")
+        transaction_lock(session, mutex, "account:1")
+        assert session.scalar(select(Account)).balance == 0
+    names["deposit"](session, 1)
+    assert stale.balance == balance(database) == 11
+
+
+async def test_begin_must_come_first(session, mutex, key):
+    await done(transaction_lock(session, mutex, key))
+    assert session.bind.pool.checkedout() == 0
+    with pytest.raises(InvalidRequestError, match="already begun"):
+        await done(session.begin())
+
+
+@blocking_only
+async def test_abandoned_session_waits_for_the_collector(session, mutex, key, conn):
+    await deposit(Session(session.bind), mutex, key)
+    assert conn.exists(key)
+    gc.collect()
+    eventually(lambda: not conn.exists(key))
+    assert session.bind.pool.checkedout() == 0
+
+
+@blocking_only
+async def test_session_in_an_outer_transaction_releases_at_its_own_commit(session, mutex, key, conn, database):
+    with session.bind.begin() as outer, Session(outer, join_transaction_mode="create_savepoint") as inner:
+        guard = await deposit(inner, mutex, key)
+        inner.commit()
+        assert not conn.exists(guard.key) and balance(database) == 0
+
+
+async def test_refusals(kind, session, mutex, key, conn):
+    for settings in ({"min_hold": 1}, {"on_lost": "log"}):
+        with pytest.raises(MutexConfigError, match=next(iter(settings))):
+            transaction_lock(session, type(mutex)(mutex.redis, **settings), key)
+    with pytest.raises(TypeError, match="a Session needs"):
+        transaction_lock(session, (aio.RedisMutex if kind == "blocking" else RedisMutex)(mutex.redis), key)
+    for wrong in (sessionmaker(), session.bind):
+        with pytest.raises(TypeError, match=f"not this {type(wrong).__name__}"):
+            transaction_lock(wrong, mutex, key)
+    assert not conn.exists(key) and not session.in_transaction()
+
+
+@blocking_only
+def test_single_flight_is_invalidated_after_the_commit(session, server, key, database):
+    cached = single_flight(server.url, key, ttl=60)(lambda: balance(database))
+    with session.begin():
+        session.execute(INCREMENT)
+        cached.invalidate()
+        assert cached() == 0
+    assert cached() == 0
+    cached.invalidate()
+    assert cached() == 1
+
+
+def test_sqlalchemy_and_greenlet_are_optional():
+    ended = run_script(
+        "import sys, redismutex.aio; assert 'sqlalchemy' not in sys.modules\n"
+        "sys.modules['greenlet'] = None; import redismutex.sqlalchemy"
+    )
+    assert ended.returncode == 0, ended.stderr
