@@ -3,12 +3,18 @@
 
 use crate::python::Venv;
 use crate::run::{self, Result};
+use crate::servers;
 use crate::test::Suite;
 
 type Step = fn(&Venv) -> Result;
 
-const STEPS: &[(&str, Step)] =
-    &[("queues", job_queues), ("packages", packages), ("clients", clients), ("faults", faults)];
+const STEPS: &[(&str, Step)] = &[
+    ("queues", job_queues),
+    ("packages", packages),
+    ("clients", clients),
+    ("transactions", transactions),
+    ("faults", faults),
+];
 
 /// The job queues of `docs/integrations/job-queues.md`: each one's heading there, and its package.
 const JOB_QUEUES: &[(&str, &str)] = &[
@@ -27,6 +33,11 @@ const PACKAGES: &[&str] = &[
     "kombu==5.7.0",
     "taskiq-redis==1.2.4",
 ];
+
+/// The supported versions besides those of the gate.
+const OLDER_DJANGO: &[&str] = &["django==4.2.30", "django==5.0.14", "django==5.1.15"];
+const NEWER_DJANGO: &[&str] = &["django==6.0.11", "django==6.1.4"];
+const OLDER_SQLALCHEMY: &str = "sqlalchemy==2.0.59";
 
 pub(crate) fn command(only: Option<&str>) -> Result {
     let steps = run::select(STEPS, only)?;
@@ -53,6 +64,22 @@ fn clients(venv: &Venv) -> Result {
     let mut pytest = venv.command("pytest -q -s python/tests/slow/client_suites.py");
     Suite::Main.choose_server(&mut pytest)?;
     run::run(&mut pytest)
+}
+
+/// Runs the tests of transactions on each version, because `atomic=` reads Django's private
+/// attributes and `transaction_lock` relies on the order of SQLAlchemy's events.
+fn transactions(venv: &Venv) -> Result {
+    let tests =
+        |prefix| format!("pytest -q -n 3 -o python_files={prefix}*.py python/tests/integrations");
+    servers::fetch_postgres()?;
+    venv.test_with(&[OLDER_SQLALCHEMY], &tests("test_sqlalchemy"))?;
+    let django = tests("test_django_");
+    OLDER_DJANGO.iter().try_for_each(|version| venv.test_with(&[version], &django))?;
+    // Django 6 does not run on the oldest Python of the gate.
+    let prefix = servers::fetch_tools("python-for-django", "python=3.13", None)?;
+    let venv = Venv::create(&prefix.join("bin/python3"), prefix.join("venv"))?;
+    venv.install(Suite::Rest)?;
+    NEWER_DJANGO.iter().try_for_each(|version| venv.test_with(&[version], &django))
 }
 
 /// Runs the fault tests of Celery and APScheduler with 1 000 jobs each, and those of single flight

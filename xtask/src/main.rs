@@ -74,7 +74,7 @@ cargo xtask <command>
     --seconds N             with --shares: each of the four runs takes that long (default 45)
   partitions              real network cuts, compared with a plain lock (needs root, ip and nft)
   frameworks              real Python software on our locks, with kill -9; redis-py's own tests
-    --only STEP             one step: queues, packages, clients, faults
+    --only STEP             one step: queues, packages, clients, transactions, faults
   scoreboard              other lock libraries when things go wrong: docs/project/scoreboard.md
   simulate                every topology of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)

@@ -138,10 +138,15 @@ impl Venv {
         Ok(Self(directory))
     }
 
-    /// Builds the package for this environment's Python, and runs the main tests.
+    /// Builds the package for this environment's Python, and installs it with what `suite` needs.
+    pub(crate) fn install(&self, suite: Suite) -> Result {
+        self.install_requirements(suite)?;
+        self.install_package()
+    }
+
+    /// Installs the package, and runs the main tests.
     pub(crate) fn install_and_test(&self) -> Result {
-        self.install_requirements(Suite::Main)?;
-        self.install_package()?;
+        self.install(Suite::Main)?;
         pytest(&mut self.suite_command(Suite::Main)?, false)
     }
 

@@ -25,7 +25,7 @@ PAGES = {
     "python-api-asyncio.md": ("Python API for asyncio", ["aio"]),
     "python-api-integrations.md": (
         "Python API for frameworks",
-        ["celery", "django", "apscheduler", "telemetry", "pytest_plugin"],
+        ["celery", "django", "sqlalchemy", "apscheduler", "telemetry", "pytest_plugin"],
     ),
 }
 # Names are in the order of their files here, and then in the order of their definitions.
@@ -54,7 +54,8 @@ def find(file: Path, name: str) -> tuple[Path, Definition] | None:
     if file.stem == "_core":
         # The native module has no Python source, and no public member.
         return None
-    for node in parse(file).body:
+    # The implementation comes after its overloads.
+    for node in reversed(parse(file).body):
         if isinstance(node, (ast.ClassDef, *FUNCTIONS)) and node.name == name:
             return file, node
     for part in ast.walk(parse(file)):
