@@ -10,7 +10,6 @@ The guide is docs/integrations/sqlalchemy.md.
 from __future__ import annotations
 
 from collections.abc import Coroutine
-from functools import cache
 from typing import TYPE_CHECKING, Any, Optional, TypedDict, Union, overload
 from weakref import WeakKeyDictionary, WeakSet
 
@@ -23,7 +22,6 @@ from sqlalchemy.util import await_only
 from . import aio
 from ._frameworks import transactions
 from ._keys import KeyLike
-from ._log import logger
 from ._settings import MUTEX_DEFAULT, Seconds
 from .guard import Guard
 from .mutex import RedisMutex
@@ -142,7 +140,7 @@ def _acquire(session: Session, mutex: _Mutex, key: KeyLike, options: _AcquireOpt
     state = _state_of(session)
     if identity not in state.locks:
         if any(map(_is_repeatable_read, state.connections)):
-            _warn_of_snapshot()
+            transactions.warn_of_snapshot("a transaction", "call transaction_lock before the first query")
         if _confirm not in session.dispatch.before_commit:
             # A listener of the session runs after those of its class, which may still write.
             event.listen(session, "before_commit", _confirm)
@@ -157,14 +155,6 @@ def _is_repeatable_read(connection: Connection) -> bool:
     return str(level).upper().startswith("REPEATABLE")
 
 
-@cache
-def _warn_of_snapshot() -> None:
-    logger.warning(
-        "a transaction under REPEATABLE READ took a lock after its first query, so it may not see what the last "
-        "holder wrote: call transaction_lock first"
-    )
-
-
 def _confirm(session: Session) -> None:
     """Runs for savepoints too, because the outermost transaction may commit while one is open.
 
@@ -174,8 +164,7 @@ def _confirm(session: Session) -> None:
     if state.locks:
         # SQLAlchemy flushes only after this event, and a flush can wait long for a row.
         session.flush()
-        for guard, mutex in state.locks.values():
-            transactions.confirm(guard, mutex, _wait_of(mutex))
+        transactions.confirm(state.locks.values(), _wait_of)
         state.is_confirmed = True
 
 

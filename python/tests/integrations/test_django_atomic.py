@@ -85,8 +85,8 @@ def test_only_atomic_keeps_a_second_request_out_until_the_commit(send, database,
 
 
 def test_pairs_of_increments_lose_nothing(send, database):
-    """With REDISMUTEX_INCREMENTS=320 and `-s`, this also prints what the other forms lose."""
-    measured = os.environ.get("REDISMUTEX_INCREMENTS")
+    """With REDISMUTEX_TEST_INCREMENTS=320 and `-s`, this also prints what the other forms lose."""
+    measured = os.environ.get("REDISMUTEX_TEST_INCREMENTS")
     pairs = int(measured or 20) // 2
     for form in ("redis-py", "plain", "atomic") if measured else ("atomic",):
         database.execute("UPDATE orders SET paid = 0")

@@ -23,7 +23,8 @@ from redismutex import (
     aio,
     single_flight,
 )
-from redismutex.sqlalchemy import _warn_of_snapshot, transaction_lock
+from redismutex._frameworks.transactions import warn_of_snapshot
+from redismutex.sqlalchemy import transaction_lock
 from support.accounts import Account, balance, create_account, engine_url
 from support.documents import example
 from support.processes import run_script
@@ -163,6 +164,22 @@ async def test_lease_decides_in_an_outage(session, own_server, key, database):
     assert balance(database) == 1
 
 
+@blocking_only
+async def test_lease_that_ends_during_the_check_of_a_later_lock(session, server, key, database):
+    class SlowMutex(RedisMutex):
+        def holder(self, key):
+            with contextlib.suppress(LockLost):
+                first.extend(0.05)
+            eventually(lambda: not first.is_valid())
+            return super().holder(key)
+
+    first = await deposit(session, RedisMutex(server.url, **PATIENT), key)
+    transaction_lock(session, SlowMutex(server.url, renew=True, **PATIENT), f"{key}:later")
+    with pytest.raises(LockLost):
+        session.commit()
+    assert balance(database) == 0
+
+
 async def test_savepoints_end_nothing(session, mutex, key, conn, database):
     for end in ("rollback", "commit"):
         savepoint = await done(session.begin_nested())
@@ -277,7 +294,7 @@ async def test_commit_that_lands_after_its_connection_broke(kind, mutex, key, co
 
 
 async def test_repeatable_read_warns_once_of_a_late_lock(kind, mutex, key, database, caplog):
-    _warn_of_snapshot.cache_clear()
+    warn_of_snapshot.cache_clear()
     async with open_session(kind, database, isolation_level="REPEATABLE READ") as session:
         await done(session.begin())
         for number, warnings in enumerate([0, 1, 1]):

@@ -296,6 +296,18 @@ def test_call_without_with_warns():
     assert freed("a")
 
 
+def test_use_as_a_decorator_names_the_remedy():
+    with pytest.raises(TypeError, match="@with_cache_lock") as _error:
+        lock()(write)
+    assert not client.exists("a")
+
+
+@pytest.mark.parametrize("key", [None, object()])
+def test_key_that_a_mutex_would_refuse_warns(key):
+    with pytest.warns(UserWarning, match="same in every process"), cache_lock(key, atomic=True):
+        assert client.exists(str(key))
+
+
 def test_second_entry_leaves_the_first_its_lock():
     block = lock()
     with block, pytest.raises(MutexLockError, match="another block"), block:

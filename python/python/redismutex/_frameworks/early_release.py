@@ -99,7 +99,8 @@ class Watch:
                     _log.logger.warning(
                         "%r was released before its transaction committed, so the next holder can read old rows "
                         "of the database %r: use redismutex.django.cache_lock(key, atomic=True), or take the lock "
-                        "outside the transaction (logged once per process)",
+                        "outside the transaction. cache_lock adds the cache's prefix to the key, so check that old "
+                        "and new processes still lock the same name (logged once per process)",
                         self._key,
                         db.alias,
                     )

@@ -6,7 +6,9 @@ result.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
+from functools import cache
 from typing import Any, Callable
 
 from .._blocks import record_block
@@ -43,8 +45,27 @@ def refuse_self_wait(guard: Any) -> None:
     record_block(*single_guards(guard))
 
 
-def confirm(guard: Any, mutex: Any, wait: Wait = no_wait) -> None:
-    """Raises `LockLost` unless the lock is still held. Call it directly before the commit."""
+@cache
+def warn_of_snapshot(transaction: str, remedy: str) -> None:
+    logger.warning(
+        "a lock has joined %s under REPEATABLE READ, which may not see the last holder's writes: %s",
+        transaction,
+        remedy,
+    )
+
+
+def confirm(locks: Collection[tuple[Any, Any]], wait_of: Callable[[Any], Wait] = lambda mutex: no_wait) -> None:
+    """Raises `LockLost` unless all `locks`, each a guard and its mutex, are still held. Call it
+    directly before the commit."""
+    for guard, mutex in locks:
+        _confirm_on_server(guard, mutex, wait_of(mutex))
+        _confirm_lease(guard)
+    # In an outage, the first lease can end while the later locks are checked.
+    for guard, _ in locks:
+        _confirm_lease(guard)
+
+
+def _confirm_on_server(guard: Any, mutex: Any, wait: Wait) -> None:
     # The local clock cannot see that a key was deleted. In an outage, it decides alone.
     with suppress(MutexUnavailableError):
         for each in single_guards(guard) if guard.is_valid() else ():
@@ -53,10 +74,9 @@ def confirm(guard: Any, mutex: Any, wait: Wait = no_wait) -> None:
                 # Only `extend` can tell a loss from a restart. It does not come first, because in
                 # an outage it retries until the lease has ended.
                 wait(each.extend(max(seconds("expiry", mutex.expiry), each.remaining())))
-    confirm_lease(guard)
 
 
-def confirm_lease(guard: Any) -> None:
+def _confirm_lease(guard: Any) -> None:
     """Raises `LockLost` if a lease has ended by the local clock."""
     for each in single_guards(guard):
         if not each.is_valid():

@@ -29,6 +29,7 @@ from .._log import logger
 from .._mutex.aio_guard import Acquisition
 from .._mutex.flight import Ttl
 from .._settings import switch
+from .._warn import warn_caller
 from ..decorators import Serializer, _Busy, single_flight, with_redismutex
 from ..errors import MutexConfigError, MutexError
 from ..guard import Guard
@@ -239,7 +240,7 @@ class _CacheLockLocator:
     def _locate_locks(self, keys: list[KeyLike]) -> tuple[Any, list[KeyLike]]:
         backend = caches[self._using]
         for key in keys:
-            warn_if_collection(key)
+            _warn_if_bad_key(key)
         names = [backend.make_key(key, version=self._version) for key in keys]
         if not _is_sharded(self._using):
             return _client(self._using), names
@@ -249,6 +250,16 @@ class _CacheLockLocator:
                 "{tag}, or name a cache without shards in using="
             )
         return backend.client.get_server(names[0]), names
+
+
+def _warn_if_bad_key(key: object) -> None:
+    """It is no error, because the cache's `KEY_FUNCTION` may make a sound name of any object."""
+    warn_if_collection(key)
+    try:
+        key_name(key)
+    except TypeError as error:
+        if not isinstance(key, Iterable):
+            warn_caller(f"this may not be the lock that other processes take: {error}")
 
 
 class _LazyClient(SimpleLazyObject):  # type: ignore[misc]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import cache, partial
+from functools import partial
 from types import TracebackType
 from typing import Any, NoReturn, Optional
 
@@ -18,13 +18,12 @@ from .. import _core
 from .._frameworks import django_internals, early_release
 from .._frameworks.transactions import (
     confirm,
-    confirm_lease,
     let_expire,
     refuse_self_wait,
     refuse_settings,
     release,
+    warn_of_snapshot,
 )
-from .._log import logger
 from .._warn import warn_caller
 from ..errors import MutexConfigError
 from ..mutex import RedisMutex
@@ -63,11 +62,17 @@ class AtomicBlock:
         self._block.__exit__(kind, error, trace)
 
     def __aenter__(self, *_: object) -> NoReturn:
-        self._unentered.cancel()
-        release(self._guard, is_committed=False)
-        raise TypeError(NOT_ASYNC)
+        self._refuse(NOT_ASYNC)
 
     __aexit__ = __aenter__
+
+    def __call__(self, function: object) -> NoReturn:
+        self._refuse("cache_lock is no decorator: write `@with_cache_lock(key, atomic=True)`")
+
+    def _refuse(self, message: str) -> NoReturn:
+        self._unentered.cancel()
+        release(self._guard, is_committed=False)
+        raise TypeError(message)
 
 
 def _warn_of_missing_with(guard: Any) -> None:
@@ -96,11 +101,11 @@ def _locked_transaction(guard: Any, mutex: RedisMutex, alias: str) -> Iterator[A
         # A `TestCase` never commits, so there the lock ends with its block.
         joins = not django_internals.in_test_case(db)
         if joins and django_internals.is_repeatable_read(db):
-            _warn_of_snapshot(alias)
+            warn_of_snapshot(f"a transaction of the database {alias!r}", "lock before the transaction begins")
         with transaction.atomic(alias):
             yield guard
             if not django_internals.needs_rollback(db):
-                confirm(guard, mutex)
+                confirm([(guard, mutex)])
                 if joins:
                     # An earlier callback could raise, or wait for this lock.
                     django_internals.on_commit_first(db, _JoinedLock(db, guard, mutex))
@@ -119,11 +124,7 @@ def _own(db: Any, guard: Any, mutex: RedisMutex) -> Iterator[Any]:
             yield guard
             if not django_internals.needs_rollback(db):
                 locks = dict([(guard, mutex), *_joined_locks(db)])
-                for lock in locks.items():
-                    confirm(*lock)
-                # In an outage, the first lease can end while the later locks are checked.
-                for each in locks:
-                    confirm_lease(each)
+                confirm(locks.items())
                 committing = django_internals.driver_connection(db)
     except BaseException:
         if committing is not None:
@@ -163,12 +164,3 @@ def _end_without_commit(reference: weakref.ref[Any], guard: Any) -> None:
         let_expire(guard)
     elif not guard._done:
         guard._give_back()
-
-
-@cache
-def _warn_of_snapshot(alias: str) -> None:
-    logger.warning(
-        "a lock has joined a transaction of the database %r under REPEATABLE READ, which may not see the last "
-        "holder's writes: take the lock before the transaction begins",
-        alias,
-    )
