@@ -78,6 +78,14 @@ macro_rules! guard_class {
                 self.lease().keep_for(min_hold.0);
             }
 
+            /// Makes this the guard of a timed `Lock`, which a drop does not release.
+            fn set_timed(&self, py: Python<'_>, in_block: bool) {
+                use redismutex_core::engine::HoldMode::{Idle, InBlock};
+                if self.context.owner.is_in_this_process() {
+                    self.set_mode(py, if in_block { InBlock } else { Idle });
+                }
+            }
+
             fn is_valid(&self) -> bool {
                 self.lease().is_valid()
             }

@@ -2,7 +2,7 @@
 
 use super::failover::restorable_lease::RestorableLease;
 use super::{Dispatch, Env, EventKind, HeldLock, Lane, Lease, Servers};
-use crate::machine::{Extension, ExtensionResult};
+use crate::machine::{Extension, ExtensionResult, Response};
 use crate::protocol::Fault;
 use crate::{DEFAULT_REPLY_TIMEOUT, Instant};
 use std::sync::Arc;
@@ -65,31 +65,32 @@ pub(super) async fn send_extension<E: Env>(
     let timeout = timeout.clamp(SHORTEST_EXTENSION_TIMEOUT, DEFAULT_REPLY_TIMEOUT);
     let ask = servers.ask(Lane::Callers, request, lease.deadline().min(now + timeout));
     let ask = ask.made_for(Some(RestorableLease { lease: lease.clone(), releases: false }));
-    let in_flight = ExtensionInFlight { env, lease, extension: Some(extension), ask };
-    let (extended, kind) = in_flight.result(timeout).await;
-    if let Some(lost @ EventKind::Lost { .. }) = kind {
-        env.report(lease.event(lost));
+    let mut in_flight = ExtensionInFlight { env, lease, extension: Some(extension), ask };
+    let response = (&mut in_flight.ask).await;
+    if response.reply.is_err() {
+        in_flight.ask.suspect(timeout);
     }
-    extended
+    in_flight.finish(response)
 }
 
 /// An extension in flight. If dropped without a reply, it is recorded as possibly executed.
-struct ExtensionInFlight<'a, E: Env> {
-    env: &'a E,
-    lease: &'a Lease,
-    extension: Option<Extension>,
-    ask: Dispatch<E>,
+pub(super) struct ExtensionInFlight<'a, E: Env> {
+    pub(super) env: &'a E,
+    pub(super) lease: &'a Lease,
+    pub(super) extension: Option<Extension>,
+    pub(super) ask: Dispatch<E>,
 }
 
 impl<E: Env> ExtensionInFlight<'_, E> {
-    async fn result(mut self, timeout: Duration) -> (ExtensionResult, Option<EventKind>) {
-        let response = (&mut self.ask).await;
-        if response.reply.is_err() {
-            self.ask.suspect(timeout);
-        }
-        let Some(extension) = self.extension.take() else { return (ExtensionResult::Lost, None) };
+    /// Passes the response to the lease, and reports a loss that it reveals.
+    pub(super) fn finish(mut self, response: Response) -> ExtensionResult {
+        let Some(extension) = self.extension.take() else { return ExtensionResult::Lost };
         self.ask.record_write(self.lease, &extension);
-        self.lease.on_response(self.env.now(), &extension, response)
+        let (extended, kind) = self.lease.on_response(self.env.now(), &extension, response);
+        if let Some(lost @ EventKind::Lost { .. }) = kind {
+            self.env.report(self.lease.event(lost));
+        }
+        extended
     }
 }
 

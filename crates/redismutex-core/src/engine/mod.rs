@@ -21,6 +21,7 @@ mod shared_reply;
 mod sync;
 #[cfg(test)]
 mod test_env;
+mod timed;
 mod timeout;
 mod transport;
 mod waiting;
@@ -44,6 +45,7 @@ pub use reply::{Reply, ReplySlot};
 pub use servers::Servers;
 pub use servers::dispatch::Dispatch;
 pub use sync::{Wakers, lock};
+pub use timed::{HoldMode, extend_timed};
 pub use timeout::within;
 pub use transport::exchange::Exchange;
 pub use transport::node::Node;

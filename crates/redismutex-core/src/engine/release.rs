@@ -21,7 +21,9 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> ReleaseOutcome {
     if let Ok(Some(reason)) = lease.expire(now) {
         report(lost(reason));
     }
-    let loss = lease.loss();
+    // Another client may have extended a timed lock, so only the server knows whether it is lost.
+    let is_timed = std::mem::take(&mut claim.leaks);
+    let loss = lease.loss().filter(|_| !is_timed);
     // Stop renewals now. `Renewal` is dropped later, while the request is in flight.
     lease.end();
     claim.restore = is_valid.then(|| RestorableLease { lease: lease.clone(), releases: true });

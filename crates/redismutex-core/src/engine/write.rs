@@ -2,12 +2,30 @@
 
 use super::{Env, Lane, Servers};
 use crate::external::{Error, RetriedWrite, Step};
+use crate::machine::PendingRelease;
 use std::time::Duration;
+
+/// Passes a release to the watchdog when dropped.
+struct UnconfirmedRelease<'a, E: Env> {
+    servers: &'a Servers<E>,
+    retry: Option<PendingRelease>,
+}
+
+impl<E: Env> Drop for UnconfirmedRelease<'_, E> {
+    fn drop(&mut self) {
+        if let Some(retry) = self.retry.take() {
+            self.servers.inbox().background.schedule_release(retry, self.servers.env().now());
+        }
+    }
+}
 
 /// Runs `write` to its end. `fence_retention` is the setting of the mutex.
 ///
 /// # Errors
 /// Those of [`RetriedWrite::step`].
+///
+/// # Cancel safety
+/// If the future is dropped, the watchdog completes a [`RetriedWrite::release_own`].
 pub async fn write<E: Env>(
     servers: &Servers<E>,
     mut write: RetriedWrite,
@@ -15,10 +33,11 @@ pub async fn write<E: Env>(
 ) -> Result<(), Error> {
     let env = servers.env();
     write.set_fence_retention(fence_retention);
+    let mut unconfirmed = UnconfirmedRelease { servers, retry: write.retry.take() };
     loop {
         let step = write.step(env.now());
-        if let Some(retry) = write.retry.take_if(|_| matches!(step, Err(Error::Fault { .. }))) {
-            servers.inbox().background.schedule_release(retry, env.now());
+        if matches!(step, Ok(Step::Done(())) | Err(Error::Lost { .. })) {
+            unconfirmed.retry.take();
         }
         match step? {
             Step::Ask(request) => {

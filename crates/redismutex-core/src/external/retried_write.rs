@@ -124,12 +124,12 @@ impl RetriedWrite {
         }
     }
 
-    /// The retries that the driver has to run after [`Self::release_own`] has met a fault.
+    /// The retries that the driver has to run after [`Self::release_own`] has failed or was cancelled.
     pub fn cleanup(&mut self) -> Option<Cleanup> {
         self.retry.take().map(Cleanup::new)
     }
 
-    fn new(request: Request, timeout_at: Instant) -> Self {
+    pub(crate) fn new(request: Request, timeout_at: Instant) -> Self {
         let (send_at, timer, outcome) = (Instant(0), None, None);
         Self {
             request,

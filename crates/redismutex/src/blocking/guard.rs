@@ -50,6 +50,13 @@ impl Guard {
         wait(&client, self.0.extend(expiry))
     }
 
+    /// For Python's `Lock`: an extension that fails early in an outage.
+    #[doc(hidden)]
+    pub fn extend_timed(&mut self, expiry: Duration) -> Result<(), Error> {
+        let client = self.0.client.clone();
+        wait(&client, self.0.extend_timed(expiry))
+    }
+
     /// Turns this write lock into a read lock, with no moment at which the key is free.
     ///
     /// # Errors

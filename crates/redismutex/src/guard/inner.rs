@@ -7,8 +7,8 @@ use crate::runtime::telemetry::HoldMetrics;
 use crate::{Error, Lease};
 use redismutex_core::Settings;
 use redismutex_core::engine::{
-    self, DowngradeFailure, Env as _, Event, EventKind, ExtendOutcome, HeldLock, downgrade, extend,
-    leak, release,
+    self, DowngradeFailure, Env as _, Event, EventKind, ExtendOutcome, HeldLock, HoldMode,
+    downgrade, extend, extend_timed, leak, release,
 };
 use redismutex_core::machine::ONCE_RETRY_PAUSE;
 use redismutex_core::protocol::{Command, Key, OwnerReply};
@@ -129,8 +129,7 @@ impl GuardInner {
     pub(crate) async fn extend(&mut self, expiry: Duration) -> Result<(), Error> {
         check_expiry(expiry)?;
         let lease = self.lease();
-        let held = self.held.as_deref_mut().filter(|_| self.client.env().is_of_this_process());
-        let Some((held, _)) = held else { return Err(Error::lost(self.key(), None)) };
+        let Some(held) = self.held_mut() else { return Err(Error::lost(self.key(), None)) };
         match extend(held, expiry).await {
             ExtendOutcome::Extended => Ok(()),
             ExtendOutcome::Lost => Err(lease.error()),
@@ -139,8 +138,26 @@ impl GuardInner {
     }
 
     pub(crate) fn set_renewal(&mut self, renews: bool) {
+        self.held_mut().into_iter().for_each(|held| held.set_renewal(renews));
+    }
+
+    pub(crate) async fn extend_timed(&mut self, expiry: Duration) -> Result<(), Error> {
+        let Some(held) = self.held_mut() else { return Err(Error::lost(self.key(), None)) };
+        Ok(extend_timed(held, expiry).await?)
+    }
+
+    pub(crate) fn is_timed(&self) -> bool {
+        self.held.as_ref().is_some_and(|held| held.0.mode() != HoldMode::Guard)
+    }
+
+    pub(crate) fn set_mode(&mut self, mode: HoldMode) {
+        self.held_mut().into_iter().for_each(|held| held.set_mode(mode));
+    }
+
+    /// `None` in a forked child, because the parent holds the lock.
+    fn held_mut(&mut self) -> Option<&mut HeldLock<OsEnv>> {
         let held = self.held.as_deref_mut().filter(|_| self.client.env().is_of_this_process());
-        held.into_iter().for_each(|(held, _)| held.set_renewal(renews));
+        held.map(|(held, _)| held)
     }
 
     /// Turns the lock into a read lock. The error of a refusal comes with the unchanged guard.

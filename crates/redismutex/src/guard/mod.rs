@@ -74,6 +74,18 @@ macro_rules! guard_getters {
             self.leak();
             value
         }
+
+        /// For Python's `Lock`: whether a drop leaves the lock on the server.
+        #[doc(hidden)]
+        pub fn is_timed(&self) -> bool {
+            self.0.is_timed()
+        }
+
+        /// For Python's `Lock`: changes what the guard does without being asked.
+        #[doc(hidden)]
+        pub fn set_mode(&mut self, mode: redismutex_core::engine::HoldMode) {
+            self.0.set_mode(mode);
+        }
     };
 }
 #[cfg(feature = "blocking")]
@@ -179,6 +191,12 @@ impl Guard {
     /// reports the shorter.
     pub async fn extend(&mut self, expiry: Duration) -> Result<(), Error> {
         self.0.extend(expiry).await
+    }
+
+    /// For Python's `Lock`: an extension that fails early in an outage.
+    #[doc(hidden)]
+    pub async fn extend_timed(&mut self, expiry: Duration) -> Result<(), Error> {
+        self.0.extend_timed(expiry).await
     }
 
     /// Turns this write lock into a read lock, with no moment at which the key is free. The readers

@@ -1,7 +1,7 @@
 //! The guard of an asyncio mutex, which one task uses at a time. A release cancels a running call.
 
 use redismutex::Guard;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::{HoldMode, lock};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -12,6 +12,8 @@ struct CellState {
     /// `None` while a task has borrowed the guard, and after its disposal.
     guard: Option<Guard>,
     disposal: Option<Disposal>,
+    /// The mode that a borrowed guard gets when it returns.
+    next_mode: Option<HoldMode>,
     /// Whether a task has consumed the guard, so that it never returns to the cell.
     is_consumed: bool,
     /// The tasks that wait for the guard, and the task that uses it, which a release must cancel.
@@ -109,6 +111,14 @@ impl GuardCell {
         guard
     }
 
+    pub(crate) fn set_mode(&self, mode: HoldMode) {
+        let mut state = lock(&self.0);
+        match &mut state.guard {
+            Some(guard) => guard.set_mode(mode),
+            None => state.next_mode = Some(mode),
+        }
+    }
+
     pub(crate) fn leak(&self) {
         if self.end(Disposal::Leak).is_some() {
             self.dispose(Disposal::Leak);
@@ -145,7 +155,9 @@ impl GuardCell {
         let guard = lock(&self.0).guard.take();
         match (guard, end) {
             (Some(guard), Disposal::Leak) => guard.leak(),
-            (guard, _) => drop(guard),
+            // In this mode, the drop releases even a timed lock.
+            (Some(mut guard), _) => guard.set_mode(HoldMode::Guard),
+            (None, _) => {}
         }
     }
 
@@ -153,6 +165,9 @@ impl GuardCell {
         let mut state = lock(&self.0);
         state.is_consumed = guard.is_none();
         state.guard = guard;
+        if let (Some(mode), Some(guard)) = (state.next_mode.take(), &mut state.guard) {
+            guard.set_mode(mode);
+        }
         let (end, wakers) = (state.disposal, std::mem::take(&mut state.wakers));
         drop(state);
         wakers.into_iter().for_each(Waker::wake);

@@ -17,6 +17,7 @@ use operation::{Operation, outcome};
 use pyo3::prelude::*;
 use reactor::Reactor;
 use redismutex::{Error, Guard, Key, RedisMutex};
+use redismutex_core::engine::HoldMode;
 use std::sync::Arc;
 use task::{DeferredResult, ReadyQueue, Task};
 
@@ -85,6 +86,14 @@ guard_class!(AsyncGuard, Guard, {
         let (cell, key) = (self.cell.clone(), self.key.clone());
         Ok(self.context.spawn(async move {
             unless_released(key, cell.with(async |guard| guard.extend(expiry.0).await).await)
+        }))
+    }
+
+    fn extend_timed(&self, py: Python<'_>, expiry: Seconds) -> PyResult<Operation> {
+        self.check_ownership(py)?;
+        let (cell, key) = (self.cell.clone(), self.key.clone());
+        Ok(self.context.spawn(async move {
+            unless_released(key, cell.with(async |guard| guard.extend_timed(expiry.0).await).await)
         }))
     }
 
@@ -159,6 +168,12 @@ guard_class!(AsyncGuard, Guard, {
         }
     }
 });
+
+impl AsyncGuard {
+    fn set_mode(&self, _: Python<'_>, mode: HoldMode) {
+        self.cell.set_mode(mode);
+    }
+}
 
 impl Drop for AsyncGuard {
     fn drop(&mut self) {

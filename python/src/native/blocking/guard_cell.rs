@@ -92,6 +92,11 @@ impl GuardCell {
         }
     }
 
+    /// Runs `work`, which must not wait, unless a thread uses the guard.
+    pub(crate) fn if_unused<T>(&self, work: impl FnOnce(&mut Option<Guard>) -> T) -> Option<T> {
+        self.guard.try_lock().ok().map(|mut slot| work(&mut slot))
+    }
+
     /// Runs `finish`, or queues it if a signal handler interrupted this thread's own call. Returns
     /// false if the guard was already released or leaked.
     pub(crate) fn finish(&self, finish: FinishFn) -> Result<bool, Error> {

@@ -13,6 +13,7 @@ use crate::signals::{interruptible, interruptible_until};
 use guard_cell::{FinishFn, GuardCell};
 use pyo3::prelude::*;
 use redismutex::{Error, blocking, unstable};
+use redismutex_core::engine::HoldMode;
 use std::sync::Arc;
 
 /// Keeps the connection open while a mutex, a configured copy of it or one of their guards lives.
@@ -68,6 +69,10 @@ guard_class!(Guard, blocking::Guard, {
         self.with_guard(py, move |guard| guard.extend(expiry.0))
     }
 
+    fn extend_timed(&self, py: Python<'_>, expiry: Seconds) -> PyResult<()> {
+        self.with_guard(py, move |guard| guard.extend_timed(expiry.0))
+    }
+
     /// Turns the write lock into a read lock, with a new `value` and `fence`.
     fn downgrade(&self, py: Python<'_>) -> PyResult<()> {
         let ownership = self.ownership.clone();
@@ -110,7 +115,8 @@ guard_class!(Guard, blocking::Guard, {
 
     /// Releases the lock in the background, if it is still held.
     fn give_back(&self, py: Python<'_>) {
-        self.finish(py, |guard| {
+        self.finish(py, |mut guard| {
+            guard.set_mode(HoldMode::Guard);
             release_in_background(guard);
             Ok(())
         });
@@ -118,6 +124,17 @@ guard_class!(Guard, blocking::Guard, {
 });
 
 impl Guard {
+    fn set_mode(&self, py: Python<'_>, mode: HoldMode) {
+        let set = move |slot: &mut Option<blocking::Guard>| {
+            slot.iter_mut().for_each(|guard| guard.set_mode(mode));
+            Ok(())
+        };
+        // Giving up the GIL is slow beside busy threads, so do it only to wait for the guard.
+        if self.cell.if_unused(set).is_none() {
+            let _ = py.detach(|| self.cell.with(set));
+        }
+    }
+
     fn with_guard(
         &self,
         py: Python<'_>,
@@ -165,8 +182,9 @@ fn release_together(guards: &[Py<Guard>]) -> Result<Vec<Result<bool, Error>>, Er
 impl Drop for Guard {
     fn drop(&mut self) {
         match self.cell.take() {
-            Some(guard) if self.context.owner.is_in_this_process() => release_in_background(guard),
-            inherited => std::mem::forget(inherited),
+            Some(guard) if !self.context.owner.is_in_this_process() => std::mem::forget(guard),
+            Some(guard) if !guard.is_timed() => release_in_background(guard),
+            _ => {}
         }
     }
 }

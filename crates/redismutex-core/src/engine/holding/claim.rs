@@ -11,11 +11,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 /// Releases the lock and the queue entry of an acquisition when it is dropped.
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Claim<E: Env> {
     servers: Arc<Servers<E>>,
     pending: PendingRelease,
     /// Whether a request may have taken the lock or created a queue entry.
     is_armed: bool,
+    /// Whether a drop leaves the lock on the server, so that its lease expires.
+    pub(crate) leaks: bool,
     /// Whether any request was written. If not, there is nothing to release.
     was_written: bool,
     /// Whether the last response is to the only request that was written, once and to one server.
@@ -35,6 +38,7 @@ impl<E: Env> Claim<E> {
             servers,
             pending: PendingRelease::new(keys, token, Instant(0)),
             is_armed: false,
+            leaks: false,
             was_written: false,
             is_only_response: false,
             has_queue: false,
@@ -182,10 +186,7 @@ impl<E: Env> Claim<E> {
 
     /// Ends the claim without a release, so that the lease expires.
     pub(crate) fn leak(mut self) {
-        self.is_armed = false;
-        if self.pending.doubt != Doubt::None {
-            self.servers.leaked_in_doubt(self.pending.clone());
-        }
+        self.leaks = true;
     }
 
     fn take(&mut self) -> bool {
@@ -205,7 +206,11 @@ impl<E: Env> Claim<E> {
 
 impl<E: Env> Drop for Claim<E> {
     fn drop(&mut self) {
-        if self.take() {
+        if self.leaks {
+            if self.pending.doubt != Doubt::None {
+                self.servers.leaked_in_doubt(self.pending.clone());
+            }
+        } else if self.take() {
             self.servers.release_detached(self.pending());
         }
     }

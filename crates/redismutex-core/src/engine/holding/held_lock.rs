@@ -1,11 +1,11 @@
 //! The inner state of every guard.
 
 use crate::engine::waiting::mailboxes::MailboxGuard;
-use crate::engine::{Claim, Env, JobSchedule, Lease};
+use crate::engine::{Claim, Env, HoldMode, JobSchedule, Lease};
 use crate::{Fence, Instant};
 use std::sync::{Arc, Weak};
 
-/// A held lock, released when dropped.
+/// A held lock, released when dropped unless its [`HoldMode`] says otherwise.
 pub struct HeldLock<E: Env> {
     /// Declared first, so that renewals stop before the claim releases the lock.
     pub(crate) renewal: Renewal<E>,
@@ -49,9 +49,29 @@ impl<E: Env> HeldLock<E> {
         self.renewal.reschedule();
     }
 
+    /// What this lock does without being asked.
+    pub fn mode(&self) -> HoldMode {
+        match (self.claim.leaks, &self.renewal.scheduled) {
+            (false, _) => HoldMode::Guard,
+            (true, Some(_)) => HoldMode::InBlock,
+            (true, None) => HoldMode::Idle,
+        }
+    }
+
+    /// Changes what this lock does without being asked.
+    pub fn set_mode(&mut self, mode: HoldMode) {
+        self.claim.leaks = mode != HoldMode::Guard;
+        if mode == HoldMode::Idle {
+            self.renewal.cancel();
+        } else if self.renewal.scheduled.is_none() {
+            self.renewal.schedule(self.renewal.env.now());
+        }
+    }
+
     /// Sends the release as a drop does. The returned reference dangles once the watchdog has seen
     /// the reply, or has given up.
     pub fn release_detached(mut self) -> Weak<()> {
+        self.claim.leaks = false;
         self.claim.watch_release()
     }
 
@@ -68,29 +88,41 @@ pub(crate) struct Renewal<E: Env> {
     pub(crate) lease: Arc<Lease>,
     env: E,
     background: Arc<JobSchedule>,
-    job_id: u64,
-    _watch: E::Watch,
+    /// The id of the watchdog's job, and the timer of the deadline. An idle lock has neither.
+    scheduled: Option<(u64, E::Watch)>,
 }
 
 impl<E: Env> Renewal<E> {
     fn new(env: E, claim: &Claim<E>, lease: Arc<Lease>, now: Instant) -> Self {
         let background = claim.servers().inbox().background.clone();
-        let job_id = background.renew(lease.clone(), lease.renewal_due(now));
-        Self { _watch: env.watch(&lease), lease, env, background, job_id }
+        let mut renewal = Self { lease, env, background, scheduled: None };
+        renewal.schedule(now);
+        renewal
+    }
+
+    fn schedule(&mut self, now: Instant) {
+        let job_id = self.background.renew(self.lease.clone(), self.lease.renewal_due(now));
+        self.scheduled = Some((job_id, self.env.watch(&self.lease)));
+    }
+
+    fn cancel(&mut self) {
+        if let Some((job_id, _watch)) = self.scheduled.take() {
+            self.background.cancel(job_id);
+        }
     }
 
     /// Moves the renewal and the timer after the length of the lease has changed.
     pub(crate) fn reschedule(&mut self) {
-        self._watch = self.env.watch(&self.lease);
-        self.background.cancel(self.job_id);
-        let due = self.lease.renewal_due(self.env.now());
-        self.job_id = self.background.renew(self.lease.clone(), due);
+        if self.scheduled.is_some() {
+            self.cancel();
+            self.schedule(self.env.now());
+        }
     }
 }
 
 impl<E: Env> Drop for Renewal<E> {
     fn drop(&mut self) {
         self.lease.end();
-        self.background.cancel(self.job_id);
+        self.cancel();
     }
 }

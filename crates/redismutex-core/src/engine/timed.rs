@@ -1,0 +1,68 @@
+//! Timed locks, as Python's `Lock` with a `timeout` has them.
+//!
+//! Other clients may release such a lock by its token, and after a crash no script can tell a
+//! released lock from a forgotten one. So it is restored only while its holder shows that it still
+//! wants the lock: inside a block, or by an extension.
+
+use super::extend::ExtensionInFlight;
+use super::failover::restorable_lease::RestorableLease;
+use super::{Env, HeldLock, Lane};
+use crate::Instant;
+use crate::external::{Error, RetriedWrite, Step};
+use crate::protocol::{Command, Fault, Request, Value};
+use std::time::Duration;
+
+/// What a [`HeldLock`] does without being asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HoldMode {
+    /// The watchdog looks after the lease, and a drop releases the lock.
+    Guard,
+    /// A timed lock inside a block. The watchdog looks after the lease, and a drop leaves the lock.
+    InBlock,
+    /// A timed lock outside a block. Nothing is sent, not even at a drop.
+    Idle,
+}
+
+/// Sets the lease to `expiry` from now, as [`RetriedWrite::set_lease`] does. While the lease is
+/// valid, this also restores a lock that the server has forgotten.
+///
+/// # Errors
+/// Those of [`RetriedWrite::step`]. Only the server says that the lock is lost, never the deadline.
+pub async fn extend_timed<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> Result<(), Error> {
+    let (servers, lease) = (held.claim.servers().clone(), held.lease().clone());
+    let env = servers.env();
+    let expiry = expiry.max(env.now().until(lease.kept_until()));
+    let command = Command::Extend { token: lease.token.clone(), expiry, seen_end: Some(0) };
+    // `reply_deadline` limits the retries.
+    let mut write =
+        RetriedWrite::new(Request { keys: lease.keys.clone(), command }, Instant::NEVER);
+    held.claim.arm(None, expiry);
+    loop {
+        let (now, before) = (env.now(), lease.deadline());
+        match write.step(now)? {
+            Step::Ask(request) => {
+                let extension = lease.extend(now, expiry);
+                if lease.deadline() < before {
+                    held.renewal.reschedule();
+                }
+                let holder = RestorableLease { lease: lease.clone(), releases: false };
+                let ask =
+                    servers.ask(Lane::Callers, request, write.reply_deadline(now, env.limits()));
+                let ask = ask.made_for(extension.is_some().then_some(holder));
+                let mut in_flight = ExtensionInFlight { env, lease: &lease, extension, ask };
+                let mut response = (&mut in_flight.ask).await;
+                write.answered(env.now(), response.reply.clone());
+                if let Ok(Value::Int(2..)) = response.reply {
+                    // The server has only named the end of a longer lease, which proves nothing.
+                    response.reply = Err(Fault::not_sent("the lease is not shortened yet"));
+                }
+                in_flight.finish(response);
+            }
+            Step::Wait(pause) => env.sleep_until(now + pause).await,
+            Step::Done(()) => {
+                held.renewal.reschedule();
+                return Ok(());
+            }
+        }
+    }
+}
