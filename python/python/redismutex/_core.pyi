@@ -188,6 +188,9 @@ class _Lease:
 class _NativeGuard(_Lease):
     @property
     def value(self) -> str: ...
+    def set_timed(self, in_block: bool) -> None:
+        """Keeps a drop from releasing the lock. Only `in_block` is it restored in the background."""
+
     def give_back(self) -> None:
         """Releases the lock in the background, unless already released."""
 
@@ -214,6 +217,9 @@ class Guard(_NativeGuard):
         """Waits up to `seconds` and returns whether the lock is lost."""
 
     def extend(self, expiry: float) -> None: ...
+    def extend_timed(self, expiry: float) -> None:
+        """Like a `Write` of a `NewLease`, but restores a lock that the server has forgotten."""
+
     def downgrade(self) -> None:
         """Turns the write lock into a read lock, with a new `value` and `fence`."""
 
@@ -280,6 +286,7 @@ class AsyncGuard(_NativeGuard):
         """Completes when the lock is lost."""
 
     def extend(self, expiry: float) -> Operation: ...
+    def extend_timed(self, expiry: float) -> Operation: ...
     def downgrade(self) -> Operation: ...
     def note_end(self, exit_code: int, retries: bool) -> Operation: ...
     def release(self) -> Operation: ...

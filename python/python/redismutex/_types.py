@@ -183,6 +183,15 @@ class Grant(BaseGrant, Protocol):
     def release(self) -> None: ...
 
 
+class TimedGrant(BaseGrant, Protocol):
+    """A held lock of a native transport, as a `Lock` with a `timeout` uses it. In asyncio, the
+    results are awaitable."""
+
+    def set_timed(self, in_block: bool) -> None: ...
+    def extend_timed(self, expiry: float) -> object: ...
+    def release(self) -> object: ...
+
+
 class AsyncGrant(BaseGrant, Protocol):
     """A held lock of an asyncio transport."""
 

@@ -453,11 +453,14 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             grant = await self._request_grant(_calls.Adopt(name, value), self._native_settings(share=WHOLE_LOCK))
             return self._guard(self._display_key(key, name), grant, since)
 
-        *others, last = self._adoption_names(key)
-        for name in others:
-            with contextlib.suppress(LockLost):
-                return await adopt(name)
-        return await adopt(last)
+        first, *others = self._adoption_names(key)
+        try:
+            return await adopt(first)
+        except LockLost:
+            for name in others:
+                with contextlib.suppress(LockLost):
+                    return await adopt(name)
+            raise
 
     async def _acquire(
         self,

@@ -29,6 +29,10 @@ class Lock(BaseLock):
     Waiters are served in order and woken by a message. Exceptions are those of valkey-py for its
     clients.
 
+    If a restart or a failover loses a lock with a `timeout`, it is restored inside its `with`
+    block, and elsewhere by `extend` and `reacquire`. That needs the native transport and a
+    `timeout` of at least a second, and no `max_hold`, replaced script or overridden `do_…` method.
+
     An object has one token for each thread, so with `limit` or `shared` each task needs its own
     `Lock`.
 
@@ -70,7 +74,8 @@ class Lock(BaseLock):
             blocking_timeout: The longest wait, in seconds. The default is that of the constructor.
             token: An owner token of your own, which need not be unique. By default a new one is
                 generated. With your own token the lock is a plain `SET NX` with polling, so it has
-                no queue, no fencing token and no protection against failovers.
+                no queue, no fencing token and no protection against failovers. The first such call
+                of a process logs a warning.
         """
         if isinstance(sleep, bool):
             # `blocking` comes first in `threading.Lock` and in redis-py 3.
@@ -84,16 +89,16 @@ class Lock(BaseLock):
         options, token = self._mutex._frozen, self._held
         if options.share == WHOLE_LOCK and not options.min_hold:
             is_renewed = token in kept_guards
-            self.local.watch = early_release.watch(
+            self._last_hold().watch = early_release.watch(
                 self.name, lambda: not is_renewed or token in kept_guards, self._timeout()
             )
 
     def release(self) -> None:
         """Releases the lock of `local.token`. Raises `LockNotOwnedError` if it has been lost."""
-        if "django.db" in sys.modules and (watch := getattr(self.local, "watch", None)):
-            self.local.watch = None
+        if "django.db" in sys.modules and (watch := (hold := self._last_hold()).watch):
+            hold.watch = None
             watch.released()
-        drive(self._release())
+        _run(self._release())
 
     def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
         """Makes the lease longer. If no time would be left, the lease stays as it is.
@@ -151,13 +156,19 @@ class Lock(BaseLock):
     def __enter__(self) -> Lock:
         if not self.acquire():
             raise self._not_acquired()
+        self._enter_block()
         return self
 
     def __exit__(self, kind: object = None, error: Optional[BaseException] = None, trace: object = None) -> None:
+        hold = self._hold_of_block()
         try:
             self.release()
         except Exception as failure:
             self._failed_exit(failure, error)
+        finally:
+            hold.leave_block()
+
+    _own_methods = do_acquire, do_release, do_extend, do_reacquire
 
 
 def _run(work: Generator[Action, Any, T]) -> T:

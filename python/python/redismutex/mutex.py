@@ -608,11 +608,14 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
                 _calls.Adopt(name, token), settings, lambda grant: self._guard(shown, grant, since)
             )
 
-        *others, last = self._adoption_names(key)
-        for name in others:
-            with contextlib.suppress(LockLost):
-                return adopt(name)
-        return adopt(last)
+        first, *others = self._adoption_names(key)
+        try:
+            return adopt(first)
+        except LockLost:
+            for name in others:
+                with contextlib.suppress(LockLost):
+                    return adopt(name)
+            raise
 
     def locked(self, key: Optional[KeyLike] = None) -> bool:
         """Whether any client holds a lock. The answer may already be stale, so use `try_acquire` to

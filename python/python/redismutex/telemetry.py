@@ -136,6 +136,11 @@ class _MeasuredGrant:
         self.end(self.unmeasured.is_lost())
         self.unmeasured.leak()
 
+    def set_timed(self, in_block: bool) -> None:
+        # A timed `Lock` may expire by design or be released elsewhere, so its end is unknown.
+        self.end(self.unmeasured.is_lost())
+        self.unmeasured.set_timed(in_block)
+
     def end(self, is_lost: bool) -> None:
         since, self._since = self._since, None
         if since is not None:

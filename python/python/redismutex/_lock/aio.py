@@ -47,7 +47,7 @@ class AsyncLock(BaseLock):
 
     async def release(self) -> None:
         """Releases the lock of `local.token`. Raises `LockNotOwnedError` if it has been lost."""
-        await drive(self._release())
+        await _run(self._release())
 
     async def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
         """Makes the lease longer. If no time would be left, the lease stays as it is.
@@ -105,6 +105,7 @@ class AsyncLock(BaseLock):
     async def __aenter__(self) -> Self:
         if not await self.acquire():
             raise self._not_acquired()
+        self._enter_block()
         return self
 
     async def __aexit__(
@@ -113,11 +114,16 @@ class AsyncLock(BaseLock):
         def release() -> Generator[Action, Any, None]:
             yield self.release
 
+        hold = self._hold_of_block()
         try:
             # `drive` restores a cancellation that an override of `release` swallows.
             await drive(release())
         except Exception as failure:
             self._failed_exit(failure, error)
+        finally:
+            hold.leave_block()
+
+    _own_methods = do_acquire, do_release, do_extend, do_reacquire
 
 
 async def _run(work: Generator[Action, Any, T]) -> T:

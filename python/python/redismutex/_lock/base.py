@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Generator
+from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache, partial
 from importlib import import_module
 from math import inf
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Optional, Protocol, Union
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, Optional, Protocol, Union
 
 from .. import _calls, _core, _log
 from .._blocks import is_held_under, keeping_cancellation, self_wait_error
@@ -32,7 +33,7 @@ from .._settings import (
     takes,
 )
 from .._transport.client.commands import Action
-from .._types import HolderRecord, NewLease, OwnRelease
+from .._types import HolderRecord, NewLease, OwnRelease, TimedGrant
 from .._warn import warn_caller
 from ..errors import (
     BlockTimeExceedError,
@@ -40,16 +41,17 @@ from ..errors import (
     MutexConfigError,
     MutexPausedError,
     MutexUnavailableError,
+    MutexUnlockError,
     _refused,
     _SelfWaitError,
 )
 from . import hooks
+from .hold import Hold
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
     from .. import aio
-    from .._frameworks.early_release import Watch
     from ..guard import Guard
     from ..mutex import RedisMutex
 
@@ -68,17 +70,11 @@ _RETRY_SECONDS = 2.0
 _MILLISECOND = 0.001
 
 
-class OwnGrant(NamedTuple):
-    """The last grant whose token a `Lock` has drawn itself. Times are those of `_log.now`."""
+class OwnGrant(tuple[Any, ...]):
+    """The class under which pickles of 2.3 may have the fields of a `Hold`."""
 
-    token: Optional[bytes] = None
-    fence: Optional[int] = None
-    kept_until: float = 0.0
-    #: No lease that the object has asked for ends later, or is longer.
-    lease_end: float = 0.0
-    longest_lease: float = 0.0
-    #: Whether a release has failed, and so may have succeeded in the background.
-    is_releasing: bool = False
+    def __new__(cls, *fields: Any) -> Any:
+        return fields
 
 
 class LocalState(Protocol):
@@ -86,10 +82,8 @@ class LocalState(Protocol):
 
     #: A `Token` or `None`. It is untyped as in redis-py, whose users call `token.decode()`.
     token: Any
-    #: The first fields of an `OwnGrant`.
-    grant: Union[OwnGrant, tuple[bytes, Optional[int], float, float, float], tuple[()]]
-    #: Set only in a Django program.
-    watch: Optional[Watch]
+    #: A tuple after unpickling.
+    grant: Union[Hold, tuple[Any, ...]]
 
 
 @takes(NamedLockOptions)
@@ -99,6 +93,10 @@ class BaseLock:
     _mutex_class: type[AnyMutex]
     #: The module of redis-py or valkey-py that has the class which this one stands in for.
     _module: str
+    #: The `hooks.METHODS` as this package defines them.
+    _own_methods: object
+    #: The acquisition of the `with` block that any thread has entered last.
+    _last_block: object = None
 
     lua_release: Any = hooks.DefaultScript()
     lua_extend: Any = hooks.DefaultScript()
@@ -190,18 +188,50 @@ class BaseLock:
     def fence(self) -> Optional[int]:
         """The fencing token of the grant that `acquire` got. `None` if the lock is not held, if its
         token came from elsewhere, and on a server without scripts."""
-        grant = self._own_grant(self._held)
-        return None if grant is None else grant.fence
+        own = self._own_hold(self._held)
+        return None if own is None else own.fence
 
-    def _own_grant(self, token: Optional[Token]) -> Optional[OwnGrant]:
-        # The pickle of an earlier release has a shorter tuple.
-        grant = OwnGrant(*getattr(self.local, "grant", ()))
-        return grant if grant.token == token else None
+    @property
+    def transport(self) -> str:
+        """`"native"` or `"client"`; see `RedisMutex.transport`."""
+        name: str = vars(self).get("transport", self._mutex.transport)
+        return name
+
+    @transport.setter
+    def transport(self, value: Any) -> None:
+        # A subclass may have an attribute of this name. It does not select the transport.
+        vars(self)["transport"] = value
+
+    def _last_hold(self) -> Hold:
+        hold: Union[Hold, tuple[Any, ...]] = getattr(self.local, "grant", ())
+        if isinstance(hold, tuple):
+            hold = Hold(*hold)
+            if hold.token:
+                self.local.grant = hold
+        return hold
+
+    def _own_hold(self, token: Optional[Token]) -> Optional[Hold]:
+        """The acquisition for which this object has drawn `token`."""
+        hold = self._last_hold()
+        return hold if token and hold.token == token else None
+
+    def _replace_hold(self, hold: Hold, token: Token) -> None:
+        earlier = getattr(self.local, "grant", None)
+        self.local.grant, self.local.token = hold, token
+        if isinstance(earlier, Hold):
+            earlier.end_guard()
 
     def _is_releasing(self, token: Token) -> bool:
         """Whether the background may free the lock at any moment."""
-        grant = self._own_grant(token)
-        return grant is not None and grant.is_releasing
+        own = self._own_hold(token)
+        return own is not None and own.is_releasing
+
+    def _place(self) -> object:
+        """Equal for as long as a request by token would go where the guard of this call sends it."""
+        mutex, server = self._mutex, self._mutex._binding.server
+        # A proxy or a key mapping may differ from call to call, for example by tenant.
+        varies = server is not None and (server["proxy"] is not None or server["names"] is not None)
+        return mutex._redis, mutex._lock_id(self._key()) if varies else self.name, self._home()
 
     def _home(self) -> object:
         """Equal wherever a guard of this call can be used: for asyncio, in the same event loop."""
@@ -214,21 +244,16 @@ class BaseLock:
         wait = self.blocking_timeout if wait is None else wait
         wait = _core.LONGEST if wait is None else _duration("blocking_timeout", wait)
         sleep = _duration("sleep", self.sleep if sleep is None else sleep)
-        is_hooked = self._is_overridden("do_acquire") and self._can_use("do_acquire")
+        is_untouched = hooks.are_untouched(self)
+        is_hooked = not is_untouched and self._is_overridden("do_acquire") and self._can_use("do_acquire")
         if token is not None or is_hooked:
-            plain = self._plain(None, sleep)
-            if is_hooked:
-                plain.do_acquire = self.do_acquire
-                _log.once(type(self), "do_acquire was replaced: no order, fence, renewal or failover check")
-            is_acquired = yield partial(plain.acquire, blocking=blocking, blocking_timeout=wait, token=token)
-            if is_acquired:
-                self.local.token, self.local.grant = plain.local.token, ()
-            return bool(is_acquired)
+            return (yield from self._acquire_plain(sleep, blocking, wait, token, is_hooked))
         mutex, until = self._mutex, _log.now() + (wait if blocking else 0.0)
-        if (mutex.delay, mutex.renew) != (sleep, not self.timeout):
+        if (mutex._frozen.delay, mutex._frozen.renew) != (sleep, not self.timeout):
             mutex.delay, mutex.renew = sleep, not self.timeout
         timeout = self._timeout()
         lease, expiry, enough = _leases(mutex._frozen, mutex._binding.longest_lease, timeout)
+        can_restore = self._can_restore(timeout, is_untouched)
         request: Action
         if blocking and wait > 0 and not mutex._binding.is_quorum:
             request = partial(mutex.acquire, self.name, block_time=wait, expiry=lease)
@@ -242,7 +267,8 @@ class BaseLock:
                 guard = yield request
                 if guard is not None:
                     is_exact = lease == timeout and guard.remaining() >= enough
-                    yield from self._hold(guard, None if is_exact else timeout)
+                    yield from self._hold(guard, None if is_exact else timeout, can_restore)
+                    guard = None
                     return True
             except _SelfWaitError:
                 raise self_wait_error(self._key(), waits=True, can_reenter=False) from None
@@ -260,65 +286,123 @@ class BaseLock:
                 return False
             request, enough = partial(mutex.acquire, self.name, block_time=left, expiry=min(lease, expiry)), inf
 
-    def _hold(self, guard: AnyGuard, expiry: Optional[float]) -> Generator[Action, Any, None]:
+    def _acquire_plain(
+        self, sleep: float, blocking: bool, wait: float, token: Optional[Token], is_hooked: bool
+    ) -> Generator[Action, Any, bool]:
+        plain = self._plain(None, sleep)
+        if is_hooked:
+            plain.do_acquire = self.do_acquire
+            _log.once(type(self), "do_acquire was replaced: no order, fence, renewal or failover check")
+        else:
+            _warn_of_own_token(self._mutex._frozen)
+        is_acquired = yield partial(plain.acquire, blocking=blocking, blocking_timeout=wait, token=token)
+        if is_acquired:
+            self._replace_hold(Hold(), plain.local.token)
+        return bool(is_acquired)
+
+    def _can_restore(self, timeout: Optional[float], is_untouched: bool) -> bool:
+        """Whether to keep the guard of a timed lock. A guard would not know what a hook does, and
+        would limit `extend` to `max_hold`."""
+        if timeout is None or timeout < _SHORTEST_FIRST_LEASE_SECONDS or self._mutex._frozen.max_hold is not None:
+            return False
+        return is_untouched or not (hooks.has_replaced_script(self) or any(map(self._is_overridden, hooks.METHODS)))
+
+    def _hold(self, guard: AnyGuard, expiry: Optional[float], can_restore: bool) -> Generator[Action, Any, None]:
         """Makes the lock of `guard` outlive this object, after setting its lease to `expiry`."""
-        token, earlier = guard.value.encode(), kept_guards.get(self._held)
-        if earlier is not None and earlier[0].is_valid() and self._mutex._frozen.share != WHOLE_LOCK:
+        grant: Any = guard._grant
+        token, options = grant.value.encode(), self._mutex._frozen
+        if options.share != WHOLE_LOCK and (earlier := kept_guards.get(self._held)) and earlier[0].is_valid():
             # Its token would be overwritten, so it would be renewed until the process ends.
             raise self._error("This object already holds a share of the lock: make a Lock for each holder")
+        # The grant tells the transport, because a proxy or a TLS fallback chooses it at each call.
+        timed: Optional[TimedGrant] = grant if can_restore and hasattr(grant, "extend_timed") else None
         if expiry is not None:
-            yield self._set_lease(token, expiry)
-        lease = max(expiry or 0.0, guard.remaining())
-        if self.timeout:
+            yield self._set_lease(token, expiry) if timed is None else partial(timed.extend_timed, expiry)
+        now, lease = _log.now(), max(expiry or 0.0, grant.remaining())
+        hold = Hold(token, grant.fence, now + options.min_hold, now + lease, lease)
+        if timed is not None:
+            hold.guard, hold.place = timed, self._place()
+            timed.set_timed(False)
+        elif self.timeout:
             guard.leak()
         else:
             kept_guards[token] = guard, self._home()
-        now = _log.now()
-        self.local.grant = token, guard.fence, now + self._mutex._frozen.min_hold, now + lease, lease
-        self.local.token = token
+        self._replace_hold(hold, token)
+
+    def _enter_block(self) -> None:
+        hold = self._last_block = self._last_hold()
+        hold.blocks += 1
+        if (guard := hold.guard) is not None:
+            guard.set_timed(True)
+
+    def _hold_of_block(self) -> Hold:
+        """Call this before the release, during which another task may acquire through this object."""
+        hold = self._last_hold()
+        if hold.blocks <= 0 and self._held is None and isinstance(self._last_block, Hold):
+            # The block was entered in another thread.
+            return self._last_block
+        return hold
 
     def _release(self) -> Generator[Action, Any, None]:
-        held, token = self._held, self._token("release")
+        if (held := self._held) is None:
+            raise self._error("Cannot release an unlocked lock")
+        token = _as_bytes(held)
         try:
-            yield partial(self.do_release, token)
+            if hooks.are_untouched(self):
+                yield from self._do_release(token, is_untouched=True)
+            else:
+                own = self._own_hold(token)
+                try:
+                    yield partial(self.do_release, token)
+                finally:
+                    # An override of `do_release` need not call ours.
+                    _end_guards(token, own)
         except self._errors().LockNotOwnedError:
             self._forget(held)
             raise
-        finally:
-            # An override of `do_release` need not call ours.
-            _stop_renewal(token)
         self._forget(held)
 
-    def _do_release(self, expected: Token) -> Generator[Action, Any, None]:
+    def _do_release(self, expected: Token, is_untouched: bool = False) -> Generator[Action, Any, None]:
         token = _as_bytes(expected)
-        (guard, home), own = kept_guards.get(token, (None, None)), self._own_grant(token)
-        if guard is not None and guard.key is not (key := self._key()) and as_bytes(guard.key) != as_bytes(key):
-            raise self._not_owned("release")
-        left = 0.0 if own is None else own.lease_end - _log.now() if guard is None else guard.remaining()
+        own, renewed = self._own_hold(token), kept_guards.get(token)
+        if renewed is not None:
+            self._check_renewed(renewed[0], own)
         try:
-            if self._uses_script("release"):
+            if not is_untouched and self._uses_script("release"):
+                _end_guards(token, own)
                 yield from self._run_script("release", token)
-            # A forked child, where the guard is invalid, and another event loop release by token.
-            elif guard is not None and guard.is_valid() and home == self._home():
-                kept_guards.pop(token, None)
-                yield guard.release
-            elif own is not None:
-                # Only this token is known to be unique: another may belong to the next holder too.
-                kept = max(own.kept_until - _log.now(), 0.0) or None
-                yield self._write(OwnRelease(token.decode(), kept, max(left, 0.0), own.longest_lease))
-            elif _core.is_generated_token(token):
-                yield self._set_lease(token, None)
             else:
-                yield self._plain(token).release
-        except (MutexUnavailableError, MutexConfigError):
-            if own is not None and left > 0 and own == self._own_grant(token):
-                self.local.grant = own._replace(is_releasing=True)
-            raise
-        except (LockLost, self._errors().LockNotOwnedError):
+                yield self._release_request(token, own)
+        except (MutexUnlockError, self._errors().LockNotOwnedError):
             if own is None or not own.is_releasing:
                 raise self._not_owned("release") from None
+        except BaseException as error:
+            if own is not None and _is_retried_after(error) and own.lease_end > _log.now():
+                own.is_releasing = True
+            raise
         finally:
-            _stop_renewal(token)
+            _end_guards(token, own)
+
+    def _check_renewed(self, guard: AnyGuard, own: Optional[Hold]) -> None:
+        """Refuses the token of another key, and brings `own` up to date with the renewals."""
+        if guard.key is not (key := self._key()) and as_bytes(guard.key) != as_bytes(key):
+            raise self._not_owned("release")
+        if own is not None:
+            own.lease_end = _log.now() + guard.remaining()
+
+    def _release_request(self, token: bytes, own: Optional[Hold]) -> Action:
+        if own is not None and own.guard is not None and (timed := own.guard_at(self._place())) is not None:
+            own.guard = None
+            return timed.release
+        renewed, home = kept_guards.get(token, (None, None))
+        # A forked child, where the guard is invalid, and another event loop release by token.
+        if renewed is not None and renewed.is_valid() and home == self._home():
+            kept_guards.pop(token, None)
+            return renewed.release
+        if own is not None:
+            return self._write(own.release_by_token())
+        # This token may belong to the next holder too, so nothing is retried in the background.
+        return self._set_lease(token, None) if _core.is_generated_token(token) else self._plain(token).release
 
     def _forget(self, token: Optional[Token]) -> None:
         # Another task or thread may have acquired through this object during the release.
@@ -338,6 +422,8 @@ class BaseLock:
         if self._is_releasing(token):
             raise self._not_owned(action)
         expiry = time if isinstance(time, (int, float)) else seconds("additional_time", time)
+        own = self._own_hold(token)
+        guard = None if own is None else own.guard_at(self._place())
         if self._uses_script(action):
             mode = ["1" if replaces else "0"] if action == "extend" else []
             yield from self._run_script(action, token, int(expiry * 1000), *mode)
@@ -347,7 +433,7 @@ class BaseLock:
             expiry = left
         elif not replaces:
             # The sum is sent instead of the difference, so that a retry does not add twice.
-            remaining = yield from self._remaining(token)
+            remaining = yield from self._remaining(token, guard)
             if remaining is None:
                 raise self._not_owned(action)
             expiry += remaining
@@ -358,18 +444,23 @@ class BaseLock:
                 if not (yield from self._owned()):
                     raise self._not_owned(action)
             elif _core.is_generated_token(token):
-                if (own := self._own_grant(token)) is not None:
-                    expiry = max(expiry, own.kept_until - _log.now())
-                    end, longest = max(own.lease_end, _log.now() + expiry), max(own.longest_lease, expiry)
-                    self.local.grant = own._replace(lease_end=end, longest_lease=longest)
-                yield self._set_lease(token, expiry)
+                expiry = expiry if own is None else own.begin_extension(expiry)
+                yield from self._extend_to(token, expiry, guard)
             else:
                 yield partial(self._plain(token).extend, expiry, replace_ttl=True)
         except (LockLost, self._errors().LockNotOwnedError):
             raise self._not_owned(action) from None
-        if expiry >= _MILLISECOND and (watch := getattr(self.local, "watch", None)):
+        if expiry >= _MILLISECOND and (watch := self._last_hold().watch):
             watch.extend(expiry)
         return True
+
+    def _extend_to(self, token: bytes, expiry: float, guard: Optional[TimedGrant]) -> Generator[Action, Any, None]:
+        if guard is not None:
+            # Another thread or task may end the guard meanwhile, and leave the lock held.
+            with suppress(MutexUnlockError):
+                yield partial(guard.extend_timed, expiry)
+                return
+        yield self._set_lease(token, expiry)
 
     def _is_overridden(self, method: str) -> bool:
         # Not `__module__`, which `functools.wraps` copies to a wrapper.
@@ -402,9 +493,14 @@ class BaseLock:
             return is_held_under((yield self._inspect), [token.decode()])
         return bool((yield self._plain(token).owned))
 
-    def _remaining(self, token: bytes) -> Generator[Action, Any, Optional[float]]:
+    def _remaining(
+        self, token: bytes, guard: Optional[TimedGrant] = None
+    ) -> Generator[Action, Any, Optional[float]]:
         """The rest of the lease. The extension that follows finds out whether it is that of `token`."""
         holder: Optional[HolderRecord] = yield self._inspect
+        if guard is not None and not is_held_under(holder, [token.decode()]):
+            # The server may have forgotten the lock.
+            return guard.remaining() or None
         if holder is None:
             return None
         own = (share for share in holder["holders"] if share["value"].encode() == token)
@@ -517,7 +613,28 @@ def _as_bytes(token: Token) -> bytes:
     return token.encode() if isinstance(token, str) else bytes(token)
 
 
-def _stop_renewal(token: bytes) -> None:
+def _warn_of_own_token(options: Options) -> None:
+    """Uses the log, because `warnings.warn` would break programs that run with `-W error`."""
+    ignored = [name for name in ("acknowledged_by", "longest_lease") if options.failover.get(name)]
+    if options.wanted == "native":
+        ignored.append('transport="native"')
+    message = (
+        "acquire(token=...) takes a plain lock, which has no queue, no fencing token and no protection against "
+        f"failovers{', and ignores ' if ignored else ''}{' and '.join(ignored)}: omit the token, and read "
+        "lock.local.token afterwards (logged once per process)"
+    )
+    _log.once(BaseLock, message, topic="token")
+
+
+def _is_retried_after(error: BaseException) -> bool:
+    """Whether the background goes on with a release that has ended with `error`."""
+    return isinstance(error, (MutexUnavailableError, MutexConfigError)) or not isinstance(error, Exception)
+
+
+def _end_guards(token: bytes, own: Optional[Hold]) -> None:
+    """Ends the restoring or the renewal of the lock of `token`."""
+    if own is not None and own.guard is not None:
+        own.end_guard()
     guard, _ = kept_guards.pop(token, (None, None))
     if guard is not None and guard.is_valid():
         guard.leak()

@@ -1,12 +1,31 @@
-"""The scripts of redis-py's `Lock`, which subclasses and packages read and replace."""
+"""The scripts and methods of redis-py's `Lock`, which subclasses and packages read and replace."""
 
 from __future__ import annotations
 
 from functools import cache
 from importlib import util
+from operator import attrgetter
 from typing import Any
 
 _SCRIPT_NAMES = {one: (f"lua_{one}", f"LUA_{one.upper()}_SCRIPT") for one in ("release", "extend", "reacquire")}
+_SCRIPTS = frozenset(name for names in _SCRIPT_NAMES.values() for name in names)
+METHODS = ("do_acquire", "do_release", "do_extend", "do_reacquire")
+_HOOKS = _SCRIPTS.union(METHODS)
+methods_of = attrgetter(*METHODS)
+
+
+def are_untouched(lock: Any) -> bool:
+    """Whether no script and no `do_…` method was assigned. It spares most locks the slower checks
+    of each hook, and is not cached, because a program may patch a class at any time."""
+    kind = type(lock)
+    if methods_of(kind) != kind._own_methods or not _HOOKS.isdisjoint(lock.__dict__):
+        return False
+    for owner in kind.__mro__:
+        if owner is kind._script_owner:
+            break
+        if not owner.__dict__.keys().isdisjoint(_SCRIPTS):
+            return False
+    return True
 
 
 @cache
@@ -21,8 +40,8 @@ def original_lock(module: str) -> Any:
 class DefaultScript:
     """`LUA_…_SCRIPT` or `lua_…` with the value that redis-py has, made only when it is read."""
 
-    def __set_name__(self, owner: type, name: str) -> None:
-        self._name = name
+    def __set_name__(self, owner: Any, name: str) -> None:
+        self._name, owner._script_owner = name, owner
 
     def __get__(self, lock: Any, owner: type) -> Any:
         if self._name.isupper():
@@ -41,6 +60,10 @@ def replaced_script(lock: Any, action: str) -> str:
                     return name
                 break
     return ""
+
+
+def has_replaced_script(lock: Any) -> bool:
+    return any(replaced_script(lock, action) for action in _SCRIPT_NAMES)
 
 
 def script(lock: Any, action: str) -> Any:

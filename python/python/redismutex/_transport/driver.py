@@ -95,6 +95,12 @@ class DrivenGrant:
     def extend(self, expiry: float) -> Any:
         return self._run(self._guard.extend(expiry))
 
+    def set_timed(self, in_block: bool) -> None:
+        self._guard.set_timed(in_block)
+
+    def extend_timed(self, expiry: float) -> Any:
+        return self._run(self._guard.extend_timed(expiry))
+
     def downgrade(self) -> Any:
         return self._run(self._guard.downgrade())
 

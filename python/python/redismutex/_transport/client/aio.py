@@ -121,7 +121,9 @@ class ClientTransport(BaseClientTransport):
     _drive = staticmethod(drive)
 
     def _release_later(self, key: Name, release: Releasable) -> None:
-        _clean_up_later(asyncio.get_running_loop(), self._dialect, key, release.cleanup)
+        # A coroutine may be closed after its loop has ended.
+        with contextlib.suppress(RuntimeError):
+            _clean_up_later(asyncio.get_running_loop(), self._dialect, key, release.cleanup)
 
     async def _run(
         self,

@@ -15,7 +15,7 @@ from ... import _calls, _core
 from ..._keys import Name
 from ..._runtime.scheduler import Job, renewals
 from ..._types import NativeSettings, RunPeriod
-from ...errors import LockLost, MutexConfigError, MutexUnavailableError, MutexUnlockError
+from ...errors import LockLost, MutexConfigError, MutexUnlockError
 from . import commands
 from .commands import Action, Dialect
 from .waiters import wake
@@ -77,7 +77,9 @@ class BaseClientTransport:
         write = _core.RetriedWrite(call, self._dialect.retention.seconds())
         try:
             yield from commands.run(self._dialect, write)
-        except (MutexUnavailableError, MutexConfigError):
+        except LockLost:
+            raise
+        except BaseException:
             self._release_later(call.key, write)
             raise
         wake(self._dialect.client, call.key)

@@ -1,0 +1,72 @@
+"""What a `Lock` knows about its last acquisition."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Optional
+
+from .. import _log
+from .._types import OwnRelease, TimedGrant
+
+if TYPE_CHECKING:
+    from .._frameworks.early_release import Watch
+
+
+@dataclass(eq=False, repr=False)
+class Hold:
+    """One acquisition of a `Lock`. Times are those of `_log.now`."""
+
+    #: Empty unless the `Lock` has drawn the token itself, because only then is it surely unique.
+    token: bytes = b""
+    fence: Optional[int] = None
+    kept_until: float = 0.0
+    #: No lease that the `Lock` has asked for ends later, or is longer.
+    lease_end: float = 0.0
+    longest_lease: float = 0.0
+    #: Whether a release has failed or was cancelled, and so goes on in the background.
+    is_releasing: bool = False
+    #: Restores a lock with a `timeout` that the server has forgotten. A drop does not release it.
+    guard: Optional[TimedGrant] = None
+    #: The result of `BaseLock._place` for which `guard` was acquired.
+    place: object = None
+    #: The number of open `with` blocks. A reentrant subclass may have several.
+    blocks: int = 0
+    #: Set only in a Django program.
+    watch: Optional[Watch] = None
+
+    def guard_at(self, place: object) -> Optional[TimedGrant]:
+        """The guard, if it can be used at `place`. If not, it is ended, so that it cannot undo
+        what the caller then does by token. A guard is invalid in a forked child."""
+        guard = self.guard
+        if guard is not None and guard.is_valid() and place == self.place:
+            return guard
+        self.end_guard()
+        return None
+
+    def end_guard(self) -> None:
+        """Ends the restoring, and leaves the lock on the server."""
+        guard, self.guard = self.guard, None
+        if guard is not None:
+            guard.leak()
+
+    def leave_block(self) -> None:
+        self.blocks -= 1
+        if self.blocks <= 0 and self.guard is not None:
+            self.end_guard()
+
+    def begin_extension(self, expiry: float) -> float:
+        """Records a request for a lease of `expiry`, and returns that within `min_hold`."""
+        now = _log.now()
+        expiry = max(expiry, self.kept_until - now)
+        self.lease_end, self.longest_lease = max(self.lease_end, now + expiry), max(self.longest_lease, expiry)
+        return expiry
+
+    def release_by_token(self) -> OwnRelease:
+        now = _log.now()
+        kept, left = max(self.kept_until - now, 0.0), max(self.lease_end - now, 0.0)
+        return OwnRelease(self.token.decode(), kept or None, left, self.longest_lease)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickles pass between releases, so they have a tuple, without the guard and the watch."""
+        fields = self.token, self.fence, self.kept_until, self.lease_end, self.longest_lease, self.is_releasing
+        return tuple, (fields if self.token else (),)
