@@ -107,7 +107,11 @@ class BaseMutex(Settings):
 
     def _longest_lease(self) -> Optional[float]:
         """The `longest_lease` argument, or else the shortest one in the URLs."""
-        return self._binding.longest_lease
+        try:
+            return self._binding.longest_lease
+        except AttributeError:
+            # A subclass reads `expiry` before it calls the constructor.
+            return None
 
     def wait_trouble(self, key: KeyLike) -> Optional[MutexUnavailableError]:
         """The error that delays this process's wait for a lock, or `None` if none is known. It
@@ -243,14 +247,24 @@ class BaseMutex(Settings):
     def __reduce_ex__(self, protocol: SupportsIndex) -> Any:
         import pickle
 
+        reduced = super().__reduce_ex__(protocol)
+        state = reduced[2] if len(reduced) > 2 else None
+        # A subclass may have left the client out, or replaced it.
+        client = state.get("_redis") if isinstance(state, dict) else None
+        # dill copes even with the locks of a client.
+        if not type(client).__module__.startswith(("redis.", "valkey.")) or "dill" in sys.modules:
+            return reduced
+        with contextlib.suppress(Exception):
+            # Succeeds if the program has a rule for clients, as with `copyreg`.
+            pickle.dumps(client)
+            return reduced
         try:
-            pickle.dumps([getattr(self._redis, name, None) for name in ("connection_pool", "nodes_manager")])
+            pickle.dumps([getattr(client, name, None) for name in ("connection_pool", "nodes_manager")])
         except Exception as error:
-            # Other picklers cope with other errors, and dill even with the locks of a client.
-            is_plain = type(self._redis).__module__.startswith(("redis.", "valkey."))
-            if is_plain and "_thread." in str(error) and "dill" not in sys.modules:
+            # Other picklers cope with other errors.
+            if "_thread." in str(error):
                 raise TypeError("cannot pickle the client of this mutex: make the mutex from a URL") from error
-        return super().__reduce_ex__(protocol)
+        return reduced
 
     def __copy__(self) -> Any:
         return BaseMutex.__deepcopy__(self, {})

@@ -9,6 +9,7 @@ from functools import partial
 from operator import attrgetter, itemgetter
 from typing import Any, Callable, Optional, Union, get_args
 
+from .. import _log
 from .._types import NativeSettings, ShareOptions
 from ..errors import MutexConfigError
 from .cache import remember
@@ -60,7 +61,8 @@ def _assignable(
     """A property that stores the result of `check` in a new `Options`."""
 
     def assign(self: Settings, value: Any) -> None:
-        self._frozen = replace(self._frozen, **{name: check(name, value)})
+        # A subclass may assign before it calls the constructor, which then overwrites the value.
+        self._frozen = replace(getattr(self, "_frozen", None) or Options(), **{name: check(name, value)})
 
     return property(get or attrgetter(f"_frozen.{name}"), assign, doc=doc)
 
@@ -243,9 +245,11 @@ class Settings:
         )
         self._attach(redis_conn, options)
         if known is None:
-            self.blocking, self.block_time, self.delay = blocking, block_time, delay
-            self.expiry, self.renew, self.max_hold = expiry, renew, max_hold
-            self.prefix, self.label, self.on_lost = prefix, label, on_lost
+            for name, value in zip(SETTINGS, arguments):
+                if name in vars(Settings):
+                    self._assign(name, value)
+                elif name != "transport" and isinstance(getattr(type(self), name, None), (int, float, str)):
+                    self._log_shadowed(name)
             if self.blocking and waiting(block_time) > 0:
                 # `renew` as passed: `renew="false"` with a long `block_time` must keep running.
                 self._check(renews=bool(renew))
@@ -255,6 +259,26 @@ class Settings:
             }:
                 remember(_validated, key, self._frozen)
         self._begin()
+
+    def _assign(self, name: str, value: Any) -> None:
+        """Assigns an argument of the constructor, whose property a subclass may have shadowed."""
+        before, own = self._frozen, getattr(type(self), name, None)
+        if not isinstance(own, property) or own.fset is not None:
+            setattr(self, name, value)
+        if self._frozen is not before:
+            return
+        # Only `expiry` is applied: with another `prefix`, say, a mutex would no longer exclude the
+        # same program on an earlier release.
+        if name == "expiry" and value is not DEFAULT_EXPIRY:
+            vars(Settings)[name].fset(self, value)
+        else:
+            self._log_shadowed(name)
+
+    def _log_shadowed(self, name: str) -> None:
+        remedy = f"rename or remove it, and pass {name}= to the constructor"
+        _log.once(
+            type(self), f"{type(self).__name__}.{name} shadows a setting and has no effect on locks: {remedy}"
+        )
 
     def _attach(self, redis_conn: Any, options: Options) -> None:
         """A mutex selects its transport here. Plain `Settings` ignore `redis_conn`."""

@@ -1,0 +1,58 @@
+"""Subclasses that have attributes named like settings, or their own way to be pickled."""
+
+import copyreg
+import pickle
+
+import pytest
+import redis
+
+from redismutex import RedisMutex, aio
+
+
+@pytest.mark.parametrize("base", [RedisMutex, aio.RedisMutex])
+def test_assignment_before_the_constructor_is_overwritten(server, base):
+    class Early(base):
+        def __init__(self):
+            self.expiry, self.prefix = 30, "early:"
+            super().__init__(server.url, expiry=2 * self.expiry)
+
+    assert (Early().expiry, Early().prefix) == (60, "")
+
+
+@pytest.mark.parametrize("own", [30, property(lambda _: 30), property(lambda _: 30, lambda *_: None)])
+def test_only_the_passed_expiry_counts(conn, key, own):
+    kind = type("Own", (RedisMutex,), {"expiry": own})
+    with kind(conn, expiry=600).acquire(key):
+        assert conn.ttl(key) > 30
+    with kind(conn).acquire(key):
+        assert conn.ttl(key) <= 7
+
+
+def test_other_shadowed_settings_are_only_logged(conn, key, caplog):
+    class Own(RedisMutex):
+        prefix, limit = "own:", 2
+
+    for _ in range(2):
+        with Own(conn, prefix="passed:", expiry=600).acquire(key) as guard:
+            assert conn.get(key) == guard.value.encode()
+    assert caplog.text.count("Own.prefix") == caplog.text.count("Own.limit") == 1
+
+
+class WithState(RedisMutex):
+    def __getstate__(self):
+        return {**super().__getstate__(), "_redis": self.url}
+
+
+class Reduced(RedisMutex):
+    def __reduce__(self):
+        return Reduced, (self.url,)
+
+
+@pytest.mark.parametrize("kind", [WithState, Reduced, RedisMutex])
+def test_own_rule_for_pickling_counts(server, conn, key, kind, monkeypatch):
+    mutex = kind(conn)
+    mutex.url = server.url
+    if kind is RedisMutex:
+        monkeypatch.setitem(copyreg.dispatch_table, type(conn), lambda _: (redis.from_url, (server.url,)))
+    with pickle.loads(pickle.dumps(mutex)).acquire(key, expiry=600):
+        assert conn.exists(key)
