@@ -34,6 +34,9 @@ const PACKAGES: &[&str] = &[
     "taskiq-redis==1.2.4",
 ];
 
+/// The tracing agents that are too heavy for the gate.
+const AGENTS: &[&str] = &["ddtrace==4.16.1", "elastic-apm==6.26.3", "newrelic==14.1.0"];
+
 /// The supported versions besides those of the gate.
 const OLDER_DJANGO: &[&str] = &["django==4.2.30", "django==5.0.14", "django==5.1.15"];
 const NEWER_DJANGO: &[&str] = &["django==6.0.11", "django==6.1.4"];
@@ -59,8 +62,13 @@ fn packages(venv: &Venv) -> Result {
     venv.test_with(PACKAGES, "pytest -q -n 3 python/tests/slow/packages.py")
 }
 
-/// Runs the lock tests of the newest redis-py and valkey-py. The latter need a Valkey server.
+/// Runs clients under tracing agents, and the lock tests of the newest redis-py and valkey-py.
+/// Those of valkey-py need a Valkey server.
 fn clients(venv: &Venv) -> Result {
+    // ddtrace's pytest plugin would start the agent in pytest itself, where telemetry is not off.
+    let line = "pytest -q --disable-plugin-autoload -p timeout -p asyncio \
+                python/tests/slow/tracing_agents.py";
+    venv.test_with(AGENTS, line)?;
     let mut pytest = venv.command("pytest -q -s python/tests/slow/client_suites.py");
     Suite::Main.choose_server(&mut pytest)?;
     run::run(&mut pytest)

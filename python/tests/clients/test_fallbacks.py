@@ -53,7 +53,8 @@ def test_text_that_is_no_url_is_not_echoed(text):
     assert "S3cret" not in str(caught.value)
 
 
-def test_weaker_guarantees_are_logged_once(own_server, key, caplog):
+def test_weaker_guarantees_are_logged_once(own_server, key, caplog, monkeypatch):
+    monkeypatch.setattr("redismutex._log._logged", {})
     server = own_server()
     server.client().execute_command("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-@scripting")
     client = server.client(username="app", password="secret", single_connection_client=True)

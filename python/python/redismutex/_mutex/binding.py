@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 import weakref
 from typing import TYPE_CHECKING, Any, Callable, Optional, Union
 
-from .. import _core, _log
+from .. import _core
 from .._calls import AsyncTransport, Transport
-from .._redis_py import detection, patches, tls_fallback
+from .._redis_py import detection, key_mapping, patches, tls_fallback
 from .._redis_py.snapshot import ClientSnapshot
 from .._settings import NO_FAILOVER, Options, TransportChoice, refuse_through_client, remember
 from .._transport.client.waiters import pool_of
@@ -35,6 +34,8 @@ class Binding:
         # Taken first, so that it does not hide a change that another thread makes meanwhile.
         snapshot, failover = ClientSnapshot.of(client), options.failover
         found = _detect(client, options.wanted, falls_back=options.wanted == "auto" and failover == NO_FAILOVER)
+        if not options.is_lock:
+            key_mapping.warn_if_lock_differs(client)
         #: `None` for the client transport.
         self.server: Optional[ServerConfig] = None
         #: `None` unless the binding is shared.
@@ -61,7 +62,8 @@ class Binding:
 
     @classmethod
     def of(cls, client: Any, options: Options) -> Binding:
-        key = (type(client), options.wanted, options.is_lock, *options.failover.values())
+        # The class is held weakly, because a subclass may refer to the pool.
+        key = (weakref.ref(type(client)), options.wanted, options.is_lock, *options.failover.values())
         try:
             known = _bindings[getattr(client, "connection_pool", client)][key]
             if known.patch_state is patches.state() and known.snapshot and known.snapshot.fits(client):
@@ -104,8 +106,6 @@ def _detect(
     if transport == "client":
         return detection.UnsupportedClient("transport is 'client'")
     found = detection.from_client(connection, falls_back)
-    if isinstance(found, detection.UnsupportedClient):
-        if transport == "native":
-            raise MutexConfigError(f"transport='native' does not work with this client: {found.reason}")
-        _log.once(pool_of(connection), f"locks go through the client: {found.reason}", logging.INFO)
+    if isinstance(found, detection.UnsupportedClient) and transport == "native":
+        raise MutexConfigError(f"transport='native' does not work with this client: {found.reason}")
     return found

@@ -6,6 +6,7 @@ therefore another lock.
 
 from __future__ import annotations
 
+import inspect
 import os
 import ssl
 import sys
@@ -20,7 +21,8 @@ from .._keys import Name
 from .._settings import NO_FAILOVER
 from .._types import Login, ServerConfig
 from ..errors import MutexConfigError
-from . import overrides, patches, proxies, tls_fallback, topology
+from . import fallback_log, overrides, patches, proxies, tls_fallback, topology
+from .key_mapping import key_mapper, library_class
 from .login import LoginEncoding
 from .patches import qualified_name
 
@@ -31,7 +33,6 @@ _SCHEMES = {
 } | {"redis+unix", "valkey+unix", "unix", "sentinel"}
 _PLAIN = {f"{family}.connection.Connection" for family in topology.FAMILIES}
 _UNIX = {f"{family}.connection.UnixDomainSocketConnection" for family in topology.FAMILIES}
-_TLS = {f"{family}.connection.SSLConnection" for family in topology.FAMILIES}
 _POOLS = {
     f"{family}.connection.{pool}"
     for family in topology.FAMILIES
@@ -102,9 +103,17 @@ def is_client(connection: object) -> bool:
 
 
 def is_async_client(connection: object) -> bool:
+    client = proxies.unwrap(connection)
     # `__class__` instead of `type()`, because a mock reports the class of its spec.
-    mro = proxies.unwrap(connection).__class__.__mro__
-    return any(".asyncio" in cls.__module__ or "_async" in cls.__module__ for cls in mro)
+    if any(".asyncio" in cls.__module__ or "_async" in cls.__module__ for cls in client.__class__.__mro__):
+        return True
+    if isinstance(client, str) or library_class(client) is not None or patches.is_mock(client):
+        return False
+    # An unknown proxy shows its kind by what it forwards.
+    inner = getattr(client, "connection_pool", None) or getattr(client, "nodes_manager", None)
+    return any(".asyncio" in cls.__module__ for cls in type(inner).__mro__) or any(
+        inspect.iscoroutinefunction(getattr(client, name, None)) for name in ("execute_command", "evalsha")
+    )
 
 
 def from_url(url: str) -> ServerConfig:
@@ -122,6 +131,8 @@ def from_quorum(connections: Any) -> ServerConfig:
     for one, server in zip(connections, servers):
         if isinstance(server, UnsupportedClient):
             raise MutexConfigError(f"{describe(one)} cannot be one of several servers: {server.reason}")
+        if getattr(server["names"], "is_tentative", False):
+            server["names"] = key_mapper(proxies.unwrap(one), False)
         shared = ("credentials", "tls_roots", "tls_client", "names", "proxy")
         if any(server[name] is not None for name in shared):  # type: ignore[literal-required]
             raise MutexConfigError(f"{describe(one)} cannot be one of several servers: give its URL instead")
@@ -138,7 +149,14 @@ def from_quorum(connections: Any) -> ServerConfig:
 def from_client(connection: Any, falls_back: bool = False) -> Union[ServerConfig, UnsupportedClient]:
     """The settings of a native connection to the client's server, or why there can be none.
     `falls_back`: whether locks may use the client if only its TLS library accepts the
-    certificates, or if its credential provider may need gevent's hub."""
+    certificates, or if its credential provider may need gevent's hub. The fallback is logged."""
+    found = _from_client(connection, falls_back)
+    if falls_back and isinstance(found, UnsupportedClient):
+        fallback_log.report(connection, found.reason)
+    return found
+
+
+def _from_client(connection: Any, falls_back: bool) -> Union[ServerConfig, UnsupportedClient]:
     profile = overrides.profile(connection)
     reason = patches.sockets() or profile.reason
     if reason:
@@ -148,7 +166,7 @@ def from_client(connection: Any, falls_back: bool = False) -> Union[ServerConfig
         if falls_back and found["credentials"] is not None and patches.gevent_has_sockets():
             # A native connection calls it on another thread, where the sockets of greenlets fail.
             return UnsupportedClient("its credential provider may use sockets of gevent's hub")
-        if found["url"].startswith("rediss"):
+        if found["url"].startswith("rediss") or "sentinel_ssl=true" in found["url"]:
             refusal = tls_fallback.refusal(profile.client)
             if refusal and falls_back:
                 return UnsupportedClient(refusal)
@@ -162,7 +180,7 @@ def _from_settings(client: Any) -> Union[ServerConfig, UnsupportedClient]:
     if topology.is_cluster(client):
         return _from_endpoint(topology.from_cluster(client), type(client).__module__)
     pool = client.connection_pool
-    endpoint = topology.from_sentinels(pool, NEUTRAL_SETTINGS)
+    endpoint = topology.from_sentinels(pool, NEUTRAL_SETTINGS | _TLS_KNOWN)
     return _from_pool(pool) if endpoint is None else _from_endpoint(endpoint, type(pool).__module__)
 
 
@@ -208,7 +226,7 @@ def _from_pool(pool: Any) -> Union[ServerConfig, UnsupportedClient]:
     if qualified_name(type(pool)) not in _POOLS:
         return UnsupportedClient(f"its connection pool is a {qualified_name(type(pool))}")
     name, kwargs = qualified_name(pool.connection_class), pool.connection_kwargs
-    if name not in _PLAIN | _UNIX | _TLS:
+    if name not in _PLAIN | _UNIX | topology.TLS_CONNECTIONS:
         return UnsupportedClient(f"its connections are {name}")
     parser = kwargs.get("parser_class")
     if parser is not None and parser.__module__.split(".")[0] != name.split(".")[0]:
@@ -225,7 +243,7 @@ def _from_pool(pool: Any) -> Union[ServerConfig, UnsupportedClient]:
         url = f"+unix://{quote(str(kwargs['path']))}?db={database}"
     else:
         url = f"://{topology.host_port(kwargs.get('host'), kwargs.get('port'))}/{database}"
-    return _from_endpoint(topology.Endpoint(url, kwargs, name in _TLS), type(pool).__module__)
+    return _from_endpoint(topology.Endpoint(url, kwargs, name in topology.TLS_CONNECTIONS), type(pool).__module__)
 
 
 def _from_endpoint(endpoint: Union[topology.Endpoint, str], module: str) -> Union[ServerConfig, UnsupportedClient]:
@@ -245,11 +263,15 @@ def _from_endpoint(endpoint: Union[topology.Endpoint, str], module: str) -> Unio
         _set_login(server, endpoint.settings, LoginEncoding.of(module, endpoint.settings))
     except UnicodeError:
         return UnsupportedClient("its user or password is not UTF-8")
-    if endpoint.encrypted:
-        reason = _set_tls(server, {"ssl_check_hostname": _checks_names(module), **endpoint.settings})
-        if reason:
+    copies = []
+    for settings in (*([endpoint.settings] if endpoint.encrypted else []), *endpoint.sentinel_tls):
+        copies.append(server.copy())
+        if reason := _set_tls(copies[-1], {"ssl_check_hostname": _checks_names(module), **settings}):
             return UnsupportedClient(reason)
-    return server
+        # A native connection has one set of TLS settings for all servers.
+        if copies[-1] != copies[0]:
+            return UnsupportedClient("its Sentinels and its primary have different TLS settings")
+    return copies[0] if copies else server
 
 
 def _set_login(server: ServerConfig, kwargs: dict[str, Any], encoding: LoginEncoding) -> None:
@@ -315,8 +337,6 @@ def _set_tls(server: ServerConfig, kwargs: dict[str, Any]) -> Optional[str]:
 def _checks_names(module: str) -> bool:
     """The default of `ssl_check_hostname` in this library: true since redis-py 6, false in
     valkey-py."""
-    import inspect
-
     connection = sys.modules[f"{module.rpartition('.')[0]}.connection"].SSLConnection
     return bool(inspect.signature(connection).parameters["ssl_check_hostname"].default)
 

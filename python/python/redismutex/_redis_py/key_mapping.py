@@ -5,10 +5,13 @@ Probes a copy of the client whose connection intercepts each command.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Generator
-from types import MemberDescriptorType
+from functools import partial
+from types import CellType, FunctionType, MemberDescriptorType, MethodType
 from typing import Any, Callable, NamedTuple, Optional
 
+from .. import _log
 from .._keys import Name
 from ..errors import MutexConfigError
 from . import patches, proxies
@@ -20,27 +23,76 @@ _MAX_DEPTH = 4
 class KeyMapper:
     """Maps a key to the bytes that one client would send for it."""
 
-    def __init__(self, client: Any, encode: Callable[[Name], bytes], renames: bool) -> None:
+    def __init__(self, client: Any, encode: Callable[[Name], bytes], renames: bool, is_tentative: bool) -> None:
         self._client = client
         self._encode = encode
         #: Whether the client changes keys beyond encoding them.
         self.renames = renames
+        #: Whether the first probe showed no renaming, which may yet begin once a tenant is chosen.
+        self.is_tentative = is_tentative
 
     def __call__(self, key: Name) -> bytes:
         if not self.renames:
             return self._encode(key)
         try:
             # Probe on each call, because the prefix may vary, for example by tenant.
-            return self._encode(_set_target(self._client, key).name)
+            name = _set_target(self._client, key).name
         except _ProbeError as error:
+            if self.is_tentative:
+                return self._encode(key)
             # Raise the error of the client's own `set`: many prefixing wrappers reject bytes.
             raise error.__cause__ or MutexConfigError(f"{key!r} cannot be written by this client", key) from None
+        written = self._encode(name)
+        if written != self._encode(key):
+            # Release 2.3 missed these two kinds of renaming, so its workers may hold another key.
+            was_missed = intercepts_lookups(self._client) or "execute_command" in _namespace(self._client)
+            message = f"the client renames keys: the lock {key!r} is at {name!r}"
+            _log.once(type(self._client), message, logging.WARNING if was_missed else logging.INFO, "renames")
+        return written
 
 
-def key_mapper(client: Any, renames: bool) -> Optional[KeyMapper]:
+def key_mapper(client: Any, renames: bool, is_tentative: bool = False) -> Optional[KeyMapper]:
     """Returns `None` if the client writes keys unchanged as UTF-8, like a native connection."""
     encode = _encoding(client)
-    return KeyMapper(client, encode or _utf_8, renames) if renames or encode else None
+    return KeyMapper(client, encode or _utf_8, renames, is_tentative) if renames or encode else None
+
+
+def intercepts_lookups(client: Any) -> bool:
+    """Whether the client's class can replace any method at the moment it is looked up."""
+    lookup: object = type(client).__getattribute__
+    return lookup is not object.__getattribute__
+
+
+def warn_if_lock_differs(connection: Any) -> None:
+    """Warns if `client.lock(key)` renames a key otherwise than `set`. A mutex cannot follow that,
+    because all releases since 1.0.0 keep the lock where `set` writes."""
+    client = proxies.unwrap(connection)
+    base = library_class(client)
+    if base is None or (
+        getattr(type(client), "lock", None) is getattr(base, "lock", None) and not intercepts_lookups(client)
+    ):
+        return
+
+    def write(twin: Any, name: Name, *_: Any, **__: Any) -> Any:
+        return twin.set(name, "")
+
+    try:
+        ours = _set_target(client, _PROBE).name
+        theirs = _destination(client, lambda twin: twin.lock(_PROBE, lock_class=write), 1).name
+    except _ProbeError:
+        return
+    if _utf_8(ours) != _utf_8(theirs):
+        _log.once(
+            type(client),
+            f"the client renames keys in lock(), so its lock at {theirs!r} would not exclude a mutex at {ours!r}: "
+            "give the mutex a plain client, and the key prefix as prefix=",
+            topic="lock",
+        )
+
+
+def is_probe(client: Any) -> bool:
+    """Whether `client` is a disconnected copy, for which its own `lock()` may make a `Lock`."""
+    return isinstance(getattr(client, "connection_pool", None), _NullConnection)
 
 
 def renaming_target(client: Any) -> Any:
@@ -204,8 +256,35 @@ def _disconnected_copy(client: Any, depth: int = 0) -> Any:
     twin = object.__new__(type(client))
     for name, value in {**state, **nowhere}.items():
         # Bypasses a custom `__setattr__`.
-        object.__setattr__(twin, name, value)
+        object.__setattr__(twin, name, _redirected(value, client, twin))
     return twin
+
+
+def _redirected(value: Any, client: Any, twin: Any, depth: int = 0) -> Any:
+    """Copies a stored wrapper of a method so that it calls `twin`. Otherwise a probe would reach
+    the server through `client`."""
+    kind = type(value)
+    if value is client:
+        return twin
+    if depth > _MAX_DEPTH or kind not in (MethodType, FunctionType, partial, dict):
+        return value
+    inner = partial(_redirected, client=client, twin=twin, depth=depth + 1)
+    if kind is dict:
+        # `__getattribute__` may cache its wrappers.
+        return {name: inner(one) for name, one in value.copy().items()} if intercepts_lookups(client) else value
+    if kind is MethodType:
+        return MethodType(inner(value.__func__), twin) if value.__self__ is client else value
+    if kind is partial:
+        return partial(inner(value.func), *map(inner, value.args), **value.keywords)
+    try:
+        cells = tuple(CellType(inner(cell.cell_contents)) for cell in value.__closure__ or ())
+    except ValueError:
+        # A variable of the closure is not assigned yet.
+        return value
+    defaults = tuple(map(inner, value.__defaults__ or ()))
+    copied = FunctionType(value.__code__, value.__globals__, value.__name__, defaults, cells)
+    copied.__kwdefaults__, copied.__dict__ = value.__kwdefaults__, value.__dict__
+    return copied
 
 
 def _is_client(thing: Any) -> bool:

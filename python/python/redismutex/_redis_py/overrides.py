@@ -9,7 +9,15 @@ from typing import Any, Optional
 
 from ..errors import MutexConfigError
 from . import patches, proxies, topology
-from .key_mapping import KeyMapper, key_mapper, library_class, rebind, renaming_target, sends_set
+from .key_mapping import (
+    KeyMapper,
+    intercepts_lookups,
+    key_mapper,
+    library_class,
+    rebind,
+    renaming_target,
+    sends_set,
+)
 from .patches import qualified_name
 
 _CLIENTS = {
@@ -46,20 +54,22 @@ def profile(connection: Any) -> ClientProfile:
         # Probing a mock for its key names would only return more mocks.
         return ClientProfile(client, None, "it is a mock")
     override = _client_override(client)
-    if override is None:
+    if override is None and not intercepts_lookups(client):
         return ClientProfile(client, key_mapper(client, False), single_connection_reason(client))
     target = None if is_mocked(client) or _is_patched(client, "set") else renaming_target(client)
-    if target is None:
+    if target is None and override is not None:
         return ClientProfile(client, key_mapper(client, False), override)
+    names = key_mapper(client, True, is_tentative=target is None)
+    target = client if target is None else target
     # A wrapper may rename keys in only some commands, but all keys of a lock must be renamed alike.
     # So commands bypass the wrapper, and a `KeyMapper` renames the keys.
     base = _base(target)
     if base is None:
         # `target` is a cluster client, which has no single pool to build a new client on.
-        return ClientProfile(rebind(target, library_class(target)), key_mapper(client, True), override)
+        return ClientProfile(rebind(target, library_class(target)), names, override)
     single = single_connection_reason(target)
     bare = rebind(target, base) if single else base(connection_pool=target.connection_pool)
-    return ClientProfile(bare, key_mapper(client, True), _pool_override(bare) or single)
+    return ClientProfile(bare, names, _pool_override(bare) or single)
 
 
 def profile_for_commands(connection: Any) -> ClientProfile:

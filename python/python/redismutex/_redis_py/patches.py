@@ -9,6 +9,7 @@ import _socket
 import os
 import socket
 import sys
+from functools import partial
 from operator import is_
 from types import FunctionType
 from typing import Any, Callable, Optional
@@ -122,6 +123,8 @@ def _untraced(function: Any) -> Any:
     while not is_mock(function):
         # A proxy of the wrapt library poses as the original; `_self_wrapper` is the real wrapper.
         caller = getattr(function, "_self_wrapper", function)
+        while isinstance(caller, partial):
+            caller = caller.func
         caller = getattr(caller, "__func__", caller)
         if not isinstance(caller, FunctionType) or _origin(caller) not in _TRACERS:
             break

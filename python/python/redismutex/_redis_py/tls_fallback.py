@@ -14,10 +14,11 @@ from typing import Any, Callable, Optional
 
 from .._calls import STOP_POLL_SECONDS, Acquire, AcquireAll, Call, Inspect, JoinFlight, Once, Write
 from .._keys import Name
-from .._log import logger, now
+from .._log import now
 from .._runtime.wait_log import wait_log
 from .._types import NativeSettings
 from ..errors import MutexConfigError, MutexUnavailableError
+from . import fallback_log
 
 MakeTransport = Callable[[NativeSettings], Any]
 
@@ -121,8 +122,8 @@ class TlsFallback:
 
     def _fall_back(self, error: Exception) -> None:
         if not is_decided(self._client):
-            _refusals[_pool(self._client)] = f"only its TLS library accepts the certificates: {error}"
-            logger.warning("locks go through the client: %s", refusal(self._client))
+            reason = _refusals[_pool(self._client)] = f"only its TLS library accepts the certificates: {error}"
+            fallback_log.report(self._client, reason)
 
 
 class AsyncTlsFallback(TlsFallback):

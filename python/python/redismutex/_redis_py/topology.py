@@ -11,6 +11,7 @@ from .patches import qualified_name
 
 FAMILIES = ("redis", "redis.asyncio", "valkey", "valkey.asyncio")
 _SENTINEL_POOLS = {f"{family}.sentinel.SentinelConnectionPool" for family in FAMILIES}
+TLS_CONNECTIONS = {f"{family}.connection.SSLConnection" for family in FAMILIES}
 _CLUSTERS = {f"{family}.cluster.{name}" for family in FAMILIES for name in ("RedisCluster", "ValkeyCluster")}
 # The settings of a Sentinel connection that a URL can express.
 _SENTINEL_SETTINGS = {"host", "port", "username", "password", "db"}
@@ -24,6 +25,8 @@ class Endpoint:
     url: str
     settings: dict[str, Any]
     encrypted: bool
+    #: The settings of each Sentinel, if they use TLS.
+    sentinel_tls: tuple[dict[str, Any], ...] = ()
 
 
 def is_cluster(client: Any) -> bool:
@@ -66,8 +69,10 @@ def from_sentinels(pool: Any, neutral: set[str]) -> Optional[Union[Endpoint, str
     )
     if unsupported:
         return f"its Sentinels have been given {', '.join(unsupported)}"
-    if any("SSL" in sentinel.connection_pool.connection_class.__name__ for sentinel in manager.sentinels):
-        return "its Sentinels have TLS settings of their own"
+    kinds = {qualified_name(sentinel.connection_pool.connection_class) for sentinel in manager.sentinels}
+    has_tls = any("SSL" in kind for kind in kinds)
+    if has_tls and not kinds <= TLS_CONNECTIONS:
+        return f"the connections of its Sentinels are {', '.join(sorted(kinds))}"
     try:
         logins = {LoginEncoding.of(type(pool).__module__, kwargs).login(kwargs) for kwargs in asked}
     except UnicodeError:
@@ -76,14 +81,15 @@ def from_sentinels(pool: Any, neutral: set[str]) -> Optional[Union[Endpoint, str
         return "its Sentinels have several passwords"
     encrypted = "SSL" in pool.connection_class.__name__
     parameters = dict(
-        zip(("sentinel_username", "sentinel_password"), logins.pop()), sentinel_ssl=encrypted and "false"
+        zip(("sentinel_username", "sentinel_password"), logins.pop()),
+        sentinel_ssl=has_tls != encrypted and str(has_tls).lower(),
     )
     query = urlencode({name: value for name, value in parameters.items() if value})
     settings = {key: value for key, value in pool.connection_kwargs.items() if key != "connection_pool"}
     hosts = ",".join(host_port(kwargs["host"], kwargs["port"]) for kwargs in asked)
     service, database = quote(str(pool.service_name), safe=""), int(settings.get("db") or 0)
     url = f"+sentinel://{hosts}/{service}/{database}" + (f"?{query}" if query else "")
-    return Endpoint(url, settings, encrypted)
+    return Endpoint(url, settings, encrypted, tuple(asked) if has_tls else ())
 
 
 def host_port(host: Any, port: Any) -> str:

@@ -151,16 +151,16 @@ class Wakeup:
 
 
 class ProcessLocal(Generic[T]):
-    """A lazy singleton that is created again after a fork or a monkeypatch of threads or
-    sockets."""
+    """A lazy singleton that is created again after a fork or a patch of gevent or eventlet. Other
+    patches of the sockets do not count, because pytest-socket makes a new one for each test."""
 
     def __init__(self, make: Callable[[], T]) -> None:
         self._make = make
         self._made: Optional[tuple[tuple[int, object, object], T]] = None
 
     def __call__(self) -> T:
-        made = self._made
-        kind = (os.getpid(), threading.local, socket.socket)
+        made, sockets = self._made, socket.socket.__module__
+        kind = (os.getpid(), threading.local, sockets != "socket" and sockets.startswith(("gevent", "eventlet")))
         if made is None or made[0] != kind:
             # If two threads race to create the object, the first to store it wins.
             fresh = (kind, self._make())

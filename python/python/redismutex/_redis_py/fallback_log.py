@@ -1,0 +1,39 @@
+"""Tells the user that a client has fallen back to the client transport, and what that costs."""
+
+from __future__ import annotations
+
+import logging
+import os
+from typing import Any
+
+from .. import _log
+from . import key_mapping, overrides, patches, proxies, topology
+
+
+def report(connection: Any, reason: str) -> None:
+    """Warns once for each process and reason, because a program may make a client per request."""
+    client = proxies.unwrap(connection)
+    pool, message = getattr(client, "connection_pool", None), f"locks go through the client: {reason}"
+    if key_mapping.is_probe(client):
+        return
+    # A `MultiDBClient` has a warning of its own.
+    if "a mock" in reason or _is_test_double(client, pool) or topology.switches_databases(client):
+        _log.once(pool or client, message, logging.INFO)
+        return
+    remedy = "pass the server's URL or a plain client"
+    if patches.sockets():
+        remedy = "run without that patch"
+    elif "accepts the certificates" in reason:
+        remedy = "replace the certificate"
+    _log.once(
+        _log.logger,
+        f"{message}. They get no failover pause and are not restored, so a lock can have two holders after a "
+        f"failover or a restart. For that protection, {remedy}. To accept the risk, pass transport='client'",
+        topic=f"{os.getpid()} {reason}",
+    )
+
+
+def _is_test_double(client: Any, pool: Any) -> bool:
+    kinds = (*type(client).__mro__, *getattr(getattr(pool, "connection_class", None), "__mro__", ()))
+    is_fake = any(kind.__module__.partition(".")[0] == "fakeredis" for kind in kinds)
+    return is_fake or patches.is_mock(client) or patches.is_mock(pool) or overrides.is_mocked(client)
