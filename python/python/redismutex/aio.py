@@ -486,6 +486,11 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             raise refusal(error, shown, waits, is_nested) from None
         return self._track(Guard(shown, grant, self._frozen.on_lost), since, owner=owner)
 
+    async def _acquire_with(self, name: Name, settings: NativeSettings) -> Guard:
+        """`acquire` for a `Lock`, which has checked its arguments and the enclosing blocks."""
+        call, since = _calls.Acquire(name, self._token(), True), _log.now()
+        return self._guard(name, await self._request_grant(call, settings), since)
+
     async def _once(self, key: Key, call: _calls.Once, settings: NativeSettings) -> Union[Turn, DoneRecord]:
         since, settings["renew"] = _log.now(), True
         is_nested = await self._is_inside_block_of(call.key)

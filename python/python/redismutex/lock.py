@@ -7,12 +7,13 @@ from collections.abc import Generator
 from typing import Any, Literal, Optional, TypeVar
 
 from ._frameworks import early_release
+from ._lock import hooks
 from ._lock.base import BaseLock, Token, raise_translated
 from ._runtime.kept_guards import kept_guards
 from ._settings import WHOLE_LOCK, Seconds
 from ._transport.client.blocking import drive
 from ._transport.client.commands import Action
-from .errors import MutexConfigError
+from .errors import MutexConfigError, MutexUnlockError
 from .mutex import RedisMutex
 
 __all__ = ["Lock"]
@@ -95,10 +96,27 @@ class Lock(BaseLock):
 
     def release(self) -> None:
         """Releases the lock of `local.token`. Raises `LockNotOwnedError` if it has been lost."""
-        if "django.db" in sys.modules and (watch := (hold := self._last_hold()).watch):
+        hold, token = self._last_hold(), self._held
+        if watch := hold.watch:
             hold.watch = None
             watch.released()
-        _run(self._release())
+        is_direct = hold.guard is not None and hold.token == token and hooks.are_untouched(self)
+        if not is_direct or (guard := hold.guard_at(self._place())) is None:
+            _run(self._release())
+            return
+        # `_release` would do the same, but its generators make a free lock noticeably slower.
+        try:
+            hold.guard = None
+            guard.release()
+        except MutexUnlockError:
+            self._forget(token)
+            raise self._not_owned("release") from None
+        except BaseException as error:
+            hold.release_failed(error)
+            if isinstance(error, MutexConfigError):
+                raise_translated(error)
+            raise
+        self._forget(token)
 
     def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
         """Makes the lease longer. If no time would be left, the lease stays as it is.

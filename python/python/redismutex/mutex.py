@@ -676,6 +676,11 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         except BlockTimeExceedError as error:
             raise refusal(error, key, waits, is_nested) from None
 
+    def _acquire_with(self, name: Name, settings: NativeSettings) -> Guard:
+        """`acquire` for a `Lock`, which has checked its arguments and the enclosing blocks."""
+        call, since = _calls.Acquire(name, self._token(), True), _log.now()
+        return self._request_grant(call, settings, lambda grant: self._track(Guard(name, grant), since))
+
     def _once(
         self, key: Key, call: _calls.Once, settings: NativeSettings, wrap: Callable[[Union[Turn, DoneRecord]], T]
     ) -> T:

@@ -206,7 +206,7 @@ async def test_heartbeat_without_its_replica_is_an_outage(own_server):
     replica = own_server("--replicaof", f"127.0.0.1 {primary.port}")
     await eventually_async(lambda: follows(replica.client()))
     await eventually_async(lambda: primary.client().pipeline(False).set("a", 1).wait(1, 100).execute()[1])
-    lock = await held(Lock(primary.url, "key", HOUR, acknowledged_by=1))
+    lock = await held(Lock(primary.url, "key", HOUR, acknowledged_by=1, longest_lease=3))
     replica.kill()
     with pytest.raises(redis.ConnectionError):
         lock.reacquire()

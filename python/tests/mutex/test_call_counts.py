@@ -43,7 +43,7 @@ def test_new_lock_makes_few_calls(conn, key, timeout):
         with python_calls() as using, lock:
             pass
     assert len(making) <= 15, making
-    assert len(using) <= 75, using
+    assert len(using) <= (50 if timeout else 75), using
     assert "native_settings" not in using
 
 

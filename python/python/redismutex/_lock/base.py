@@ -5,6 +5,7 @@ Each operation is a generator of actions, as in the client transport, so both cl
 
 from __future__ import annotations
 
+import os
 import threading
 from collections.abc import Generator
 from contextlib import suppress
@@ -16,8 +17,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, Optional, Protocol, Union
 
 from .. import _calls, _core, _log
-from .._blocks import is_held_under, keeping_cancellation, self_wait_error
-from .._frameworks.common import renewed_expiry
+from .._blocks import enclosing_tokens, is_held_under, keeping_cancellation, self_wait_error
 from .._keys import KeyLike, Name, as_bytes
 from .._redis_py import detection, proxies
 from .._runtime.kept_guards import kept_guards
@@ -27,7 +27,6 @@ from .._settings import (
     Options,
     Seconds,
     Settings,
-    UnsetInt,
     choice,
     seconds,
     takes,
@@ -40,13 +39,13 @@ from ..errors import (
     LockLost,
     MutexConfigError,
     MutexPausedError,
-    MutexUnavailableError,
     MutexUnlockError,
     _refused,
     _SelfWaitError,
 )
 from . import hooks
 from .hold import Hold
+from .plan import duration, plan_for, timeout_of
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -62,10 +61,6 @@ Token = Union[str, bytes]
 #: What `acquire` does if a failover pause is why it does not get the lock.
 OnPause = Literal["return_false", "raise"]
 
-# A shorter lease could end before its reply is read, so a shorter `timeout` is set afterwards.
-_SHORTEST_FIRST_LEASE_SECONDS = 1.0
-# A grant with less than this part of `timeout` left was read late, and is extended.
-_FRESH_PART = 0.95
 _RETRY_SECONDS = 2.0
 _MILLISECOND = 0.001
 
@@ -161,7 +156,7 @@ class BaseLock:
         # Not a subclass of `threading.local`, which gevent may replace after this import.
         self.local: LocalState = threading.local() if thread_local else SimpleNamespace()
         self.local.token = None
-        delay = _duration("sleep", sleep)
+        delay = duration("sleep", sleep)
         options = _options(delay, not timeout, settings) if settings else _default_options(delay, not timeout)
         self._mutex: AnyMutex = self._mutex_class._bound(redis, options)
         if self._is_overridden("register_scripts") and self._can_use("register_scripts"):
@@ -242,8 +237,8 @@ class BaseLock:
     ) -> Generator[Action, Any, bool]:
         blocking = self.blocking if blocking is None else blocking
         wait = self.blocking_timeout if wait is None else wait
-        wait = _core.LONGEST if wait is None else _duration("blocking_timeout", wait)
-        sleep = _duration("sleep", self.sleep if sleep is None else sleep)
+        wait = _core.LONGEST if wait is None else duration("blocking_timeout", wait)
+        sleep = duration("sleep", self.sleep if sleep is None else sleep)
         is_untouched = hooks.are_untouched(self)
         is_hooked = not is_untouched and self._is_overridden("do_acquire") and self._can_use("do_acquire")
         if token is not None or is_hooked:
@@ -251,22 +246,27 @@ class BaseLock:
         mutex, until = self._mutex, _log.now() + (wait if blocking else 0.0)
         if (mutex._frozen.delay, mutex._frozen.renew) != (sleep, not self.timeout):
             mutex.delay, mutex.renew = sleep, not self.timeout
-        timeout = self._timeout()
-        lease, expiry, enough = _leases(mutex._frozen, mutex._binding.longest_lease, timeout)
-        can_restore = self._can_restore(timeout, is_untouched)
+        options, binding, name = mutex._frozen, mutex._binding, mutex._prefixed_name(self.name)
+        # Other types may not be hashable.
+        given = self.timeout if isinstance(self.timeout, (int, float)) else self._timeout()
+        plan = plan_for(options, os.getpid(), binding.longest_lease, given, wait)
+        timeout, lease, expiry, enough, can_restore, settings = plan
+        can_restore = can_restore and (is_untouched or not self._has_hooks())
         request: Action
-        if blocking and wait > 0 and not mutex._binding.is_quorum:
-            request = partial(mutex.acquire, self.name, block_time=wait, expiry=lease)
-        else:
+        if not blocking or wait <= 0 or binding.is_quorum:
             # On a quorum, only a try fails at once if the servers are down.
             request, enough = partial(mutex.try_acquire, self.name, expiry=lease), 0.0
+        elif enclosing_tokens(name):
+            request = partial(mutex.acquire, self.name, block_time=wait, expiry=lease)
+        else:
+            request = partial(mutex._acquire_with, name, settings)
         while True:
             guard: Optional[AnyGuard] = None
             pause = None
             try:
                 guard = yield request
                 if guard is not None:
-                    is_exact = lease == timeout and guard.remaining() >= enough
+                    is_exact = lease == timeout and guard._grant.remaining() >= enough
                     yield from self._hold(guard, None if is_exact else timeout, can_restore)
                     guard = None
                     return True
@@ -300,12 +300,9 @@ class BaseLock:
             self._replace_hold(Hold(), plain.local.token)
         return bool(is_acquired)
 
-    def _can_restore(self, timeout: Optional[float], is_untouched: bool) -> bool:
-        """Whether to keep the guard of a timed lock. A guard would not know what a hook does, and
-        would limit `extend` to `max_hold`."""
-        if timeout is None or timeout < _SHORTEST_FIRST_LEASE_SECONDS or self._mutex._frozen.max_hold is not None:
-            return False
-        return is_untouched or not (hooks.has_replaced_script(self) or any(map(self._is_overridden, hooks.METHODS)))
+    def _has_hooks(self) -> bool:
+        """Such a lock keeps no guard, which would not know what a hook has done."""
+        return hooks.has_replaced_script(self) or any(map(self._is_overridden, hooks.METHODS))
 
     def _hold(self, guard: AnyGuard, expiry: Optional[float], can_restore: bool) -> Generator[Action, Any, None]:
         """Makes the lock of `guard` outlive this object, after setting its lease to `expiry`."""
@@ -377,8 +374,8 @@ class BaseLock:
             if own is None or not own.is_releasing:
                 raise self._not_owned("release") from None
         except BaseException as error:
-            if own is not None and _is_retried_after(error) and own.lease_end > _log.now():
-                own.is_releasing = True
+            if own is not None:
+                own.release_failed(error)
             raise
         finally:
             _end_guards(token, own)
@@ -437,7 +434,7 @@ class BaseLock:
             if remaining is None:
                 raise self._not_owned(action)
             expiry += remaining
-        expiry = _duration("additional_time", expiry)
+        expiry = duration("additional_time", expiry)
         try:
             if expiry < _MILLISECOND:
                 # As in redis-py, the lease stays, because the caller goes on as the holder.
@@ -530,7 +527,7 @@ class BaseLock:
         return self._mutex._prefixed_name(self.name)
 
     def _timeout(self) -> Optional[float]:
-        return max(seconds("timeout", self.timeout), self._mutex._frozen.min_hold) if self.timeout else None
+        return timeout_of(self._mutex._frozen, self.timeout)
 
     def _token(self, action: str) -> bytes:
         token = self._held
@@ -588,21 +585,6 @@ def _for_lock(options: Options) -> Options:
     return replace(options, is_lock=True)
 
 
-@lru_cache(maxsize=256)
-def _leases(
-    options: Options, longest_lease: Optional[float], timeout: Optional[float]
-) -> tuple[float, float, float]:
-    """The lease to ask for, the longest that a waiter is handed, and the least that needs no
-    extension."""
-    expiry = seconds("expiry", options.capped_expiry(longest_lease))
-    if timeout is None and isinstance(options.expiry, UnsetInt):
-        # redis-py's lock never ends here, so its users do not expect a stall to end it.
-        expiry = renewed_expiry(longest_lease)
-    lease = expiry if timeout is None else max(timeout, _SHORTEST_FIRST_LEASE_SECONDS)
-    # A waiter is handed at most `expiry`, so that a dead one does not cost a long timeout.
-    return lease, expiry, max(lease * _FRESH_PART, expiry if expiry < lease else 0.0)
-
-
 def raise_translated(error: MutexConfigError) -> NoReturn:
     """Raises `error` as an error of the client's library too."""
     refused = _refused(str(error), error.key, error._code)
@@ -626,11 +608,6 @@ def _warn_of_own_token(options: Options) -> None:
     _log.once(BaseLock, message, topic="token")
 
 
-def _is_retried_after(error: BaseException) -> bool:
-    """Whether the background goes on with a release that has ended with `error`."""
-    return isinstance(error, (MutexUnavailableError, MutexConfigError)) or not isinstance(error, Exception)
-
-
 def _end_guards(token: bytes, own: Optional[Hold]) -> None:
     """Ends the restoring or the renewal of the lock of `token`."""
     if own is not None and own.guard is not None:
@@ -638,13 +615,3 @@ def _end_guards(token: bytes, own: Optional[Hold]) -> None:
     guard, _ = kept_guards.pop(token, (None, None))
     if guard is not None and guard.is_valid():
         guard.leak()
-
-
-def _duration(name: str, value: Any) -> float:
-    """Like `seconds`, but clamps a number to the range, because redis-py accepts any."""
-    if not isinstance(value, (int, float)):
-        return seconds(name, value)
-    if 0 <= value <= _core.LONGEST:
-        return float(value)
-    # `seconds` refuses NaN.
-    return seconds(name, float(min(max(value, 0), _core.LONGEST)))

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Optional
 
 from .. import _log
 from .._types import OwnRelease, TimedGrant
+from ..errors import MutexConfigError, MutexUnavailableError
 
 if TYPE_CHECKING:
     from .._frameworks.early_release import Watch
@@ -65,6 +66,11 @@ class Hold:
         now = _log.now()
         kept, left = max(self.kept_until - now, 0.0), max(self.lease_end - now, 0.0)
         return OwnRelease(self.token.decode(), kept or None, left, self.longest_lease)
+
+    def release_failed(self, error: BaseException) -> None:
+        """The background goes on with a release after an outage, a refusal or a cancellation."""
+        if isinstance(error, (MutexUnavailableError, MutexConfigError)) or not isinstance(error, Exception):
+            self.is_releasing |= self.lease_end > _log.now()
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickles pass between releases, so they have a tuple, without the guard and the watch."""
