@@ -41,6 +41,7 @@ fn plan(seed: u64) -> Plan {
     };
     let plan = if has_flag("--shares") { plan.with_shares() } else { plan };
     let plan = if has_flag("--flights") { plan.with_flights() } else { plan };
+    let plan = if has_flag("--timed") { plan.with_timed_locks() } else { plan };
     let without = text("--without").and_then(|name| Condition::named(&name));
     without.map_or(plan.clone(), |condition| plan.without(condition))
 }
@@ -145,7 +146,8 @@ fn many(first: u64, seeds: u64, failovers: u64, threads: u64) -> ExitCode {
         let lean = option("--failovers").map(|count| format!("--failovers {count} "));
         let weather = text("--weather").map(|name| format!("--weather {name} "));
         let weather = lean.or(weather).unwrap_or_default();
-        let kinds = ["--shares ", "--flights "].into_iter().filter(|it| has_flag(it.trim()));
+        let kinds =
+            ["--shares ", "--flights ", "--timed "].into_iter().filter(|it| has_flag(it.trim()));
         let kinds: String = kinds.collect();
         println!("to repeat the original run: cargo xtask simulate {weather}{kinds}--seed {seed}");
         let verdict = outcome.verdict.as_deref().unwrap_or("a run that is not repeatable");

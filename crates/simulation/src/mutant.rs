@@ -16,6 +16,8 @@ pub struct Mutant {
     pub needs_shares: bool,
     /// Whether only runs with single flights expose the bug.
     pub needs_flights: bool,
+    /// Whether only runs with timed locks expose the bug.
+    pub needs_timed_locks: bool,
     pub place: MutationSite,
 }
 
@@ -58,6 +60,10 @@ pub enum InjectedBug {
     ExternalRenewalNeverFails,
     /// No `external::Cleanup` is run.
     ExternalCleanupIsSkipped,
+    /// A timed lock is confirmed and restored in the background outside a block too.
+    IdleGuardRestores,
+    /// A timed lock is extended without its guard, and so is not restored.
+    HeartbeatGoesByToken,
 }
 
 pub(crate) const fn script(
@@ -71,6 +77,7 @@ pub(crate) const fn script(
         fault_mix,
         needs_shares: false,
         needs_flights: false,
+        needs_timed_locks: false,
         place: MutationSite::Script(from, to),
     }
 }
@@ -94,6 +101,7 @@ pub(crate) const fn world(
         fault_mix,
         needs_shares: false,
         needs_flights: false,
+        needs_timed_locks: false,
         place: MutationSite::World(injected_bug),
     }
 }
@@ -110,11 +118,16 @@ pub(crate) const fn source(
         fault_mix,
         needs_shares: false,
         needs_flights: false,
+        needs_timed_locks: false,
         place: MutationSite::Source(file, from, to),
     }
 }
 
 impl Mutant {
+    pub(crate) const fn in_timed_locks(self) -> Self {
+        Self { needs_timed_locks: true, ..self }
+    }
+
     pub(crate) const fn in_flights(self) -> Self {
         Self { needs_flights: true, ..self }
     }

@@ -24,6 +24,12 @@ pub struct Tally {
     pub downgrades: u64,
     /// Calls of `acquire_all` that got more than one key.
     pub several_keys: u64,
+    /// Locks that were held as Python's `Lock` with a `timeout` holds them.
+    pub timed_locks: u64,
+    /// Restores that the watchdog sent for the block of a timed lock.
+    pub block_restores: u64,
+    /// Restores that were sent with the extension of a timed lock.
+    pub heartbeat_restores: u64,
     /// Computations of single flights that began.
     pub computations: u64,
     /// Calls of `get_or_compute` that got the result of another call.
@@ -100,6 +106,7 @@ impl Tally {
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
         sum!(planned, proved, overdue, outsider_acquisitions, long_acquisitions, status_reads);
         sum!(shares, joined, downgrades, several_keys);
+        sum!(timed_locks, block_restores, heartbeat_restores);
         sum!(computations, results, passed, invalidations, overtaken);
         for (own, more) in self.old_scripts.iter_mut().zip(other.old_scripts) {
             *own += more;
@@ -132,6 +139,14 @@ impl fmt::Display for Tally {
         }
         if self.several_keys > 0 {
             writeln!(f, "{} calls got several keys", self.several_keys)?;
+        }
+        if self.timed_locks > 0 {
+            let Self { timed_locks, block_restores, heartbeat_restores, .. } = self;
+            writeln!(
+                f,
+                "{timed_locks} timed locks: {block_restores} restores in blocks, \
+                 {heartbeat_restores} by heartbeats"
+            )?;
         }
         if self.computations > 0 {
             let Self { computations, results, passed, invalidations, overtaken, .. } = self;

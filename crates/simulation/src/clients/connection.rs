@@ -24,6 +24,7 @@ impl SimConnection {
     }
 
     pub(crate) fn ask(&self, call: Call) -> Reply {
+        self.sim.judge(|judge, world| judge.on_request(world, self.wire, &call));
         self.put(Upstream::Request(call))
     }
 

@@ -8,5 +8,6 @@ mod flights;
 pub(crate) mod foreign;
 mod pool;
 mod several_keys;
+mod timed;
 pub(crate) mod worker;
 mod workload;

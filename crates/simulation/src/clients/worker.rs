@@ -55,7 +55,11 @@ impl Worker {
             env.ends_attempt(*key, token, false);
             return self.hold_reader(&reader, held).await;
         }
-        let is_leaked = self.hold(*key, held).await;
+        let may_be_timed = !settings.renew && settings.max_hold.is_none();
+        let is_leaked = match env.draw(|_, plan| may_be_timed && plan.has_timed_locks) {
+            true => self.hold_timed(*key, held).await,
+            false => self.hold(*key, held).await,
+        };
         env.ends_attempt(*key, token, is_leaked);
     }
 
@@ -92,7 +96,7 @@ impl Worker {
             _ => 1,
         });
         let (token, lease) = (held.lease().token.clone(), held.lease().clone());
-        env.begin_release(&Guard::Engine(lease.clone()));
+        env.begin_release(&Guard::Engine(lease));
         let has_own_key = env.draw(|_, plan| plan.is_outsider(env.process));
         let is_given = choice == 13 && leaks == 1 && !has_own_key;
         match choice {
@@ -105,14 +109,17 @@ impl Worker {
             7..9 => drop(held),
             9 | 10 => held.release_later(),
             11 | 12 => drop(with_timeout(env, brief, release(held)).await),
-            _ => {
-                let outcome = release(held).await;
-                let in_lease = env.now() < lease.deadline() && lease.loss().is_none();
-                env.judge(|judge, world| {
-                    judge.on_released(world, env.process, &token, in_lease, &outcome);
-                });
-            }
+            _ => self.release(held).await,
         }
         choice < leaks || is_given
+    }
+
+    pub(super) async fn release(&self, held: HeldLock<SimEnv>) {
+        let (env, lease) = (&self.env, held.lease().clone());
+        let outcome = release(held).await;
+        let in_lease = env.now() < lease.deadline() && lease.loss().is_none();
+        env.judge(|judge, world| {
+            judge.on_released(world, env.process, &lease.token, in_lease, &outcome);
+        });
     }
 }

@@ -235,7 +235,7 @@ fn share(rng: &mut Rng, plan: &Plan) -> ShareSettings {
 fn settings(rng: &mut Rng, plan: &Plan, process: usize) -> Settings {
     let is_calm = plan.fault_mix == FaultMix::Calm;
     let expiry = plan.random_expiry(rng, process);
-    let renew = is_calm || rng.chance(0.8);
+    let renew = is_calm || rng.chance(if plan.has_timed_locks { 0.3 } else { 0.8 });
     let mut block_time = match rng.below(7) {
         0 => Duration::ZERO,
         _ if plan.fault_mix == FaultMix::Deadly => rng.between(ms(8_000), ms(30_000)),

@@ -28,7 +28,7 @@ pub(super) struct TrackedGuard {
     pub(super) process: usize,
     /// The index in `World::keys`.
     key: usize,
-    guard: Guard,
+    pub(super) guard: Guard,
     /// The end of `max_hold`.
     hold_until: Nanos,
 }
@@ -128,7 +128,7 @@ impl Judge {
     }
 
     /// Whether the run promises that this process keeps a lock that the server has forgotten.
-    fn keeps_locks_of(&self, world: &World, process: usize) -> bool {
+    pub(super) fn keeps_locks_of(&self, world: &World, process: usize) -> bool {
         self.restores_locks && !world.plan.is_outsider(process)
     }
 
@@ -163,7 +163,9 @@ impl Judge {
         let end = process.clock.when(holder.guard.deadline());
         let able = end.max(process.paused_until) + REPORTED_WITHIN;
         // Only the foreign client's guards lack a fence, and they have no deadline timer.
-        let has_timer = holder.guard.fence().is_some();
+        // A timed lock does not report its loss either.
+        let is_timed = self.timed.contains_key(holder.guard.token());
+        let has_timer = holder.guard.fence().is_some() && !is_timed;
         if world.now.min(end) > holder.hold_until {
             let text = format!("{} is held for longer than max_hold", holder.guard.token());
             self.report(world, "P9 (no renewal after the end)", &text);

@@ -47,11 +47,13 @@ mod leftovers;
 mod overdue;
 mod pauses;
 mod shares;
+mod timed;
 mod waits;
 
 pub(crate) use confirmations::ONE_DEAD_HOST;
 pub(crate) use guard::Guard;
 pub(crate) use pauses::NO_NEEDLESS_PAUSE;
+pub(crate) use timed::TimedState;
 
 use crate::plan::{Condition, FaultMix, Plan};
 use crate::tally::Tally;
@@ -117,6 +119,8 @@ pub(crate) struct Judge {
     restores_locks: bool,
     cost: RequestBudget,
     flights: Flights,
+    /// The last state of each timed lock, by its owner token.
+    timed: HashMap<Arc<str>, TimedState>,
     /// The times of each process's connection attempts within the last second.
     dials: HashMap<usize, VecDeque<Nanos>>,
     /// `World::disruptions` at the last connection attempt.

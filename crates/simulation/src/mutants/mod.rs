@@ -14,7 +14,7 @@ mod scripts;
 mod shares;
 
 use crate::mutant::{InjectedBug, Mutant, world};
-use crate::plan::FaultMix::{External, Failovers, Late, Rough};
+use crate::plan::FaultMix::{External, Failovers, Late, Restarts, Rough};
 
 const WORLD: &[Mutant] = &[
     world("no timer watches the deadline", Rough, InjectedBug::NoTimer),
@@ -23,6 +23,9 @@ const WORLD: &[Mutant] = &[
     world("replica returns to the old primary", Failovers, InjectedBug::ReplicaReturns),
     world("external renewal never fails", External, InjectedBug::ExternalRenewalNeverFails),
     world("external cleanup is skipped", External, InjectedBug::ExternalCleanupIsSkipped),
+    world("idle guard restores its lock", Restarts, InjectedBug::IdleGuardRestores)
+        .in_timed_locks(),
+    world("heartbeat goes by token", Restarts, InjectedBug::HeartbeatGoesByToken).in_timed_locks(),
 ];
 
 /// All mutants. The position in this sequence is a mutant's index.
