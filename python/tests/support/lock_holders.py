@@ -38,9 +38,7 @@ def connect(library, topology, ports):
     if topology == "sentinel":
         return library.Sentinel([("127.0.0.1", ports[0])]).master_for("it")
     if topology == "cluster":
-        return library.RedisCluster(
-            startup_nodes=[library.cluster.ClusterNode("127.0.0.1", port) for port in ports]
-        )
+        return library.RedisCluster(host="127.0.0.1", port=ports[0])
     clients = [library.Redis(host="127.0.0.1", port=port) for port in ports]
     return clients if topology == "quorum" else clients[0]
 

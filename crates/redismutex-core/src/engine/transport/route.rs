@@ -62,6 +62,8 @@ struct ClusterState<E: Env> {
     is_partial: bool,
     /// The addresses of nodes that import a slot and own none yet.
     targets: BTreeSet<String>,
+    /// The replicas of a cluster with one shard, where no other primary can name a successor.
+    replicas: Vec<E>,
     next_seed: usize,
     /// When the slot map was last reloaded after a redirect.
     asked_for_slots: Option<Instant>,
@@ -108,6 +110,7 @@ impl<E: Env> Route<E> {
             slots: BTreeMap::new(),
             is_partial: true,
             targets: BTreeSet::new(),
+            replicas: Vec::new(),
             next_seed: 0,
             asked_for_slots: None,
             pending_slots: None,

@@ -150,6 +150,10 @@ impl<E: Env> Cluster<E> {
         }
         state.is_partial = false;
         state.slots.clear();
+        let (slot, _, primary) = &ranges[0];
+        let has_one_shard = ranges.iter().all(|(.., env)| env.address() == primary.address());
+        let replicas = if has_one_shard { replicas_of_slot(reply, *slot) } else { Vec::new() };
+        state.replicas = replicas.iter().map(|address| origin.env().at(address)).collect();
         for (first, last, env) in ranges {
             let address = env.address();
             self.known(&mut state, env);
@@ -175,7 +179,7 @@ impl<E: Env> Cluster<E> {
         {
             state.is_partial = true;
             // Include the seeds from the URL, because every discovered address may be gone.
-            let learned = state.nodes.values().map(|node| node.env());
+            let learned = state.nodes.values().map(|node| node.env()).chain(&state.replicas);
             let all: BTreeMap<_, _> =
                 learned.chain(&self.seeds).map(|env| (env.address(), env.clone())).collect();
             let mut in_turn = all.iter().cycle().skip(state.next_seed % all.len()).take(all.len());
