@@ -16,6 +16,7 @@ from redismutex import Lock, LockLost, RedisMutex, aio
 from support.host import unix_only
 from support.locks import has_lease, queued, requests
 from support.processes import run_script
+from support.relay import Relay
 from support.servers import follows, port_of
 from support.waiting import PATIENCE, done, end_other_tasks, eventually_async
 
@@ -199,6 +200,16 @@ async def test_heartbeat_in_an_outage_fails_early_and_restores_later(quiet_serve
         await done(lock.reacquire())
     quiet_server.start()
     assert await done(lock.reacquire()) and quiet_conn.get("key") == lock.local.token
+
+
+def test_unanswered_heartbeat_does_not_limit_a_later_extension(server, conn, key):
+    with Relay(server.port) as relay, Lock(relay.url, key, 60) as lock:
+        relay.hold_next(key.encode(), closes=True)
+        with contextlib.suppress(redis.ConnectionError):
+            lock.reacquire()
+        lock.extend(HOUR)
+        relay.deliver()
+        assert conn.ttl(key) > 60 and lock.local.grant.guard.remaining() > 60
 
 
 async def test_heartbeat_without_its_replica_is_an_outage(own_server):

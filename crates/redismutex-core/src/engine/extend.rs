@@ -65,7 +65,8 @@ pub(super) async fn send_extension<E: Env>(
     let timeout = timeout.clamp(SHORTEST_EXTENSION_TIMEOUT, DEFAULT_REPLY_TIMEOUT);
     let ask = servers.ask(Lane::Callers, request, lease.deadline().min(now + timeout));
     let ask = ask.made_for(Some(RestorableLease { lease: lease.clone(), releases: false }));
-    let mut in_flight = ExtensionInFlight { env, lease, extension: Some(extension), ask };
+    let mut in_flight =
+        ExtensionInFlight { env, lease, extension: Some(extension), ask, may_shorten: true };
     let response = (&mut in_flight.ask).await;
     if response.reply.is_err() {
         in_flight.ask.suspect(timeout);
@@ -79,25 +80,33 @@ pub(super) struct ExtensionInFlight<'a, E: Env> {
     pub(super) lease: &'a Lease,
     pub(super) extension: Option<Extension>,
     pub(super) ask: Dispatch<E>,
+    /// Whether the request, if it arrives late, can shorten a later lease.
+    pub(super) may_shorten: bool,
 }
 
 impl<E: Env> ExtensionInFlight<'_, E> {
     /// Passes the response to the lease, and reports a loss that it reveals.
     pub(super) fn finish(mut self, response: Response) -> ExtensionResult {
         let Some(extension) = self.extension.take() else { return ExtensionResult::Lost };
-        self.ask.record_write(self.lease, &extension);
+        self.record_write(&extension);
         let (extended, kind) = self.lease.on_response(self.env.now(), &extension, response);
         if let Some(lost @ EventKind::Lost { .. }) = kind {
             self.env.report(self.lease.event(lost));
         }
         extended
     }
+
+    fn record_write(&self, extension: &Extension) {
+        if self.may_shorten {
+            self.ask.record_write(self.lease, extension);
+        }
+    }
 }
 
 impl<E: Env> Drop for ExtensionInFlight<'_, E> {
     fn drop(&mut self) {
         if let Some(extension) = &self.extension {
-            self.ask.record_write(self.lease, extension);
+            self.record_write(extension);
             self.lease.abandoned(self.env.now(), extension);
             self.ask.suspect(Duration::MAX);
         }

@@ -45,11 +45,14 @@ pub async fn extend_timed<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> R
                 if lease.deadline() < before {
                     held.renewal.reschedule();
                 }
+                let may_shorten = servers.replaces_leases(&lease.keys)
+                    || !matches!(request.command, Command::Extend { seen_end: Some(0), .. });
                 let holder = RestorableLease { lease: lease.clone(), releases: false };
                 let ask =
                     servers.ask(Lane::Callers, request, write.reply_deadline(now, env.limits()));
                 let ask = ask.made_for(extension.is_some().then_some(holder));
-                let mut in_flight = ExtensionInFlight { env, lease: &lease, extension, ask };
+                let mut in_flight =
+                    ExtensionInFlight { env, lease: &lease, extension, ask, may_shorten };
                 let mut response = (&mut in_flight.ask).await;
                 write.answered(env.now(), response.reply.clone());
                 if let Ok(Value::Int(2..)) = response.reply {

@@ -11,7 +11,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 /// Releases the lock and the queue entry of an acquisition when it is dropped.
-#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Claim<E: Env> {
     servers: Arc<Servers<E>>,
     pending: PendingRelease,
