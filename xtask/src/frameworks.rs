@@ -24,13 +24,15 @@ const JOB_QUEUES: &[(&str, &str)] = &[
     ("Taskiq", "taskiq-redis==1.2.4"),
 ];
 
-/// The packages that the recipe in `docs/start/packages.md` switches to our `Lock`.
+/// The packages that the recipe in `docs/start/packages.md` switches to our `Lock`, and
+/// python-redis-lock.
 const PACKAGES: &[&str] = &[
     "celery-once==3.0.1",
     "celery-redbeat==2.4.2",
     "django-redis==7.0.0",
     "dogpile.cache==1.5.0",
     "kombu==5.7.0",
+    "python-redis-lock==4.0.1",
     "taskiq-redis==1.2.4",
 ];
 

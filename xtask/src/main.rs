@@ -82,6 +82,7 @@ cargo xtask <command>
     --weather NAME          only runs in that weather (crates/simulation/src/fault_mix.rs)
     --shares                every run has semaphores and read locks (default: one in three)
     --flights               every run has single flights (default: one in four)
+    --timed                 every run has timed locks (default: one in four)
     --from N                the first of them (default 0)
     --seed N                replay one run, with a trace
   mutants                 mutation tests: each mutant must break a guarantee
@@ -194,8 +195,10 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
             let weather = option(args, "--weather")?;
             let options =
                 [("seed", seed), ("seeds", seeds), ("from", from), ("failovers", failovers)];
-            let kinds: Vec<_> =
-                ["--shares", "--flights"].into_iter().filter(|kind| args.contains(*kind)).collect();
+            let kinds: Vec<_> = ["--shares", "--flights", "--timed"]
+                .into_iter()
+                .filter(|kind| args.contains(*kind))
+                .collect();
             Box::new(move || slow::simulate(&options, weather, &kinds))
         }
         "partitions" => Box::new(slow::partitions),

@@ -10,10 +10,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Callable
 
 import pytest
+import redis_lock
 
 from redismutex import MutexPausedError, RedisMutex
 from support.documents import SWITCH_RECIPE
@@ -369,3 +371,15 @@ def test_taskiq_claims_message_on_pipeline_with_plain_lock(project: Project) -> 
     assert project.was_granted("Monday")
     assert not project.was_granted("autoclaim:taskiq:taskiq")
     assert not worker.count("Traceback")
+
+
+def test_waiter_of_python_redis_lock_needs_a_timeout(quiet_conn):
+    """Our release does not wake it, as docs/start/migrating.md says."""
+    with ThreadPoolExecutor() as pool:
+        patient, timed = (redis_lock.Lock(quiet_conn, "report") for _ in range(2))
+        with RedisMutex(quiet_conn, renew=True).acquire("lock:report"):
+            asleep, awake = pool.submit(patient.acquire), pool.submit(timed.acquire, timeout=5)
+            eventually(lambda: quiet_conn.info("clients")["blocked_clients"] == 2)
+        assert awake.result(PATIENCE) and not asleep.done()
+        timed.release()
+        assert asleep.result(PATIENCE)
