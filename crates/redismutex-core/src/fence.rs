@@ -1,6 +1,8 @@
 //! Fencing tokens.
 
 use std::fmt;
+use std::num::{ParseIntError, TryFromIntError};
+use std::str::FromStr;
 
 /// A fencing token: a number that grows with every grant of a key.
 ///
@@ -32,6 +34,24 @@ impl From<Fence> for u64 {
     }
 }
 
+/// For SQL's `BIGINT`. Every fence that a server grants fits, but a parsed one may not.
+impl TryFrom<Fence> for i64 {
+    type Error = TryFromIntError;
+
+    fn try_from(fence: Fence) -> Result<Self, Self::Error> {
+        fence.0.try_into()
+    }
+}
+
+/// Parses the decimal number that `Display` writes, as in a header or `REDISMUTEX_FENCE`.
+impl FromStr for Fence {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().map(Self)
+    }
+}
+
 /// A plain number. Fences stay below 2^53 until the year 2255, so JavaScript reads them exactly.
 #[cfg(feature = "serde")]
 impl serde::Serialize for Fence {
@@ -44,5 +64,25 @@ impl serde::Serialize for Fence {
 impl<'de> serde::Deserialize<'de> for Fence {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         u64::deserialize(deserializer).map(Self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fence_is_parsed_as_it_is_displayed() {
+        let fence = Fence(1_790_000_000_000_001);
+        assert_eq!(fence.to_string().parse(), Ok(fence));
+        for wrong in ["", "-1", "1.5", "None"] {
+            assert!(wrong.parse::<Fence>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn fence_becomes_an_i64_without_wrapping() {
+        assert_eq!(i64::try_from(Fence((1 << 63) - 1)), Ok(i64::MAX));
+        assert!(i64::try_from(Fence(1 << 63)).is_err());
     }
 }

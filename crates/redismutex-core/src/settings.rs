@@ -42,7 +42,8 @@ pub enum OnUnavailable {
 pub struct Settings {
     /// Longest time that an acquisition waits; zero tries once.
     pub block_time: Duration,
-    /// Whether the user has set `block_time`. If not, a single flight waits longer.
+    /// Whether the user has set `block_time`. If not, a single flight waits longer, and `expiry`
+    /// is not compared with it.
     pub has_block_time: bool,
     /// The poll interval without Pub/Sub. `None`: the default, or `block_time` if shorter.
     pub delay: Option<Duration>,
@@ -109,7 +110,7 @@ impl Settings {
     pub fn check(&self) -> Result<(), String> {
         self.check_values()?;
         let Self { block_time, delay, expiry, renew, .. } = self;
-        if !renew && expiry < block_time {
+        if self.has_block_time && !renew && expiry < block_time {
             return Err(format!(
                 "expiry ({expiry:?}) is shorter than block_time ({block_time:?}) and renewal is off: raise the \
                  expiry, lower block_time, or turn renewal on"
@@ -215,7 +216,7 @@ mod tests {
     use super::*;
 
     fn with(change: impl FnOnce(&mut Settings)) -> Result<(), String> {
-        let mut settings = Settings::default();
+        let mut settings = Settings { has_block_time: true, ..Settings::default() };
         change(&mut settings);
         settings.check()
     }
@@ -255,9 +256,16 @@ mod tests {
     }
 
     #[test]
-    fn one_acquisition_may_wait_for_longer_than_its_lease() {
+    fn expiry_is_not_compared_with_a_block_time_that_nobody_set() {
         let settings =
-            Settings { expiry: Duration::from_secs(3), renew: false, ..Settings::default() };
+            Settings { expiry: Duration::from_secs(1), renew: false, ..Settings::default() };
+        assert_eq!(settings.check(), Ok(()));
+    }
+
+    #[test]
+    fn one_acquisition_may_wait_for_longer_than_its_lease() {
+        let settings = Settings { has_block_time: true, renew: false, ..Settings::default() };
+        let settings = Settings { expiry: Duration::from_secs(3), ..settings };
         assert_eq!(settings.check_values(), Ok(()));
     }
 

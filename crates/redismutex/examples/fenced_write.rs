@@ -29,8 +29,7 @@ impl Store {
 async fn main() -> Result<(), Error> {
     let url = std::env::args().nth(1).unwrap_or_else(|| "redis://localhost:6379/1".into());
     let lease = Duration::from_millis(300);
-    let mutex =
-        RedisMutex::builder(url).expiry(lease).block_time(lease).renew(false).connect().await?;
+    let mutex = RedisMutex::builder(url).expiry(lease).renew(false).connect().await?;
     let mut store = Store::default();
 
     let paused = mutex.acquire("examples:fenced_write").await?;

@@ -53,7 +53,7 @@ async fn invalid_urls_and_settings_are_rejected() {
         (builder().delay(second * 6), "delay"),
         (builder().expiry(Duration::ZERO), "expiry"),
         (builder().expiry(Duration::MAX), "expiry"),
-        (builder().renew(false).expiry(second), "expiry"),
+        (builder().renew(false).expiry(second).block_time(second * 2), "expiry"),
         (builder().max_hold(Duration::ZERO), "max_hold"),
         (builder().node("redis://me:secret@127.0.0.1:1/3"), "redis://127.0.0.1:1/3 is named twice"),
     ] {
