@@ -4,10 +4,10 @@
 
 use crate::function::Function;
 use proc_macro2::{Span, TokenStream};
-use quote::quote_spanned;
+use quote::{quote, quote_spanned};
 use syn::parse::Parser;
 use syn::visit_mut::{self, VisitMut};
-use syn::{Block, Expr, ExprAsync, Ident, Stmt, Type, parse_quote};
+use syn::{Block, Expr, Ident, Stmt, Type, parse_quote};
 
 /// Wraps the body in `async move { … }`, so that `return` and `?` cannot skip the release.
 pub(crate) fn future(function: &Function) -> TokenStream {
@@ -33,21 +33,21 @@ pub(crate) fn closure(function: &Function, lease: Option<&Ident>) -> TokenStream
     quote_spanned!(here=> move |_guard| -> #returned { #lease #body })
 }
 
-/// Returns the async block if the body is exactly `Box::pin(async move { … })`, which is what
-/// `async_trait` generates.
-pub(crate) fn boxed(function: &Function) -> Option<ExprAsync> {
-    let statements = Block::parse_within.parse2(function.body.clone()).ok()?;
-    // No other statement is allowed: an earlier `return` would bypass the lock.
-    let [Stmt::Expr(Expr::Call(call), None)] = <[Stmt; 1]>::try_from(statements).ok()? else {
+/// Returns the body without its box if it is `Box::pin(async move { … })`, which is what
+/// `async_trait` generates. Another `#[with_redismutex]` puts `let` statements before that.
+pub(crate) fn boxed(function: &Function) -> Option<TokenStream> {
+    let mut statements = Block::parse_within.parse2(function.body.clone()).ok()?;
+    let Stmt::Expr(Expr::Call(call), None) = statements.pop()? else { return None };
+    if !statements.iter().all(|statement| matches!(statement, Stmt::Local(_))) {
         return None;
-    };
+    }
     let Expr::Path(called) = *call.func else { return None };
     let called = called.path.segments.into_iter().map(|segment| segment.ident);
     if !called.rev().take(2).eq(["pin", "Box"]) {
         return None;
     }
     match call.args.into_iter().next() {
-        Some(Expr::Async(block)) => Some(block),
+        Some(Expr::Async(block)) => Some(quote!({ #(#statements)* #block })),
         _ => None,
     }
 }

@@ -31,7 +31,7 @@ fn guarded(options: &Options, function: &Function) -> TokenStream {
         None => quote_spanned!(here=> mutex.try_with(key, move || #body).await),
     };
     let call = if let Some(body) = boxed {
-        let call = awaited(quote!(#body));
+        let call = awaited(body);
         quote_spanned!(here=> ::std::boxed::Box::pin(async move { #call }))
     } else if blocking {
         let body = body::closure(function, options.lease.as_ref());

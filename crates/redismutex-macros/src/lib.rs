@@ -154,6 +154,7 @@ use proc_macro::TokenStream;
 ///
 /// - The lock is not reentrant: a function that calls itself, or another function with the same
 ///   key, waits until `block_time` is over and fails.
+/// - Of two such attributes on one function, the lower one takes its lock first.
 /// - With an attribute such as `async_trait`, put that one on the trait and its `impl`, and this
 ///   one on the methods in the `impl`.
 /// - Functions that are not `async` and return a future do not compile: the lock would be released

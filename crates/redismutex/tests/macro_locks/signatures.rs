@@ -169,6 +169,22 @@ impl Task for Ledger<u8> {
     }
 }
 
+#[with_redismutex(mutex, key = "inner:{job}", lease = inner)]
+#[with_redismutex(mutex, key = "outer:{job}")]
+fn boxed_twice(mutex: &RedisMutex, job: String) -> Boxed<'_, Result<bool, Error>> {
+    Box::pin(async move {
+        let outer = mutex.holder(format!("outer:{job}")).await?.unwrap();
+        Ok(inner.is_valid() && outer.fence < inner.fence())
+    })
+}
+
+#[tokio::test]
+async fn boxed_future_takes_two_locks_the_lower_one_first() {
+    let Bench { mutex, admin, server: _server } = Bench::new().await;
+    assert!(boxed_twice(&mutex, "7".into()).await.unwrap());
+    assert!(!admin.exists("inner:7") && !admin.exists("outer:7"));
+}
+
 #[tokio::test]
 async fn traits_and_boxed_futures() {
     let Bench { mutex, admin, server: _server } = Bench::new().await;
