@@ -38,6 +38,7 @@ fn provider() -> Result<Arc<CryptoProvider>, String> {
     match CryptoProvider::get_default() {
         Some(installed) => Ok(installed.clone()),
         #[cfg(feature = "tls-rustls")]
+        #[allow(deprecated, reason = "ring is not post-quantum, but this feature promises ring")]
         None => Ok(Arc::new(rustls::crypto::ring::default_provider())),
         #[cfg(not(feature = "tls-rustls"))]
         None => Err("rustls has no crypto provider: first call \

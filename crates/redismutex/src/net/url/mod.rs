@@ -244,7 +244,9 @@ fn login(user_info: &str) -> Result<Login, String> {
 fn encryption(query: &mut Query, encrypted: bool, fragment: &str) -> Result<(), String> {
     let uses_tls = encrypted || query.sentinel_ssl == Some(true);
     if uses_tls && !cfg!(feature = "tls-rustls-no-provider") {
-        return Err("it asks for encryption: turn on the feature tls-rustls".into());
+        return Err("it asks for encryption: turn on the feature tls-rustls, or \
+                    tls-rustls-no-provider if you install a provider in rustls yourself"
+            .into());
     }
     match fragment {
         "" => {}

@@ -472,3 +472,10 @@ fn told(ours: &Address) -> Told {
     let Login { user, password } = ours.access.login.clone();
     (ours.access.database.into(), user, password)
 }
+
+#[test]
+#[cfg(not(feature = "tls-rustls-no-provider"))]
+fn tls_without_its_feature_names_both_features() {
+    let why = Topology::parse("rediss://h").err().unwrap();
+    assert!(why.contains("tls-rustls,") && why.contains("tls-rustls-no-provider"), "{why}");
+}

@@ -23,6 +23,7 @@ impl Authority {
         let server = CertificateParams::new(vec![name.into()]).unwrap();
         let server = server.signed_by(&server_key, &Issuer::new(params, key)).unwrap();
         let key = PrivateKeyDer::from_pem_slice(server_key.serialize_pem().as_bytes()).unwrap();
+        #[allow(deprecated, reason = "the feature tls-rustls brings only ring")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
