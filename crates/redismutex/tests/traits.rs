@@ -76,3 +76,11 @@ fn former_names_still_work() {
     let source: &dyn std::error::Error = source;
     assert_eq!(source.to_string(), cause.to_string());
 }
+
+/// A program that ignores `Once` would run its job on every host.
+#[deny(unfulfilled_lint_expectations)]
+#[expect(unused_must_use)]
+async fn once_must_be_used(mutex: &RedisMutex) -> Result<(), Error> {
+    mutex.once("key", Duration::from_secs(1)).await?;
+    Ok(())
+}

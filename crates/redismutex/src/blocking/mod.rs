@@ -12,6 +12,8 @@
 //! # Ok::<(), redismutex::Error>(())
 //! ```
 
+// rustdoc lists methods in the order of their modules, so `acquire` stays first.
+mod acquire;
 mod flight;
 mod guard;
 mod leader;
@@ -25,7 +27,6 @@ pub use repeat::Turns;
 pub use server::Server;
 
 use crate::inspect::all::inspect_all;
-use crate::mutex::acquire_all::{acquire_all, try_acquire_all};
 use crate::mutex::builder::{BuilderConfig, builder_settings};
 use crate::mutex::inner::MutexInner;
 use crate::mutex::mutex_settings;
@@ -129,101 +130,6 @@ impl Builder {
 pub struct RedisMutex(pub(crate) MutexInner);
 
 impl RedisMutex {
-    mutex_settings!();
-
-    /// Connects with the default settings: `block_time` 5 s, `delay` 0.5 s, `expiry` 7 s, renewal
-    /// on.
-    ///
-    /// # Errors
-    /// As [`crate::Builder::connect`].
-    pub fn connect(url: impl Into<String>) -> Result<Self, Error> {
-        Self::builder(url).connect()
-    }
-
-    /// Returns a builder with the default settings.
-    pub fn builder(url: impl Into<String>) -> Builder {
-        Builder(BuilderConfig::new(url.into()))
-    }
-
-    /// Acquires the lock of `key`, queueing for up to `block_time`.
-    ///
-    /// # Errors
-    /// As [`crate::RedisMutex::acquire`].
-    pub fn acquire(&self, key: impl AsRef<[u8]>) -> Result<Guard, Error> {
-        self.wait(self.0.acquire(&self.0.prefixed(key.as_ref()))).map(Guard)
-    }
-
-    /// Acquires the lock of `key` if it is free: `None` if it is busy.
-    ///
-    /// # Errors
-    /// As [`crate::RedisMutex::try_acquire`].
-    pub fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<Option<Guard>, Error> {
-        Ok(self.wait(self.0.try_acquire(&self.0.prefixed(key.as_ref())))?.map(Guard))
-    }
-
-    /// Acquires the locks of all `keys` or of none, waiting for up to `block_time` in total.
-    ///
-    /// # Errors
-    /// As [`crate::RedisMutex::acquire_all`].
-    pub fn acquire_all(
-        &self,
-        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
-    ) -> Result<MultiGuard, Error> {
-        self.wait(acquire_all(&self.0, &self.0.all_prefixed(keys))).map(|all| self.multi_guard(all))
-    }
-
-    /// Acquires the locks of all `keys` if all are free: `None` if any is busy.
-    ///
-    /// # Errors
-    /// As [`crate::RedisMutex::try_acquire_all`].
-    pub fn try_acquire_all(
-        &self,
-        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
-    ) -> Result<Option<MultiGuard>, Error> {
-        Ok(self
-            .wait(try_acquire_all(&self.0, &self.0.all_prefixed(keys)))?
-            .map(|all| self.multi_guard(all)))
-    }
-
-    /// Takes over the lock that another process holds and handed over by [`Guard::into_value`].
-    /// Does not acquire a free lock.
-    ///
-    /// # Errors
-    /// As [`crate::RedisMutex::adopt`].
-    pub fn adopt(&self, key: impl AsRef<[u8]>, value: impl AsRef<str>) -> Result<Guard, Error> {
-        self.wait(self.0.adopt(&self.0.prefixed(key.as_ref()), value.as_ref())).map(Guard)
-    }
-
-    /// Acquires the lock, runs `work`, and releases the lock. Losing the lock cannot stop `work`,
-    /// so it should check [`Guard::is_valid`] before each critical step.
-    ///
-    /// # Errors
-    /// As for [`acquire`](Self::acquire). [`Error::Lost`] if the lock was no longer ours when
-    /// `work` ended; then its value is dropped. If the server does not answer the release, the
-    /// value is returned anyway.
-    pub fn with<T>(
-        &self,
-        key: impl AsRef<[u8]>,
-        work: impl FnOnce(&Guard) -> T,
-    ) -> Result<T, Error> {
-        self.try_with(key, |guard| Ok(work(guard)))
-    }
-
-    /// [`with`](Self::with) for work that can fail. An error of the work takes precedence over one
-    /// of the release.
-    ///
-    /// # Errors
-    /// The error of `work`. Otherwise as for [`with`](Self::with).
-    pub fn try_with<T, E: From<Error>>(
-        &self,
-        key: impl AsRef<[u8]>,
-        work: impl FnOnce(&Guard) -> Result<T, E>,
-    ) -> Result<T, E> {
-        let guard = self.acquire(key)?;
-        let outcome = work(&guard);
-        guard.finish_work(outcome)
-    }
-
     /// Lets only one caller run in each period, however many hosts call this. Periods follow the
     /// server's clock.
     ///
@@ -298,6 +204,8 @@ impl RedisMutex {
     fn wait<T>(&self, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         wait(&self.0.client, future)
     }
+
+    mutex_settings!();
 }
 
 impl fmt::Debug for RedisMutex {

@@ -67,8 +67,8 @@ impl MutexInner {
         Self { prefix: (!prefix.is_empty()).then(|| prefix.into()), ..self }
     }
 
-    /// The name of a caller's `key` on the server. Only the public methods call this: the methods
-    /// of `MutexInner` call each other, so they take the full name.
+    /// The name of a caller's `key` on the server. Only the public methods and `adopt` call this:
+    /// the other methods of `MutexInner` call each other, so they take the full name.
     pub(crate) fn prefixed<'a>(&self, key: &'a [u8]) -> Cow<'a, [u8]> {
         match &self.prefix {
             // An empty key stays empty, so that `keys_of` refuses it.
@@ -209,8 +209,25 @@ impl MutexInner {
         }
     }
 
-    /// Takes over the lock that is held under the owner token `value`, and replaces that token.
+    /// Adopts a caller's `key`, which may be that of a guard and so have the prefix already.
     pub(crate) async fn adopt(&self, key: &[u8], value: &str) -> Result<GuardInner, Error> {
+        let prefixed = self.prefixed(key);
+        if !self.prefix.as_ref().is_some_and(|prefix| key.starts_with(prefix)) {
+            return self.adopt_exact(&prefixed, value).await;
+        }
+        // Both tries may use the chosen token, since a clean-up of one key cannot touch the other.
+        let chosen = self.take_value();
+        let mutex =
+            || chosen.clone().map_or_else(|| self.clone(), |it| self.clone().with_value(it));
+        match mutex().adopt_exact(&prefixed, value).await {
+            Err(Error::Lost { .. }) => {}
+            outcome => return outcome,
+        }
+        mutex().adopt_exact(key, value).await
+    }
+
+    /// Takes over the lock that is held under the owner token `value`, and replaces that token.
+    async fn adopt_exact(&self, key: &[u8], value: &str) -> Result<GuardInner, Error> {
         if value.is_empty() {
             return Err(Error::config("the owner token is empty"));
         }

@@ -1,5 +1,7 @@
 //! The async API.
 
+// rustdoc lists methods in the order of their modules, so `acquire` stays first.
+mod acquire;
 pub(crate) mod acquire_all;
 pub(crate) mod builder;
 pub(crate) mod detached;
@@ -8,12 +10,12 @@ pub(crate) mod inner;
 pub(crate) mod leader;
 pub(crate) mod requests;
 
-use self::builder::{Builder, BuilderConfig};
+#[cfg(doc)]
+use self::builder::Builder;
 use crate::inspect::all::inspect_all;
-use crate::mutex::acquire_all::{acquire_all, try_acquire_all};
 use crate::mutex::inner::MutexInner;
 use crate::once::once;
-use crate::{Cause, Error, Guard, Holder, Inspection, MultiGuard, Once, Schedule, Turn};
+use crate::{Cause, Error, Holder, Inspection, MultiGuard, Once, Schedule, Turn};
 use std::fmt;
 use std::time::Duration;
 
@@ -39,8 +41,8 @@ macro_rules! mutex_settings {
         /// This mutex with another `expiry`, which is how long a grant lasts on the server. `None`
         /// restores the default. No I/O.
         ///
-        /// Without renewal, the builder refuses an `expiry` below `block_time`; this method allows
-        /// it.
+        /// Without renewal, the builder refuses an `expiry` below a `block_time` that you have set;
+        /// this method allows it.
         #[must_use]
         pub fn with_expiry(self, expiry: impl Into<Option<Duration>>) -> Self {
             Self(self.0.with_expiry(expiry.into()))
@@ -87,6 +89,10 @@ macro_rules! mutex_settings {
         /// Two acquisitions with the same token both get the lock, so use a new token for each job.
         /// A job that is restarted after a crash may use its old token, and gets its lock back at
         /// once.
+        ///
+        /// A try that fails uses the token up too, as when `try_acquire` finds the lock busy. The
+        /// next try has a random token, because a late clean-up of the first could otherwise
+        /// release its lock.
         #[must_use]
         pub fn with_value(self, value: impl Into<String>) -> Self {
             Self(self.0.with_value(value.into().into()))
@@ -144,171 +150,6 @@ pub(crate) use mutex_settings;
 pub struct RedisMutex(pub(crate) MutexInner);
 
 impl RedisMutex {
-    mutex_settings!();
-
-    /// Connects with the default settings: `block_time` 5 s, `delay` 0.5 s, `expiry` 7 s, renewal
-    /// on.
-    ///
-    /// # Errors
-    /// As [`Builder::connect`].
-    pub async fn connect(url: impl Into<String>) -> Result<Self, Error> {
-        Self::builder(url).connect().await
-    }
-
-    /// Returns a builder with the default settings. The URL selects the topology:
-    ///
-    /// - `redis://user:password@host:6379/0` or `redis+unix:///path`: one server;
-    /// - `redis+sentinel://host1,host2,host3/service/0`: Sentinel;
-    /// - `redis+cluster://host1,host2`: a cluster.
-    ///
-    /// `rediss` in place of `redis` turns on TLS. [`Builder::node`] makes a quorum.
-    pub fn builder(url: impl Into<String>) -> Builder {
-        Builder(BuilderConfig::new(url.into()))
-    }
-
-    /// Acquires the lock of `key`, queueing for up to `block_time`.
-    ///
-    /// Waiters get the lock in order of arrival.
-    ///
-    /// # Errors
-    /// [`Error::BlockTimeExceeded`] if the lock stayed busy; [`Error::Unavailable`] if the server
-    /// did not answer; [`Error::Denied`] if it refuses this user; [`Error::Config`] if the settings
-    /// or the key are invalid.
-    ///
-    /// # Cancel safety
-    /// Dropping the future leaves no key and no place in the queue behind.
-    pub async fn acquire(&self, key: impl AsRef<[u8]>) -> Result<Guard, Error> {
-        self.0.acquire(&self.0.prefixed(key.as_ref())).await.map(Guard)
-    }
-
-    /// Acquires the lock of `key` if it is free: `None` if it is busy. Does not overtake waiters.
-    ///
-    /// Keep the guard: `mutex.try_acquire("key").await?;` releases the lock at the semicolon.
-    ///
-    /// # Errors
-    /// As for [`acquire`](Self::acquire), except [`Error::BlockTimeExceeded`].
-    ///
-    /// # Cancel safety
-    /// As for [`acquire`](Self::acquire).
-    pub async fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<Option<Guard>, Error> {
-        Ok(self.0.try_acquire(&self.0.prefixed(key.as_ref())).await?.map(Guard))
-    }
-
-    /// Acquires the locks of all `keys` or of none, waiting for up to `block_time` in total.
-    ///
-    /// The keys are sorted by their bytes and duplicates are removed, so callers that name them in
-    /// different orders cannot deadlock. They may be in different cluster slots. Free keys on one
-    /// server take one round trip. While a key is busy, the keys before it stay locked, and
-    /// are renewed even if renewal is off.
-    ///
-    /// After [`with_value`](Self::with_value) every key gets that token, and each takes its own
-    /// round trip.
-    ///
-    /// # Errors
-    /// As for [`acquire`](Self::acquire); the error names the key. [`Error::Config`] if `keys` is
-    /// empty. [`Error::Lost`] if one lock is lost during the wait for another.
-    ///
-    /// # Cancel safety
-    /// Dropping the future leaves no key and no place in a queue behind.
-    pub fn acquire_all(
-        &self,
-        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
-    ) -> impl Future<Output = Result<MultiGuard, Error>> + Send {
-        // Copy the keys now, so that the future is `Send` whatever the iterator is.
-        let keys = self.0.all_prefixed(keys);
-        async move { acquire_all(&self.0, &keys).await.map(|all| self.multi_guard(all)) }
-    }
-
-    /// Acquires the locks of all `keys` if all are free: `None` if any is busy.
-    ///
-    /// # Errors
-    /// As for [`acquire_all`](Self::acquire_all), except [`Error::BlockTimeExceeded`].
-    ///
-    /// # Cancel safety
-    /// As for [`acquire_all`](Self::acquire_all).
-    pub fn try_acquire_all(
-        &self,
-        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
-    ) -> impl Future<Output = Result<Option<MultiGuard>, Error>> + Send {
-        let keys = self.0.all_prefixed(keys);
-        async move { Ok(try_acquire_all(&self.0, &keys).await?.map(|all| self.multi_guard(all))) }
-    }
-
-    /// Takes over the lock that another process holds and handed over by [`Guard::into_value`].
-    /// Does not acquire a free lock.
-    ///
-    /// The lock gets a new owner token, so a value can be adopted only once. If a queue delivers a
-    /// job twice, the second worker gets [`Error::Lost`], as does the previous holder.
-    ///
-    /// ```no_run
-    /// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), redismutex::Error> {
-    /// // A web process takes the lock, and hands it to the worker that does the job.
-    /// let value = mutex.acquire("report").await?.into_value();
-    /// // The worker, before the lease ends:
-    /// let guard = mutex.adopt("report", value).await?;
-    /// guard.release().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// [`Error::Lost`] if the lock is not held by this owner token. Otherwise as for
-    /// [`acquire`](Self::acquire).
-    ///
-    /// # Cancel safety
-    /// If cancelled, the lock may have been released.
-    pub async fn adopt(
-        &self,
-        key: impl AsRef<[u8]>,
-        value: impl AsRef<str>,
-    ) -> Result<Guard, Error> {
-        self.0.adopt(&self.0.prefixed(key.as_ref()), value.as_ref()).await.map(Guard)
-    }
-
-    /// Acquires the lock, runs `work` until it is done or the lock is lost, and releases the lock.
-    ///
-    /// This is [`acquire`](Self::acquire) and then [`Guard::run`]. Call those two if the work needs
-    /// its fencing token.
-    ///
-    /// # Errors
-    /// As for [`acquire`](Self::acquire) and [`Guard::run`].
-    ///
-    /// # Cancel safety
-    /// If cancelled, `work` is dropped and the lock is released.
-    pub async fn with<T, W>(&self, key: impl AsRef<[u8]>, work: W) -> Result<T, Error>
-    where
-        W: AsyncFnOnce() -> T,
-    {
-        let guard = self.acquire(key).await?;
-        guard.run(|_| work()).await
-    }
-
-    /// [`with`](Self::with) for work that can fail. An error of the work takes precedence over one
-    /// of the release.
-    ///
-    /// ```no_run
-    /// # async fn copy() -> Result<u64, std::io::Error> { Ok(0) }
-    /// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), Box<dyn std::error::Error>> {
-    /// let copied: Result<u64, Box<dyn std::error::Error>> =
-    ///     mutex.try_with("backup", async || Ok(copy().await?)).await;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// The error of `work`. Otherwise as for [`with`](Self::with).
-    ///
-    /// # Cancel safety
-    /// As for [`with`](Self::with).
-    pub async fn try_with<T, E, W>(&self, key: impl AsRef<[u8]>, work: W) -> Result<T, E>
-    where
-        W: AsyncFnOnce() -> Result<T, E>,
-        E: From<Error>,
-    {
-        let guard = self.acquire(key).await?;
-        guard.try_run(|_| work()).await
-    }
-
     /// Lets only one caller run in each period, however many hosts call this. Periods follow the
     /// server's clock.
     ///
@@ -440,6 +281,8 @@ impl RedisMutex {
     pub async fn release_by_force(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         self.0.release_by_force(&self.0.prefixed(key.as_ref())).await
     }
+
+    mutex_settings!();
 }
 
 impl fmt::Debug for RedisMutex {

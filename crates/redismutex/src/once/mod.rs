@@ -33,6 +33,7 @@ use std::time::{Duration, SystemTime};
 /// # }
 /// ```
 #[derive(Debug)]
+#[must_use = "only `Once::Run` allows the job to run, and dropping it uses up the turn"]
 pub enum Once<T = Turn> {
     /// This host must do the run, then call [`finish`](Turn::finish).
     Run(T),

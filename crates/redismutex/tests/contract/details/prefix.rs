@@ -27,6 +27,7 @@ macro_rules! check_each_method {
         let Err(Error::BlockTimeExceeded { key, holder, .. }) = busy else { panic!("{busy:?}") };
         assert_eq!((key.as_bytes(), holder.as_deref()), (&b"shop:a"[..], Some("me")));
         let adopted = shop.adopt("a", guard.into_value())$($wait)*.unwrap();
+        let adopted = shop.adopt(adopted.key().clone(), adopted.into_value())$($wait)*.unwrap();
         assert_eq!(adopted.key().as_bytes(), b"shop:a");
         assert!(shop.release_by_force("a")$($wait)*.unwrap());
 
@@ -71,4 +72,23 @@ fn empty_key_is_refused_despite_a_prefix() {
     let server = Server::start();
     let refused = connect(&server.url()).with_prefix("shop:").acquire("");
     assert!(matches!(refused, Err(Error::Config { .. })), "{refused:?}");
+}
+
+#[test]
+fn adopt_takes_the_key_of_a_guard_and_keeps_the_chosen_token() {
+    let server = Server::start();
+    let shop = connect(&server.url()).with_prefix("shop:");
+    // The caller's own key may begin with the prefix too. The owner token tells the two apart.
+    for guard in ["report", "shop:report"].map(|key| shop.acquire(key).unwrap()) {
+        let (key, value) = (guard.key().clone(), guard.into_value());
+        let worker = shop.clone().with_value("mine");
+        let adopted = worker.adopt("shop:report", &value).unwrap();
+        assert_eq!((adopted.key(), adopted.value()), (&key, "mine"));
+        assert_ne!(worker.acquire("next").unwrap().value(), "mine");
+        let again = shop.adopt("shop:report", &value);
+        let Err(Error::Lost { key, .. }) = again else { panic!("{again:?}") };
+        assert_eq!(key.as_bytes(), b"shop:report");
+    }
+    let outside = shop.clone().with_prefix("").acquire("other").unwrap();
+    assert!(matches!(shop.adopt("other", outside.value()), Err(Error::Lost { .. })));
 }

@@ -66,3 +66,13 @@ async fn first_waiter_takes_over_from_dead_holder_despite_long_delay() {
     guard.release().await.unwrap();
     eventually("given back", async || server.admin().get(&key).is_none()).await;
 }
+
+#[test]
+fn busy_try_uses_up_the_chosen_owner_token() {
+    let server = Server::start();
+    let mutex = super::connect(&server.url());
+    let (holder, chosen) = (mutex.acquire("key").unwrap(), mutex.with_value("mine"));
+    assert!(chosen.try_acquire("key").unwrap().is_none());
+    holder.release().unwrap();
+    assert_ne!(chosen.acquire("key").unwrap().value(), "mine");
+}
