@@ -145,6 +145,13 @@ impl Library {
         }
     }
 
+    /// Waits until the server has confirmed every release. Only a drop returns before that.
+    pub(super) async fn flush(&self) {
+        if let Self::Async { mutex, drops: true } = self {
+            assert!(mutex.flush().await, "a release was not confirmed");
+        }
+    }
+
     /// Runs `clients` concurrently, as tasks or as threads.
     pub(super) async fn together<T: Send + 'static>(
         &self,

@@ -15,6 +15,7 @@ pub(crate) use worker::serve;
 
 use crate::BenchRun;
 use contender::{BLPOP, Contender, SET_NX};
+use redismutex_bench::floor::connect;
 use redismutex_bench::relay::Relay;
 use redismutex_bench::results::{Language, Measurement, Series};
 use redismutex_bench::rounds::median;
@@ -104,7 +105,15 @@ pub(crate) fn many_locks(run: &BenchRun) {
         let time = repeat(Duration::from_millis(60), || {
             let key = contender.free_lock(&run.server);
             contender.workers[0].say(&format!("many {url} {key} {LOCKS}"));
-            Ok(contender.workers[0].number()? as f64 / 1e3)
+            let time = contender.workers[0].number()? as f64 / 1e3;
+            // rslock does not report a release that failed, so ask the server.
+            if contender.language == Language::Rust {
+                let keys = Vec::from_iter((0..LOCKS).map(|number| format!("{key}:{number}")));
+                if redis::cmd("EXISTS").arg(keys).query(&mut connect(run.server.url())) != Ok(0) {
+                    return Err("locks were still held when the time was taken".to_owned());
+                }
+            }
+            Ok(time)
         });
         Ok((time?, Vec::new()))
     });

@@ -11,7 +11,8 @@
 //! - `wait CLIENTS SPREAD` starts clients, evenly within `SPREAD`. Each acquires and releases once.
 //!   It prints the times of the acquisitions.
 //! - `contend CLIENTS START END` prints how often each client acquired between the two times.
-//! - `many COUNT` acquires that many locks, releases them, and prints the time for each.
+//! - `many COUNT` acquires that many locks, releases them, and prints the time for each. In Rust,
+//!   the time runs until the server has confirmed the releases.
 
 use super::contender::THREADED;
 use super::library::{Library, finish, is_async};
@@ -137,5 +138,6 @@ async fn many(library: &Arc<Library>, key: &str, count: u64) -> u64 {
         async move { library.release(held).await }
     };
     library.together(locks.into_iter().map(release)).await;
+    library.flush().await;
     (now() - started) / count
 }
