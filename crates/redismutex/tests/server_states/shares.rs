@@ -4,6 +4,7 @@ use redismutex::Error;
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex_testkit::{PATIENCE, Server, eventually};
 use std::thread;
+use std::time::Duration;
 
 const KEY: &str = "app:api";
 
@@ -94,4 +95,16 @@ fn shares_are_refused_without_scripts_or_without_their_keys() {
         assert!(error.to_string().contains(remedy), "{rules}: {error}");
         assert!(!server.admin().exists(KEY));
     }
+}
+
+#[test]
+fn record_outlives_a_long_share_beside_which_a_short_one_was_extended() {
+    let server = Server::start();
+    let reader = connect(server.url()).shared();
+    let _long = reader.clone().with_expiry(Duration::from_secs(3600)).acquire(KEY).unwrap();
+    let mut short = reader.acquire(KEY).unwrap();
+    short.extend(PATIENCE).unwrap();
+    short.release().unwrap();
+    let record = server.admin().pttl(&format!("redismutex:{{{KEY}}}:grant"));
+    assert!(record > server.admin().pttl(KEY), "{record}");
 }

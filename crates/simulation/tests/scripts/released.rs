@@ -191,7 +191,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
             let args = arguments(pattern, kind, &old, rng, channels);
             let (refusal, is_primary) =
                 (rng.chance(0.1).then(|| *rng.pick(REFUSALS)), rng.chance(0.98));
-            let [before, after] = [0, 1].map(|side| {
+            let [mut before, after] = [0, 1].map(|side| {
                 let server = [&old, &new][side];
                 server.refuse(refusal);
                 server.change_replication(|it| {
@@ -202,6 +202,15 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
                 server.change_replication(|it| it.is_primary = true);
                 (reply, data(server), messages(server))
             });
+            // In 2.3.0, a share's renewal could make the record expire before another share.
+            if matches!(file, "kinds/share/renew" | "kinds/share/restore")
+                && let Some((Reply::Int(was), _)) = before.1.get_mut("grant")
+                && let [Some((Reply::Int(record), _)), Some((Reply::Int(lock), _))] =
+                    ["grant", "lock"].map(|key| after.1.get(key))
+                && record > lock
+            {
+                *was = *record.max(was);
+            }
             if before != after {
                 let args = String::from_utf8(args.join(&b'|')).unwrap();
                 return Some(format!(

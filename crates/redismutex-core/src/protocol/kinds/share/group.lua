@@ -17,7 +17,8 @@
 --   ends, stored_end         when the longest lease ends: now (nil: to be read again), and as the
 --                            lock key has it (nil: the key has to be written)
 --   fence, new_owner         the last fence, and the rest of the grant record if that is new
---   retention                the ms by which the record of a new grant outlives the lease
+--   retention                the ms by which the grant record outlives the longest lease
+--   covered_end              after a renewal, the end of the lease that the record was kept for
 --   messages                 the arguments of each `publish` that `save` has to make
 --   needs_hint, led          whether the first waiters may sleep past the end of a lease, and the
 --                            argument for `hint_first`
@@ -157,6 +158,13 @@ local function record(group, fence, label)
   group.new_owner = ' ' .. #group.holder .. ' ' .. group.holder .. (group.is_open and GROUP_LABEL or label)
 end
 
+-- Keeps the grant record for `kept` ms, for a holder that renews `lease` ms. `save` keeps it for
+-- longer if another holder has a longer lease.
+local function keep_record(group, kept, lease)
+  call('PEXPIRE', grant, kept)
+  group.covered_end, group.retention = group.now + lease + 1, kept - lease
+end
+
 -- Grants `lease` ms to `token`, which holds the lock already or fits. Returns the fence.
 local function give(group, token, label, lease)
   if not group.holder then
@@ -219,6 +227,8 @@ local function save(group, queue_exists)
   if group.new_owner then
     local left = group.is_open and group_end - group.now or math.max(0, call('PTTL', lock))
     call('SET', grant, group.fence .. group.new_owner, 'PX', text(left + group.retention))
+  elseif group.is_open and group.covered_end and group.covered_end < group_end then
+    call('PEXPIRE', grant, text(group_end - group.now + group.retention))
   end
   for _, message in ipairs(group.messages) do publish((table.unpack or unpack)(message)) end
   if group.needs_hint and queue_exists and group.holder then

@@ -29,7 +29,7 @@ end
 
 local group = load_group(holder, now_us)
 local is_ours, lease_end = holds(group, token), nil
-if is_ours then call('PEXPIRE', grant, kept) end
+if is_ours then keep_record(group, kept, expiry) end
 if is_ours and not ARGV[4] then
   lengthen(group, token, expiry)
 elseif is_ours then

@@ -24,7 +24,7 @@ local group = load_group(holder, now_us)
 
 local function restore()
   if holds(group, token) then
-    call('PEXPIRE', grant, kept)
+    keep_record(group, kept, expiry)
     lengthen(group, token, expiry)
     return true
   end
