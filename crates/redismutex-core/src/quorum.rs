@@ -150,7 +150,9 @@ impl Ballot {
         let faults: Vec<_> =
             self.votes.iter().filter_map(|(_, it)| it.reply.as_ref().err()).collect();
         let voters = self.voters;
-        let message = too_few(answered, voters, "answered", faults.iter().copied());
+        let is_silence = faults.iter().all(|fault| fault.is_silence());
+        let verb = if is_silence { "answered" } else { "accepted the request" };
+        let message = too_few(answered, voters, verb, faults.iter().copied());
         // The combined fault gets the first of these kinds that any server's fault has.
         let kinds = [FaultKind::Unknown, FaultKind::Refusing, FaultKind::NotSent];
         let kind = kinds.into_iter().find(|kind| faults.iter().any(|fault| fault.kind == *kind));

@@ -81,7 +81,7 @@ pub enum Error {
 
     /// The server could not be reached or did not execute the request. Says nothing about whether
     /// the lock is held.
-    #[error("{}{}: {cause}", prefix(key), cause.about())]
+    #[error("{}{}{cause}", prefix(key), cause.about())]
     #[non_exhaustive]
     Unavailable {
         /// The lock's key, if the error concerns one lock.
@@ -166,8 +166,8 @@ pub struct Cause(pub(crate) Fault);
 impl Cause {
     fn about(&self) -> &'static str {
         match self.code() {
-            Some("SETTLING") => "not granted yet",
-            _ => "no answer about the lock",
+            Some("SETTLING") => "not granted yet: ",
+            _ => "",
         }
     }
 

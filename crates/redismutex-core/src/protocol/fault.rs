@@ -231,6 +231,11 @@ impl Fault {
         self.is_command_refusal() && mentions(&self.message, &["evalsha"])
     }
 
+    /// Whether a report may say that the server did not answer.
+    pub fn is_silence(&self) -> bool {
+        matches!(self.kind, FaultKind::NotSent | FaultKind::Unknown) && self.may_be_outage()
+    }
+
     /// Whether an attempt to connect may have failed because no server was running.
     pub fn may_be_outage(&self) -> bool {
         self.code.is_empty() && !self.details.rules_out_outage

@@ -124,6 +124,9 @@ mod sinks {
             EventKind::Unavailable(fault) if fault.pause_left().is_some() => {
                 log!(debug, "not acquired", fault = fault.message.as_str());
             }
+            EventKind::WaitFault(fault) if !fault.is_silence() => {
+                log!(warn, "waiting after an error", fault = fault.message.as_str());
+            }
             EventKind::WaitFault(fault) => {
                 log!(warn, "waiting without an answer", fault = fault.message.as_str());
             }

@@ -23,6 +23,8 @@ fn holder_keeps_its_lock_on_full_servers_that_vote() {
     eventually(next_renewal(|| guard.remaining()));
     guard.extend(LONG_LEASE).unwrap();
     guard.release().unwrap();
+    let message = mutex.try_acquire("other").unwrap_err().to_string();
+    assert!(message.contains("OOM") && !message.contains("answer"), "{message}");
 }
 
 #[test]
@@ -37,4 +39,13 @@ fn run_of_a_period_ends_on_a_full_server() {
     finishing.join().unwrap().unwrap();
     assert_eq!(mutex.inspect("k").unwrap().last_run.unwrap().exit_code, Some(3));
     assert!(server.admin().pttl("redismutex:{k}:last") > 0);
+}
+
+#[test]
+fn error_of_a_full_server_begins_with_the_cause() {
+    let server = Server::start();
+    let mutex = crate::builder(server.url()).connect().unwrap();
+    server.admin().config_set("maxmemory", "1");
+    let message = mutex.try_acquire("k").unwrap_err().to_string();
+    assert!(message.starts_with("\"k\": OOM "), "{message}");
 }
