@@ -148,10 +148,24 @@ impl Signals {
         fds.extend(input.map(readable));
         fds.extend(self.uncommon.iter().map(|uncommon| readable(uncommon.fd())));
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+        #[cfg(target_os = "linux")]
+        let alarm = timeout.and_then(alarm);
+        #[cfg(target_os = "linux")]
+        fds.extend(alarm.iter().map(|alarm| readable(alarm.as_fd())));
         // The only expected error is EINTR, which also means that a signal has arrived.
         let _ = poll(&mut fds, timeout.as_ref());
         input.is_some() && !fds[1].revents().is_empty()
     }
+}
+
+/// A timer that becomes readable after `timeout`. Unlike the timeout of `ppoll`, it counts the time
+/// in which the process is frozen.
+#[cfg(target_os = "linux")]
+fn alarm(timeout: Timespec) -> Option<rustix::fd::OwnedFd> {
+    use rustix::time::{self, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags};
+    let timer = time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC).ok()?;
+    let once = Itimerspec { it_value: timeout, it_interval: Timespec::default() };
+    time::timerfd_settime(&timer, TimerfdTimerFlags::empty(), &once).ok().map(|_| timer)
 }
 
 fn readable(socket: BorrowedFd<'_>) -> PollFd<'_> {

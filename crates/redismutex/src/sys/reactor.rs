@@ -4,7 +4,6 @@
 
 use super::clock;
 use super::sleep::poll_with_deadline;
-use super::socket;
 use super::wake_pipe::WakePipe;
 use redismutex_core::Instant;
 use redismutex_core::engine::lock;
@@ -210,13 +209,9 @@ impl EventLoop {
         let mut kept = interests.iter().map(Option::is_some);
         self.sources.retain(|_| kept.next().unwrap_or(false));
         let interests = interests.into_iter().flatten();
-        let mut sockets = vec![self.shared.wake_pipe.poll_fd()];
-        sockets.extend(
-            self.sources
-                .iter()
-                .zip(interests)
-                .map(|(it, wants)| PollFd::from_borrowed_fd(it.socket(), wants)),
-        );
+        let sockets = self.sources.iter().zip(interests);
+        let mut sockets: Vec<_> =
+            sockets.map(|(it, wants)| PollFd::from_borrowed_fd(it.socket(), wants)).collect();
         self.shared.is_asleep.store(true, Ordering::Release);
         let next = self.tasks.values().map(|it| it.next_poll).min().unwrap_or(Instant::NEVER);
         // Do not sleep if the loop should end: the last task may just have stopped the reactor.
@@ -224,14 +219,11 @@ impl EventLoop {
             let queue = lock(&self.shared.queue);
             queue.has_work() || queue.is_stopped && self.tasks.is_empty()
         };
-        let pause = if has_work { Duration::ZERO } else { clock::now().until(next).min(MAX_SLEEP) };
-        socket::poll(&mut sockets, pause);
+        let until = if has_work { Instant(0) } else { next.min(clock::now() + MAX_SLEEP) };
+        self.shared.wake_pipe.poll(&mut sockets, until);
         self.shared.is_asleep.store(false, Ordering::Release);
         let events: Vec<_> = sockets.iter().map(PollFd::revents).collect();
-        if !events[0].is_empty() {
-            self.shared.wake_pipe.drain();
-        }
-        let ready = self.sources.iter().zip(&events[1..]).filter(|(_, events)| !events.is_empty());
+        let ready = self.sources.iter().zip(&events).filter(|(_, events)| !events.is_empty());
         for (source, events) in ready {
             let _ = catch_unwind(AssertUnwindSafe(|| source.ready(*events)));
         }

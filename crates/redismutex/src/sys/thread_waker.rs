@@ -4,7 +4,7 @@
 //! forked child can neither use nor replace. `mpsc` and `thread::scope` park too, so the library
 //! must not wait in them on a caller's thread.
 
-use super::socket;
+use super::clock;
 use super::wake_pipe::WakePipe;
 use redismutex_core::engine::lock;
 use rustix::event::{PollFd, PollFlags};
@@ -54,15 +54,12 @@ impl ThreadWaker {
         pipe: &Arc<WakePipe>,
         timeout: Duration,
     ) -> bool {
-        let mut sockets = [PollFd::from_borrowed_fd(socket, PollFlags::IN), pipe.poll_fd()];
+        let mut sockets = vec![PollFd::from_borrowed_fd(socket, PollFlags::IN)];
         lock(&self.sleep).pipe = Some(pipe.clone());
         if !self.is_woken() {
-            socket::poll(&mut sockets, timeout);
+            pipe.poll(&mut sockets, clock::now() + timeout);
         }
         lock(&self.sleep).pipe = None;
-        if !sockets[1].revents().is_empty() {
-            pipe.drain();
-        }
         !sockets[0].revents().is_empty()
     }
 

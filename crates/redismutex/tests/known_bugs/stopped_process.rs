@@ -1,8 +1,8 @@
-//! A process that is stopped until its lease has expired does no more work when it resumes.
+//! A stopped process that resumes does no more work if its lease has expired, and else renews it.
 
 mod timed {
     use redismutex::{Error, Lease, RedisMutex};
-    use redismutex_testkit::{PATIENCE, Server, child, patient};
+    use redismutex_testkit::{PATIENCE, Server, child, eventually, patient};
     use std::task::Poll;
     use std::time::Duration;
 
@@ -62,5 +62,31 @@ mod timed {
             holder.said()
         });
         assert_eq!(resumed.collect::<Vec<_>>(), vec![["holding", "stopped"]; keys.len()]);
+    }
+
+    #[test]
+    #[ignore = "runs in a child process"]
+    fn idle_holder() {
+        let Some(key) = child::role() else { return };
+        let mutex = redismutex::blocking::RedisMutex::connect(std::env::var("URL").unwrap());
+        let guard = mutex.unwrap().with_expiry(Duration::from_secs(9)).acquire(key).unwrap();
+        // Let the thread that renews fall asleep.
+        std::thread::sleep(Duration::from_millis(200));
+        child::say("holding");
+        guard.lost();
+    }
+
+    /// The sleep until the renewal had 2.8 s to go, which is more than the freeze leaves.
+    #[test]
+    fn holder_that_resumes_within_its_lease_renews_at_once() {
+        let server = Server::start();
+        let url = patient(server.url());
+        let holder = child::spawn("stopped_process::timed::idle_holder", "k", &[("URL", &url)]);
+        assert!(holder.heard("holding", PATIENCE));
+        let (pause, left) = (holder.pause(), || server.admin().pttl("k"));
+        std::thread::sleep(Duration::from_millis((left() - 2500).try_into().unwrap()));
+        drop(pause);
+        eventually(|| !(0..3000).contains(&left()));
+        assert!(left() > 0, "the lease has expired");
     }
 }

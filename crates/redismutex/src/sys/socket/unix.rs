@@ -30,6 +30,7 @@ const NO_SIGNAL: SendFlags = SendFlags::empty();
 const SEND_TIMEOUT: Duration = Duration::from_micros(100);
 
 /// Returns two sockets that are connected to each other.
+#[cfg_attr(target_os = "linux", allow(dead_code, reason = "Linux wakes a thread with an eventfd"))]
 pub(crate) fn pair() -> io::Result<(LocalStream, LocalStream)> {
     LocalStream::pair()
 }
