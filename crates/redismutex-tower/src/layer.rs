@@ -19,13 +19,14 @@ use tower_service::Service;
 /// the client sees that response. A body that is streamed after that is not covered.
 ///
 /// The request's extensions hold the [`redismutex::Lease`], which has the fencing token. Behind
-/// several layers, it is that of the innermost.
+/// several layers, it is that of the innermost. A task that the service spawns should stop at
+/// [`Lease::ended`](redismutex::Lease::ended).
 ///
 /// A refused request gets an empty response. Its extensions hold the [`redismutex::Error`] in an
 /// `Arc`, for a layer that writes logs or bodies:
 ///
 /// - 409 or the [`busy_status`](Self::busy_status), and `Retry-After`, if the lock is busy
-/// - 503 and `Retry-After`, if the Redis server does not answer or is in a failover pause
+/// - 503 and `Retry-After`, if the Redis server does not answer, is full or in a failover pause
 /// - 500, if the lock is lost (then the service's future was dropped), or if the settings, the key
 ///   or the permissions are wrong
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 //! Run it, then delete the key with a client of your choice and see it stop:
 //! `cargo run --example long_job -- redis://localhost:6379/1`
 
-use redismutex::{Error, RedisMutex};
+use redismutex::{Error, Lease, RedisMutex};
 use std::time::Duration;
 
 #[tokio::main]
@@ -16,10 +16,20 @@ async fn main() -> Result<(), Error> {
         .await?;
 
     let guard = mutex.acquire("examples:long_job").await?;
-    guard.run(|_lease| job()).await
+    guard.run(job).await
 }
 
-async fn job() {
+async fn job(lease: Lease) {
+    // `run` stops only the job itself, so a task that it spawns watches the lease.
+    tokio::spawn(async move {
+        loop {
+            tokio::select! {
+                biased;
+                () = lease.ended() => break,
+                () = tokio::time::sleep(Duration::from_secs(2)) => eprintln!("still working"),
+            }
+        }
+    });
     for step in 1..=5 {
         tokio::time::sleep(Duration::from_secs(1)).await;
         println!("step {step} of 5");

@@ -121,6 +121,7 @@ pub async fn downgrade<E: Env>(writer: HeldLock<E>) -> Result<HeldLock<E>, Downg
             Ok(reader)
         }
         Err(AcquireError::Busy { .. }) => {
+            lease.found_gone();
             report_loss(LossReason::TakenAway);
             Err(DowngradeFailure::Lost(LossReason::TakenAway))
         }

@@ -18,14 +18,13 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> ReleaseOutcome {
     let lost = |reason| EventKind::Lost { reason, fence: lease.fence };
     let (now, deadline) = (env.now(), lease.deadline());
     let is_valid = lease.is_valid(now);
-    if let Ok(Some(reason)) = lease.expire(now) {
+    // Stop renewals now. `Renewal` is dropped later, while the request is in flight.
+    if let Some(reason) = lease.end_at(now) {
         report(lost(reason));
     }
     // Another client may have extended a timed lock, so only the server knows whether it is lost.
     let is_timed = std::mem::take(&mut claim.leaks);
     let loss = lease.loss().filter(|_| !is_timed);
-    // Stop renewals now. `Renewal` is dropped later, while the request is in flight.
-    lease.end();
     claim.restore = is_valid.then(|| RestorableLease { lease: lease.clone(), releases: true });
     let mut renewal = Some(renewal);
     let mut release = Release::new(now, deadline, loss, env.limits());
@@ -44,6 +43,9 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> ReleaseOutcome {
             ReleaseStep::RetryAt(when) => env.sleep_until(when).await,
         }
     };
+    if !outcome.work_is_valid() {
+        lease.found_gone();
+    }
     match &outcome {
         ReleaseOutcome::Released => {
             servers.release_channel().announce_release(&lease.keys);

@@ -1,15 +1,15 @@
 //! A read-only view of a lease, for threads and tasks that do not own the guard.
 
+use super::watch::{MultiWatch, poll_deadline};
 use crate::error::Cause;
 use crate::mutex::inner::until_lost;
 use crate::sys::clock;
 use crate::sys::process::OwnerProcess;
 use crate::{Error, Fence, Key, Loss};
 use redismutex_core::Instant;
-use redismutex_core::engine::{Lease as EngineLease, Lost};
+use redismutex_core::engine::{Ending, Lease as EngineLease, Lost};
 use std::fmt;
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -26,9 +26,8 @@ use std::time::Duration;
 /// let guard = mutex.acquire("import")?;
 /// let lease = guard.lease();
 /// std::thread::spawn(move || {
-///     while lease.is_valid() {
+///     while !lease.ended_within(Duration::from_secs(1)) {
 ///         println!("ours for another {:?}", lease.remaining());
-///         std::thread::sleep(Duration::from_secs(1));
 ///     }
 /// });
 /// # Ok(())
@@ -44,10 +43,13 @@ pub struct Lease {
 /// The leases of a guard's keys after the first.
 struct MultiKeyLeases {
     leases: Vec<Arc<EngineLease>>,
-    /// The parent of the cancellation tokens for all keys together.
     #[cfg(feature = "tokio-util")]
-    token: std::sync::OnceLock<tokio_util::sync::CancellationToken>,
+    tokens: ParentTokens,
 }
+
+/// The parent of a lease's cancellation tokens, for each [`Ending`].
+#[cfg(feature = "tokio-util")]
+type ParentTokens = [std::sync::OnceLock<tokio_util::sync::CancellationToken>; 2];
 
 impl Lease {
     pub(crate) fn new(lease: Arc<EngineLease>, origin: OwnerProcess) -> Self {
@@ -59,7 +61,7 @@ impl Lease {
         let others = MultiKeyLeases {
             leases,
             #[cfg(feature = "tokio-util")]
-            token: std::sync::OnceLock::new(),
+            tokens: ParentTokens::default(),
         };
         Self { others: Some(Arc::new(others)), ..self }
     }
@@ -84,7 +86,7 @@ impl Lease {
         if !self.origin.is_here() {
             return Some((&self.lease.keys.lock, Loss::TakenAway));
         }
-        self.all().find_map(|it| Some((&it.keys.lock, Loss::of(it.loss_at(clock::now())?))))
+        self.all().find_map(|it| Some((&it.keys.lock, Loss::of(it.known_loss(clock::now())?))))
     }
 
     /// The fencing token of the grant. `None` if the server does not allow scripts, and for several
@@ -112,6 +114,9 @@ impl Lease {
     }
 
     /// Why the lock was lost; `None` while it is ours, and after it was released or leaked in time.
+    ///
+    /// A release that waits for its reply may find that the lock was [taken away](Loss::TakenAway).
+    /// That shows here, but does not complete [`lost`](Self::lost).
     pub fn loss(&self) -> Option<Loss> {
         self.first_loss().map(|(_, loss)| loss)
     }
@@ -130,17 +135,55 @@ impl Lease {
     /// Completes when the lock is lost, or at once in a forked child. Never completes after a
     /// release. Each poll reads the clock, so it is right even just after the process was paused.
     ///
+    /// A task that may outlive the guard awaits [`ended`](Self::ended) instead.
+    ///
     /// # Cancel safety
     /// Cancel safe.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (mut first, lease) = (Lost::of(&self.lease), self.clone());
-        let mut others: Vec<_> = self.others().iter().map(Lost::of).collect();
+        self.watch(Ending::Loss)
+    }
+
+    /// Completes when the lock no longer protects the work: when it is lost, or when its guard is
+    /// released, dropped, leaked or downgraded. It is ready before the release is sent. Of several
+    /// keys, the first to end counts. Each poll reads the clock, as for [`lost`](Self::lost).
+    ///
+    /// A spawned task needs this, because it goes on when its caller returns or is cancelled:
+    ///
+    /// ```no_run
+    /// # async fn import() {}
+    /// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), Box<dyn std::error::Error>> {
+    /// let task = |lease: redismutex::Lease| async move {
+    ///     tokio::select! {
+    ///         biased; // Check for the end before each step of the work.
+    ///         () = lease.ended() => {}
+    ///         () = import() => {}
+    ///     }
+    /// };
+    /// mutex.acquire("import").await?.run(|lease| tokio::spawn(task(lease))).await??;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// The release does not wait for the task, so a step that is running on another thread may
+    /// overlap with the next holder.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.watch(Ending::Any)
+    }
+
+    fn watch(&self, ending: Ending) -> impl Future<Output = ()> + Send + use<> {
+        let (mut first, origin) = (Lost::at(ending, &self.lease), self.origin);
+        let mut others = self.others.as_ref().map(|others| {
+            Box::new(MultiWatch::new(others.leases.iter().map(|it| Lost::at(ending, it)).collect()))
+        });
         poll_fn(move |cx| {
-            let mut all = std::iter::once(&mut first).chain(&mut others);
-            // After a pause of the process, this task may run before the timer that wakes `Lost`.
-            let is_lost =
-                lease.loss().is_some() || all.any(|lost| Pin::new(lost).poll(cx).is_ready());
-            if is_lost { Poll::Ready(()) } else { Poll::Pending }
+            let now = clock::now();
+            let is_over = !origin.is_here()
+                || poll_deadline(&mut first, cx.waker()) <= now
+                || others.as_mut().is_some_and(|it| it.poll_deadline(now, cx.waker()) <= now);
+            if is_over { Poll::Ready(()) } else { Poll::Pending }
         })
     }
 
@@ -161,6 +204,18 @@ impl Lease {
     /// [`lost`](Self::lost) and [`is_valid`](Self::is_valid), which read the clock.
     #[cfg(feature = "tokio-util")]
     pub fn cancellation_token(&self) -> tokio_util::sync::CancellationToken {
+        self.token(Ending::Loss)
+    }
+
+    /// [`ended`](Self::ended) as a token: a [`cancellation_token`](Self::cancellation_token) that
+    /// is also cancelled when the guard is given up, before the release is sent.
+    #[cfg(feature = "tokio-util")]
+    pub fn ended_token(&self) -> tokio_util::sync::CancellationToken {
+        self.token(Ending::Any)
+    }
+
+    #[cfg(feature = "tokio-util")]
+    fn token(&self, ending: Ending) -> tokio_util::sync::CancellationToken {
         use tokio_util::sync::CancellationToken;
         struct CancelOnWake(CancellationToken);
         impl std::task::Wake for CancelOnWake {
@@ -176,12 +231,15 @@ impl Lease {
         // Only one parent token is registered with the lease. Each caller gets a child token.
         let register = || {
             let waker = std::task::Waker::from(Arc::new(CancelOnWake(token.clone())));
-            self.all().for_each(|lease| lease.wake_at_loss(waker.clone()));
+            self.all().for_each(|lease| lease.wake_at(ending, waker.clone()));
             token.clone()
         };
+        let child = |of: &ParentTokens| of[ending as usize].get_or_init(register).child_token();
         match &self.others {
-            Some(others) => others.token.get_or_init(register).child_token(),
-            None => self.lease.attached(register).map_or(token, |parent| parent.child_token()),
+            Some(others) => child(&others.tokens),
+            None => {
+                self.lease.attached(ParentTokens::default).as_deref().map(child).unwrap_or(token)
+            }
         }
     }
 
@@ -189,6 +247,19 @@ impl Lease {
     #[cfg(feature = "blocking")]
     pub fn lost_within(&self, timeout: Duration) -> bool {
         crate::runtime::block_on::park_until(clock::now() + timeout, self.lost()).is_some()
+    }
+
+    /// Blocks this thread for up to `timeout`, and returns whether the lease has
+    /// [`ended`](Self::ended).
+    #[cfg(feature = "blocking")]
+    pub fn ended_within(&self, timeout: Duration) -> bool {
+        crate::runtime::block_on::park_until(clock::now() + timeout, self.ended()).is_some()
+    }
+
+    /// Whether [`lost`](Self::lost) has completed, for the Python package.
+    #[doc(hidden)]
+    pub fn is_lost(&self) -> bool {
+        !self.origin.is_here() || self.all().any(|it| it.loss_at(clock::now()).is_some())
     }
 
     /// Sends the events of the first key's lease to `observer`, for the Python package.
@@ -255,6 +326,24 @@ mod tests {
         released.lease.end();
         assert_eq!([&valid, &expired, &released].map(is_lost), [false, true, false]);
         assert!(is_lost(&valid.and(vec![expired.lease])));
+    }
+
+    #[test]
+    fn watch_of_several_keys_follows_a_release_and_a_shortened_lease_without_a_timer() {
+        const SHORT: Duration = Duration::from_millis(20);
+        let shorten = |lease: &EngineLease| {
+            lease.extend(clock::now(), SHORT).unwrap();
+            std::thread::sleep(SHORT);
+        };
+        for change in [EngineLease::end, shorten] {
+            let [first, last] =
+                [(); 2].map(|()| lease(OwnerProcess::here(), Duration::from_secs(3600)));
+            let mut ended = pin!(first.and(vec![last.lease.clone()]).ended());
+            let cx = &mut Context::from_waker(Waker::noop());
+            assert!(ended.as_mut().poll(cx).is_pending());
+            change(&last.lease);
+            assert!(ended.poll(cx).is_ready());
+        }
     }
 
     #[test]

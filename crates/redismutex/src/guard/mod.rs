@@ -4,6 +4,7 @@ pub(crate) mod downgrade;
 pub(crate) mod inner;
 pub(crate) mod lease;
 pub(crate) mod multi;
+mod watch;
 
 use self::downgrade::DowngradeError;
 use crate::guard::inner::GuardInner;
@@ -54,7 +55,8 @@ macro_rules! guard_getters {
         }
 
         /// A [`CancellationToken`] that is cancelled when the lock is lost, but not when it is
-        /// released. It depends on a timer; see [`Lease::cancellation_token`].
+        /// released; see [`Lease::cancellation_token`]. A spawned task needs
+        /// [`Lease::ended_token`].
         ///
         /// [`CancellationToken`]: tokio_util::sync::CancellationToken
         #[cfg(feature = "tokio-util")]
@@ -132,7 +134,7 @@ impl Guard {
     /// The clock is read before each poll of `work`, so a process that was paused past its lease
     /// does not get past the next `.await` that waits. The step in which the pause fell still ends;
     /// only a store that checks the fence can refuse its write. Tasks and threads that `work`
-    /// spawned are not stopped: give them a clone of the lease.
+    /// spawned are not stopped: let them await [`Lease::ended`].
     ///
     /// # Errors
     /// [`Error::Lost`] if the lock was lost: then `work` was dropped at its next await, or had
@@ -168,9 +170,9 @@ impl Guard {
     /// deadline if renewal cannot reach the server, or as soon as a renewal finds the key deleted
     /// or overwritten.
     ///
-    /// The future does not borrow the guard. After a release it never completes. Each poll reads
-    /// the clock, so put it first in a `biased` `select!`: otherwise a process that was paused past
-    /// its lease may take another step.
+    /// The future does not borrow the guard. After a release it never completes, so a spawned task
+    /// awaits [`Lease::ended`] instead. Each poll reads the clock, so put it first in a `biased`
+    /// `select!`: otherwise a process that was paused past its lease may take another step.
     ///
     /// # Cancel safety
     /// Cancel safe.

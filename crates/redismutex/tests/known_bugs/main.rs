@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod interference;
+mod lease_end;
 mod leases;
 mod requests;
 mod run;

@@ -36,11 +36,39 @@ pub struct Lease {
 /// must only pass the event on.
 pub type Observer = Box<dyn Fn(&EventKind) + Send + Sync>;
 
-/// The state of a lease, and the wakers (by listener id) of those who wait for its loss.
+/// The ends of a lease that a listener waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// Only a loss.
+    Loss,
+    /// A loss, a release or a leak.
+    Any,
+}
+
+impl Ending {
+    fn includes(self, phase: &Phase) -> bool {
+        match phase {
+            Phase::Held => false,
+            Phase::Ended => self == Self::Any,
+            Phase::Lost(_) => true,
+        }
+    }
+}
+
+struct Listener {
+    /// The id of a [`Lost`]. A listener without one takes any wake-up for the end.
+    id: Option<u64>,
+    ending: Ending,
+    waker: Waker,
+}
+
+/// The state of a lease, and those who wait for its end.
 struct ObservedLease {
     lease: LeaseState,
-    listeners: Vec<(u64, Waker)>,
+    listeners: Vec<Listener>,
     last_id: u64,
+    /// Whether the request that gave up the lock found that it had been taken away.
+    was_gone: bool,
 }
 
 impl Lease {
@@ -52,7 +80,8 @@ impl Lease {
         fence: Option<Fence>,
         lease: LeaseState,
     ) -> Self {
-        let state = Mutex::new(ObservedLease { lease, listeners: Vec::new(), last_id: 0 });
+        let state =
+            Mutex::new(ObservedLease { lease, listeners: Vec::new(), last_id: 0, was_gone: false });
         let (missing_votes, attached, observer) = Default::default();
         Self { keys, token, label, fence, missing_votes, state, attached, observer }
     }
@@ -146,6 +175,22 @@ impl Lease {
         self.read(|lease| lease.loss(now))
     }
 
+    /// As [`loss_at`](Self::loss_at), but includes a loss that only the release has found.
+    pub fn known_loss(&self, now: Instant) -> Option<LossReason> {
+        let state = lock(&self.state);
+        state.lease.loss(now).or(state.was_gone.then_some(LossReason::TakenAway))
+    }
+
+    /// Records that the lock was taken away before the lease was ended. Wakes no listener.
+    pub(crate) fn found_gone(&self) {
+        lock(&self.state).was_gone = true;
+    }
+
+    /// The deadline of a lease that is held; `None` once it has ended or is marked as lost.
+    pub fn held_until(&self) -> Option<Instant> {
+        self.read(|lease| (*lease.phase() == Phase::Held).then(|| lease.deadline()))
+    }
+
     /// Why the last renewal failed; `None` after one that succeeded.
     pub fn renewal_fault(&self) -> Option<Fault> {
         self.read(|lease| lease.renewal_fault().cloned())
@@ -156,23 +201,30 @@ impl Lease {
         self.read(|lease| lease.renewal_due(now))
     }
 
-    /// Applies `change`. If the lock becomes lost, wakes the listeners and also returns the reason.
+    /// Applies `change`, and wakes the listeners that it concerns. Also returns a new loss.
     fn change<T>(&self, change: impl FnOnce(&mut LeaseState) -> T) -> (T, Option<LossReason>) {
         let mut state = lock(&self.state);
         let was_held = *state.lease.phase() == Phase::Held;
+        let deadline = state.lease.deadline();
         let value = change(&mut state.lease);
-        let phase = state.lease.phase();
+        let phase = state.lease.phase().clone();
+        if phase == Phase::Held {
+            if state.lease.deadline() < deadline {
+                let futures = state.listeners.iter().filter(|it| it.id.is_some());
+                let wakers: Vec<_> = futures.map(|it| it.waker.clone()).collect();
+                drop(state);
+                wakers.into_iter().for_each(wake);
+            }
+            return (value, None);
+        }
+        let listeners = std::mem::take(&mut state.listeners);
+        drop(state);
+        listeners.into_iter().filter(|it| it.ending.includes(&phase)).for_each(|it| wake(it.waker));
         let new_loss = match phase {
-            Phase::Lost(reason) if was_held => Some(reason.clone()),
+            Phase::Lost(reason) if was_held => Some(reason),
             _ => None,
         };
-        let listeners = match phase {
-            Phase::Held => Vec::new(),
-            _ => std::mem::take(&mut state.listeners),
-        };
-        drop(state);
         if let Some(reason) = &new_loss {
-            listeners.into_iter().for_each(|(_, waker)| wake(waker));
             self.notify(&EventKind::Lost { reason: reason.clone(), fence: self.fence });
         }
         (value, new_loss)
@@ -250,21 +302,24 @@ impl Lease {
         is_early.map_or(Ok(new_loss), Err)
     }
 
-    /// Wakes `waker` once the lock is lost, for callers that cannot poll a [`Lost`].
-    pub fn wake_at_loss(&self, waker: Waker) {
+    /// Wakes `waker` at `ending`, for callers that cannot poll a [`Lost`].
+    pub fn wake_at(&self, ending: Ending, waker: Waker) {
         let mut state = lock(&self.state);
-        match state.lease.phase() {
-            Phase::Held => {
-                state.last_id += 1;
-                let id = state.last_id;
-                state.listeners.push((id, waker));
-            }
-            Phase::Lost(_) => {
-                drop(state);
-                wake(waker);
-            }
-            Phase::Ended => {}
+        if *state.lease.phase() == Phase::Held {
+            state.listeners.push(Listener { id: None, ending, waker });
+        } else if ending.includes(state.lease.phase()) {
+            drop(state);
+            wake(waker);
         }
+    }
+
+    /// Ends the lease, which is lost instead if its deadline has passed. Returns such a new loss.
+    pub fn end_at(&self, now: Instant) -> Option<LossReason> {
+        let end = |lease: &mut LeaseState| {
+            lease.expire(now);
+            lease.end();
+        };
+        self.change(end).1
     }
 
     /// See [`LeaseState::end`].
@@ -273,16 +328,28 @@ impl Lease {
     }
 }
 
-/// Completes when the lock is lost; never after a release or a leak.
+/// Completes at an [`Ending`] of a lease. Its task is also woken when the deadline moves closer, so
+/// the task may rely on a deadline that it has read after a poll.
 pub struct Lost {
     lease: Arc<Lease>,
+    ending: Ending,
     id: Option<u64>,
 }
 
 impl Lost {
-    /// Waits for the loss of `lease`.
+    /// Waits for the loss of `lease`, and so for ever after a release or a leak.
     pub fn of(lease: &Arc<Lease>) -> Self {
-        Self { lease: lease.clone(), id: None }
+        Self::at(Ending::Loss, lease)
+    }
+
+    /// Waits for `ending` of `lease`.
+    pub fn at(ending: Ending, lease: &Arc<Lease>) -> Self {
+        Self { lease: lease.clone(), ending, id: None }
+    }
+
+    /// The lease that is watched.
+    pub fn lease(&self) -> &Lease {
+        &self.lease
     }
 }
 
@@ -293,17 +360,18 @@ impl Future for Lost {
         let lease = self.lease.clone();
         let mut state = lock(&lease.state);
         match state.lease.phase() {
-            Phase::Lost(_) => return Poll::Ready(()),
-            Phase::Ended => return Poll::Pending,
             Phase::Held => {}
+            phase if self.ending.includes(phase) => return Poll::Ready(()),
+            _ => return Poll::Pending,
         }
-        if let Some((_, waker)) = state.listeners.iter_mut().find(|(id, _)| Some(*id) == self.id) {
-            waker.clone_from(cx.waker());
+        if let Some(it) = state.listeners.iter_mut().find(|it| it.id.is_some() && it.id == self.id)
+        {
+            it.waker.clone_from(cx.waker());
         } else {
             state.last_id += 1;
-            let id = state.last_id;
-            self.id = Some(id);
-            state.listeners.push((id, cx.waker().clone()));
+            self.id = Some(state.last_id);
+            let waker = cx.waker().clone();
+            state.listeners.push(Listener { id: self.id, ending: self.ending, waker });
         }
         Poll::Pending
     }
@@ -313,7 +381,7 @@ impl Drop for Lost {
     fn drop(&mut self) {
         let Some(mine) = self.id else { return };
         let mut state = lock(&self.lease.state);
-        let at = state.listeners.iter().position(|(id, _)| *id == mine);
+        let at = state.listeners.iter().position(|it| it.id == Some(mine));
         let listener = at.map(|at| state.listeners.swap_remove(at));
         drop(state);
         drop(listener);
