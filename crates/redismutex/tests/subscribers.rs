@@ -305,16 +305,6 @@ fn losses_and_failing_renewals_are_told_in_one_line_each() {
     assert!(lock(&TOLD).iter().all(|line| !line.contains('\n')), "{:?}", lock(&TOLD));
 }
 
-#[test]
-fn loss_that_is_found_at_the_release_is_told() {
-    let _turn = my_turn();
-    let server = Server::start();
-    let guard = mutex(Kind::Blocking, &server).acquire("taken away").unwrap();
-    server.admin().del("taken away");
-    assert!(guard.release().is_err());
-    assert!(was_told(&["ERROR", "lost", "taken away", "TakenAway"]), "{:?}", lock(&TOLD));
-}
-
 /// Nobody waits for the reply to its release, which is told all the same: the numbers of locks
 /// acquired and ended agree.
 #[test]

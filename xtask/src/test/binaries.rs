@@ -27,6 +27,7 @@ const SLOWEST: &[&str] = &[
     "subscribers",
     "tools",
     "contract",
+    "endings",
     "tls",
     "failovers",
     "faults",

@@ -3,7 +3,6 @@
 use crate::{ms, soon};
 use redismutex::{Guard, RedisMutex};
 use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Server, child};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
@@ -70,18 +69,6 @@ fn a_guard_dropped_on_a_plain_thread_gives_back() {
 }
 
 #[test]
-fn a_guard_dropped_in_a_panic_gives_back() {
-    let bench = Bench::new();
-    let guard = bench.guard();
-    let panicked = catch_unwind(AssertUnwindSafe(move || {
-        let _guard = guard;
-        std::panic::resume_unwind(Box::new("a panic under the lock"));
-    }));
-    assert!(panicked.is_err());
-    bench.assert_free_soon();
-}
-
-#[test]
 fn a_guard_in_a_task_of_a_runtime_that_ends_gives_back() {
     let bench = Bench::new();
     let guard = bench.guard();
@@ -114,22 +101,6 @@ fn a_guard_that_outlives_its_mutex_gives_back() {
     drop(guard);
     assert!(soon(|| !admin.exists("k")));
     drop(server);
-}
-
-#[cfg(feature = "blocking")]
-#[test]
-fn a_blocking_guard_dropped_in_a_panic_gives_back() {
-    let server = Server::start();
-    let builder = redismutex::blocking::RedisMutex::builder(server.url())
-        .expiry(LONG_LEASE)
-        .block_time(PATIENCE);
-    let mutex = builder.connect().unwrap();
-    let holding = std::thread::spawn(move || {
-        let _guard = mutex.acquire("k").unwrap();
-        std::panic::resume_unwind(Box::new("a panic under the lock"));
-    });
-    assert!(holding.join().is_err());
-    assert!(soon(|| !server.admin().exists("k")));
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! `run`: the work knows its fence, stops on loss, and ends with a release.
 
 use redismutex::{Error, RedisMutex};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, patient};
-use std::future::{pending, ready};
-use std::time::Duration;
+use redismutex_testkit::{LONG_LEASE, Server, patient};
+use std::future::ready;
 
 fn mutex(server: &Server) -> RedisMutex {
     RedisMutex::builder(patient(server.url())).expiry(LONG_LEASE).build().unwrap()
@@ -34,18 +33,6 @@ async fn lost_guard_does_not_call_the_work() {
     let mut was_called = false;
     let outcome = guard.run(|_| ready(std::mem::replace(&mut was_called, true))).await;
     assert!(matches!(outcome, Err(Error::Lost { .. })) && !was_called, "{outcome:?}");
-}
-
-#[tokio::test]
-async fn loss_of_one_key_stops_the_work_and_frees_the_others() {
-    let server = Server::start();
-    let mutex = mutex(&server).with_block_time(PATIENCE);
-    let short = mutex.clone().with_expiry(Duration::from_secs(6));
-    let guard = short.acquire_all(["a", "b"]).await.unwrap();
-    server.admin().del("b");
-    let outcome = guard.run(|_| pending::<()>()).await;
-    assert!(matches!(outcome, Err(Error::Lost { .. })), "{outcome:?}");
-    mutex.acquire("a").await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test]

@@ -4,8 +4,7 @@ use crate::support::{RENEWED_LEASE, ms};
 use redismutex::{Error, RedisMutex, blocking};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
 use std::cell::Cell;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 async fn mutex(server: &Server, expiry: Duration) -> RedisMutex {
     let builder = RedisMutex::builder(server.url())
@@ -28,65 +27,6 @@ async fn without_the_lock_the_work_does_not_begin() {
     mutex.with("k", async || begun.set(true)).await.unwrap();
     assert!(begun.get());
     assert!(!server.admin().exists("k"));
-}
-
-/// What the work gives, an error of its own too, is handed on as it is.
-#[tokio::test]
-async fn the_errors_of_the_work_are_its_own() {
-    let server = Server::start();
-    let mutex = mutex(&server, LONG_LEASE).await;
-    let outcome = mutex.with("k", async || Err::<(), _>("out of paper")).await;
-    assert!(matches!(outcome, Ok(Err("out of paper"))), "{outcome:?}");
-    assert!(!server.admin().exists("k"));
-}
-
-#[tokio::test]
-async fn work_is_stopped_when_the_lock_is_lost() {
-    let server = Server::start();
-    let mutex = mutex(&server, ms(600)).await;
-    let (stopped, begun) = (Cell::new(true), Instant::now());
-    let outcome = mutex
-        .with("k", async || {
-            server.admin().del("k");
-            tokio::time::sleep(PATIENCE * 2).await;
-            stopped.set(false);
-        })
-        .await;
-    assert!(matches!(outcome, Err(Error::Lost { .. })), "{outcome:?}");
-    assert!(stopped.get() && begun.elapsed() < PATIENCE);
-}
-
-#[test]
-fn a_panic_under_the_lock_goes_on_and_gives_back() {
-    let server = Server::start();
-    let mutex = blocking::RedisMutex::builder(server.url())
-        .expiry(LONG_LEASE)
-        .block_time(PATIENCE)
-        .reply_timeout(PATIENCE)
-        .connect()
-        .unwrap();
-    let panicked = catch_unwind(AssertUnwindSafe(|| {
-        mutex.with("k", |_| std::panic::resume_unwind(Box::new("mine")))
-    }));
-    let payload = panicked.map(|outcome: Result<(), _>| outcome.is_ok()).unwrap_err();
-    assert_eq!(payload.downcast_ref::<&str>(), Some(&"mine"));
-    assert!(crate::support::within(LONG_LEASE / 2, || !server.admin().exists("k")));
-}
-
-#[test]
-fn blocking_work_that_outlives_its_lock_is_told() {
-    let server = Server::start();
-    let mutex = blocking::RedisMutex::builder(server.url())
-        .expiry(LONG_LEASE)
-        .block_time(PATIENCE)
-        .reply_timeout(PATIENCE)
-        .connect()
-        .unwrap();
-    let outcome = mutex.with("k", |guard| {
-        assert!(guard.is_valid());
-        server.admin().del("k");
-    });
-    assert!(matches!(outcome, Err(Error::Lost { .. })), "{outcome:?}");
 }
 
 /// The lease was ours when the work ended: that the server is not there to be told is no reason to

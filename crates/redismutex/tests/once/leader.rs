@@ -105,22 +105,6 @@ async fn flush_tells_whether_the_releases_were_confirmed() {
 }
 
 #[test]
-fn blocking_leader_whose_work_returns_after_a_loss_stands_again() {
-    let server = Server::start();
-    let mut fences = Vec::new();
-    let led = mutex(&server).with_expiry(ms(3000)).lead("k", |guard| {
-        fences.push(guard.fence().unwrap());
-        if fences.len() == 1 {
-            server.admin().cmd(&["DEL", "k"]);
-            assert!(guard.lost_within(PATIENCE));
-        }
-        fences.len()
-    });
-    assert_eq!(led.unwrap(), fences.len());
-    assert!(fences[0] < fences[1]);
-}
-
-#[test]
 fn stop_flag_ends_a_standby_but_not_the_release_of_a_leader() {
     static STOP: AtomicBool = AtomicBool::new(false);
     let stop = || STOP.load(Ordering::Relaxed);

@@ -3,8 +3,7 @@
 use crate::support::ms;
 use crate::{AGE, begun, done, mutex};
 use redismutex::{Error, RedisMutex, Schedule};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually, patient};
-use std::future::pending;
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, patient};
 use std::thread;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -66,17 +65,6 @@ async fn turns_outlast_an_outage_and_a_cancelled_wait() {
     let job = tokio::spawn(async move { turns.next().await?.try_run(async |_| Ok(7)).await });
     let ran: Result<_, Error> = timeout(PATIENCE, job).await.unwrap().unwrap();
     assert_eq!(ran.unwrap(), 7);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn run_stops_when_its_lock_is_lost() {
-    let server = Server::start();
-    let mutex = replica(server.url()).with_expiry(ms(3000)).with_renew(false);
-    let turn = mutex.repeat("k", AGE).next().await.unwrap();
-    eventually(redismutex_testkit::next_renewal(|| turn.guard().remaining()));
-    server.admin().cmd(&["DEL", "k"]);
-    let ran = timeout(PATIENCE, turn.try_run(|_| pending::<Result<(), Error>>())).await.unwrap();
-    assert!(matches!(ran, Err(Error::Lost { .. })), "{ran:?}");
 }
 
 #[cfg(feature = "cron")]
