@@ -193,7 +193,9 @@ impl Lease {
         work: impl FnOnce(Self) -> F,
     ) -> Result<F::Output, Error> {
         let lease = self.clone();
-        until_lost(self.lost(), async move { work(lease).await }).await.ok_or_else(|| self.error())
+        // Pin the work here, because passing it by value would store it twice.
+        let work = std::pin::pin!(async move { work(lease).await });
+        until_lost(self.lost(), work).await.ok_or_else(|| self.error())
     }
 
     /// A token that is cancelled when the lock is lost, or at once in a forked child, but not by a

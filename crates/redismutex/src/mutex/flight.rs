@@ -11,6 +11,7 @@ use redismutex_core::external::RetriedWrite;
 use redismutex_core::protocol::{ShareSettings, flight};
 use redismutex_core::{Instant, Settings};
 use std::convert::Infallible;
+use std::pin::pin;
 use std::time::Duration;
 
 /// Computations without the lock belong to one outage unless they are this far apart.
@@ -93,12 +94,13 @@ impl RedisMutex {
             Flight::Ready(result) => return Ok(result.to_vec()),
             Flight::Compute(computation) => computation,
         };
-        let work = async { compute().await.map(Into::into) };
+        let work = || async { compute().await.map(Into::into) };
         let computed = match &computation {
             Computation::Locked(guard) if !self.0.may_skip_lock() => {
+                let work = pin!(work());
                 until_lost(guard.lease().lost(), work).await.ok_or_else(|| guard.lease().error())?
             }
-            _ => work.await,
+            _ => work().await,
         };
         match computed {
             Ok(result) => Ok(self.0.finish_flight(computation, ttl(&result), result).await?),

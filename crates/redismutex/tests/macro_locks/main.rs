@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod blocking;
+mod future_size;
 mod keys;
 mod lease;
 mod release_on_exit;
