@@ -35,7 +35,8 @@ impl RedisMutex {
     /// ```
     ///
     /// Pass the [`fence`](Lease::fence) to the store that the leader writes to. A leader whose key
-    /// was deleted works on until its next renewal, and tasks that it has spawned are not stopped.
+    /// was deleted works on until its next renewal. Tasks that it has spawned are not stopped, so
+    /// let them await [`Lease::ended`].
     ///
     /// A candidate outlasts any outage, and also a password that has changed. Let your
     /// health check ask [`wait_trouble`](Self::wait_trouble), and fail it if `lead` has returned an
