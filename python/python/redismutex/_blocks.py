@@ -17,39 +17,43 @@ from ._runtime.flow import ControlFlow
 from ._types import HolderRecord
 from .errors import BlockTimeExceedError, LockLost, MutexError, MutexLockError, _SelfWaitError
 
-# `inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR`, written out because `inspect` loads slowly.
-_GENERATOR_FLAGS = 0x20 | 0x200
+# `CO_ASYNC_GENERATOR` and `CO_GENERATOR`, written out because `inspect` loads slowly.
+_ASYNC_GENERATOR_FLAG = 0x200
+_GENERATOR_FLAGS = 0x20 | _ASYNC_GENERATOR_FLAG
 _ENTER_METHODS = frozenset({"__enter__", "__aenter__"})
 _ENTER_FUNCTIONS = _ENTER_METHODS | {"enter", "_enter"}
 
 
-def _is_with_statement(frame: FrameType) -> bool:
-    """Whether `frame` was called by a `with` statement. `ExitStack` and other code that calls
-    `__enter__` explicitly may exit the block in another thread or task."""
+def _with_statement(frame: FrameType) -> Optional[FrameType]:
+    """The frame whose `with` statement has called `frame`, if any. `ExitStack` and other code that
+    calls `__enter__` explicitly may exit the block in another thread or task."""
     while frame.f_back is not None:
         is_generator = frame.f_code.co_flags & _GENERATOR_FLAGS
         is_context_manager = is_generator and frame.f_back.f_code.co_name in _ENTER_METHODS
         if frame.f_code.co_name not in _ENTER_FUNCTIONS and not is_context_manager:
             break
         frame = frame.f_back
-    return _ENTER_METHODS.isdisjoint(frame.f_code.co_names)
+    return frame if _ENTER_METHODS.isdisjoint(frame.f_code.co_names) else None
 
 
 # The open `with` blocks. Their guards are held weakly, so that a dropped guard is still released.
-_blocks: ContextVar[tuple[tuple[ControlFlow, weakref.ref[Any]], ...]] = ContextVar("redismutex_blocks", default=())
+# For the same reason, the frame of an async generator that contains a block is known by its `id`.
+_blocks: ContextVar[tuple[tuple[ControlFlow, weakref.ref[Any], Optional[int]], ...]] = ContextVar(
+    "redismutex_blocks", default=()
+)
 
 
 def enter_block(*guards: Any) -> None:
     """Records that the running thread or task has entered one `with` block of `guards`."""
-    if _is_with_statement(sys._getframe(1)):
-        record_block(*guards)
+    if frame := _with_statement(sys._getframe(1)):
+        record_block(*guards, generator=id(frame) if frame.f_code.co_flags & _ASYNC_GENERATOR_FLAG else None)
 
 
-def record_block(*guards: Any) -> None:
+def record_block(*guards: Any, generator: Optional[int] = None) -> None:
     """Records that the running thread or task cannot release `guards` while it waits."""
     unreleased = [block for block in _blocks.get() if not getattr(block[1](), "_done", True)]
     flow = ControlFlow()
-    _blocks.set((*unreleased, *[(flow, weakref.ref(guard)) for guard in guards]))
+    _blocks.set((*unreleased, *[(flow, weakref.ref(guard), generator) for guard in guards]))
 
 
 def enclosing_tokens(name: Name) -> list[str]:
@@ -57,16 +61,30 @@ def enclosing_tokens(name: Name) -> list[str]:
 
     The locks may be on other servers, so the caller compares the tokens with the holder's."""
     tokens = []
-    for flow, reference in _blocks.get():
+    for flow, reference, _ in _blocks.get():
         guard = reference()
         if guard is not None and not guard._done and flow.is_here() and as_bytes(guard.key) == as_bytes(name):
             tokens.append(guard.value)
     return tokens
 
 
+def is_held_by_generator(key: Key) -> bool:
+    """Whether an async generator of this task has yielded inside a block of `key`. After a `break`,
+    the event loop closes such a generator a little later, in another task."""
+    for flow, reference, generator in _blocks.get():
+        guard = None if generator is None else reference()
+        if guard is not None and not guard._done and flow.is_here() and as_bytes(guard.key) == as_bytes(key):
+            frame: Optional[FrameType] = sys._getframe(1)
+            while frame is not None and id(frame) != generator:
+                frame = frame.f_back
+            if frame is None:
+                return True
+    return False
+
+
 def enclosed(names: Iterable[Name]) -> list[Name]:
     """Those of `names` that may have `enclosing_tokens`, found in one pass over the blocks."""
-    guards = (reference() for _, reference in _blocks.get())
+    guards = (reference() for _, reference, _ in _blocks.get())
     entered = {as_bytes(guard.key) for guard in guards if guard is not None and not guard._done}
     return [name for name in names if as_bytes(name) in entered] if entered else []
 
@@ -93,6 +111,8 @@ def self_wait_error(key: Key, waits: bool, can_reenter: bool = True) -> MutexLoc
         f"{key!r} is held by this thread or task already, which would wait for itself: acquire it once, "
         f"outside of the recursive or nested call, or {remedy}"
     )
+    if is_held_by_generator(key):
+        message += ". An async generator holds it: close that first, as `contextlib.aclosing` does"
     return _SelfWaitError(message, key) if waits else MutexLockError(message, key)
 
 

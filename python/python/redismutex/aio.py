@@ -11,7 +11,15 @@ from types import TracebackType
 from typing import Any, Callable, Optional, TypeVar, Union, cast
 
 from . import _calls, _log
-from ._blocks import enclosed, enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
+from ._blocks import (
+    enclosed,
+    enclosing_tokens,
+    handle_release_error,
+    is_held_by_generator,
+    is_held_under,
+    refusal,
+    self_wait_error,
+)
 from ._calls import AsyncTransport, Returning
 from ._compat.aio_held_mutex import AsyncLockMixin, HeldMutex
 from ._compat.stack import HeldLock, HeldLockStack
@@ -20,7 +28,7 @@ from ._lock.aio import AsyncLock
 from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn
 from ._mutex.aio_several_keys import MultiGuard
 from ._mutex.aio_term import run_until_lost
-from ._mutex.attempts import Candidate, Job, check_result, check_work, watch_holder
+from ._mutex.attempts import Candidate, Job, check_work, watch_holder
 from ._mutex.base import BaseMutex, checked_value
 from ._mutex.binding import Binding
 from ._mutex.flight import FlightCall, Ttl, invalidation
@@ -42,6 +50,8 @@ T = TypeVar("T")
 
 # Each task has its own `HeldLockStack`, so this constant can stand for the task that holds a lock.
 _TASK = object()
+# How long a task waits for the event loop to close an async generator that holds its lock.
+_GENERATOR_CLOSE_SECONDS = 1.0
 
 
 class RedisMutex(AsyncLockMixin, BaseMutex):
@@ -107,6 +117,8 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
 
         async def acquire() -> HeldMutex:
             name = self._prefixed_name(mutex_key)
+            if share == WHOLE_LOCK and not self._frozen.reentrant and is_held_by_generator(name):
+                await self._is_inside_block_of(name)
             stack.begin(name, _TASK, is_share=share != WHOLE_LOCK, reenters=self._frozen.reentrant)
             hold = HeldLock(
                 await self._acquire(mutex_key, block_time, expiry, blocking, share, owner), stack, _TASK
@@ -256,6 +268,9 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
                 async with turn:
                     await make_report()
 
+        `blocking` does not apply: the call waits for an earlier period's run, because this period's
+        run would otherwise be lost. To fail at once instead, give the mutex `block_time=0`.
+
         Args:
             key: The name of the job and of its lock.
             period: The length of a period, in seconds.
@@ -328,7 +343,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
                 if candidate.guard is not None:
                     with candidate.term():
                         async with candidate.guard as guard:
-                            running = check_result(work(guard), is_async=True)
+                            running = candidate.checked(work(guard), is_async=True)
                             candidate.returned.append(await run_until_lost(guard, running, expiry))
             return cast(T, candidate.returned[0])
         finally:
@@ -477,12 +492,14 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         if self._frozen.reentrant and (nested := reenter(self, shown, share, Guard, lambda guard: guard, owner)):
             return nested
         # A share may fit beside the caller's own, but must not wait: it might wait for the caller.
-        is_nested = await self._is_inside_block_of(name)
+        is_nested = await self._is_inside_block_of(name, awaits_generator=share == WHOLE_LOCK)
         if is_nested and share == WHOLE_LOCK:
             raise self_wait_error(shown, waits)
         try:
             grant = await self._request_grant(_calls.Acquire(name, token, waits and not is_nested), settings)
         except BlockTimeExceedError as error:
+            if is_nested and not await self._is_inside_block_of(name):
+                return await self._acquire(key, block_time, expiry, blocking, share, owner)
             raise refusal(error, shown, waits, is_nested) from None
         return self._track(Guard(shown, grant, self._frozen.on_lost), since, owner=owner)
 
@@ -511,7 +528,10 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         token, since, grants = self._token(), _log.now(), request.grants
         try:
             missing = request.reenter(Guard)
-            nested = {name for name in enclosed(missing) if await self._is_inside_block_of(name)}
+            nested: set[Name] = set()
+            for name in enclosed(missing):
+                if await self._is_inside_block_of(name, request._share == WHOLE_LOCK and not nested):
+                    nested.add(name)
             for names, settings in request.batches(missing, nested):
                 grants.extend(await self._request_grant(_calls.AcquireAll(names, token), settings))
             for key, grant in zip(request.requested, grants):
@@ -521,13 +541,20 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             request.fail(error)
             raise
 
-    async def _is_inside_block_of(self, name: Name) -> bool:
-        """Whether this task is inside an `async with` block of this lock, from any mutex object."""
+    async def _is_inside_block_of(self, name: Name, awaits_generator: bool = True) -> bool:
+        """Whether this task is inside an `async with` block of this lock, from any mutex object.
+        With `awaits_generator`, an abandoned async generator first gets time to leave its block."""
         tokens = enclosing_tokens(name)
         if tokens:
+            left = _GENERATOR_CLOSE_SECONDS if awaits_generator and is_held_by_generator(name) else 0.0
+            pause = 0.001
             # The acquisition that follows reports any error. A mocked client causes `TypeError`.
             with contextlib.suppress(MutexError, TypeError):
-                return is_held_under(await self._call(_calls.Inspect(name)), tokens)
+                while is_held_under(await self._call(_calls.Inspect(name)), tokens):
+                    if left <= 0:
+                        return True
+                    await asyncio.sleep(pause)
+                    left, pause = left - pause, 2 * pause
         return False
 
     async def _request_grant(self, call: Returning[AsyncGrant, T], settings: Optional[NativeSettings]) -> T:

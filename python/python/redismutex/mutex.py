@@ -16,7 +16,7 @@ from ._calls import Returning, Transport
 from ._compat.held_mutex import BlockingLockMixin, HeldMutex
 from ._compat.stack import HeldLock, ThreadStacks
 from ._keys import Key, KeyLike, Name, mark_key
-from ._mutex.attempts import Candidate, Job, Stopped, check_result, check_work, watch_holder
+from ._mutex.attempts import Candidate, Job, Stopped, check_work, watch_holder
 from ._mutex.base import BaseMutex, checked_value
 from ._mutex.binding import Binding
 from ._mutex.flight import FlightCall, Ttl, invalidation
@@ -337,6 +337,9 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         The run takes the whole lock of `key` and renews it, whatever `limit`, `shared` and `renew`
         say.
 
+        `blocking` does not apply: the call waits for an earlier period's run, because this period's
+        run would otherwise be lost. To fail at once instead, give the mutex `block_time=0`.
+
         Args:
             key: The name of the job and of its lock.
             period: The length of a period in seconds, at least 0.01. The server's clock decides
@@ -470,7 +473,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
                     self._request_grant(*candidate.request(), partial(candidate.elected, Guard))
                 if candidate.guard is not None:
                     with candidate.term(), candidate.guard as guard:
-                        candidate.returned.append(check_result(work(guard), is_async=False))
+                        candidate.returned.append(candidate.checked(work(guard), is_async=False))
             return cast(T, candidate.returned[0])
         except Stopped:
             return None

@@ -8,10 +8,11 @@ import threading
 
 import pytest
 import redis
+import redis.asyncio
 
 from redismutex import BlockTimeExceedError, Lock, MutexLockError, RedisMutex, aio, with_redismutex
 from support.locks import leftovers
-from support.waiting import LONG_LEASE, PATIENT
+from support.waiting import LONG_LEASE, PATIENT, end_other_tasks
 
 
 def test_recursive_function_fails_at_once(conn, key, transport):
@@ -108,3 +109,34 @@ async def test_call_that_never_reenters_is_advised_to_use_another_key(server, ke
     async with mutex.acquire(key):
         with pytest.raises(MutexLockError, match="a key of its own"):
             await call(mutex, key)
+
+
+BLOCKS = {
+    "guard": lambda mutex, key: mutex.acquire(key),
+    "try": lambda mutex, key: mutex.acquire(key, blocking=False),
+    "block": lambda mutex, key: mutex.acquire_lock(key),
+    "keys": lambda mutex, key: mutex.acquire_all([key, f"{key}2"]),
+    "share": lambda mutex, key: mutex.acquire(key, limit=1),
+}
+
+
+@pytest.mark.parametrize("block", BLOCKS)
+async def test_async_generator_is_called_again_after_break(server, key, transport, block):
+    client = redis.asyncio.from_url(server.url)
+    mutex = aio.RedisMutex(client, transport=transport, **PATIENT)
+
+    async def rows():
+        async with BLOCKS[block](mutex, key):
+            try:
+                yield
+            finally:
+                await asyncio.sleep(0.01)
+
+    for _ in range(2):
+        async for _ in rows():
+            break
+    async for _ in rows():
+        with pytest.raises(MutexLockError, match=r"wait for itself.*aclosing"):
+            await rows().__anext__()
+    await end_other_tasks()
+    await client.connection_pool.disconnect()

@@ -89,6 +89,7 @@ class Attempts:
 
     def _check_stop(self) -> None:
         if self._stop is not None and self._stop.is_set():
+            wait_log().set_fault(self, self.name, None)
             raise Stopped
 
     def _stop_check(self) -> _calls.CheckStop:
@@ -100,6 +101,8 @@ class Candidate(Attempts, Generic[H]):
 
     #: The guard of the current term.
     guard: Optional[H] = None
+    # Whether the work is the wrong kind of function, which no retry mends.
+    _is_refused = False
 
     def __init__(
         self, mutex: BaseMutex, key: KeyLike, retry_delay: Optional[Seconds], stop: Optional[threading.Event] = None
@@ -130,6 +133,9 @@ class Candidate(Attempts, Generic[H]):
         if is_lost:
             _log.lost(self.guard)
         self.give_back()
+        if failure is not None and self._is_refused:
+            _log.logger.error("cannot lead %r: %s", self.key, failure)
+            raise failure
         if failure is not None and not is_lost and not self.returned:
             self._pause(self._machine.failed())
             then = (
@@ -147,6 +153,17 @@ class Candidate(Attempts, Generic[H]):
         if self.is_over:
             _log.logger.info("the leader's work for %r has returned, and this process leads no more", self.key)
 
+    def checked(self, result: Any, is_async: bool) -> Any:
+        """Validates what the call of the work has returned."""
+        is_awaited = is_async and inspect.isawaitable(result)
+        is_generator = inspect.isgenerator(result) or inspect.isasyncgen(result)
+        if is_awaited or not (is_async or is_generator or inspect.iscoroutine(result)):
+            return result
+        self._is_refused = True
+        if inspect.iscoroutine(result):
+            result.close()
+        raise _wrong_work(is_async, is_generator)
+
     def give_back(self) -> None:
         """Releases a lock that no `with` block has released."""
         if self.guard is not None and not self.guard._done:
@@ -158,22 +175,16 @@ def check_work(work: object, is_async: bool) -> None:
     """Refuses the wrong kind of function at the call, and not when a standby takes over."""
     if not callable(work):
         raise TypeError(f"work must be a function that takes the guard, not {type(work).__name__}")
-    # A plain function may return a coroutine, so `check_result` decides on those.
+    if inspect.isasyncgenfunction(work) or (inspect.isgeneratorfunction(work) and not is_async):
+        raise _wrong_work(is_async, is_generator=True)
+    # A plain function may return a coroutine, so `Candidate.checked` decides on those.
     if not is_async and inspect.iscoroutinefunction(work):
         raise _wrong_work(is_async)
 
 
-def check_result(result: Any, is_async: bool) -> Any:
-    """Validates what the call of the work has returned."""
-    if inspect.iscoroutine(result) and not is_async:
-        result.close()
-        raise _wrong_work(is_async)
-    if is_async and not inspect.isawaitable(result):
-        raise _wrong_work(is_async)
-    return result
-
-
-def _wrong_work(is_async: bool) -> TypeError:
+def _wrong_work(is_async: bool, is_generator: bool = False) -> TypeError:
+    if is_generator:
+        return TypeError("work gives a generator, which would run without the lock: consume it inside the work")
     if is_async:
         return TypeError("work would block the event loop: define it with async def, or use redismutex.RedisMutex")
     return TypeError("work returns a coroutine: use redismutex.aio.RedisMutex, which awaits it")
@@ -206,7 +217,7 @@ class Job(Attempts):
         if self._has_fault:
             yield partial(ask, _calls.Inspect(self.name))
             self._has_fault = False
-            wait_log().set_fault(self, self.name, None)
+            wait_log().recovered(self, self._mutex._lock_id(self.name)[1])
 
     def end_turn(self) -> None:
         """Begins the pause after the last turn, if that has not begun."""

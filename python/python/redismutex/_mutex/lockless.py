@@ -32,7 +32,7 @@ class Outage:
         self._skip_for = min((now - asked_at) * _SKIP_FACTOR, _LONGEST_SKIP_SECONDS)
         self._skip_until = now + self._skip_for
         if now - previous > _OUTAGE_GAP_SECONDS:
-            _log.logger.warning("computing without the lock until the server is back: %s", error)
+            _log.logger.warning("computing without the lock until the server grants locks again: %s", error)
 
     def admits_call(self) -> bool:
         """Whether this call asks the server. Others then do not, until it has its reply."""

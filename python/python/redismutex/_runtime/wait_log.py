@@ -27,6 +27,8 @@ class WaitLog:
         self._connections: set[_core.WaitFaults] = set()
         self._waits: set[int] = set()
         self._warned_at: dict[bytes, float] = {}
+        # The keys of `reported` faults. Their waiters may end without a word, which is no recovery.
+        self._unrecovered: set[bytes] = set()
         self._scheduler, self._is_polling = Scheduler(), False
 
     def watching(self, mutex: M) -> M:
@@ -45,6 +47,12 @@ class WaitLog:
         """Like `set_fault`, for a waiter that has logged the fault itself."""
         self.set_fault(waiter, key, fault)
         self._warned_at[key] = _log.now()
+        self._unrecovered.add(key)
+
+    def recovered(self, waiter: object, key: bytes) -> None:
+        """Ends a fault that was `reported`, because the server has answered."""
+        self._unrecovered.discard(key)
+        self.set_fault(waiter, key, None)
 
     def current(self) -> dict[bytes, str]:
         """The fault of each key whose wait has one."""
@@ -69,6 +77,7 @@ class WaitLog:
             # This wait has not recovered.
             for key in self._warned_at.copy().keys() - self.current().keys():
                 self._warned_at.pop(key, None)
+                self._unrecovered.discard(key)
 
     def _poll(self) -> Optional[float]:
         faults, now, warned_at = self.current(), _log.now(), self._warned_at.copy()
@@ -76,8 +85,10 @@ class WaitLog:
         self._warned_at = {key: warned_at[key] for key in faults.keys() & warned_at} | dict.fromkeys(due, now)
         if due:
             _log.logger.warning("waiting for %s fails, and is tried again: %s", _named(due), faults[due[0]])
-        if over := [*warned_at.keys() - faults.keys()]:
+        ended = warned_at.keys() - faults.keys()
+        if over := [*ended - self._unrecovered]:
             _log.logger.warning("waiting for %s works again", _named(over))
+        self._unrecovered -= ended
         # Cleared first, so that a wait which begins just now starts a poll of its own.
         self._is_polling = False
         if not (self._waits or faults):
