@@ -138,7 +138,7 @@ def _extended(base: type[MutexError], *also: type[Exception]) -> Any:
             return _paused, (str(self), self.key, self.retry_after)
         if isinstance(self, MutexConfigError):
             return _refused, (str(self), self.key, self._code)
-        return _unavailable, (str(self), self.key)
+        return _lost_in_outage if isinstance(self, LockLost) else _unavailable, (str(self), self.key)
 
     def init(self: MutexError, message: str, *details: Any, **named: Any) -> None:
         base.__init__(self, message, *details, **named)
@@ -165,6 +165,13 @@ def _client_errors(name: str = "ConnectionError") -> list[Any]:
 def _unavailable(message: str, key: Optional[Key]) -> MutexUnavailableError:
     """Builds a `MutexUnavailableError` that is also each of `_client_errors`."""
     error: MutexUnavailableError = _extended(MutexUnavailableError, *_client_errors())(message, key)
+    return error
+
+
+def _lost_in_outage(message: str, key: Optional[Key]) -> LockLost:
+    """Builds a `LockLost` that the handlers of `_unavailable` catch too."""
+    error: LockLost = _extended(LockLost, MutexUnavailableError, *_client_errors())(message)
+    error.key = key
     return error
 
 

@@ -16,7 +16,15 @@ from ._keys import Key, is_prefixed, mark_key
 from ._runtime.lease_log import lease_log
 from ._settings import OnLost, Seconds, seconds
 from ._types import BaseGrant, Grant, HolderRecord
-from .errors import LockLost, MutexConfigError, MutexError, MutexLockError, MutexUnlockError
+from .errors import (
+    LockLost,
+    MutexConfigError,
+    MutexError,
+    MutexLockError,
+    MutexUnavailableError,
+    MutexUnlockError,
+    _lost_in_outage,
+)
 
 # How often `Lost.wait` checks whether the lock was released.
 _POLL_SECONDS = 0.05
@@ -151,6 +159,16 @@ class Holding:
         self._grant.give_back()
         self._watch = None  # type: ignore[misc]  # a slot of the subclasses
 
+    def _release_failed(self, error: MutexError) -> None:
+        """Logs a loss. Raises it if `error` tells only of an outage, which matters less."""
+        if isinstance(error, LockLost):
+            mark_key(error, is_prefixed(self.key))
+            _log.lost(self)
+        elif isinstance(error, MutexUnavailableError) and self._grant.is_lost():
+            _log.lost(self)
+            message = f"{self.key!r} is no longer ours, and its release has failed: {error}"
+            raise _lost_in_outage(message, self.key) from None
+
     def _raise_released(self) -> NoReturn:
         if self._loss_logged:
             raise LockLost(f"{self.key!r} is no longer ours", self.key)
@@ -275,9 +293,8 @@ class Guard(_core.Block, Holding):
         self._done = True
         try:
             self._grant.release()
-        except LockLost as error:
-            mark_key(error, is_prefixed(self.key))
-            _log.lost(self)
+        except MutexError as error:
+            self._release_failed(error)
             raise
         finally:
             if self._watch is not None:

@@ -64,7 +64,7 @@ class _Instruments:
         self.acquired = meter.create_counter("redismutex.acquired", description="locks acquired")
         self.busy = meter.create_counter("redismutex.busy", description="acquisitions that found the lock held")
         self.unavailable = meter.create_counter(
-            "redismutex.unavailable", description="acquisitions without an answer"
+            "redismutex.unavailable", description="acquisitions that found the server unavailable"
         )
         self._labels: set[str] = set()
 
@@ -135,6 +135,10 @@ class _MeasuredGrant:
     def leak(self) -> None:
         self.end(self.unmeasured.is_lost())
         self.unmeasured.leak()
+
+    def give_back(self) -> None:
+        self.unmeasured.give_back()
+        self.end(self.unmeasured.is_lost())
 
     def set_timed(self, in_block: bool) -> None:
         # A timed `Lock` may expire by design or be released elsewhere, so its end is unknown.

@@ -91,7 +91,7 @@ macro_rules! guard_class {
             }
 
             fn is_lost(&self) -> bool {
-                self.ownership.is_abandoned() || self.lease().loss().is_some()
+                self.ownership.is_abandoned() || self.lease().is_lost()
             }
         }
     };

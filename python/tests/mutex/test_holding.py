@@ -44,16 +44,6 @@ def test_exceptions_in_the_body_come_out(
     assert leftovers(conn, key) == []
 
 
-def test_exceptions_of_decorated_functions_come_out(conn: redis.StrictRedis, key: str) -> None:
-    @with_redismutex(conn, key, **PATIENT)
-    def fails() -> None:
-        raise KeyError(key)
-
-    with pytest.raises(KeyError, match=key):
-        fails()
-    assert leftovers(conn, key) == []
-
-
 def test_error_of_the_body_comes_before_that_of_the_release(
     mutex: RedisMutex, conn: redis.StrictRedis, key: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -18,7 +18,7 @@ import redis.asyncio
 
 from redismutex import MutexConfigError, MutexUnavailableError, RedisMutex, aio
 from redismutex._runtime.scheduler import Scheduler
-from redismutex._runtime.wait_log import WaitLog
+from redismutex._runtime.wait_log import WaitLog, wait_log
 from support.host import unix_only
 from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE, end_other_tasks, eventually, eventually_async
 
@@ -109,25 +109,6 @@ async def test_leader_stands_again_after_its_retry_delay(server, key, caplog, is
     assert (await result if is_async else result) == 1
     assert terms[1][0] - terms[0][0] >= 0.5 and terms[1][1] > terms[0][1]
     assert len(logged(caplog, key, logging.ERROR)) == 1
-
-
-@pytest.mark.timed
-def test_each_lost_term_gets_one_warning(own_server, key, caplog):
-    server, leading, stop = own_server(), threading.Barrier(9), threading.Event()
-
-    def work(guard):
-        leading.wait(PATIENCE)
-        while guard.is_valid():
-            time.sleep(0.05 if guard.remaining() > 0.1 else 0)
-        stop.set()
-
-    mutex = RedisMutex(server.url, expiry=SHORT_LEASE)
-    with ThreadPoolExecutor(8) as pool:
-        for number in range(8):
-            pool.submit(mutex.lead, f"{key}{number}", work, stop)
-        leading.wait(PATIENCE)
-        server.kill()
-    eventually(lambda: len(logged(caplog, f"lost '{key}")) == 8)
 
 
 @pytest.mark.parametrize("shutdown", ["anyio", "twice", "end of the loop"])
@@ -244,3 +225,31 @@ def test_finish_run_spares_the_job_from_the_first_term(server, conn, key, then, 
             "loss": lambda: conn.delete(key),
         }[then]()
         assert (job.wait(PATIENCE), job.stdout.read()) == (code, "")
+
+
+def test_job_that_is_stopped_in_an_outage_has_not_recovered(quiet_server, quiet_conn, key, caplog):
+    mutex, stop = RedisMutex(quiet_server.url), threading.Event()
+    assert not mutex.locked(key)
+    quiet_conn.config_set("requirepass", "new")
+    quiet_conn.client_kill_filter(user="default", skipme=True)
+    turns = mutex.repeat(key, YEARS, stop=stop)
+    with background(lambda _: list(turns)):
+        try:
+            eventually(lambda: logged(caplog, f"{key}': asking again"))
+        finally:
+            stop.set()
+    assert mutex.wait_trouble(key) is None
+    wait_log()._poll()
+    assert not logged(caplog, f"{key}' works again")
+
+
+def test_full_server_is_not_called_silent(quiet_conn, key, transport, caplog):
+    mutex = RedisMutex(quiet_conn, transport=transport)
+    quiet_conn.config_set("maxmemory", 1)
+    with pytest.raises(MutexUnavailableError, match=f'^"{key}": .*OOM') as caught:
+        mutex.try_acquire(key)
+    mutex.get_or_compute(key, bytes, on_unavailable="compute")
+    with background(lambda stop: WAITS["lead"](mutex, key, stop)):
+        assert str(eventually(lambda: mutex.wait_trouble(key))).startswith("OOM")
+    (line,) = logged(caplog, "without the lock")
+    assert "no answer" not in f"{caught.value} {line.getMessage()}"

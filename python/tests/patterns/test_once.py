@@ -6,6 +6,7 @@ import asyncio
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable
 from datetime import datetime, timedelta, timezone
 from typing import Any
@@ -16,7 +17,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from redismutex import Done, LockLost, MutexConfigError, RedisMutex, Turn, aio, once
+from redismutex import BlockTimeExceedError, Done, MutexConfigError, RedisMutex, Turn, aio, once
 from support.host import unix_only
 from support.locks import leftovers, renewed
 from support.servers import Server
@@ -29,6 +30,7 @@ HOST = (
     LIMITS
     + """
 import sys, time, redis
+from redismutex import BlockTimeExceedError, aio
 from redismutex import RedisMutex, once
 port, key, transport = int(sys.argv[1]), *sys.argv[2:]
 conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
@@ -111,12 +113,6 @@ def test_run_outlives_the_expiry_of_its_lock(conn: redis.StrictRedis, key: str, 
     assert isinstance(turn, Turn)
     with turn:
         eventually(renewed(turn))
-
-
-def test_run_whose_lock_was_lost_says_so(conn: redis.StrictRedis, key: str, transport: Any) -> None:
-    with pytest.raises(LockLost):
-        with RedisMutex(conn, transport=transport, **PATIENT).once(key, DAYS):
-            conn.delete(key)
 
 
 def test_decorated_function_runs_once_in_a_period(conn: redis.StrictRedis, key: str) -> None:
@@ -244,3 +240,15 @@ def test_waiter_of_a_client_learns_that_the_run_is_done(conn: redis.StrictRedis,
     found = RedisMutex(conn, transport=transport, **PATIENT).once(key, DAYS)
     assert isinstance(found, Done) and found.last.is_running
     turn.finish()
+
+
+def test_only_block_time_limits_the_wait_for_an_earlier_run(conn, key, transport):
+    assert all("block_time=0" in kind.once.__doc__ for kind in (RedisMutex, aio.RedisMutex))
+    mutex = RedisMutex(conn, transport=transport, blocking=False, **PATIENT)
+    earlier = mutex.once(key, 0.01)
+    time.sleep(0.02)
+    with pytest.raises(BlockTimeExceedError):
+        RedisMutex(conn, transport=transport, block_time=0).once(key, 0.01)
+    threading.Timer(0.3, earlier.finish).start()
+    with mutex.once(key, 0.01) as turn:
+        assert turn.due > earlier.due

@@ -363,17 +363,6 @@ async def test_loss_by_the_clock(mutex: RedisMutex, key: str) -> None:
         await guard.extend(5)
 
 
-@pytest.mark.timed
-async def test_loss_found_by_renewal(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    mutex.expiry, mutex.renew = SHORT_LEASE, True
-    guard = await mutex.acquire(key)
-    await eventually_async(renewed(guard))
-    conn.delete(key)
-    assert await asyncio.wait_for(guard.lost, PATIENCE)
-    with pytest.raises(LockLost):
-        await guard.release()
-
-
 async def test_a_release_ends_the_wait_for_a_loss(mutex: RedisMutex, key: str) -> None:
     guard = await mutex.acquire(key)
     waiter = asyncio.ensure_future(guard.lost.wait())

@@ -61,7 +61,9 @@ impl Grant {
             return Some((left - overdue_below).min(LONGEST_TIMER));
         }
         if !self.0.ends_at_max_hold(now) {
-            self.0.notify(&EventKind::RenewalFailed { fault: Fault::unknown("no answer"), left });
+            // The server need not be the cause: after a freeze, no request has been sent yet.
+            let fault = Fault::unknown("the renewal is overdue");
+            self.0.notify(&EventKind::RenewalFailed { fault, left });
         }
         Some(left.min(LONGEST_TIMER))
     }
@@ -122,9 +124,9 @@ impl Grant {
 
     /// Starts the release. The lease ends immediately.
     pub fn release(&self, now: Instant) -> Release {
-        let (deadline, loss) = (self.0.deadline(), self.0.loss_at(now));
+        self.0.end_at(now);
+        let (deadline, loss) = (self.0.deadline(), self.0.loss());
         let release = machine::Release::new(now, deadline, loss, crate::TimeLimits::default());
-        self.0.end();
         Release { release, lease: self.0.clone(), state: Progress::SendAt(now) }
     }
 

@@ -115,9 +115,8 @@ class Guard(Holding):
         self._end()
         try:
             await self._grant.release()
-        except LockLost as error:
-            mark_key(error, is_prefixed(self.key))
-            _log.lost(self)
+        except MutexError as error:
+            self._release_failed(error)
             raise
 
     def leak(self) -> None:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Optional, cast
 
 from .._blocks import handle_release_error
 from .._settings import OnLost, Seconds
-from ..errors import MutexError, MutexUnlockError
+from ..errors import MutexError, MutexUnavailableError, MutexUnlockError
 from .aio_guard import Guard, Lost
 from .several_keys import AllGrants, KeyRequest, MultiHolding, ReleaseBatch
 
@@ -64,6 +64,8 @@ class MultiGuard(MultiHolding[Guard]):
             for guard in batch.others:
                 try:
                     await guard.release()
+                except MutexUnavailableError:
+                    raise
                 except MutexUnlockError as failure:
                     failures.append(failure)
 

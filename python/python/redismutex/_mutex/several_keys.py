@@ -12,7 +12,14 @@ from .._frameworks import early_release
 from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_list, key_name, mark_key
 from .._settings import WHOLE_LOCK, OnLost, Seconds
 from .._types import NativeSettings, ShareOptions
-from ..errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexUnlockError
+from ..errors import (
+    BlockTimeExceedError,
+    LockLost,
+    MutexConfigError,
+    MutexError,
+    MutexUnavailableError,
+    MutexUnlockError,
+)
 from ..guard import Guard, Holding, Lost
 from . import reentrancy
 
@@ -230,8 +237,13 @@ class MultiHolding(Generic[G]):
             yield failures
         except BaseException as error:
             self._give_back()
+            if not isinstance(error, MutexError):
+                raise
             # A loss matters more to the caller than a server that no longer answers.
-            if not (failures and isinstance(error, MutexError)):
+            if not failures:
+                for guard in self._guards:
+                    if guard._grant.is_lost():
+                        guard._release_failed(error)
                 raise
         if failures:
             raise failures[0]
@@ -289,6 +301,9 @@ class MultiGuard(_core.Block, MultiHolding[Guard]):
             for guard in batch.others:
                 try:
                     guard.release()
+                except MutexUnavailableError:
+                    # Even if it is a loss too, because each further key would wait as long.
+                    raise
                 except MutexUnlockError as failure:
                     failures.append(failure)
 
