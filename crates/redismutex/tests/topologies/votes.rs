@@ -200,7 +200,7 @@ fn server_with_two_names_has_one_vote() {
     guard.release().unwrap();
     servers[1].kill9();
     let error = mutex.with_block_time(ms(5000)).acquire("key").unwrap_err();
-    assert!(error.to_string().contains("1 of 3 servers answered, 2 are needed"), "{error}");
+    assert!(error.to_string().contains("1 of 3 servers accepted the request, 2 are"), "{error}");
 }
 
 /// A server that was outvoted executes an extension long after the next one.
