@@ -60,8 +60,7 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> ReleaseOutcome {
     claim.mark_reported();
     match &outcome {
         ReleaseOutcome::Released | ReleaseOutcome::Lost(_) => claim.finish(),
-        // Dropping the claim passes the release to the watchdog.
-        ReleaseOutcome::Unknown(_) | ReleaseOutcome::Denied(_) => drop(claim),
+        ReleaseOutcome::Unknown(_) | ReleaseOutcome::Denied(_) => claim.retry(lease.label.clone()),
     }
     outcome
 }

@@ -90,6 +90,8 @@ pub struct PendingRelease {
     pub tries: u32,
     /// The dropped guard, until the result of its release is reported.
     pub guard: Option<DroppedGuard>,
+    /// The label under which a failed release was reported, until a retry is answered.
+    pub failed_label: Option<Arc<str>>,
     /// Whether the waiters of a quorum know of the release.
     pub announcement: Announcement,
     /// Dropped when the server has answered the release, or when the release is given up.
@@ -113,6 +115,7 @@ impl PendingRelease {
             doubt,
             tries,
             guard,
+            failed_label: None,
             announcement,
             unanswered,
         }

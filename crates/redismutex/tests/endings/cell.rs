@@ -194,6 +194,9 @@ impl Cell {
         if self.ending == Ending::Outage {
             assert!(count("renewal_failed_total") > 0);
             assert!(!logged(&["WARN", "renewal failed"]).is_empty());
+            // Give the clean-up of the lost lock the time to get through.
+            thread::sleep(ms(2000));
+            assert!(count("released_late_total") <= count("release_failed_total"));
         }
     }
 }

@@ -106,6 +106,11 @@ impl<E: Env> Claim<E> {
         self.guard = None;
     }
 
+    /// Passes a release that was reported as failed to the watchdog, by dropping the claim.
+    pub(crate) fn retry(mut self, label: Arc<str>) {
+        self.pending.failed_label = Some(label);
+    }
+
     /// Called before a request that may create a lease of `expiry`, or the queue `entry`.
     pub(crate) fn arm(&mut self, entry: Option<Arc<[u8]>>, expiry: Duration) {
         self.is_armed = true;

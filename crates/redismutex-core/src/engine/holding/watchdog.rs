@@ -5,7 +5,7 @@
 use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::lease::background::Job;
 use crate::engine::servers::dispatch::DetachedRequest;
-use crate::engine::{Dispatch, Env, Event, EventKind, Lane, Lease, Servers};
+use crate::engine::{Dispatch, Env, Lane, Lease, Servers};
 use crate::machine::{Extension, ExtensionResult, PendingRelease, Response, RoundTrip};
 use crate::{ConnectionId, Instant};
 use std::collections::VecDeque;
@@ -235,10 +235,6 @@ impl<E: Env> Watchdog<E> {
             return background.reschedule(id, Job::Release(pending.into()), when);
         }
         background.released(response.reply.is_err());
-        if response.reply.is_ok() && pending.tries > 0 {
-            let (key, kind) = (pending.keys.lock.clone(), EventKind::ReleasedLate);
-            self.servers.env().report(Event { key, label: "".into(), kind });
-        }
     }
 }
 

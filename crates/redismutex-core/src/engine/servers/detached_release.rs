@@ -66,11 +66,19 @@ impl<E: Env> Servers<E> {
         }
     }
 
-    /// Reports the outcome of a dropped guard's first release attempt. Ignores later attempts.
+    /// Reports the outcome of a dropped guard's first release attempt, and the success of a release
+    /// that was reported as failed.
     pub(crate) fn report_guard_release(&self, pending: &mut PendingRelease, response: &Response) {
+        if let Some(label) = pending.failed_label.take_if(|_| response.reply.is_ok()) {
+            let (key, kind) = (pending.keys.lock.clone(), EventKind::ReleasedLate);
+            self.env.report(Event { key, label, kind });
+        }
         let Some(guard) = pending.guard.take() else { return };
         let kind = match &response.reply {
-            Err(fault) => EventKind::NotReleased(fault.clone()),
+            Err(fault) => {
+                pending.failed_label = Some(guard.label.clone());
+                EventKind::NotReleased(fault.clone())
+            }
             Ok(_) if pending.was_taken_away(&guard, response) => {
                 EventKind::Lost { reason: LossReason::TakenAway, fence: guard.fence }
             }
