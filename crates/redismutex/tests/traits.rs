@@ -84,3 +84,22 @@ async fn once_must_be_used(mutex: &RedisMutex) -> Result<(), Error> {
     mutex.once("key", Duration::from_secs(1)).await?;
     Ok(())
 }
+
+/// A program that ignores one of these would work on after a loss.
+#[deny(unfulfilled_lint_expectations)]
+fn checks_must_be_used(guard: &blocking::Guard, all: &blocking::MultiGuard, lease: &Lease) {
+    #[expect(unused_must_use)]
+    guard.is_valid();
+    #[expect(unused_must_use)]
+    all.is_valid();
+    #[expect(unused_must_use)]
+    lease.is_valid();
+    #[expect(unused_must_use)]
+    lease.loss();
+    #[expect(unused_must_use)]
+    guard.lost_within(Duration::ZERO);
+    #[expect(unused_must_use)]
+    all.lost_within(Duration::ZERO);
+    #[expect(unused_must_use)]
+    lease.lost_within(Duration::ZERO);
+}

@@ -37,6 +37,7 @@ impl Guard {
     }
 
     /// Waits for up to `timeout` and returns whether the lock was lost.
+    #[must_use]
     pub fn lost_within(&self, timeout: Duration) -> bool {
         self.lease().lost_within(timeout)
     }

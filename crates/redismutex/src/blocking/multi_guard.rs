@@ -35,6 +35,7 @@ impl MultiGuard {
     }
 
     /// Waits for up to `timeout` and returns whether any lock was lost.
+    #[must_use]
     pub fn lost_within(&self, timeout: Duration) -> bool {
         self.lease.lost_within(timeout)
     }

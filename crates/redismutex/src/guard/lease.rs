@@ -97,6 +97,7 @@ impl Lease {
 
     /// Whether the lock is guaranteed to be held now; see
     /// [`Guard::is_valid`](crate::Guard::is_valid).
+    #[must_use]
     pub fn is_valid(&self) -> bool {
         self.origin.is_here() && self.all().all(|lease| lease.is_valid(clock::now()))
     }
@@ -117,6 +118,7 @@ impl Lease {
     ///
     /// A release that waits for its reply may find that the lock was [taken away](Loss::TakenAway).
     /// That shows here, but does not complete [`lost`](Self::lost).
+    #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         self.first_loss().map(|(_, loss)| loss)
     }
@@ -247,6 +249,7 @@ impl Lease {
 
     /// Blocks this thread for up to `timeout`, and returns whether the lock was lost.
     #[cfg(feature = "blocking")]
+    #[must_use]
     pub fn lost_within(&self, timeout: Duration) -> bool {
         crate::runtime::block_on::park_until(clock::now() + timeout, self.lost()).is_some()
     }

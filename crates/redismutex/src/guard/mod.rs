@@ -45,6 +45,7 @@ macro_rules! guard_getters {
         ///
         /// The process may be paused right after this check. If a late write would do harm, pass
         /// [`fence`](Self::fence) to the store that you write to.
+        #[must_use]
         pub fn is_valid(&self) -> bool {
             self.0.is_valid()
         }

@@ -39,6 +39,7 @@ macro_rules! multi_guard_getters {
         }
 
         /// Whether every lock is guaranteed to be ours now; see [`Guard::is_valid`].
+        #[must_use]
         pub fn is_valid(&self) -> bool {
             self.lease.is_valid()
         }

@@ -38,7 +38,7 @@ fn lease_of_a_few_round_trips_costs_no_connections(kind: Kind) {
     let mutex = bench.mutex().expiry(ms(600));
     for _ in 0..3 {
         let guard = mutex.acquire("k").unwrap();
-        guard.lost_within(ms(1500));
+        let _ = guard.lost_within(ms(1500));
         drop(guard.release());
     }
     assert!(bench.proxy.connections() <= 3, "{} connections", bench.proxy.connections());
