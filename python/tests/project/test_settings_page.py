@@ -18,6 +18,7 @@ OTHER_FLAGS = [
     "--exclusive",
     "--conflict-exit-code",
     "--quiet-busy",
+    "--signal-command-only",
     "--quiet",
     "--verbose",
     "--json",

@@ -18,10 +18,10 @@ use std::time::Duration;
 /// without the lock.
 ///
 /// A signal that the command already got as part of a group (Ctrl-C, `timeout`, a cgroup) is not
-/// sent again. TERM, HUP, INT and QUIT reach all its descendants, and the lock is released when
-/// they have ended or were killed. A signal during the wait gives up the place in the queue. If a
-/// signal ends the command or the wait, redismutex dies of it too, so Ctrl-C ends a shell loop. A
-/// signal also ends a hook, and the final hook has one minute.
+/// sent again. TERM, HUP, INT and QUIT reach all its descendants by default, and the lock is
+/// released when they have ended or were killed. A signal during the wait gives up the place in the
+/// queue. If a signal ends the command or the wait, redismutex dies of it too, so Ctrl-C ends a
+/// shell loop. A signal also ends a hook, and the final hook has one minute.
 ///
 /// After a loss, the command is signalled first and then its descendants. What is forked meanwhile
 /// gets TERM when its parent has exited, and KILL in any case, so a handler for TERM must wait for
@@ -89,6 +89,10 @@ pub(crate) struct RunArgs {
     /// are also killed after this time.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
     pub(crate) kill_after: Duration,
+    /// Forward signals to the command alone, for a service that stops its own children. HUP, USR1
+    /// and USR2 are ignored while no command runs. A lost lock still stops all descendants.
+    #[arg(long)]
+    pub(crate) signal_command_only: bool,
 
     /// Run this with /bin/sh in the background when the command starts.
     #[arg(long, value_name = "STR", help_heading = "Hooks")]

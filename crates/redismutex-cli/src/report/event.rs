@@ -121,6 +121,13 @@ impl Event<'_> {
                 let key = text::clean_key(key.as_bytes());
                 Some(format!("{key}: the run failed with exit code {exit_code}"))
             }
+            Self::Interrupted { number } if !signals::is_deliberate_stop(*number) => {
+                let has_remedy =
+                    signals::RELOAD_SIGNALS.contains(number) && !env::is_background_hold();
+                let remedy =
+                    if has_remedy { ": to keep waiting, pass --signal-command-only" } else { "" };
+                Some(self.detail()? + remedy)
+            }
             Self::Warning { message } => Some(format!("warning: {message}")),
             Self::Lost { on_lost, was_signalled, reason } => {
                 let done = match on_lost {

@@ -3,7 +3,7 @@
 use super::RunOutcome;
 use super::acquire::{AcquireOutcome, acquire};
 use super::connect::{builder, connect};
-use super::guardian::{Guardian, LossPolicy};
+use super::guardian::{Guardian, StopPolicy};
 use super::held::HeldLock;
 use super::hooks::Hooks;
 use super::interrupt::interrupting_signal;
@@ -16,7 +16,7 @@ use super::validate::check_options;
 use crate::args::{OnLost, RunArgs};
 use crate::exit::{self, Failure};
 use crate::report::{Event, Reporter};
-use crate::signals::{Signals, block_uncommon};
+use crate::signals::{Signals, block_uncommon, survive_reloads};
 use redismutex::blocking::RedisMutex;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -36,6 +36,9 @@ pub(super) struct RunAttempt<'a> {
 impl<'a> RunAttempt<'a> {
     pub(super) fn run(&self) -> Result<RunOutcome, Failure> {
         let Self { args, periods, caught, report } = *self;
+        if args.signal_command_only {
+            survive_reloads()?;
+        }
         check_options(args)?;
         // Find the program before taking the lock, so that a missing program delays no waiter.
         let program = match Program::find(args) {
@@ -46,7 +49,7 @@ impl<'a> RunAttempt<'a> {
         };
         let began = Instant::now();
         let (hooks, guardian, mutex) = self.start_up(&program)?;
-        // Up to here signals keep their default action, as there is nothing to clean up.
+        // Up to here the other signals keep their default action, as there is nothing to clean up.
         let signals = match caught {
             Some(signals) => signals,
             None => &Rc::new(Signals::catch_all()?),
@@ -104,7 +107,12 @@ impl<'a> RunAttempt<'a> {
         let Self { args, caught, report, .. } = *self;
         let builder = builder(args, &program.name)?;
         let restarts = caught.is_some();
-        let policy = LossPolicy { on_lost: args.on_lost, kill_after: args.kill_after, restarts };
+        let policy = StopPolicy {
+            on_lost: args.on_lost,
+            kill_after: args.kill_after,
+            restarts,
+            command_only: args.signal_command_only,
+        };
         // `lead` and `once --repeat` (which set `caught`) retry by themselves, with a backoff.
         let timeout = match caught.is_none() && !args.busy.nonblock {
             true => args.busy.wait.unwrap_or(SERVER_RESTART_TIMEOUT),

@@ -1,14 +1,15 @@
 //! Signal handling while no command is running: a signal interrupts the current wait.
 
-use crate::signals::{DefaultAction, Signals, default_action, suspend};
+use crate::signals::{DefaultAction, Signals, default_action, is_reload, suspend};
 use nix::libc::SIGCHLD;
 use rustix::process::{WaitOptions, wait};
 use std::time::{Duration, Instant};
 
 /// Returns the first pending signal that is fatal by default. A stop signal suspends this process.
+/// With `--signal-command-only`, the signals for a reload are dropped.
 pub(super) fn interrupting_signal(signals: &Signals) -> Option<i32> {
     let mut first = None;
-    for number in signals.pending() {
+    for number in signals.pending().into_iter().filter(|number| !is_reload(*number)) {
         match default_action(number) {
             DefaultAction::Ends => first = first.or(Some(number)),
             DefaultAction::Stops => suspend(),

@@ -5,7 +5,8 @@ use super::periods::OnceSchedule;
 use super::{RunOutcome, run_once};
 use crate::args::RunArgs;
 use crate::exit::{self, Failure};
-use crate::signals::Signals;
+use crate::report::{Event, Reporter};
+use crate::signals::{Signals, is_deliberate_stop};
 use nix::sys::signal::SigSet;
 use redismutex::clock;
 use redismutex_core::machine::{AttemptOutcome, Repeat};
@@ -50,7 +51,14 @@ fn run_repeatedly(
         let pause = outcome.and_then(|it| machine.borrow_mut().after(clock::now(), it));
         let Some(pause) = pause else { return Ok(end.code()) };
         if let Some(number) = sleep(&signals, pause) {
-            return Ok(exit::of_signal(number));
+            let exit_code = exit::of_signal(number);
+            if !is_deliberate_stop(number)
+                && let Ok(report) = Reporter::open(args.json, args.status_fd, args.verbose)
+            {
+                report.emit(&Event::Interrupted { number });
+                report.emit(&Event::Done { exit_code });
+            }
+            return Ok(exit_code);
         }
     }
 }

@@ -20,14 +20,45 @@ use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 /// A command that still runs this long after SIGINT or SIGQUIT is not shutting down.
 const LONGEST_SHUTDOWN: Duration = Duration::from_secs(60);
 pub(crate) const TERMINATION_SIGNALS: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
+/// The signals with which a service is told to reload, or to reopen its logs.
+pub(crate) const RELOAD_SIGNALS: [i32; 3] = [SIGHUP, SIGUSR1, SIGUSR2];
 /// The signals that get a handler: those that commonly end a wait, and SIGCHLD.
 const HANDLED: [i32; 8] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGALRM, SIGUSR1, SIGUSR2, SIGCHLD];
+
+static SURVIVES_RELOADS: AtomicBool = AtomicBool::new(false);
+
+/// From now on, [`RELOAD_SIGNALS`] do not end this process, even while it has no [`Signals`]. They
+/// get a handler, because the command would inherit an ignored signal.
+pub(crate) fn survive_reloads() -> Result<(), Failure> {
+    if !SURVIVES_RELOADS.swap(true, Ordering::Relaxed) {
+        for number in RELOAD_SIGNALS.into_iter().filter(|number| !was_ignored(*number)) {
+            signal_hook::flag::register(number, Arc::default()).map_err(catch_failed)?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the signal is meant only for a running command, after [`survive_reloads`].
+pub(crate) fn is_reload(number: i32) -> bool {
+    SURVIVES_RELOADS.load(Ordering::Relaxed) && RELOAD_SIGNALS.contains(&number)
+}
+
+/// Whether the signal asks the command and this process to end.
+pub(crate) fn is_termination(number: i32) -> bool {
+    TERMINATION_SIGNALS.contains(&number) && !is_reload(number)
+}
+
+/// Whether the sender surely meant to end this process, so that the exit needs no explanation.
+pub(crate) fn is_deliberate_stop(number: i32) -> bool {
+    matches!(number, SIGINT | SIGQUIT | SIGTERM)
+}
 
 /// What a signal does to a program that does not catch it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +143,7 @@ impl Signals {
         let mut pending: Vec<i32> = self.delivery.borrow_mut().pending().collect();
         pending.extend(self.uncommon.iter().flat_map(|uncommon| uncommon.pending()));
         pending.retain(|number| Self::is_wanted(*number));
-        for number in pending.iter().filter(|number| TERMINATION_SIGNALS.contains(number)) {
+        for number in pending.iter().filter(|number| is_termination(**number)) {
             self.got_termination_signal.set(true);
             match *number {
                 SIGTERM => self.was_terminated.set(true),

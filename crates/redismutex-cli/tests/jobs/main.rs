@@ -39,6 +39,7 @@ mod queue;
 mod schedules;
 mod secrets;
 mod shares;
+mod signal_command_only;
 mod signals;
 mod terminal;
 mod tls;

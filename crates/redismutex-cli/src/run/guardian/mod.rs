@@ -35,13 +35,15 @@ const PROCESS_NAME: &str = "lock-guardian";
 /// The timeout for a write to the guardian. It is short, because a running guardian reads at once.
 const SEND_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// What the guardian does to the command if the lock is lost: `--on-lost` and `--kill-after`.
+/// How the guardian stops the command, after a loss or a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LossPolicy {
+pub(super) struct StopPolicy {
     pub(super) on_lost: OnLost,
     pub(super) kill_after: Duration,
     /// Whether the command is started again after a loss, as by `lead` and `once --repeat`.
     pub(super) restarts: bool,
+    /// Whether forwarded signals spare the descendants: `--signal-command-only`.
+    pub(super) command_only: bool,
 }
 
 /// The pipes that the command writes to in place of standard output and error.
@@ -75,7 +77,7 @@ impl Guardian {
     /// because the command inherits its signal dispositions through the guardian.
     pub(super) fn start(
         program: &Program,
-        policy: LossPolicy,
+        policy: StopPolicy,
         output: Option<OutputPipes>,
     ) -> Result<Self, Failure> {
         // If the guardian is killed, the command becomes a child of this process and can be found.
@@ -85,6 +87,7 @@ impl Guardian {
         let on_lost = policy.on_lost.to_possible_value().map(|it| it.get_name().to_owned());
         command.arg0(PROCESS_NAME).arg(SUBCOMMAND).arg(on_lost.unwrap_or_default());
         command.arg(policy.kill_after.as_millis().to_string()).arg(policy.restarts.to_string());
+        command.arg(policy.command_only.to_string());
         command.stdin(Stdio::from(OwnedFd::from(theirs)));
         if let Some(OutputPipes { out, errors }) = output {
             command.stdout(out).stderr(errors);

@@ -3,7 +3,7 @@
 use super::job::{CommandSpec, RunningCommand};
 use super::protocol::{self, BootInstant, GuardianMessage, MessageReader, Request};
 use super::signal_log::{Recipient, SAME_SIGNAL_WINDOW, SignalAction, SignalLog};
-use super::{LossPolicy, SUBCOMMAND};
+use super::{SUBCOMMAND, StopPolicy};
 use crate::args::OnLost;
 use crate::exit::{Failure, OTHER, print_error};
 use crate::fd_passing;
@@ -11,7 +11,7 @@ use crate::process::{self, POLL_INTERVAL, Refusal, linux, ps};
 use crate::report::refusal_sentence;
 use crate::signals::{self, Signals, block_uncommon};
 use clap::ValueEnum as _;
-use nix::libc::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT};
+use nix::libc::{SIGCHLD, SIGINT, SIGQUIT};
 use nix::sys::signal::SigSet;
 use std::ffi::OsString;
 use std::io;
@@ -31,12 +31,17 @@ pub(crate) fn step() -> Option<u8> {
     let on_lost = OnLost::from_str(args.next()?.to_str()?, false).ok()?;
     let kill_after = Duration::from_millis(args.next()?.to_str()?.parse().ok()?);
     let restarts = args.next()?.to_str()?.parse().ok()?;
+    // A supervisor of 2.3 omits this, and may start a program file that was upgraded meanwhile.
+    let command_only = args.next().is_some_and(|word| word == "true");
     // Errors are not printed, as standard error belongs to the command. The supervisor notices the
     // exit.
-    Some(monitor(LossPolicy { on_lost, kill_after, restarts }).map_or(OTHER, |()| 0))
+    Some(monitor(StopPolicy { on_lost, kill_after, restarts, command_only }).map_or(OTHER, |()| 0))
 }
 
-fn monitor(policy: LossPolicy) -> Result<(), Failure> {
+fn monitor(policy: StopPolicy) -> Result<(), Failure> {
+    if policy.command_only {
+        signals::survive_reloads()?;
+    }
     linux::become_subreaper();
     linux::set_name(c"lock-guardian");
     // Saves the caller's signal mask for the command. The guardian itself unblocks all signals.
@@ -73,6 +78,7 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
                 needs_listing: !process::has_procfs(),
                 lost: false,
                 is_terminating: false,
+                is_command_stopping: false,
                 is_killed: false,
                 is_asked_to_end: false,
                 terminate_rest_at: None,
@@ -130,7 +136,7 @@ fn variable(pair: &OsString) -> (OsString, OsString) {
 struct GuardianLoop {
     job: RunningCommand,
     began: Instant,
-    policy: LossPolicy,
+    policy: StopPolicy,
     supervisor: MessageReader,
     signals: Signals,
     is_supervisor_alive: bool,
@@ -140,6 +146,8 @@ struct GuardianLoop {
     lost: bool,
     /// Whether the command and its descendants have been sent a termination signal.
     is_terminating: bool,
+    /// Whether the command alone has been sent one. The descendants that outlive it get SIGTERM.
+    is_command_stopping: bool,
     /// Whether SIGKILL has been sent, so that only processes which we cannot stop are left.
     is_killed: bool,
     /// Whether a signal has ended `lead` or `once --repeat`, so that no other copy will start.
@@ -201,8 +209,9 @@ impl GuardianLoop {
 
     fn is_done(&mut self) -> bool {
         // Without a supervisor, the guardian stays only to finish terminating the command.
+        let is_stopping = self.is_terminating || self.is_command_stopping;
         let is_left_alone =
-            !self.is_supervisor_alive && self.lost && (!self.is_terminating || self.is_killed);
+            !self.is_supervisor_alive && self.lost && (!is_stopping || self.is_killed);
         // Wait for a decision on each recent signal: the one that ended the command may have to be
         // forwarded to its descendants.
         let is_judged = self.signal_log.due().is_none() && self.terminate_rest_at.is_none();
@@ -264,8 +273,9 @@ impl GuardianLoop {
             self.apply(verdict);
         }
         let is_due = |when: &mut Instant| *when <= Instant::now();
+        let has_stopped = self.is_command_stopping && self.job.has_ended();
         if self.signal_log.due().is_none()
-            && self.terminate_rest_at.take_if(is_due).is_some()
+            && (self.terminate_rest_at.take_if(is_due).is_some() || has_stopped)
             && !self.is_terminating
         {
             self.is_terminating = true;
@@ -319,22 +329,24 @@ impl GuardianLoop {
             SignalAction::Delivered(number) | SignalAction::MaybeDelivered(number) => (number, 1),
             SignalAction::Forward(number, times) => (number, times),
         };
-        let is_ending = signals::TERMINATION_SIGNALS.contains(&number);
-        self.is_asked_to_end |= is_ending && number != SIGHUP;
+        let is_ending = signals::is_termination(number);
+        self.is_asked_to_end |= signals::is_deliberate_stop(number);
         if self.is_killed {
             return;
         }
         // After a termination signal, the lock is kept until all descendants have exited. Ctrl-C
         // and Ctrl-\ are exceptions, because background processes may ignore them and keep running.
         if is_ending && !(times == 0 && matches!(number, SIGINT | SIGQUIT)) {
-            let was_terminating = std::mem::replace(&mut self.is_terminating, true);
-            if times == 0 && !was_terminating {
+            let spares_descendants = self.policy.command_only && times > 0;
+            if (times == 0 || spares_descendants) && !self.is_terminating {
                 // Records the descendants, so that they are awaited.
                 self.job.tree.signal(&[]);
             }
+            self.is_command_stopping |= spares_descendants;
+            self.is_terminating |= !spares_descendants;
         }
         for _ in 0..times {
-            if is_ending {
+            if is_ending && !self.policy.command_only {
                 self.job.tree.signal(&[number]);
             } else if let Err(refusal) = self.job.signal(number) {
                 self.report(refusal);
