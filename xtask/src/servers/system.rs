@@ -30,17 +30,24 @@ const TOOLS: &[(&str, &str)] = &[
     ("setcap", "libcap2-bin"),
 ];
 
-/// The programs whose packages, of the same name, would enable a service. Each has the package
-/// that it needs installed.
-const SERVICES: &[(&str, &str)] = &[("redis-server", "redis-tools"), ("nutcracker", "libyaml-0-2")];
+/// The programs whose packages would enable a service. Each has its own package, and the one that
+/// it needs installed.
+const SERVICES: &[(&str, (&str, &str))] = &[
+    ("redis-server", ("redis-server", "redis-tools")),
+    ("nutcracker", ("nutcracker", "libyaml-0-2")),
+    ("systemd-analyze", ("systemd", "libsystemd-shared")),
+];
+
+/// The packages of the programs that are not on the `PATH`.
+fn missing<T: Copy>(list: &[(&str, T)]) -> impl Iterator<Item = T> {
+    list.iter().filter(|(program, _)| run::on_path(program).is_none()).map(|(_, it)| *it)
+}
 
 /// As root, installs the missing [`TOOLS`] with apt, and unpacks the missing [`SERVICES`] into
 /// [`run::UNPACKED`]. Otherwise only names them.
 pub(crate) fn install_tools() -> Result {
-    let missing = |list: &[(&'static str, &'static str)]| -> (Vec<_>, Vec<_>) {
-        list.iter().copied().filter(|(program, _)| run::on_path(program).is_none()).unzip()
-    };
-    let ((_, tools), (services, dependencies)) = (missing(TOOLS), missing(SERVICES));
+    let tools: Vec<_> = missing(TOOLS).collect();
+    let (services, dependencies): (Vec<_>, Vec<_>) = missing(SERVICES).unzip();
     let packages = [&*tools, &*services].concat().join(" ");
     if packages.is_empty() {
         return Ok(());

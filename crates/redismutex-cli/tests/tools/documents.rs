@@ -25,6 +25,7 @@ const OTHER_PROGRAMS: &[&str] = &[
     "redis-server",
     "report",
     "rustup",
+    "scheduler",
     "sudo",
     "uvx",
 ];
@@ -81,9 +82,6 @@ fn script(block: &Block) -> Option<String> {
         "sh" => return Some(block.text.clone()),
         "console" => lines.filter_map(|line| line.strip_prefix("$ ")).map(str::to_owned).collect(),
         "cron" => lines.filter_map(cron).collect(),
-        "ini" => {
-            lines.filter_map(|line| line.strip_prefix("ExecStart=")).map(quote_arrows).collect()
-        }
         // python/tests/servers/test_sentinel_prestop.py runs that hook, which needs Sentinels.
         "yaml" if block.text.contains("sentinel-prestop.sh") => return None,
         "yaml" => {
@@ -107,11 +105,6 @@ fn cron(line: &str) -> Option<String> {
         Some((_, command)) => Some(command.to_owned()),
         None => Some(format!("export {line}")),
     }
-}
-
-/// systemd runs no shell, so that `<` and `>` mean nothing to it.
-fn quote_arrows(line: &str) -> String {
-    line.replace('<', "\\<").replace('>', "\\>")
 }
 
 /// The commands of a workflow, `run: …`, and of a container, `command: […]`. Each step of a
@@ -271,6 +264,43 @@ fn commands_of_the_documents_succeed() {
     }
     assert!(count > 25, "only {count} blocks with commands were found");
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+/// The names and texts of the systemd units in `deploy/`.
+fn units() -> [(&'static str, String); 3] {
+    ["leader.service", "report.service", "report.timer"]
+        .map(|name| (name, fs::read_to_string(root().join("deploy").join(name)).unwrap()))
+}
+
+#[test]
+fn commands_of_the_units_succeed() {
+    let reader = Reader::new();
+    for (name, text) in units().iter().filter(|(name, _)| name.ends_with(".service")) {
+        let line = text.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect(name);
+        assert!(line.starts_with("/usr/local/bin/redismutex "), "{line}");
+        reader.run(line).code(0);
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn systemd_accepts_the_units() {
+    if !redismutex_testkit::is_installed("systemd-analyze") {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    // The host's own units are left out, since it may have none. Every service requires this one.
+    fs::write(dir.path().join("sysinit.target"), "[Unit]\n").unwrap();
+    let mut verify = Command::new("systemd-analyze");
+    verify.arg("verify").env("SYSTEMD_UNIT_PATH", dir.path());
+    for (name, text) in units() {
+        let text = text.replace("/usr/local/bin/redismutex", env!("CARGO_BIN_EXE_redismutex"));
+        fs::write(dir.path().join(name), text).unwrap();
+        verify.arg(dir.path().join(name));
+    }
+    // A wrong setting is only a warning, which names its unit.
+    let said = CommandOutput::from(verify.output().unwrap()).code(0).stderr;
+    assert!(units().iter().all(|(name, _)| !said.contains(name)), "{said}");
 }
 
 #[test]
