@@ -2,7 +2,7 @@
 
 pip install flask gunicorn
 export REDISMUTEX_URL=redis://localhost:6379/1
-gunicorn --config python:gunicorn_leader gunicorn_leader:app --workers 3
+gunicorn --config gunicorn_hooks.py gunicorn_leader:app --workers 3
 curl localhost:8000/health
 """
 
@@ -48,19 +48,21 @@ def repeat_clean_up() -> None:
                 while clean_up_batch(turn.due):
                     if turn.lost.is_set():
                         raise RuntimeError("the cleanup stopped, because its lock was lost")
+                    if stop.is_set():  # the error leaves the rest of this run to another worker
+                        raise RuntimeError("the cleanup stopped, because its worker is exiting")
         except Exception:
             log.exception("the cleanup has failed")
 
 
-def post_worker_init(worker: object) -> None:
-    """gunicorn calls this in each worker, also with `--preload`."""
+def start_tasks() -> None:
+    """gunicorn_hooks.py calls this in each worker."""
     pool = ThreadPoolExecutor(2)
     tasks[LEADER] = pool.submit(lambda: mutex.lead(LEADER, publish, stop, retry_delay=2))
     tasks[JOB] = pool.submit(repeat_clean_up)
 
 
-def worker_exit(server: object, worker: object) -> None:
-    # The master may call this too, and must not pass a set event on to its next workers.
+def stop_tasks() -> None:
+    # With `--preload` the master may call this too, and must not pass a set event on to new workers.
     if tasks:
         stop.set()
         # This waits for the release, so that another worker takes over at once.

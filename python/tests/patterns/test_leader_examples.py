@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -18,7 +19,7 @@ from support.waiting import PATIENCE, eventually
 
 COMMANDS = {
     "fastapi_leader": "uvicorn fastapi_leader:app --workers 3 --timeout-worker-healthcheck 60 --port {}",
-    "gunicorn_leader": "gunicorn --config python:gunicorn_leader gunicorn_leader:app --workers 3 -b 127.0.0.1:{}",
+    "gunicorn_leader": "gunicorn --config gunicorn_hooks.py gunicorn_leader:app --workers 3 -b 127.0.0.1:{}",
 }
 FAULTS = """
 PERIOD_SECONDS, real_batch = 1, publish_batch
@@ -35,6 +36,7 @@ def publish_batch(fence):
 def test_one_leader_works_or_the_service_says_why_not(own_server, tmp_path, request, name):
     server, log = own_server("--appendonly", "yes", "--appendfsync", "always"), tmp_path / "log"
     (tmp_path / f"{name}.py").write_text((ROOT / f"python/examples/{name}.py").read_text() + FAULTS)
+    shutil.copy(ROOT / "python/examples/gunicorn_hooks.py", tmp_path)
 
     def deploy():
         port, env = free_port(), {**os.environ, "REDISMUTEX_URL": server.url, "HOME": str(tmp_path)}
@@ -90,6 +92,30 @@ def test_one_leader_works_or_the_service_says_why_not(own_server, tmp_path, requ
     assert fences == sorted(fences)
     # Only a run that could not record its end is tried again.
     assert len(periods) - len(set(periods)) <= len(logged("the cleanup has failed")), log.read_text()
+
+
+@unix_only
+@pytest.mark.timed
+def test_gunicorn_reloads_new_code_and_stops_a_long_job(own_server, tmp_path, request):
+    shutil.copytree(ROOT / "python/examples", tmp_path, dirs_exist_ok=True)
+    app, log = tmp_path / "gunicorn_leader.py", tmp_path / "log"
+    endless = app.read_text().replace("return False", "return not threading.Event().wait(0.1)")
+    app.write_text(endless)
+    line = re.search("(?m)^gunicorn .*", endless)[0] + " -b 127.0.0.1:0 --graceful-timeout 600 --timeout 0"
+    env = {**os.environ, "REDISMUTEX_URL": own_server().url, "HOME": str(tmp_path)}
+    with log.open("a") as out:
+        service = subprocess.Popen(
+            [sys.executable, "-m", *line.split()], cwd=tmp_path, env=env, stderr=out, start_new_session=True
+        )
+    request.addfinalizer(
+        lambda: service.poll() is None and (os.killpg(service.pid, signal.SIGKILL), service.wait())
+    )
+    eventually(lambda: "publishing" in log.read_text() and "cleaning up" in log.read_text())
+
+    app.write_text(endless.replace("publishing", "new leader").replace("cleaning up", "new job"))
+    service.send_signal(signal.SIGHUP)
+    eventually(lambda: "new leader" in log.read_text())
+    eventually(lambda: "RuntimeError: the cleanup stopped, because its worker" in log.read_text())
 
 
 LONG_JOBS = {
