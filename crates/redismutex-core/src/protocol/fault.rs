@@ -185,6 +185,11 @@ impl Fault {
         Self { message, ..self }
     }
 
+    /// Whether the server refused a CLUSTER command because it is a single server.
+    pub fn is_outside_cluster(&self) -> bool {
+        self.message.contains(NO_CLUSTER)
+    }
+
     /// Whether the fault is transient, so that a retry may succeed.
     pub fn may_pass(&self) -> bool {
         matches!(self.kind, FaultKind::NotSent | FaultKind::Unknown | FaultKind::Refusing)
@@ -268,6 +273,9 @@ fn error_inside_script(error: &str) -> Option<(&str, &str)> {
     error.split_once(' ')
 }
 
+/// What a single server answers to a CLUSTER command.
+const NO_CLUSTER: &str = "cluster support disabled";
+
 /// A remedy for the user, if the server's error names none.
 fn remedy(code: &str, detail: &str) -> Option<&'static str> {
     Some(match code {
@@ -288,6 +296,9 @@ fn remedy(code: &str, detail: &str) -> Option<&'static str> {
         "BUSY" => "a script of another client runs on the server and does not end: SCRIPT KILL",
         "LOADING" => "the server is still loading its data",
         "CLUSTERDOWN" => "a part of the cluster is down",
+        "ERR" if detail.contains(NO_CLUSTER) => {
+            "this is a single server: write redis:// in the URL, or rediss:// for TLS"
+        }
         "MOVED" | "ASK" => "this server belongs to a cluster: write redis+cluster:// in the URL",
         _ => return None,
     })

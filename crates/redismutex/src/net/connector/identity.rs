@@ -3,7 +3,7 @@
 //! Addresses are reused, for example by pods, and mean different hosts on the two sides of a NAT.
 //! The hosts of the URL define which deployment is meant.
 
-use super::replies::optional_text;
+use super::replies::{optional_text, sent, text, unless_refused};
 use super::warnings::Warnings;
 use crate::net::config::{Address, Endpoint, HostPort};
 use crate::net::connection::Connection;
@@ -135,7 +135,10 @@ impl ClusterMembers {
         address: &Address,
         warnings: &Warnings,
     ) -> Result<(), Fault> {
-        let nodes = optional_text(nodes).await?;
+        let nodes = sent(nodes).await;
+        // A single server refuses the slot map too, and that error names the remedy.
+        let is_single = nodes.as_ref().is_err_and(Fault::is_outside_cluster);
+        let nodes = unless_refused(nodes)?.as_ref().and_then(text);
         let seed = self.seed_at(address);
         if !self.admit(nodes.as_deref().unwrap_or_default(), seed) {
             return Err(Fault::not_sent(match seed {
@@ -143,7 +146,7 @@ impl ClusterMembers {
                 None => "the server there is not a node of this cluster",
             }));
         }
-        if nodes.is_none() {
+        if nodes.is_none() && !is_single {
             warnings.once(NO_NODE_IDS, address);
         }
         Ok(())
