@@ -5,6 +5,7 @@ mod env;
 mod executable;
 mod exit;
 mod fd_passing;
+mod hints;
 mod hold;
 mod identity;
 mod local;
@@ -34,7 +35,14 @@ fn main() -> ExitCode {
 fn dispatch(command: Command) -> u8 {
     // The background run of `redismutex hold` has the same arguments, and must not warn again.
     if !env::is_background_hold() {
-        for warning in command.key_warning().into_iter().chain(unstoppable::warning(&command)) {
+        let job = command.job();
+        let warnings = [
+            job.and_then(parse::missing_key_warning),
+            command.key_warning(),
+            job.and_then(|job| executable::crlf_warning(job.command.first()?)),
+            unstoppable::warning(&command),
+        ];
+        for warning in warnings.into_iter().flatten() {
             report::warn(&warning, command.has_json_errors());
         }
     }

@@ -1,10 +1,11 @@
 //! Parses the command line, and applies the defaults that depend on the server's URL.
 
-use crate::args::{Cli, Command, command_line};
-use crate::{exit, hold, server};
+use crate::args::{Cli, Command, RunArgs, command_line};
+use crate::{exit, hints, hold, server, text};
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches as _};
+use std::os::unix::ffi::OsStrExt as _;
 
 /// Returns the subcommand with its arguments. Exits on a usage error.
 pub(crate) fn command() -> Command {
@@ -13,17 +14,46 @@ pub(crate) fn command() -> Command {
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, has_default_expiry(&matches))));
     let (cli, has_default_expiry) = parsed.unwrap_or_else(|error| {
         let partial = command_line().ignore_errors(true).try_get_matches();
-        let is_hold = partial.is_ok_and(|it| it.subcommand_name() == Some("hold"));
-        if is_hold && error.use_stderr() {
+        let subcommand = partial.as_ref().ok().and_then(ArgMatches::subcommand_name);
+        if subcommand == Some("hold") && error.use_stderr() {
             hold::fail(exit::USAGE);
         }
-        without_passwords(error).exit()
+        with_hint(without_passwords(error), subcommand).exit()
     });
     let mut command = cli.into_command();
     if has_default_expiry {
         shorten_expiry(&mut command);
     }
     command
+}
+
+/// Warns of `run -- CMD ARGS`, as from an unset `$KEY`: all jobs of that program share one lock.
+/// A key behind `--` is meant if it begins with a hyphen, or if another `--` follows it.
+pub(crate) fn missing_key_warning(job: &RunArgs) -> Option<String> {
+    let mut before = std::env::args_os().rev().skip(job.command.len());
+    let is_behind_dashes = before.next()? == job.key && before.next()? == "--";
+    let is_meant = job.key.as_bytes().starts_with(b"-") || job.command.first()? == "--";
+    (is_behind_dashes && !is_meant).then(|| {
+        format!(
+            "no key comes before `--`, so the key is {}, and the command begins after it. Write \
+             KEY -- CMD, and check that the key's variable is set",
+            text::clean_key(job.key.as_bytes())
+        )
+    })
+}
+
+/// Replaces clap's guesses, which go by spelling, with a hint that goes by meaning.
+fn with_hint(mut error: clap::Error, subcommand: Option<&str>) -> clap::Error {
+    match hints::of_error(&error, subcommand) {
+        Some(hint) if error.use_stderr() => {
+            error.remove(ContextKind::SuggestedSubcommand);
+            error.remove(ContextKind::SuggestedArg);
+            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
+        }
+        Some(hint) => exit::print_error(&format!("an option was read as -h: {hint}")),
+        None => {}
+    }
+    error
 }
 
 /// Hides passwords in clap's error, which quotes the offending argument: maybe a misplaced URL.

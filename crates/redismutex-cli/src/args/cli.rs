@@ -45,12 +45,23 @@ impl Cli {
     }
 }
 
-/// The clap parser, with examples added to the help of each subcommand.
+/// `before-help` has the examples and, with `--help`, the description after its first paragraph.
+const HELP_LAYOUT: &str =
+    "{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}";
+
+/// The clap parser, with the usage and the examples on the first screen of each help.
 pub(crate) fn command_line() -> clap::Command {
     let with_examples = |command: clap::Command| {
-        let help = examples::help(command.get_name());
-        let more = command.get_after_help().map(|more| format!("\n{more}")).unwrap_or_default();
-        command.after_help(help + &more)
+        let description = command.get_long_about().map(ToString::to_string).unwrap_or_default();
+        let examples = examples::help(command.get_name());
+        let examples = examples.trim_end();
+        let command = command.help_template(HELP_LAYOUT).before_help(examples.to_owned());
+        match description.split_once("\n\n") {
+            Some((_, rest)) => {
+                command.long_about(None).before_long_help(format!("{examples}\n\n{rest}"))
+            }
+            None => command,
+        }
     };
     let whole = with_examples(Cli::command());
     whole.mut_subcommands(|command| match examples::of(command.get_name()) {

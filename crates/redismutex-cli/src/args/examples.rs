@@ -1,4 +1,4 @@
-//! The examples at the end of `--help` and of the man pages.
+//! The examples in `--help` and in the man pages.
 
 /// A command line and its description.
 type Example = (&'static str, &'static str);

@@ -84,10 +84,15 @@ impl Command {
 
     /// Whether `--json` was given to a command that then writes only JSON to standard error.
     pub(crate) fn has_json_errors(&self) -> bool {
+        self.job().is_some_and(|job| job.json)
+    }
+
+    /// The options of `run`, `lead` or `once`.
+    pub(crate) fn job(&self) -> Option<&RunArgs> {
         match self {
-            Self::Run(args) | Self::Lead(args) => args.json,
-            Self::Once(args) => args.run.json,
-            _ => false,
+            Self::Run(args) | Self::Lead(args) => Some(args),
+            Self::Once(args) => Some(&args.run),
+            _ => None,
         }
     }
 }

@@ -65,8 +65,10 @@ pub(crate) struct WaitStatus {
     key: String,
     /// The queue position as text, such as `, we are next`.
     turn: String,
-    /// The holder and the time held, or the reason for the delay.
+    /// The holder, or the reason for the delay.
     state: String,
+    /// The time held as text, such as ` for 12s`.
+    held_for: String,
     /// The status without its durations. A log gets a new line only when this changes.
     pub(crate) without_times: String,
     pub(crate) holder: Option<String>,
@@ -128,13 +130,22 @@ impl WaitStatus {
     }
 
     fn held(name: &str, turn: String, holder: Option<String>, held: Option<Duration>) -> Self {
-        let held = held.map(|age| format!(" for {}", text::span(age))).unwrap_or_default();
+        let held = held.filter(|_| holder.is_some());
+        let held_for = held.map(|age| format!(" for {}", text::span(age))).unwrap_or_default();
         let state = match &holder {
-            Some(who) => format!("held by {who}{held}"),
+            Some(who) => format!("held by {who}"),
             None => "free just now".to_owned(),
         };
         let without_times = format!("{holder:?}");
-        Self { key: name.to_owned(), turn, state, without_times, holder, ..Self::default() }
+        Self {
+            key: name.to_owned(),
+            turn,
+            state,
+            held_for,
+            without_times,
+            holder,
+            ..Self::default()
+        }
     }
 
     /// The status line in docs/images.
@@ -145,31 +156,24 @@ impl WaitStatus {
         Self::held("deploy/production", turn(Some(2), None, 3), holder, held)
     }
 
-    /// Fits the line into `columns`. The key and the holder are truncated, as the position matters
-    /// most.
+    /// Fits the line into `columns`. The key and the holder are truncated, as the position and the
+    /// time held matter most.
     pub(crate) fn text(&self, columns: usize) -> String {
-        let whole = |name: &str, state: &str| format!("waiting for {name}{}: {state}", self.turn);
-        let line = whole(&self.key, &self.state);
-        let over = line.chars().count().saturating_sub(columns);
-        if over == 0 {
-            return line;
+        let Self { key, turn, state, held_for, .. } = self;
+        let start = |name: &str| format!("waiting for {name}{turn}: {state}");
+        let room = columns.saturating_sub(held_for.len());
+        let over = text::columns(&start(key)).saturating_sub(room);
+        let name = text::fit_start(key, text::columns(key).saturating_sub(over).max(SHORTEST_NAME));
+        let keeps_turn = text::columns(&start(&name)) - text::columns(state) <= room;
+        match keeps_turn {
+            true => text::fit_start(&start(&name), room) + held_for,
+            false => text::fit_start(&start(&name), columns),
         }
-        let name = cut(&self.key, self.key.chars().count().saturating_sub(over).max(SHORTEST_NAME));
-        let line = whole(&name, &self.state);
-        cut(&line, columns)
     }
 }
 
 /// A key is not truncated below this length, so that it stays recognisable.
 const SHORTEST_NAME: usize = 16;
-
-/// Truncates to `most` characters, with an ellipsis.
-fn cut(text: &str, most: usize) -> String {
-    if text.chars().count() <= most {
-        return text.to_owned();
-    }
-    text.chars().take(most.saturating_sub(1)).chain(['\u{2026}']).collect()
-}
 
 fn turn(place: Option<usize>, behind: Option<usize>, waiting: u64) -> String {
     match (place, behind, waiting) {

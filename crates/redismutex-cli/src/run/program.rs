@@ -3,7 +3,7 @@
 use super::held::HeldLock;
 use crate::args::RunArgs;
 use crate::exit::{Failure, NOT_EXECUTABLE, NOT_FOUND};
-use crate::{env, executable, text};
+use crate::{env, executable, hints, text};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
@@ -26,20 +26,28 @@ pub(super) fn not_started(name: &OsStr, error: &io::Error) -> Failure {
         return Failure::cannot_start("the command", error);
     }
     let code = if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
-    Failure::new(code, format!("{}: {error}", text::clean(&name.to_string_lossy())))
+    let cause = executable::missing_interpreter(name).unwrap_or_else(|| error.to_string());
+    Failure::new(code, format!("{}: {cause}", text::clean(&name.to_string_lossy())))
 }
 
 impl Program {
     pub(crate) fn find(args: &RunArgs) -> Result<Self, Failure> {
         // In `run -- -KEY -- CMD`, clap consumes only the first `--`.
         let command = args.command.strip_prefix(&["--".into()]).unwrap_or(&args.command);
-        let (name, args) = match (&args.shell_command, command.split_first()) {
+        let (name, rest) = match (&args.shell_command, command.split_first()) {
             (Some(line), _) => (SHELL.into(), vec!["-c".into(), line.clone()]),
             (None, Some((name, rest))) => (name.clone(), rest.to_vec()),
             (None, None) => return Err(Failure::usage("no command given")),
         };
-        let file = executable::find(&name)?;
-        Ok(Self { name, file, args })
+        let file = executable::find(&name).map_err(|failure| {
+            // The number of `-n 3` has become the key, or behind the key the command.
+            let hint = [&args.key, &name].into_iter().find_map(|it| hints::limit(it.to_str()?));
+            match hint.filter(|_| args.busy.nonblock) {
+                Some(hint) => Failure::new(failure.code, format!("{}. {hint}", failure.message)),
+                None => failure,
+            }
+        })?;
+        Ok(Self { name, file, args: rest })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Builds a mutex from the server options: URLs, TLS files and password file.
 
 mod password;
+pub(crate) mod shard;
 mod urls;
 
 pub(crate) use urls::withhold_password;
@@ -74,8 +75,13 @@ pub(crate) fn voters(args: &ServerArgs) -> Result<Vec<Builder>, Failure> {
     urls.into_iter().map(|url| configured(&ServerUrls::parse(origin, vec![url])?, args)).collect()
 }
 
-/// Connects for inspection. Fails within seconds if the server is unreachable.
+/// Like [`connect_quietly`], but warns if the URL reaches only a part of the locks.
 pub(crate) fn connect(args: &ServerArgs) -> Result<RedisMutex, Failure> {
+    connect_quietly(args).inspect(shard::warn)
+}
+
+/// Connects for inspection. Fails within seconds if the server is unreachable.
+pub(crate) fn connect_quietly(args: &ServerArgs) -> Result<RedisMutex, Failure> {
     let mutex = inspection_builder(args)?.build()?;
     mutex.servers()?;
     Ok(mutex)

@@ -1,9 +1,9 @@
 //! `redismutex man`: the manual pages, from the same descriptions as `--help`.
 
 use super::output::Stdout;
-use crate::args::{ManArgs, command_line, examples};
+use crate::args::{Cli, ManArgs, examples};
 use crate::exit::{self, Failure, OTHER};
-use clap::Command;
+use clap::{Command, CommandFactory as _};
 use clap_mangen::Man;
 use std::io::{self, Write};
 
@@ -49,7 +49,7 @@ pub(crate) fn run(args: &ManArgs) -> Result<u8, Failure> {
 
 fn root() -> Command {
     // clap's `help` subcommand gets no page.
-    let mut command = command_line().disable_help_subcommand(true);
+    let mut command = Cli::command().disable_help_subcommand(true);
     command.build();
     command
 }

@@ -29,16 +29,43 @@ fn widths(rows: &[Vec<String>]) -> Vec<usize> {
     widths
 }
 
+/// Like [`table`], but breaks the last column between words to fit `room`. A word that is wider
+/// than the column, such as a URL, begins further left, so that it can be copied in one piece.
+pub(super) fn wrapped_table(
+    out: &mut dyn Write,
+    rows: &[Vec<String>],
+    room: usize,
+) -> io::Result<()> {
+    let widths = widths(rows);
+    for (text, cells) in rows.iter().filter_map(|row| row.split_last()) {
+        let mut line = padded(cells, &widths);
+        let indent = columns(&line);
+        for word in text.split(' ') {
+            if columns(&line) + columns(word) > room {
+                writeln!(out, "{}", line.trim_end())?;
+                line = " ".repeat(indent.min(room.saturating_sub(columns(word))));
+            }
+            line.extend([word, " "]);
+        }
+        writeln!(out, "{}", line.trim_end())?;
+    }
+    Ok(())
+}
+
+fn padded(cells: &[String], widths: &[usize]) -> String {
+    let mut line = String::new();
+    for (cell, width) in cells.iter().zip(widths) {
+        line.push_str(cell);
+        line.push_str(&" ".repeat(width - columns(cell) + GAP));
+    }
+    line
+}
+
 /// Writes `rows` as columns; the last one is not padded, so that lines end where their text does.
 pub(super) fn table(out: &mut dyn Write, rows: &[Vec<String>]) -> io::Result<()> {
     let widths = widths(rows);
     for row in rows {
-        let mut line = String::new();
-        for (cell, width) in row.iter().zip(&widths) {
-            line.push_str(cell);
-            line.push_str(&" ".repeat(width - columns(cell) + GAP));
-        }
-        writeln!(out, "{}", line.trim_end())?;
+        writeln!(out, "{}", padded(row, &widths).trim_end())?;
     }
     Ok(())
 }

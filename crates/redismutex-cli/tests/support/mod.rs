@@ -22,5 +22,5 @@ pub(crate) use self::{
     acl::*, bench::*, manual::*, output::*, process::*, program::*, server::*, shell::*, time::*,
 };
 #[cfg(target_os = "linux")]
-#[allow(unused_imports, reason = "only `jobs` uses it")]
+#[allow(unused_imports, reason = "not every test binary uses it")]
 pub(crate) use terminal::*;

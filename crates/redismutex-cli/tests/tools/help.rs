@@ -4,7 +4,7 @@ use crate::support::{CommandOutput, binary, call, document, guide, held, program
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-const COMMANDS: [&str; 15] = [
+pub(crate) const COMMANDS: [&str; 15] = [
     "run",
     "lead",
     "once",
@@ -23,7 +23,7 @@ const COMMANDS: [&str; 15] = [
 ];
 const NO_URL: &str = "";
 
-fn there(command: &str) -> bool {
+pub(crate) fn there(command: &str) -> bool {
     cfg!(feature = "top") || command != "top"
 }
 
@@ -97,6 +97,7 @@ fn the_guide_names_no_option_that_is_not_there() {
         "COPY --from",
         "--init",
         "kubectl",
+        "--graceful-timeout",
         "docker run",
         "--command",
     ];
@@ -115,8 +116,10 @@ fn the_guide_names_no_option_that_is_not_there() {
 fn cron_and_systemd_recipes_use_absolute_paths() {
     let text = document("integrations/cron.md");
     let bare = |line: &&str| line.contains(" * * * *  ") || line.starts_with("ExecStart=");
-    let lines: Vec<&str> = text.lines().filter(bare).collect();
-    assert_eq!(lines.len(), 2, "{lines:?}");
+    let units =
+        ["report", "leader"].map(|it| document(&format!("../deploy/{it}.service"))).concat();
+    let lines: Vec<&str> = text.lines().chain(units.lines()).filter(bare).collect();
+    assert_eq!(lines.len(), 3, "{lines:?}");
     for line in lines {
         assert!(line.contains("/usr/local/bin/redismutex "), "{line}");
     }

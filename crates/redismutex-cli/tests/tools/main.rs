@@ -12,6 +12,7 @@ mod doctor;
 mod doctor_failover;
 mod documents;
 mod exporter;
+mod first_mistakes;
 mod help;
 mod inspect;
 mod json;
@@ -25,9 +26,12 @@ mod release;
 mod released;
 mod settle_alias;
 mod shares;
+#[cfg(target_os = "linux")]
+mod small_screen;
 mod timeouts;
 #[cfg(all(feature = "top", target_os = "linux"))]
 mod top;
 mod unusual_keys;
 mod wait;
 mod wait_out_pause;
+mod wrong_scheme;

@@ -4,7 +4,7 @@ use super::output::Stdout;
 use super::scan::servers;
 use crate::args::{CompletionsArgs, KeysArgs, ServerArgs, command_line};
 use crate::exit::{Failure, UNAVAILABLE};
-use crate::server::connect;
+use crate::server::connect_quietly;
 use crate::text::is_terminal_control;
 use clap_complete::Shell;
 use std::io::Write as _;
@@ -64,7 +64,7 @@ pub(crate) fn keys(args: &KeysArgs) -> Result<u8, Failure> {
 
 fn granted(server: &ServerArgs) -> Result<Vec<Vec<u8>>, Failure> {
     let mut keys = Vec::new();
-    for mut server in servers(&connect(server)?)? {
+    for mut server in servers(&connect_quietly(server)?)? {
         keys.extend(server.in_use()?);
     }
     Ok(keys)

@@ -15,10 +15,10 @@ mod voters;
 use super::json::JsonRecord;
 use super::locks::LockFinder;
 use super::output::Stdout;
-use super::table::table;
+use super::table::wrapped_table;
 use crate::args::DoctorArgs;
 use crate::exit::{BUSY, Failure};
-use crate::server::{allowed, connect};
+use crate::server::{allowed, connect_quietly, shard};
 use crate::text::clean_key;
 use permissions::prefix_of;
 use redismutex::blocking::RedisMutex;
@@ -26,6 +26,7 @@ use redismutex::unstable::pause::ignore_pauses;
 use redismutex::{Error, Value};
 use redismutex_core::text::printable;
 use std::os::unix::ffi::OsStrExt as _;
+use terminal_size::{Width, terminal_size_of};
 
 /// Findings are truncated, because they may quote INFO or CONFIG values of any length.
 const MAX_FINDING_BYTES: usize = 1024;
@@ -88,8 +89,13 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         })?),
         None => None,
     };
-    let mutex = connect(&args.server)?;
+    let mutex = connect_quietly(&args.server)?;
     let mut findings = vec![voters::answering(&args.server, &mutex)?];
+    // The other checks would pass or fail by the slot of the test key.
+    if let Some(fault) = shard::fault(&mutex) {
+        findings.push(Finding::remedy(url::CHECK, fault));
+        return report(args, findings);
+    }
     let pause_left =
         LockFinder::new(mutex.clone(), None).locks().ok().and_then(|seen| seen.pause_left);
     match failover::pause(&args.server, &mutex, pause_left) {
@@ -97,7 +103,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         Some(warning) => findings.push(warning),
         None => {
             // An ordinary acquire would store this client's pause length, and might begin a pause.
-            let tester = connect(&args.server)?;
+            let tester = connect_quietly(&args.server)?;
             ignore_pauses(&tester);
             let expiry = allowed(&args.server, lock::EXPIRY);
             findings.extend(lock::examine(&args.server, &tester, prefix, expiry));
@@ -110,13 +116,19 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         }
         _ => {
             findings.extend(voters::examine(&args.server, &mutex)?);
-            findings.extend(failover::examine(&args.server, &mutex)?);
+            // The last checks would recommend a URL that has just been found wrong.
+            if findings.iter().all(|it| it.check != url::CHECK) {
+                findings.extend(failover::examine(&args.server, &mutex)?);
+            }
         }
     }
-
-    findings.iter_mut().for_each(|it| it.text = printable(&it.text, MAX_FINDING_BYTES));
-
     // Print only now that the test lock is released, because a broken pipe exits the process.
+    report(args, findings)
+}
+
+/// Prints the findings, and returns the exit code.
+fn report(args: &DoctorArgs, mut findings: Vec<Finding>) -> Result<u8, Failure> {
+    findings.iter_mut().for_each(|it| it.text = printable(&it.text, MAX_FINDING_BYTES));
     let mut out = Stdout::new();
     if args.json {
         for finding in &findings {
@@ -125,7 +137,9 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         }
     } else {
         let row = |it: &Finding| vec![it.level_name().into(), it.title().into(), it.text.clone()];
-        table(&mut out, &findings.iter().map(row).collect::<Vec<_>>())?;
+        let room =
+            terminal_size_of(std::io::stdout()).map_or(usize::MAX, |(Width(it), _)| it.into());
+        wrapped_table(&mut out, &findings.iter().map(row).collect::<Vec<_>>(), room)?;
     }
     let needs_remedy = findings.iter().any(|finding| finding.level == Severity::Remedy);
     Ok(if needs_remedy { BUSY } else { 0 })

@@ -6,6 +6,7 @@ use redismutex::unstable::UrlSummary;
 use redismutex_core::{AfterFailover, AfterRestart};
 use std::time::Duration;
 
+pub(super) const CHECK: &str = "url";
 /// A lease that outlasts a failover with the documented settings of the servers.
 const EXPIRY: Duration = Duration::from_secs(15);
 /// How long a primary that Sentinel has replaced may go on renewing leases, unless a majority has
@@ -55,7 +56,7 @@ pub(super) fn recommended(urls: &[UrlSummary], majority: Option<u32>) -> Vec<Fin
         let expiry = expiry.as_secs_f64();
         text += &format!(": set expiry to {expiry} s in programs, and pass `--expiry {expiry}`");
     }
-    let mut findings = vec![Finding::ok("url", text)];
+    let mut findings = vec![Finding::ok(CHECK, text)];
     if needs_slack && longest <= LONGEST_DEFAULT_EXPIRY {
         let text = format!(
             "the default expiry of {} s, of the command line and of Python's Lock, is cut to \

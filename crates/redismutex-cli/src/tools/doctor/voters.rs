@@ -1,12 +1,12 @@
 //! Runs the server checks on a single server, on each node of a cluster, or on a quorum.
 
-use super::Finding;
 use super::failover::skips_pause;
 use super::server::{examine as examine_each, name_in_cluster};
+use super::{Finding, url};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
 use crate::report::wait_status::pause_text;
-use crate::server::{acknowledged_by, deployment, voters};
+use crate::server::{acknowledged_by, deployment, shard, voters};
 use crate::tools::locks::pause_left;
 use redismutex::Error;
 use redismutex::blocking::{RedisMutex, Server};
@@ -38,6 +38,8 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
         match named(&voter) {
             Ok(found) => {
                 servers.extend(found);
+                let fault = shard::fault(&voter).map(|text| Finding::remedy(url::CHECK, text));
+                findings.extend(fault.map(|fault| fault.of(voter.address())));
                 let text =
                     pause_left(&voter).map(|left| format!("has no vote, {}", pause_text(left)));
                 findings

@@ -13,7 +13,7 @@ use super::locks::{LockFinder, PACED_NOTICE};
 use super::poller::pause_after;
 use crate::args::ExporterArgs;
 use crate::exit::{Failure, OTHER, print_error};
-use crate::server::inspection_builder;
+use crate::server::{inspection_builder, shard};
 use metrics::{Metrics, ScanStatus};
 use redismutex::blocking::RedisMutex;
 use redismutex_core::engine::lock;
@@ -48,9 +48,13 @@ pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
 
 fn scan_forever(mut finder: LockFinder, delay: Duration, metrics: &Mutex<Metrics>) {
     let (mut failed_scans, mut is_reported, mut is_noticed) = (0_u32, false, false);
+    let mut is_url_checked = false;
     loop {
         let began = Instant::now();
         let scanned = probe(&finder.mutex).inspect_err(|_| failed_scans = 0).and_then(|()| {
+            if !std::mem::replace(&mut is_url_checked, true) {
+                shard::warn(&finder.mutex);
+            }
             // Report `up 1` during the scan, unless the last two scans failed: a flapping `up`
             // would keep resetting the timer of an alert.
             let mut metrics = lock(metrics);

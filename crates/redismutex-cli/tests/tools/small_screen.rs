@@ -1,0 +1,34 @@
+//! What the program shows on a terminal of 80 columns and 24 lines.
+
+use crate::support::{Bench, Terminal, held, program};
+
+#[test]
+fn help_begins_with_usage_and_examples() {
+    for command in crate::help::COMMANDS.into_iter().filter(|it| crate::help::there(it)) {
+        let help = program(&[command, "--help"]).env("COLUMNS", "80").output().unwrap().stdout;
+        let help = String::from_utf8(help).unwrap();
+        let screen = help.lines().take(24).collect::<Vec<_>>().join("\n");
+        assert!(screen.contains("Usage:") && screen.contains("Examples:\n  redis"), "{screen}");
+    }
+}
+
+#[test]
+fn waiting_line_keeps_the_hold_time() {
+    let (bench, key) = (Bench::new("narrow"), "deploy/production");
+    let _guard = held(&bench.server, key, "build-server-17.internal:31337 deploy.sh");
+    let terminal = Terminal::with_columns(&bench.program(&["run", key, "true"]), 80);
+    terminal.shows("\x1b[0m");
+    let shown = terminal.shown();
+    let line = shown.split_once("\x1b[2m").unwrap().1.split_once("\x1b[0m").unwrap().0;
+    assert!(line.chars().count() <= 80 && line.contains("… for ") && line.ends_with('s'), "{line}");
+}
+
+#[test]
+fn doctor_wraps_between_words() {
+    let bench = Bench::new("narrow");
+    let terminal = Terminal::with_columns(&bench.program(&["doctor"]), 80);
+    terminal.shows("15`");
+    let shown = terminal.shown();
+    assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
+    assert!(shown.contains(&bench.server.url()), "{shown}");
+}
