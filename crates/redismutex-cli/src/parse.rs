@@ -4,13 +4,15 @@ use crate::args::{Cli, Command, RunArgs, command_line};
 use crate::{exit, hints, hold, server, text};
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
-use clap::{ArgMatches, FromArgMatches as _};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use std::os::unix::ffi::OsStrExt as _;
 
 /// Returns the subcommand with its arguments. Exits on a usage error.
 pub(crate) fn command() -> Command {
-    let parsed = command_line()
+    // Laying out the help texts would delay every command, so only a refused line pays for it.
+    let parsed = Cli::command()
         .try_get_matches()
+        .or_else(|_| command_line().try_get_matches())
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, has_default_expiry(&matches))));
     let (cli, has_default_expiry) = parsed.unwrap_or_else(|error| {
         let partial = command_line().ignore_errors(true).try_get_matches();
