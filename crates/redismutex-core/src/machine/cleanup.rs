@@ -88,8 +88,9 @@ pub struct PendingRelease {
     pub doubt: Doubt,
     /// How many attempts were answered or failed.
     pub tries: u32,
-    /// The dropped guard, until the result of its release is reported.
-    pub guard: Option<DroppedGuard>,
+    /// The dropped guard, until the result of its release is reported. Boxed, because the future
+    /// of every acquisition holds a `PendingRelease`.
+    pub guard: Option<Box<DroppedGuard>>,
     /// The label under which a failed release was reported, until a retry is answered.
     pub failed_label: Option<Arc<str>>,
     /// Whether the waiters of a quorum know of the release.

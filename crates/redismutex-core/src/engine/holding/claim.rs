@@ -81,7 +81,7 @@ impl<E: Env> Claim<E> {
             until,
             kept_until: self.kept_until(),
             doubt,
-            guard,
+            guard: guard.map(Box::new),
             ..self.pending.clone()
         }
     }
