@@ -155,8 +155,10 @@ fn unanswered_subscription_does_not_delay_the_end_of_a_wait(kind: Kind) {
     let bench = Bench::new(kind);
     let guard = bench.direct().acquire("k").unwrap();
     bench.proxy.rule(Rule::when(Matcher::command("SUBSCRIBE")).then(Action::DropRequest));
-    let begun = Instant::now();
     let mutex = Mutex::new(kind, format!("redis://{}?reply_timeout=1", bench.proxy.address()));
+    // Connect first, or a busy machine uses up the block time before the subscription is sent.
+    mutex.acquire("other").unwrap().release().unwrap();
+    let begun = Instant::now();
     let outcome = mutex.block(ms(300)).acquire("k").map(drop);
     assert!(matches!(outcome, Err(Error::Unavailable { .. })), "{outcome:?}");
     let waited = begun.elapsed();
