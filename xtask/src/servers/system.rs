@@ -20,6 +20,7 @@ pub(crate) fn on_path() -> Option<PathBuf> {
 const TOOLS: &[(&str, &str)] = &[
     ("ip", "iproute2"),
     ("faketime", "faketime"),
+    ("busybox", "busybox"),
     ("zsh", "zsh"),
     ("fish", "fish"),
     ("lua5.4", "lua5.4"),
