@@ -73,18 +73,22 @@ fn is_child_alive(pid: i32) -> Option<bool> {
 }
 
 /// Our living children on a host without /proc, by asking `waitid` about one PID after another.
-pub(super) fn probe_children() -> Vec<i32> {
-    let mut children = Vec::new();
+/// The iterator is lazy, so that the signal to a child does not wait for the rest of the search.
+pub(super) fn probe_children() -> impl Iterator<Item = i32> {
     let mut left = if is_child_alive(0).is_some() { PID_LIMIT } else { 0 };
     let mut pids = (own_id() + 1..PID_LIMIT).chain(1..own_id());
-    while let Some(pid) = pids.next().filter(|_| left > 0) {
-        left -= 1;
-        if let Some(is_alive) = is_child_alive(pid) {
-            children.extend(is_alive.then_some(pid));
-            left = PROBES_AFTER_CHILD;
+    std::iter::from_fn(move || {
+        while let Some(pid) = pids.next().filter(|_| left > 0) {
+            left -= 1;
+            if let Some(is_alive) = is_child_alive(pid) {
+                left = PROBES_AFTER_CHILD;
+                if is_alive {
+                    return Some(pid);
+                }
+            }
         }
-    }
-    children
+        None
+    })
 }
 
 /// Asks a pidfd, because `kill` takes a zombie for a living process.

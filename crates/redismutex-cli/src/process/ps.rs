@@ -2,6 +2,7 @@
 //!
 //! Running `ps` is slow, so look-ups read its latest listing. With /proc, there never is one.
 
+use super::linux::is_subreaper;
 use super::{has_procfs, own_id};
 use jiff::civil::DateTime;
 use redismutex_core::engine::lock;
@@ -27,6 +28,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const LATECOMER_SECONDS: i64 = 3;
 
 static LATEST: Mutex<Option<Arc<Listing>>> = Mutex::new(None);
+static FAILED_AT: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// One line of `ps`.
 #[derive(Clone, Copy)]
@@ -133,12 +135,17 @@ pub(super) fn refresh_before_signal() {
 }
 
 pub(crate) fn refresh_within(timeout: Duration) -> bool {
-    if has_procfs() {
+    // A subreaper finds orphans without `ps`, so a broken one must not keep it from that search.
+    let has_failed = lock(&FAILED_AT).is_some_and(|when| when.elapsed() < MOST_AGE);
+    if has_procfs() || has_failed && latest().is_none() && is_subreaper() {
         return false;
     }
     let deadline = Instant::now() + timeout;
     // A signal to all our descendants may end the first `ps`.
-    let Some(listing) = (0..2).find_map(|_| Listing::take(deadline)) else { return false };
+    let Some(listing) = (0..2).find_map(|_| Listing::take(deadline)) else {
+        *lock(&FAILED_AT) = Some(Instant::now());
+        return false;
+    };
     let mut latest = lock(&LATEST);
     if latest.as_ref().is_none_or(|it| it.began <= listing.began) {
         *latest = Some(Arc::new(listing));

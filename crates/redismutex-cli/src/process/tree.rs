@@ -25,6 +25,8 @@ const MOST_SEARCH_PASSES: usize = 32;
 /// How long to wait for killed processes, which may be stuck in the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 const KILL_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How long a slow search for orphans waits for the killed command to leave them.
+const ADOPTION_TIMEOUT: Duration = Duration::from_millis(100);
 /// How often `ps` runs while signalled processes are awaited.
 const LISTING_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -149,17 +151,33 @@ impl ProcessTree {
                 |child: &&Handle| child.is_alive() && group_id(child.pid()) == Some(child.pid());
             self.group = children.filter(leads).map(Handle::pid).next();
         }
-        let adopts = matches!(self.orphans, Orphans::Adopted) && is_subreaper();
-        if !has_procfs() && !adopts {
+        let probes = self.probes();
+        if !has_procfs() && !probes {
             self.list_before_signals();
         }
         self.descend(self.order.iter().copied().collect(), self.group);
+        if probes && signals == [SIGKILL] {
+            self.await_adoption();
+        }
         self.signal_orphans();
-        if adopts && ps::refresh() {
+        if probes && ps::refresh() {
             self.signal_new();
         }
         // Without /proc, the processes of the group are found only later, when we adopt them.
         self.has_signalled_group &= !has_procfs();
+    }
+
+    /// Whether orphans are found by [`handle::probe_children`], which is slow.
+    fn probes(&self) -> bool {
+        !has_procfs() && matches!(self.orphans, Orphans::Adopted) && is_subreaper()
+    }
+
+    fn await_adoption(&self) {
+        let deadline = Instant::now() + ADOPTION_TIMEOUT;
+        let is_dying = |it: &Member| it.state == Delivery::Sent && it.handle.is_alive();
+        while self.members.values().any(is_dying) && Instant::now() < deadline {
+            std::thread::sleep(KILL_POLL_INTERVAL);
+        }
     }
 
     fn list_before_signals(&mut self) {
@@ -338,7 +356,10 @@ impl ProcessTree {
 
     /// Looks at each new candidate once. Returns whether none of them can have forked meanwhile.
     fn search(&mut self) -> bool {
+        let probes = self.probes();
+        let probed = probes.then(handle::probe_children).into_iter().flatten();
         let candidates: Vec<i32> = match self.orphans {
+            _ if probes => Vec::new(),
             Orphans::Ignored => Vec::new(),
             _ if self.earlier_listing.is_some() => self.listed_orphans().unwrap_or_default(),
             Orphans::Adopted => ChildLists::default().of(own_id()),
@@ -348,7 +369,7 @@ impl ProcessTree {
         let searched = std::mem::take(&mut self.searched);
         let mut is_complete = true;
         // The youngest come first, because a process that forks and exits is soon gone.
-        for pid in candidates.into_iter().rev() {
+        for pid in candidates.into_iter().rev().chain(probed) {
             if !searched.contains(&pid) && !self.has_had_signals(pid) {
                 match Process::of(pid).and_then(|process| self.kinship(process)) {
                     Some(Kinship::Undecided) => continue,
@@ -356,6 +377,11 @@ impl ProcessTree {
                     Some(Kinship::Orphan) => {
                         self.admit(pid);
                         self.descend([pid].into(), None);
+                        if probes && self.signals == [SIGKILL] {
+                            // If the orphan leads a group, this saves a search for each generation.
+                            // A process that refuses is named when we adopt it.
+                            let _ = handle::send(-pid, SIGKILL);
+                        }
                         is_complete = false;
                     }
                     // It has exited, and may have left a child that is not among the candidates.
@@ -412,7 +438,7 @@ struct ChildLists(Option<HashMap<i32, Vec<i32>>>);
 impl ChildLists {
     fn of(&mut self, parent: i32) -> Vec<i32> {
         if !has_procfs() && parent == own_id() && is_subreaper() {
-            return handle::probe_children();
+            return handle::probe_children().collect();
         }
         let search = || self.0.get_or_insert_with(procfs::children_by_parent).remove(&parent);
         procfs::children(parent).or_else(search).unwrap_or_default()

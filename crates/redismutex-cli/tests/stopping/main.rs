@@ -226,6 +226,18 @@ fn ps_that_is_slower_than_the_margin_does_not_delay_the_signal() {
     row(host, Outcome::Stopped, &[("run", Ending::Loss)]);
 }
 
+/// Without /proc, a search for each of these 40 generations would outlast the margin.
+#[test]
+fn deep_step_with_a_process_group_is_killed_in_time_although_ps_hangs() {
+    let host = Host {
+        as_root: Some("only_ps 'exec sleep 200'"),
+        setup: r#"export DOWN='if [ $0 = 0 ]; then $1; else sh -c "$DOWN" $(($0-1)) $1; fi; true'"#,
+        launcher: r#"sh -c 'timeout 600 sh -c "$DOWN" 40 "$0"; true'"#,
+        ..PLAIN
+    };
+    row(host, Outcome::Stopped, &[("run", Ending::Kill)]);
+}
+
 #[test]
 fn posix_max_hold_stops_the_step_and_spares_its_neighbour() {
     // An orphan in the same process group, which writes to the log if it gets TERM.
