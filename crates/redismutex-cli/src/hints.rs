@@ -38,7 +38,8 @@ pub(crate) fn of_error(error: &clap::Error, subcommand: Option<&str>) -> Option<
         ErrorKind::MissingRequiredArgument if error.to_string().contains("\n  <CMD>") => {
             return Some(match &words[..] {
                 [.., dashes, _] if dashes == "--" => "KEY comes before `--`: is it empty?".into(),
-                _ => HOLD.into(),
+                _ if subcommand == Some("run") => HOLD.into(),
+                _ => "give both a key and a command: KEY -- CMD".into(),
             });
         }
         // clap reads `-child-exit-code` as `-c hild-exit-code`.

@@ -23,6 +23,8 @@ use std::time::{Duration, Instant};
 
 /// How long to retry connecting if there is no `--wait`.
 const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
+const IN_BACKGROUND: &str = "the command has exited, and the processes that it left run on \
+    without the lock: start the service in the foreground";
 
 /// One attempt to take the lock and run the command. `lead` and `once --repeat` make many.
 pub(super) struct RunAttempt<'a> {
@@ -72,7 +74,7 @@ impl<'a> RunAttempt<'a> {
         }
         let loss = LossContext::new(args, &mutex, began);
         let ended = supervise::run(&program, &guardian, &lock, signals, &loss, &hooks, report);
-        let CommandExit { status, lost } = match ended {
+        let CommandExit { status, lost, left_orphans } = match ended {
             Ok(ended) => ended,
             Err(failure) => {
                 match failure.code {
@@ -88,6 +90,10 @@ impl<'a> RunAttempt<'a> {
             return Ok(RunOutcome::Lost);
         };
         report.emit(&Event::Exited { status });
+        let is_leader = caught.is_some() && periods.is_none();
+        if is_leader && left_orphans {
+            report.emit(&Event::Warning { message: IN_BACKGROUND });
+        }
         let code = exit::of_status(status);
         let lost = match lock {
             // The keys that were not lost must not stay locked while the end hook runs.

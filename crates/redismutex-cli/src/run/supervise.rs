@@ -26,6 +26,8 @@ pub(super) struct CommandExit {
     pub(super) status: Option<ExitStatus>,
     /// Whether the lock was lost before the command exited.
     pub(super) lost: bool,
+    /// Whether descendants of the command run on, as those of a daemon do.
+    pub(super) left_orphans: bool,
 }
 
 /// The next check for a renewal comes after the remaining lease divided by this number, so the
@@ -66,6 +68,7 @@ pub(super) fn run(
         status: None,
         check_at: lease_end,
         lost: false,
+        left_orphans: false,
         stopped: false,
         has_lease_thread: None,
     };
@@ -91,6 +94,7 @@ struct Supervisor<'a> {
     /// When the lease is to be checked next.
     check_at: BootInstant,
     lost: bool,
+    left_orphans: bool,
     /// Whether this process was stopped for a large part of the lease.
     stopped: bool,
     /// Whether the thread of [`Self::watch_lease`] runs; `None` before the attempt to start it.
@@ -108,7 +112,8 @@ impl Supervisor<'_> {
             let Some(notices) = self.notices.read() else { return Err(self.end_orphans()) };
             for notice in notices {
                 if self.handle(notice)? {
-                    return Ok(CommandExit { status: self.status, lost: self.lost });
+                    let Self { status, lost, left_orphans, .. } = self;
+                    return Ok(CommandExit { status, lost, left_orphans });
                 }
             }
         }
@@ -235,6 +240,7 @@ impl Supervisor<'_> {
             GuardianMessage::NotStarted(error) => {
                 return Err(not_started(&self.program.name, &io::Error::from_raw_os_error(error)));
             }
+            GuardianMessage::LeftOrphans => self.left_orphans = true,
             GuardianMessage::Done => return Ok(true),
         }
         Ok(false)

@@ -35,6 +35,7 @@ fn words_of_other_tools_get_a_hint() {
     hints("--endpoints=a ls", "use --url");
     hints("run -- true", "KEY comes before");
     hints("run 9", "redismutex hold");
+    hints("lead k", "both a key and a command");
     hints("hold -n 3 job", "--limit 3");
     for runner in RUNNERS.into_iter().chain(["hold"]) {
         for (option, hint) in [
@@ -49,6 +50,17 @@ fn words_of_other_tools_get_a_hint() {
         }
     }
     assert!(!call("", &words("run --wiat 1 k sort -u")).stderr.contains("release"));
+}
+
+#[test]
+fn leader_that_goes_into_the_background_gets_a_warning() {
+    let bench = Bench::new("background");
+    let said = |runner, script| call(&bench.url(), &[runner, "k", "-c", script]).code(0);
+    // This daemon ends when the guardian has.
+    let daemon = "while kill -0 $PPID; do sleep 0.1; done >/dev/null 2>&1 &";
+    said("lead", daemon).stderr_has("in the foreground");
+    said("lead", "true & wait").stderr_is("");
+    said("run", daemon).stderr_is("");
 }
 
 #[test]

@@ -76,6 +76,11 @@ impl RunningCommand {
         self.status.is_some()
     }
 
+    /// Whether the command has succeeded while an orphan that we have adopted runs on.
+    pub(super) fn has_left_orphans(&self) -> bool {
+        self.status == Some(0) && matches!(wait(WaitOptions::NOHANG), Ok(None))
+    }
+
     /// Whether the command has a handler for the signal. `false` without /proc.
     pub(super) fn catches(&self, number: i32) -> bool {
         signals::is_in_mask(self.pid, "SigCgt:", number)

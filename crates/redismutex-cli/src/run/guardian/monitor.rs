@@ -176,6 +176,9 @@ impl GuardianLoop {
             self.read_requests();
             self.run_timers();
         }
+        if !self.is_asked_to_end && !self.lost && self.job.has_left_orphans() {
+            self.emit(GuardianMessage::LeftOrphans);
+        }
         self.emit(GuardianMessage::Done);
     }
 

@@ -64,6 +64,8 @@ pub(crate) enum GuardianMessage {
     Refused(Refusal),
     /// The lock is lost and `--on-lost` was applied. The flag is whether every signal was sent.
     Lost(bool),
+    /// The command has exited by itself, and some of its descendants run on.
+    LeftOrphans,
     /// The last message: the command has exited, and no descendant is awaited any more.
     Done,
 }
@@ -113,6 +115,7 @@ impl WireMessage for GuardianMessage {
                 (b'r', format!("{signal} {} {pid} {name}", *error as i32).into_bytes())
             }
             Self::Lost(was_signalled) => (b'x', number(was_signalled)),
+            Self::LeftOrphans => (b'o', Vec::new()),
             Self::Done => (b'd', Vec::new()),
         }
     }
@@ -131,6 +134,7 @@ impl WireMessage for GuardianMessage {
                 Self::Refused(Refusal { signal, error, pid, name: parse(words.next()?)? })
             }
             b'x' => Self::Lost(parse(rest)?),
+            b'o' => Self::LeftOrphans,
             b'd' => Self::Done,
             _ => return None,
         })
