@@ -19,6 +19,7 @@ fn answer(from: u16, epoch: u64, primary: u16) -> SentinelReport {
         round_trip: Duration::ZERO,
         from: peer(from),
         primary,
+        health: PrimaryHealth::Healthy,
         peers,
         reading: None,
     }
@@ -121,4 +122,44 @@ fn one_failover_is_told_once() {
         view.take_must_reconnect()
     });
     assert_eq!(told, [false, true, false, false, false]);
+}
+
+/// Sentinel 1 has the epoch of the failover to 20, and still names 10.
+fn with_stale_sentinel() -> [SentinelReport; 3] {
+    let mut stale = SentinelReport { health: PrimaryHealth::DownOrDemoted, ..answer(1, 2, 10) };
+    stale.primary.run_ids.push("former".into());
+    [stale, answer(2, 2, 20), answer(3, 2, 20)]
+}
+
+#[test]
+fn stale_sentinel_is_ignored_while_the_majority_answers() {
+    for seeds in [&[1][..], &[1, 2, 3]] {
+        let (mut view, answers) = (view_of(seeds), with_stale_sentinel());
+        assert_eq!(view.decide(answers.to_vec(), START).unwrap().unwrap(), answers[1].primary);
+        assert!(view.take_must_reconnect());
+        view.notice(answers[0].clone(), START);
+        assert!(!view.take_must_reconnect());
+        view.notice(answers[0].clone(), START + LIST_COUNTS_FOR);
+        assert!(view.is_disputed());
+    }
+}
+
+#[test]
+fn dissenter_keeps_its_veto_unless_all_conditions_hold() {
+    let vetoes = |change: fn(&mut [SentinelReport; 3])| {
+        let mut answers = with_stale_sentinel();
+        change(&mut answers);
+        decide(&mut ServiceView::new([1, 2, 3].map(host).into()), &answers, START).is_none()
+    };
+    assert!(!vetoes(|_| ()));
+    assert!(vetoes(|all| all.iter_mut().for_each(|it| it.primary.epoch = 0)));
+    assert!(vetoes(|all| all[0].health = PrimaryHealth::Healthy));
+    assert!(vetoes(|all| all[0].health = PrimaryHealth::Unknown));
+    assert!(vetoes(|all| all[0].from.id = None));
+    assert!(vetoes(|all| all[0].peers.push(peer(4))), "two of four");
+    assert!(vetoes(|all| all[2].primary.epoch = 1));
+    assert!(vetoes(|all| all[2].health = PrimaryHealth::Unknown));
+    assert!(vetoes(|all| all[2].from.id = None));
+    assert!(vetoes(|all| all[2].from.id = peer(2).id), "an alias");
+    assert!(vetoes(|all| all[2].peers = vec![peer(2)]), "it does not list the dissenter");
 }
