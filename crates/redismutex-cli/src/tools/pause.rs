@@ -143,7 +143,7 @@ fn proved(survey: &Survey<'_>) -> Outcome {
              the former primary is gone or writes may have been lost: wait until the pause is \
              over. After a planned failover, do not restart the former primary yet, and try \
              again: it must follow the new one without a full resync, and answer this user (see \
-             `redismutex doctor`)"
+             `redismutex doctor`). With acknowledged_by, that many replicas must do so"
         }
         false => "no proof can end this pause: wait until it is over, or see `pause --end`",
     }

@@ -10,6 +10,7 @@ mod answered;
 mod cluster;
 mod confirmation;
 mod false_proofs;
+mod five_servers;
 mod grant_at_once;
 mod late_client;
 mod long_leases;

@@ -1,6 +1,6 @@
 //! Clients of one server that differ in `acknowledged_by`, each with keys of its own.
 
-use crate::service::{age_records, assert_paused, pause_start, takes_a_free_lock};
+use crate::service::{assert_paused, pause_start, takes_a_free_lock, wait_out_the_pause};
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::pause::Primary;
 use redismutex_testkit::cluster::Failover::Takeover;
@@ -15,17 +15,6 @@ struct Failover {
     replicas: [Server; 2],
     outsider: RedisMutex,
     _old: Server,
-}
-
-/// Makes the pauses of `server` a day older, and their marks with them.
-fn wait_out_the_pause(server: &Server) {
-    let admin = server.admin();
-    let lineage = admin.keys_matching("redismutex:*:lineage").remove(0);
-    let era = lineage.replace(":lineage", ":era");
-    let start = || admin.get(&era).unwrap().split(' ').nth(2).unwrap().to_owned();
-    let since = start();
-    age_records(server);
-    admin.cmd(&["SET", &lineage, &admin.get(&lineage).unwrap().replace(&since, &start())]);
 }
 
 impl Failover {

@@ -74,3 +74,14 @@ pub(crate) fn age_records(server: &Server) {
         admin.cmd(&["SET", &key, &fields.join(" "), "KEEPTTL"]);
     }
 }
+
+/// Makes the pauses of `server` a day older, and their marks with them.
+pub(crate) fn wait_out_the_pause(server: &Server) {
+    let admin = server.admin();
+    let lineage = admin.keys_matching("redismutex:*:lineage").remove(0);
+    let era = lineage.replace(":lineage", ":era");
+    let start = || admin.get(&era).unwrap().split(' ').nth(2).unwrap().to_owned();
+    let since = start();
+    age_records(server);
+    admin.cmd(&["SET", &lineage, &admin.get(&lineage).unwrap().replace(&since, &start())]);
+}

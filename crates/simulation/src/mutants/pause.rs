@@ -189,6 +189,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "carried_over(former, record.longest, now_us)",
         "record",
     ),
+    script(
+        "former primary alone gives the proof",
+        Failovers,
+        "math.max(tonumber(ARGV[4]), marked)",
+        "1",
+    ),
+    script(
+        "plain client proves for all",
+        Failovers,
+        "mark_of(marks, lineage.former_since, 0)",
+        "0",
+    ),
     // The length of the pause, and the records of holders.
     script(
         "server pauses in the history that its client names",

@@ -5,10 +5,12 @@ use crate::engine::failover::proof_state::ProofState;
 use crate::engine::transport::route::cluster::{replicas_of_slot, slots_command};
 use crate::engine::{ConnectOptions, Connection, Env, Lane, Node, Servers, within};
 use crate::protocol::Fault;
-use crate::protocol::failover::proof::{Evidence, ProvableFailover, ServerStatus, status_commands};
+use crate::protocol::failover::proof::{
+    Evidence, ProvableFailover, ServerStatus, TOO_FEW_REPLICAS, status_commands,
+};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -44,7 +46,8 @@ pub async fn prove_failovers<E: Env>(servers: Arc<Servers<E>>) {
 pub(super) async fn prove<E: Env>(node: Arc<Node<E>>, failover: ProvableFailover, until: Instant) {
     let Some(eras) = node.eras() else { return };
     let (env, state, is_cluster) = (node.env(), &eras.proof, eras.is_by_slot());
-    let prover = Prover { node: &node, state, failover: &failover, is_cluster };
+    let acknowledged_by = eras.replicas;
+    let prover = Prover { node: &node, state, failover: &failover, is_cluster, acknowledged_by };
     let mut attempts = pin!(prover.run());
     let is_finished = within(env, env.now() + HOLD_ACQUIRES_FOR, &mut attempts).await.is_some();
     state.release_acquires(&failover);
@@ -59,6 +62,7 @@ struct Prover<'a, E: Env> {
     state: &'a ProofState,
     failover: &'a ProvableFailover,
     is_cluster: bool,
+    acknowledged_by: u32,
 }
 
 impl<E: Env> Prover<'_, E> {
@@ -78,7 +82,7 @@ impl<E: Env> Prover<'_, E> {
     }
 
     /// Looks for the previous primary among the replicas, except at `other_servers`, which it adds
-    /// to. `None`: try again.
+    /// to. Those are read again only if the proof needs more replicas. `None`: try again.
     async fn attempt(&self, other_servers: &mut BTreeSet<String>) -> Option<()> {
         let primary = self.node.connection(Lane::Background).await.ok()?;
         let status = status_of(&*primary).await.ok()?;
@@ -87,36 +91,59 @@ impl<E: Env> Prover<'_, E> {
         }
         let slot = self.is_cluster.then(|| self.failover.slot());
         let addresses = replica_addresses(&*primary, &status, slot).await;
-        let unknown = addresses.into_iter().filter(|address| !other_servers.contains(address));
-        let mut checks: Vec<_> = unknown
-            .map(|address| (address.clone(), Box::pin(self.check(address, &primary))))
-            .collect();
-        let mut is_lossless = None;
-        poll_fn(|cx| {
-            checks.retain_mut(|(address, check)| {
-                let Poll::Ready(evidence) = check.as_mut().poll(cx) else { return true };
-                match evidence {
-                    Some(Evidence::Lossless) => is_lossless = Some(true),
-                    Some(Evidence::MayHaveLost) => is_lossless = Some(false),
-                    Some(Evidence::OtherServer) => drop(other_servers.insert(address.clone())),
-                    Some(Evidence::Undecided) | None => {}
+        let (mut skipped, unknown): (Vec<_>, Vec<_>) =
+            addresses.iter().partition(|address| other_servers.contains(*address));
+        let primary = &*primary;
+        let check = |address: &String| Box::pin(self.check(address.clone(), primary));
+        let mut checks: Vec<_> = unknown.into_iter().map(check).collect();
+        // Run ids are counted, because a cluster may name one replica by two addresses.
+        let (mut is_lossless, mut found) = (false, BTreeSet::new());
+        loop {
+            let Some((address, replica, evidence)) = next_finished(&mut checks).await? else {
+                continue;
+            };
+            match evidence {
+                Evidence::Lossless => is_lossless = true,
+                Evidence::MayHaveLost => return Some(()),
+                Evidence::OtherServer => drop(other_servers.insert(address)),
+                Evidence::Undecided => continue,
+            }
+            let counts =
+                self.failover.came_directly(&replica) && found.insert(replica.run_id().to_owned());
+            if counts && is_lossless {
+                let end_pause = self.failover.end_pause(found.len(), self.acknowledged_by);
+                if primary.send(&[end_pause]).pop()?.await.0.ok()?.int() != Some(TOO_FEW_REPLICAS) {
+                    self.state.on_proved(self.node.env().now());
+                    return Some(());
                 }
-                false
-            });
-            if is_lossless.is_some() || checks.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
-        if is_lossless? {
-            primary.send(&[self.failover.end_pause()]).pop()?.await.0.ok()?;
-            self.state.on_proved(self.node.env().now());
+                checks.extend(skipped.drain(..).map(check));
+            }
         }
-        Some(())
     }
 
-    async fn check(&self, address: String, primary: &E::Connection) -> Option<Evidence> {
+    async fn check(
+        &self,
+        address: String,
+        primary: &E::Connection,
+    ) -> Option<(String, ServerStatus, Evidence)> {
         let status = replica_status(self.node.env(), &address).await.ok()?;
-        Some(self.failover.judge(&status, &status_of(primary).await.ok()?))
+        let evidence = self.failover.judge(&status, &status_of(primary).await.ok()?);
+        Some((address, status, evidence))
     }
+}
+
+/// Removes the first of `futures` to finish, and returns its output. `None` if there is none left.
+async fn next_finished<F: Future>(futures: &mut Vec<Pin<Box<F>>>) -> Option<F::Output> {
+    poll_fn(|cx| {
+        for at in 0..futures.len() {
+            if let Poll::Ready(output) = futures[at].as_mut().poll(cx) {
+                drop(futures.remove(at));
+                return Poll::Ready(Some(output));
+            }
+        }
+        if futures.is_empty() { Poll::Ready(None) } else { Poll::Pending }
+    })
+    .await
 }
 
 /// The addresses of the replicas of `primary`. In a cluster, `slot` is one of its slots.

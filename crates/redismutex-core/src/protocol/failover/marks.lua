@@ -11,8 +11,8 @@
 local MAX_MARKS = 8
 
 -- A pause without a mark is early for nobody, so that an operator's `pause --end` holds.
-local function mark_of(marks, since)
-  return tonumber(string.match(marks, '!' .. since .. '=(%d+);') or math.huge)
+local function mark_of(marks, since, default)
+  return tonumber(string.match(marks, '!' .. since .. '=(%d+);') or default or math.huge)
 end
 
 local function with_mark(marks, since, replicas)

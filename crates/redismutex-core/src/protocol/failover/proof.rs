@@ -16,6 +16,9 @@ static PROVE: LuaFile = LuaFile::new(include_str!("prove.lua"));
 /// every lease early. Beyond this lead, the pause has to cover that.
 pub const MAX_CLOCK_LEAD: Duration = Duration::from_millis(50);
 
+/// The reply to [`ProvableFailover::end_pause`] if the proof needs more replicas.
+pub(crate) const TOO_FEW_REPLICAS: i64 = -1;
+
 /// A failover whose pause a proof may end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProvableFailover {
@@ -77,6 +80,11 @@ impl ServerStatus {
         info_field(&self.info, "run_id:").unwrap_or_default()
     }
 
+    /// The `replica-priority`, which only a replica reports.
+    pub(crate) fn priority(&self) -> Option<u64> {
+        info_field(&self.info, "slave_priority:")?.parse().ok()
+    }
+
     /// Whether this server is a replica with the replication id of `primary`.
     pub(crate) fn follows(&self, primary: &Self) -> bool {
         let history = info_field(&primary.info, "master_replid:").unwrap_or_default();
@@ -126,6 +134,12 @@ impl ProvableFailover {
     /// Whether `primary` is the result of this failover, and of no later one.
     pub fn is_current(&self, primary: &ServerStatus) -> bool {
         primary.has("role:", "master") && self.has_both_ids(primary)
+    }
+
+    /// Whether `replica` went from the previous primary to the new one without a full resync, and
+    /// so has followed no other primary in between.
+    pub(crate) fn came_directly(&self, replica: &ServerStatus) -> bool {
+        replica.has("role:", "slave") && self.has_both_ids(replica)
     }
 
     fn has_both_ids(&self, server: &ServerStatus) -> bool {
@@ -181,8 +195,11 @@ impl ProvableFailover {
     }
 
     /// The command that ends the pause, once a replica has given [`Evidence::Lossless`].
-    pub fn end_pause(&self) -> RawCommand {
-        let args = words(&[self.history.as_bytes(), self.former_run.as_bytes()]);
+    /// `found` counts the replicas with both replication ids, including that one.
+    pub fn end_pause(&self, found: usize, acknowledged_by: u32) -> RawCommand {
+        let (found, replicas) = (found.to_string(), acknowledged_by.to_string());
+        let args =
+            words(&[&self.history, &self.former_run, &found, &replicas].map(String::as_bytes));
         script("EVAL", PROVE.source(Gate::Off), &[&era_of(self.slot)], args)
     }
 }

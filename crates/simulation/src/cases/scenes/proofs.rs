@@ -57,12 +57,12 @@ pub(crate) fn play_without(condition: Condition) -> Option<Outcome> {
 }
 
 impl Worker {
-    async fn uses_the_lock(&self) {
+    pub(super) async fn uses_the_lock(&self) {
         self.releases(self.acquires("before", BLOCK_TIME).await).await;
     }
 
     /// Uses the lock, and waits until the replicas have caught up and no pause can begin any more.
-    async fn warms_up(&self) {
+    pub(super) async fn warms_up(&self) {
         self.uses_the_lock().await;
         pause(&self.env, LONGEST * 3).await;
     }
@@ -86,7 +86,7 @@ impl Worker {
         });
     }
 
-    async fn holds_offline(&self) -> Option<HeldLock<SimEnv>> {
+    pub(super) async fn holds_offline(&self) -> Option<HeldLock<SimEnv>> {
         let held = self.acquires("holder", BLOCK_TIME).await;
         assert!(held.is_some() || self.with(|world| world.plan.mutant.is_some()));
         self.goes_offline();
@@ -111,7 +111,7 @@ impl World {
 }
 
 /// Lets the rival wait for two seconds, which is less than the holder's lease, and ends the scene.
-async fn competes([holder, rival, third]: [Worker; 3], held: Option<HeldLock<SimEnv>>) {
+pub(super) async fn competes([holder, rival, third]: [Worker; 3], held: Option<HeldLock<SimEnv>>) {
     rival.finishes(rival.acquires("rival", ms(2_000)).await).await;
     holder.finishes(held).await;
     third.finishes(None).await;
