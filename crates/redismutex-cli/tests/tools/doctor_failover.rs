@@ -222,3 +222,30 @@ fn doctor_and_pause_name_clients_with_other_settings() {
         assert!(!call(&outsider, &[command]).stdout.contains(" mix "));
     }
 }
+
+#[test]
+fn doctor_warns_of_a_priority_that_sentinel_ranks_behind_a_replaced_primary() {
+    let primary = Server::start();
+    let replica = Server::replica_of(&primary);
+    let sentinel = ManualSentinel::start(primary.address());
+    for (server, name) in
+        [(&replica, replica.address().to_string()), (&primary, "the primary".into())]
+    {
+        for (priority, warns) in [("0", true), ("200", true), ("50", false), ("100", false)] {
+            server.admin().config_set("replica-priority", priority);
+            let output = call(&sentinel.url(), &["doctor"]);
+            assert_eq!((output.code, output.stdout.contains("priority")), (0, warns), "{output:?}");
+            if warns {
+                let row = row(&output, "priority");
+                assert!(
+                    row.starts_with("warning")
+                        && row.contains(&format!("is {priority} at {name},")),
+                    "{row}"
+                );
+            }
+        }
+    }
+    replica.admin().config_set("replica-priority", "0");
+    let output = call(&format!("{}?acknowledged_by=1", primary.url()), &["doctor"]);
+    assert!(!output.stdout.contains("priority"), "only Sentinel reads it: {output:?}");
+}

@@ -9,6 +9,7 @@ use crate::server::{deployment, summaries};
 use crate::text::span;
 use crate::tools::pause::{mixed_settings, waits_for_replicas};
 use redismutex::blocking::{RedisMutex, Server};
+use redismutex::unstable::UrlSummary;
 use redismutex::unstable::pause::{PauseStatus, Primary, ReplicaSurvey};
 use redismutex_core::protocol::failover::proof::MAX_CLOCK_LEAD;
 use redismutex_core::protocol::failover::{PauseCause, info_field};
@@ -18,6 +19,8 @@ use std::time::Duration;
 pub(super) const PAUSE: &str = "settling";
 const PLANNED: &str = "planned";
 const UNPLANNED: &str = "unplanned";
+/// The `replica-priority` that Sentinel assumes for a former primary that it has not demoted yet.
+const ASSUMED_PRIORITY: u64 = 100;
 
 pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Finding>, Failure> {
     let (urls, settings) = (summaries(args)?, deployment(args)?);
@@ -33,7 +36,7 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
                 UNPLANNED,
                 "grant_at_once: no pause, so a failover or a restart may grant a lock twice",
             )],
-            Ok(status) => costs(primary, &status, servers.get(at), is_quorum, needed),
+            Ok(status) => costs(primary, &status, servers.get(at), &urls, needed),
             Err(error) => {
                 vec![Finding::warning(UNPLANNED, format!("could not be checked: {error}"))]
             }
@@ -67,9 +70,10 @@ fn costs(
     primary: &Primary,
     status: &PauseStatus,
     server: Option<&Server>,
-    is_quorum: bool,
+    urls: &[UrlSummary],
     needed: usize,
 ) -> Vec<Finding> {
+    let is_quorum = urls.len() > 1;
     let length = status.length.unwrap_or_default().max(primary.declared());
     let pause = span(length);
     let survey = primary.fails_over().then(|| primary.survey_replicas());
@@ -106,12 +110,31 @@ fn costs(
     if let Some(survey) = survey {
         let backlog_ttl = server.and_then(|server| configured(server, "repl-backlog-ttl"));
         findings.extend(survey.iter().filter_map(partition));
+        if urls.iter().any(super::url::has_sentinels) {
+            // The primary's own priority counts after the next failover.
+            let own = server.and_then(|it| configured(it, "replica-priority")?.parse().ok());
+            let replicas = survey.iter().flat_map(|it| it.priorities.clone());
+            findings.extend(priority(replicas.chain(own.map(|it| ("the primary".into(), it)))));
+        }
         findings.extend(match survey {
             Ok(survey) => planned(&survey, backlog_ttl.and_then(|it| it.parse().ok()), length),
             Err(error) => vec![Finding::warning(PLANNED, format!("could not be checked: {error}"))],
         });
     }
     findings
+}
+
+/// Warns of servers to which Sentinel would prefer a replaced primary that it never demoted.
+fn priority(servers: impl Iterator<Item = (String, u64)>) -> Option<Finding> {
+    let risky = servers.filter(|(_, priority)| !(1..=ASSUMED_PRIORITY).contains(priority));
+    let risky: Vec<_> = risky.map(|(name, priority)| format!("{priority} at {name}")).collect();
+    let text = format!(
+        "replica-priority is {}, so after two partitions Sentinel may return to a replaced \
+         primary, which grants held locks without a pause: give every server a replica-priority \
+         from 1 to {ASSUMED_PRIORITY}",
+        risky.join(", ")
+    );
+    (!risky.is_empty()).then(|| Finding::warning("priority", text))
 }
 
 /// Says when the locks of a Sentinel service stop, and warns if a replica is missing already.

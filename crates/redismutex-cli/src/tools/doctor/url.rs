@@ -15,6 +15,10 @@ const SENTINEL_SLACK: Duration = Duration::from_secs(12);
 /// The default of `--expiry`, and of Python's `Lock`.
 const LONGEST_DEFAULT_EXPIRY: Duration = Duration::from_secs(30);
 
+pub(super) fn has_sentinels(url: &UrlSummary) -> bool {
+    url.address.contains("+sentinel://")
+}
+
 /// The URL for all clients, without logins. `majority`: the least safe `acknowledged_by`, if that
 /// setting suits the servers and the other settings.
 pub(super) fn recommended(urls: &[UrlSummary], majority: Option<u32>) -> Vec<Finding> {
@@ -24,7 +28,7 @@ pub(super) fn recommended(urls: &[UrlSummary], majority: Option<u32>) -> Vec<Fin
     };
     let needs_slack = urls.iter().any(|url| {
         let has_majority = majority.is_some() && acknowledged_by(url) >= majority;
-        url.address.contains("+sentinel://") && !has_majority
+        has_sentinels(url) && !has_majority
     });
     let slack = if needs_slack { SENTINEL_SLACK } else { Duration::ZERO };
     let longest = urls.iter().find_map(|it| it.deployment.longest_lease).unwrap_or(EXPIRY + slack);
