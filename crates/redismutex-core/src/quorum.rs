@@ -3,12 +3,22 @@
 //! The servers decide by majority. A fault does not count as a refusal, because the server may have
 //! executed the request.
 
-use crate::Instant;
+mod reading;
+
+pub use reading::Question;
+
 use crate::machine::Response;
 use crate::protocol::{
-    AcquireReply, BusyReply, Effect, Fault, FaultKind, OwnerReply, Request, Value, failover,
+    AcquireReply, BusyReply, Effect, Fault, FaultKind, Inspection, OwnerReply, Request, Value,
+    failover,
 };
+use crate::{Instant, TimeLimits};
+use reading::Reading;
 use std::time::Duration;
+
+/// If a majority has answered and its votes are split, the other servers get twice the time that
+/// the majority took, and at least this long.
+const MIN_SPLIT_VOTE_TIMEOUT: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Vote {
@@ -24,6 +34,8 @@ pub struct Ballot {
     voters: usize,
     begun: Instant,
     votes: Vec<(Vote, Response)>,
+    /// For an inspect, the parsed reply of each vote that is no fault.
+    reading: Reading,
 }
 
 /// What a ballot votes on, which decides how its replies are counted.
@@ -48,14 +60,34 @@ impl Ballot {
                 RequestKind::Owner
             }
         };
-        Self { kind, voters, begun, votes: Vec::with_capacity(voters) }
+        Self {
+            kind,
+            voters,
+            begun,
+            votes: Vec::with_capacity(voters),
+            reading: Reading::new(voters),
+        }
     }
 
-    /// Whether a majority has answered an acquire, but too few servers granted it. Waiting for the
-    /// remaining servers is pointless: they may be down, and the partial grants block other
-    /// clients.
+    pub(crate) fn set_question(&mut self, question: Question) {
+        self.reading.question = question;
+    }
+
+    /// Whether a majority has answered an acquire or an inspect without agreeing. The remaining
+    /// servers get little time: they may be down, and partial grants block other clients.
     pub(crate) fn is_split(&self) -> bool {
         self.is_split_by(self.tally(Vote::Granted) + self.tally(Vote::Refused))
+            || self.reading.may_close()
+    }
+
+    /// When to close a round that is found split at `now`.
+    pub(crate) fn closes_at(&self, now: Instant, limits: TimeLimits) -> Instant {
+        let shortest = match (self.kind, &self.reading.question) {
+            // This read blocks nobody and is not repeated, so it can wait for a distant server.
+            (RequestKind::Inspect, Question::Holder) => limits.last_voters(),
+            _ => MIN_SPLIT_VOTE_TIMEOUT,
+        };
+        now + (self.begun.until(now) * 2).max(shortest)
     }
 
     fn tally(&self, vote: Vote) -> usize {
@@ -82,10 +114,10 @@ impl Ballot {
         if let Some(left) = self.pause_left(&answered) {
             answered.reply = Err(failover::fault(left));
         }
-        self.votes.push((self.vote(&answered), answered));
         if self.kind == RequestKind::Inspect {
-            return (self.votes.len() == self.voters).then(|| self.most_common());
+            return self.count_inspection(answered);
         }
+        self.votes.push((self.vote(&answered), answered));
         let quorum = self.voters / 2 + 1;
         let (granted, refused) = (self.tally(Vote::Granted), self.tally(Vote::Refused));
         let missing = self.voters - self.votes.len();
@@ -137,9 +169,11 @@ impl Ballot {
         self.answered(granted[quorum - 1].sent, Ok(reply))
     }
 
-    /// Ends the round with a refusal. It omits the holder's remaining lease, so waiters poll.
+    /// Ends the round with a refusal. It omits the holder's remaining lease, so waiters poll. An
+    /// inspect ends with the replies that it has.
     pub(crate) fn close(&self) -> Response {
         let reply = match self.kind {
+            RequestKind::Inspect => return self.inspection(self.reading.without_agreement()),
             RequestKind::Owner => Value::Int(0),
             _ => Value::List([0, -1, 0, 1].map(Value::Int).into()),
         };
@@ -171,18 +205,32 @@ impl Ballot {
         self.answered(self.begun, Err(fault))
     }
 
-    /// Among the replies to an inspect, one that shows the most frequent owner token.
-    fn most_common(&self) -> Response {
-        let shows = |it: &Response| {
-            let token = it.reply.as_ref().ok().and_then(|reply| reply.list()?.get(1).cloned());
-            token.unwrap_or(Value::Nil)
-        };
-        let same = |it: &Response| {
-            self.votes.iter().filter(|(_, other)| shows(other) == shows(it)).count()
-        };
-        let answers = self.votes.iter().map(|(_, it)| it).filter(|it| it.reply.is_ok());
-        let most = answers.max_by_key(|it| same(it));
-        most.cloned().unwrap_or_else(|| self.unavailable(0))
+    fn count_inspection(&mut self, mut answered: Response) -> Option<Response> {
+        match answered.reply.as_ref().map(Inspection::parse) {
+            Ok(Ok(seen)) => self.reading.replies.push(seen),
+            Ok(Err(fault)) => answered.reply = Err(fault),
+            Err(_) => {}
+        }
+        self.votes.push((self.vote(&answered), answered));
+        match self.reading.certain() {
+            None => (self.votes.len() == self.voters).then(|| self.close()),
+            decision => Some(self.inspection(decision)),
+        }
+    }
+
+    /// The reply that the [`Reading`] has decided on, or the reason why there is none.
+    fn inspection(&self, decision: Option<usize>) -> Response {
+        let responses = || self.votes.iter().map(|(_, it)| it);
+        match decision.and_then(|at| responses().filter(|it| it.reply.is_ok()).nth(at)) {
+            Some(response) => response.clone(),
+            None if self.reading.has_majority() => {
+                let faults = responses().filter_map(|it| it.reply.as_ref().err());
+                let why = "the servers that answered disagree about the lock's holder";
+                let says: Vec<_> = [why].into_iter().chain(faults.map(|it| &*it.message)).collect();
+                self.answered(self.begun, Err(Fault::unknown(says.join("; "))))
+            }
+            None => self.unavailable(self.reading.replies.len()),
+        }
     }
 
     fn answered(&self, sent: Instant, reply: Result<Value, Fault>) -> Response {

@@ -112,6 +112,8 @@ class Write(NamedTuple):
     change: Union[ComputedResult, NewLease, OwnRelease, None]
     #: For how many seconds to retry while the server is unavailable.
     timeout: float
+    #: The holder's fence, which a change of its lease carries to the servers of a quorum.
+    fence: Optional[int] = None
 
     def outcome(self, grant: object) -> None:
         raise NotImplementedError
@@ -121,6 +123,18 @@ class Inspect(NamedTuple):
     """The `HolderRecord`, or `None` if the lock is free."""
 
     key: Name
+
+    def outcome(self, grant: object) -> Optional[HolderRecord]:
+        raise NotImplementedError
+
+
+class InspectAsOwner(NamedTuple):
+    """Like `Inspect`, but a quorum shows `token` only if a majority has it. If missing servers would
+    decide, the quorum is unavailable, unless the call `is_strict` and a server denies the token."""
+
+    key: Name
+    token: str
+    is_strict: bool = False
 
     def outcome(self, grant: object) -> Optional[HolderRecord]:
         raise NotImplementedError
@@ -145,7 +159,17 @@ class ReleaseByForce(NamedTuple):
 
 
 Call = Union[
-    Acquire, TryAcquire, AcquireAll, Adopt, Once, JoinFlight, Write, Inspect, InspectWithPause, ReleaseByForce
+    Acquire,
+    TryAcquire,
+    AcquireAll,
+    Adopt,
+    Once,
+    JoinFlight,
+    Write,
+    Inspect,
+    InspectAsOwner,
+    InspectWithPause,
+    ReleaseByForce,
 ]
 #: The types of the outcomes with which an acquisition ends without a lock.
 NO_GRANT = (type(None), dict, bytes)

@@ -11,6 +11,7 @@ macro_rules! mutex_methods {
             use pyo3::{IntoPyObjectExt as _, exceptions::PyTypeError};
             use redismutex::Once;
             use redismutex_core::engine::Flight;
+            use redismutex_core::quorum::Question;
             use $crate::client::write::retried_write;
             use std::{collections::HashMap, time::Duration};
             use $crate::convert::{self, DoneRecord, HolderRecord, KeyBytes, ScheduleArgs, Seconds};
@@ -128,6 +129,17 @@ macro_rules! mutex_methods {
                             let mutex = self.handle(py, None)?;
                             $run!(py, self.context, mutex.inspect(&key), |py, inspection| {
                                 HolderRecord::of_lock(inspection).into_py_any(py)
+                            })
+                        }
+                        "InspectAsOwner" => {
+                            let (KeyBytes(key), token, is_strict): (_, String, _) = call.extract()?;
+                            let mutex = self.handle(py, None)?;
+                            let question = match is_strict {
+                                true => Question::UndisputedOwner(token.into()),
+                                false => Question::Owner(token.into()),
+                            };
+                            $run!(py, self.context, mutex.inspect_for(&key, question), |py, seen| {
+                                HolderRecord::of_lock(seen).into_py_any(py)
                             })
                         }
                         "InspectWithPause" => {

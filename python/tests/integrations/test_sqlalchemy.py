@@ -167,11 +167,12 @@ async def test_lease_decides_in_an_outage(session, own_server, key, database):
 @blocking_only
 async def test_lease_that_ends_during_the_check_of_a_later_lock(session, server, key, database):
     class SlowMutex(RedisMutex):
-        def holder(self, key):
-            with contextlib.suppress(LockLost):
-                first.extend(0.05)
-            eventually(lambda: not first.is_valid())
-            return super().holder(key)
+        def _call(self, call, *settings):
+            if type(call).__name__ == "InspectAsOwner":
+                with contextlib.suppress(LockLost):
+                    first.extend(0.05)
+                eventually(lambda: not first.is_valid())
+            return super()._call(call, *settings)
 
     first = await deposit(session, RedisMutex(server.url, **PATIENT), key)
     transaction_lock(session, SlowMutex(server.url, renew=True, **PATIENT), f"{key}:later")

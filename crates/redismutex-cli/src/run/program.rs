@@ -53,12 +53,13 @@ impl Program {
 
 /// The environment variables that tell the command about the lock and, for `once`, the due time.
 pub(super) fn environment(args: &RunArgs, lock: &HeldLock) -> Vec<(&'static str, OsString)> {
-    let fence_of = |key: &OsString| {
+    let guard_of = |key: &OsString| {
         let at = lock.guards().binary_search_by(|it| it.key().as_bytes().cmp(key.as_bytes()));
-        Some(lock.guards()[at.ok()?].fence()?.0.to_string())
+        lock.guards().get(at.ok()?)
     };
-    // All keys of a run have the same owner token.
-    let token = lock.guards()[0].value();
+    let fence_of = |key: &OsString| Some(guard_of(key)?.fence()?.0.to_string());
+    // The keys of a run have the same owner token, except that a quorum appends a later round.
+    let token = guard_of(&args.key).unwrap_or(&lock.guards()[0]).value();
     let mut found = vec![
         (env::KEY, args.key.clone()),
         (env::VALUE, token.into()),
@@ -74,6 +75,9 @@ pub(super) fn environment(args: &RunArgs, lock: &HeldLock) -> Vec<(&'static str,
     let mut outer = std::env::var_os(env::HELD).unwrap_or_default();
     if !outer.is_empty() {
         outer.push(" ");
+    }
+    for other in lock.guards().iter().map(|it| it.value()).filter(|it| *it != token) {
+        outer.push(format!("{other} "));
     }
     outer.push(token);
     found.push((env::HELD, outer));

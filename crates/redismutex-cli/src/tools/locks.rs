@@ -75,7 +75,8 @@ pub(super) struct LockFinder {
     /// A counter of the keys that scans at full speed have examined.
     pub(super) examined: Arc<AtomicUsize>,
     pub(super) pattern: Option<Vec<u8>>,
-    scanners: Vec<KeyScanner>,
+    /// The scanners of each voter.
+    scanners: Vec<Vec<KeyScanner>>,
     next_step: Instant,
     /// Redismutex's own keys in the last snapshot. They stay known if they move to another shard.
     last_keys: Vec<Vec<u8>>,
@@ -125,7 +126,7 @@ impl LockFinder {
         while self.is_paced() && self.next_step.max(Instant::now()) - began < pause {
             self.wait_for_step();
             // The next refresh repeats a step that failed, and reports the error if it lasts.
-            if self.scanners.iter_mut().try_for_each(KeyScanner::step).is_err() {
+            if self.scanners.iter_mut().flatten().try_for_each(KeyScanner::step).is_err() {
                 break;
             }
         }
@@ -133,7 +134,7 @@ impl LockFinder {
     }
 
     fn is_paced(&self) -> bool {
-        self.scanners.iter().any(KeyScanner::is_paced)
+        self.scanners.iter().flatten().any(KeyScanner::is_paced)
     }
 
     fn wait_for_step(&mut self) {
@@ -147,22 +148,32 @@ impl LockFinder {
     ) -> Result<(Snapshot, Option<Failure>), Failure> {
         let mut scanners = servers(&self.mutex)?;
         // If a cluster has gained or lost a shard, the scans start afresh.
-        if scanners.len() == self.scanners.len() {
-            scanners.iter_mut().zip(self.scanners.drain(..)).for_each(|(new, old)| new.resume(old));
+        for (new, old) in scanners.iter_mut().zip(self.scanners.drain(..)) {
+            if new.len() == old.len() {
+                new.iter_mut().zip(old).for_each(|(new, old)| new.resume(old));
+            }
         }
         self.scanners = scanners;
         let is_paced = self.is_paced();
         if is_paced {
             self.wait_for_step();
         }
-        let (mut keys, mut failure) = (BTreeSet::new(), None);
-        for scanner in &mut self.scanners {
-            scanner.examined = self.examined.clone();
-            // The step also shows that the server answers when no key is known.
-            match scanner.step().and_then(|()| find(scanner, self.pattern.as_deref())) {
-                Ok(found) => keys.extend(found),
-                Err(error) => failure = Some(error),
+        let (mut keys, mut failure, mut scanned) = (BTreeSet::new(), None, 0);
+        for voter in &mut self.scanners {
+            let mut is_complete = !voter.is_empty();
+            for scanner in voter {
+                scanner.examined = self.examined.clone();
+                // The step also shows that the server answers when no key is known.
+                match scanner.step().and_then(|()| find(scanner, self.pattern.as_deref())) {
+                    Ok(found) => keys.extend(found),
+                    Err(error) => (failure, is_complete) = (Some(error), false),
+                }
             }
+            scanned += usize::from(is_complete);
+        }
+        // Every majority includes a server of each held lock.
+        if scanned > self.scanners.len() / 2 {
+            failure = None;
         }
         // If a shard failed and no key was found, an empty list would wrongly suggest no locks.
         if let Some(error) = failure.take_if(|_| keys.is_empty()) {

@@ -4,10 +4,11 @@ use super::confirm::confirm;
 use super::output::Stdout;
 use super::table::key_text;
 use crate::args::ReleaseArgs;
-use crate::exit::{BUSY, Failure, OTHER};
+use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE};
 use crate::hold::release::{release_local, release_of};
 use crate::report::holders::held_by;
 use crate::server::connect;
+use redismutex_core::external::ForcedRelease;
 use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -29,13 +30,19 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
     }
     let name = key_text(key);
     let mut out = Stdout::new();
-    let mut is_first = true;
+    let mut refused = None;
     // The loop repeats if the lock gets a new holder while the user is confirming.
     loop {
         let inspection = mutex.inspect(key)?;
         // Several shares have one value under the key, so releasing that value releases them all.
         let Some((owner, holder)) = held_by(&inspection).zip(inspection.holder) else { break };
-        if !is_first {
+        if refused.as_ref() == Some(&holder.value) {
+            return Err(Failure::new(
+                UNAVAILABLE,
+                format!("{name}: {}", ForcedRelease::STILL_HELD),
+            ));
+        }
+        if refused.is_some() {
             writeln!(out, "{name} has changed hands meanwhile")?;
             out.flush()?;
         }
@@ -54,9 +61,9 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
             let message = format!("the value of {name} is not an owner token: delete it with DEL");
             return Err(Failure::new(OTHER, message));
         }
-        is_first = false;
+        refused = Some(holder.value);
     }
-    let found = if is_first { "nobody holds" } else { "by now nobody holds" };
+    let found = if refused.is_none() { "nobody holds" } else { "by now nobody holds" };
     writeln!(out, "{found} {name}")?;
     Ok(NOT_RELEASED)
 }

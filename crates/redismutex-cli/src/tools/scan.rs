@@ -54,14 +54,16 @@ struct PacedScan {
     known: [BTreeSet<Vec<u8>>; 2],
 }
 
-pub(super) fn servers(mutex: &RedisMutex) -> Result<Vec<KeyScanner>, Error> {
+/// The scanners of each voter. Only a quorum has several voters, and an unreachable one has none.
+pub(super) fn servers(mutex: &RedisMutex) -> Result<Vec<Vec<KeyScanner>>, Error> {
     let scanner = |server| KeyScanner {
         server,
         examined: Arc::default(),
         paced: VecDeque::new(),
         sampler: KeySampler::default(),
     };
-    Ok(mutex.servers()?.into_iter().map(scanner).collect())
+    let voters = mutex.servers_by_voter()?.into_iter();
+    Ok(voters.map(|servers| servers.into_iter().map(scanner).collect()).collect())
 }
 
 impl KeyScanner {

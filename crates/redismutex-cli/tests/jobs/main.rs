@@ -36,6 +36,7 @@ mod mistakes;
 mod once;
 mod password_rotation;
 mod queue;
+mod quorum;
 mod schedules;
 mod secrets;
 mod shares;

@@ -22,7 +22,6 @@ fn every_command_works(urls: &str) {
     let up = dir.path().join("up");
     let job = format!("echo > {}; exec sleep 600", up.display());
     let mut holder = start(command(&["run", "--expiry", SHORT_LEASE, &key, "-c", &job]));
-    // A quorum also answers "busy" if two acquires split its votes and neither gets the lock.
     assert!(eventually(|| up.exists()), "the holder does not begin");
     let is_busy = || {
         output(command(&["run", "--nonblock", "-E", "75", &key, "--", "true"])).status.code()

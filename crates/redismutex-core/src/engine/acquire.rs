@@ -3,6 +3,7 @@
 mod fault_reporter;
 pub(super) mod flight;
 pub(super) mod pause;
+mod refused_try;
 mod round;
 
 use super::quorum::waiting::QuorumWaiter;
@@ -12,6 +13,7 @@ use crate::machine::{Failure, Jitter};
 use crate::protocol::{Fault, LockKeys};
 use crate::{Instant, Settings};
 use fault_reporter::FaultReporter;
+use refused_try::RefusedTry;
 use round::acquire_in_one_round;
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,7 +144,7 @@ pub(super) async fn acquire_from<E: Env>(
     let outcome = match servers.is_quorum() {
         false => acquire_in_one_round(&mut call, settings, token).await,
         // Boxed to keep the future small for a single server.
-        true => Box::pin(acquire_on_quorum(&mut call, settings, token)).await,
+        true => Box::pin(acquire_on_quorum(&mut call, settings, token, failure_event)).await,
     };
     drop(call);
     outcome.map_err(|failure| acquire_error(env, &keys, settings, started, failure, failure_event))
@@ -178,6 +180,7 @@ async fn acquire_on_quorum<E: Env>(
     call: &mut AcquireCall<'_, E>,
     settings: &Settings,
     token: Arc<str>,
+    failure_event: FailureEvent,
 ) -> Result<HeldLock<E>, Failure> {
     let AcquireCall { servers, keys, started, .. } = *call;
     let timeout_at = started + settings.block_time;
@@ -198,13 +201,22 @@ async fn acquire_on_quorum<E: Env>(
     if takes_again {
         local_queues.notify(&keys.lock, ReleaseNotice::MayBeFree);
     }
+    // An adoption has no rival, and another acquisition follows one whose failure is not reported.
+    let is_try = !waits && call.previous_token.is_none() && failure_event == FailureEvent::Reported;
+    let mut refused = None;
     for round in 1u32.. {
         if let Some(waiter) = waiter.as_mut().filter(|_| has_to_wait) {
             channel.wait_for_release(keys, waiter, timeout_at).await;
         }
         let token = if round == 1 { token.clone() } else { format!("{token}.{round}").into() };
         let no_wait = Settings { block_time: Duration::ZERO, ..settings.clone() };
-        match acquire_in_one_round(call, &no_wait, token).await {
+        match acquire_in_one_round(call, &no_wait, token.clone()).await {
+            Err(Failure::Busy) if is_try => {
+                let first = || RefusedTry::new(&token, servers.env().now());
+                if !refused.get_or_insert_with(first).repeats(servers, keys, &token).await {
+                    break;
+                }
+            }
             Err(Failure::Busy) if servers.env().now() < timeout_at => call.faults.record(None),
             Err(Failure::Unavailable(fault)) if servers.env().now() < timeout_at => {
                 call.faults.record(Some(&fault));
@@ -219,7 +231,7 @@ async fn acquire_on_quorum<E: Env>(
             }
             Err(failure) => return Err(failure),
         }
-        has_to_wait = true;
+        has_to_wait = waits;
     }
     Err(Failure::Busy)
 }

@@ -1,14 +1,20 @@
 //! Taking a lock away from its holder.
 
 use super::{Error, Reply, Step, keys_of};
-use crate::protocol::{Command, Inspection, LockKeys, OwnerReply, Request};
+use crate::protocol::{Command, Fault, Inspection, LockKeys, OwnerReply, Request};
 use std::sync::Arc;
+
+/// How often in a row one owner token is released in vain. A minority of a quorum can make a lock
+/// count as held, while the majority answers every release with "not ours".
+const MOST_REFUSALS: usize = 8;
 
 /// Releases a lock regardless of its holder. The result is `false` if the lock was free.
 #[derive(Debug)]
 pub struct ForcedRelease {
     keys: Arc<LockKeys>,
     state: ReleaseStage,
+    /// The owner tokens of the last refused releases, which are all equal.
+    refused: Vec<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -21,12 +27,16 @@ enum ReleaseStage {
 }
 
 impl ForcedRelease {
+    /// The error message for a lock that outlasts its release.
+    pub const STILL_HELD: &str =
+        "a server still has the lock after its release: check that every server accepts writes";
+
     /// Starts the release of `key`.
     ///
     /// # Errors
     /// [`Error::Invalid`] for an invalid key.
     pub fn new(key: &[u8]) -> Result<Self, Error> {
-        Ok(Self { keys: keys_of(key)?, state: ReleaseStage::Inspecting })
+        Ok(Self { keys: keys_of(key)?, state: ReleaseStage::Inspecting, refused: Vec::new() })
     }
 
     /// Returns the next action.
@@ -41,6 +51,7 @@ impl ForcedRelease {
                 entry: None,
                 first_entry: None,
                 cuts_record: true,
+                fence: None,
             },
             ReleaseStage::Finished(outcome) => return outcome.clone().map(Step::Done),
         };
@@ -51,12 +62,17 @@ impl ForcedRelease {
     pub fn answered(&mut self, reply: Reply) {
         let next = reply.and_then(|value| match &self.state {
             ReleaseStage::Inspecting => Inspection::parse(&value).map(|seen| held_by(seen.token)),
-            ReleaseStage::Releasing(_) => {
-                OwnerReply::parse(&value).map(|released| match released {
-                    OwnerReply::Done => ReleaseStage::Finished(Ok(true)),
+            ReleaseStage::Releasing(token) => {
+                self.refused.retain(|it| it == token);
+                self.refused.push(token.clone());
+                match OwnerReply::parse(&value)? {
+                    OwnerReply::Done => Ok(ReleaseStage::Finished(Ok(true))),
+                    OwnerReply::NotOurs if self.refused.len() == MOST_REFUSALS => {
+                        Err(Fault::unknown(Self::STILL_HELD))
+                    }
                     // The holder has changed or left since the inspection, so inspect again.
-                    OwnerReply::NotOurs => ReleaseStage::Inspecting,
-                })
+                    OwnerReply::NotOurs => Ok(ReleaseStage::Inspecting),
+                }
             }
             ReleaseStage::Finished(outcome) => Ok(ReleaseStage::Finished(outcome.clone())),
         });

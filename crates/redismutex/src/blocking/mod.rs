@@ -35,6 +35,7 @@ use crate::runtime::block_on;
 use crate::runtime::client::Client;
 use crate::runtime::os::ReaderChoice;
 use crate::{Cause, Error, Holder, Inspection, Once, Schedule};
+use redismutex_core::quorum::Question;
 use std::fmt;
 use std::time::Duration;
 
@@ -171,6 +172,12 @@ impl RedisMutex {
         self.wait(self.0.inspect(&self.0.prefixed(key.as_ref())))
     }
 
+    /// [`inspect`](Self::inspect) with another question to a quorum, for the Python package.
+    #[doc(hidden)]
+    pub fn inspect_for(&self, key: &[u8], question: Question) -> Result<Inspection, Error> {
+        self.wait(self.0.inspect_for(&self.0.prefixed(key), question))
+    }
+
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.
     /// The results are in the order of `keys`. Pass up to a few hundred keys at a time.
     ///
@@ -198,6 +205,12 @@ impl RedisMutex {
     /// [`Error::Unavailable`] if they cannot be reached within seconds, however long `block_time`
     /// is.
     pub fn servers(&self) -> Result<Vec<Server>, Error> {
+        Ok(Server::all_of(self)?.into_iter().find(|it| !it.is_empty()).unwrap_or_default())
+    }
+
+    /// The servers of each voter of a quorum, or none if it is unreachable, for the command line.
+    #[doc(hidden)]
+    pub fn servers_by_voter(&self) -> Result<Vec<Vec<Server>>, Error> {
         Server::all_of(self)
     }
 

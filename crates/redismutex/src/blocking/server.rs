@@ -25,14 +25,15 @@ pub struct Server {
 }
 
 impl Server {
-    pub(super) fn all_of(mutex: &RedisMutex) -> Result<Vec<Self>, Error> {
+    pub(super) fn all_of(mutex: &RedisMutex) -> Result<Vec<Vec<Self>>, Error> {
         let client = &mutex.0.client;
         client.ready()?;
         // Each step of connecting has its own limit for silence.
         in_time(mutex, client.env().limits().slow_call(), async {
             client.servers.connect().await?;
             let server = |node| Self { mutex: mutex.clone(), node };
-            Ok(client.servers.owners().into_iter().map(server).collect())
+            let voters = client.servers.owners().into_iter();
+            Ok(voters.map(|nodes| nodes.into_iter().map(server).collect()).collect())
         })
     }
 

@@ -3,9 +3,8 @@
 use crate::mutex::inner::{MutexInner, keys_of};
 use crate::runtime::join::{connections, join_all};
 use crate::{Error, Inspection};
-use redismutex_core::protocol::{
-    Command, Gate, Inspection as InspectReply, LockKeys, Request, Script,
-};
+use redismutex_core::protocol::{Gate, LockKeys, Script};
+use redismutex_core::quorum::Question;
 use std::sync::Arc;
 
 const LISTED_WAITERS: usize = 1;
@@ -24,11 +23,7 @@ pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
         drop(connection.command(&["SCRIPT", "LOAD", Script::Inspect(Gate::Off).source()]));
     }
     let inspect = |keys: Result<Arc<LockKeys>, Error>| async move {
-        let (keys, command) = (keys?, Command::Inspect { most: LISTED_WAITERS });
-        let request = Request { keys: keys.clone(), command };
-        let reply = mutex.client.reply(request).await?;
-        let seen = reply.and_then(|value| InspectReply::parse(&value));
-        seen.map(Inspection::from).map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
+        Ok(mutex.client.inspect(&keys?, LISTED_WAITERS, Question::Holder).await?.into())
     };
     let inspections = keys.iter().map(|key| inspect(keys_of(key.as_ref()))).collect();
     Ok(join_all(&mutex.client, inspections).await)

@@ -10,9 +10,8 @@ use redismutex_core::engine::{
     self, AcquireError, Env as _, HeldLock, acquire, acquire_if_free, adopt, lock, within,
 };
 use redismutex_core::external::{ForcedRelease, RetriedWrite, Step};
-use redismutex_core::protocol::{
-    Command, Fault, GrantRecord, Inspection as InspectReply, Key, LockKeys, Share,
-};
+use redismutex_core::protocol::{Fault, GrantRecord, Key, LockKeys, Share};
+use redismutex_core::quorum::Question;
 use redismutex_core::{LONGEST, Settings, check_in_quorum};
 use std::borrow::Cow;
 use std::pin::pin;
@@ -256,15 +255,19 @@ impl MutexInner {
         key: &[u8],
         waiters: usize,
     ) -> Result<Inspection, Error> {
-        let keys = keys_of(key)?;
-        let reply = self.client.ask(&keys, Command::Inspect { most: waiters }).await?;
-        let inspection = InspectReply::parse(&reply);
-        inspection.map(Inspection::from).map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
+        Ok(self.client.inspect(&keys_of(key)?, waiters, Question::Holder).await?.into())
+    }
+
+    pub(crate) async fn inspect_for(
+        &self,
+        key: &[u8],
+        question: Question,
+    ) -> Result<Inspection, Error> {
+        Ok(self.client.inspect(&keys_of(key)?, LISTED_WAITERS, question).await?.into())
     }
 
     async fn last_grant(&self, keys: &Arc<LockKeys>) -> Option<GrantRecord> {
-        let reply = self.client.ask(keys, Command::Inspect { most: 0 }).await.ok()?;
-        InspectReply::parse(&reply).ok()?.grant
+        self.client.inspect(keys, 0, Question::Holder).await.ok()?.grant
     }
 
     pub(crate) async fn write(&self, write: RetriedWrite) -> Result<(), Error> {
@@ -277,7 +280,7 @@ impl MutexInner {
             match release.step()? {
                 Step::Ask(mut request) => {
                     Arc::make_mut(&mut request.keys).fence_retention = self.fence_retention()?;
-                    release.answered(self.client.reply(request).await?);
+                    release.answered(self.client.reply(request, Question::Holder).await?);
                 }
                 Step::Wait(pause) => {
                     self.client.env().sleep_until(self.client.env().now() + pause).await;

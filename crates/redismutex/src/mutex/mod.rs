@@ -16,6 +16,7 @@ use crate::inspect::all::inspect_all;
 use crate::mutex::inner::MutexInner;
 use crate::once::once;
 use crate::{Cause, Error, Holder, Inspection, MultiGuard, Once, Schedule, Turn};
+use redismutex_core::quorum::Question;
 use std::fmt;
 use std::time::Duration;
 
@@ -248,6 +249,12 @@ impl RedisMutex {
     /// As for [`holder`](Self::holder).
     pub async fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, Error> {
         self.0.inspect(&self.0.prefixed(key.as_ref())).await
+    }
+
+    /// [`inspect`](Self::inspect) with another question to a quorum, for the Python package.
+    #[doc(hidden)]
+    pub async fn inspect_for(&self, key: &[u8], question: Question) -> Result<Inspection, Error> {
+        self.0.inspect_for(&self.0.prefixed(key), question).await
     }
 
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.

@@ -5,7 +5,8 @@ use crate::runtime::client::Client;
 use crate::sys::limits::with_remedy;
 use redismutex_core::engine::{Env as _, Lane};
 use redismutex_core::machine::CallTimer;
-use redismutex_core::protocol::{Command, Fault, LockKeys, Request, Value};
+use redismutex_core::protocol::{Command, Fault, Inspection, LockKeys, Request, Value};
+use redismutex_core::quorum::Question;
 use std::sync::Arc;
 
 impl Client {
@@ -27,19 +28,36 @@ impl Client {
     }
 
     pub(crate) async fn ask(&self, keys: &Arc<LockKeys>, command: Command) -> Result<Value, Error> {
-        let reply = self.reply(Request { keys: keys.clone(), command }).await?;
+        let reply = self.reply(Request { keys: keys.clone(), command }, Question::Holder).await?;
         reply.map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
     }
 
-    /// Sends the request, and repeats it in case the idle connection had died.
-    pub(crate) async fn reply(&self, request: Request) -> Result<Result<Value, Fault>, Error> {
+    /// Reads a lock, and its first `waiters`.
+    pub(crate) async fn inspect(
+        &self,
+        keys: &Arc<LockKeys>,
+        waiters: usize,
+        question: Question,
+    ) -> Result<Inspection, Error> {
+        let request = Request { keys: keys.clone(), command: Command::Inspect { most: waiters } };
+        let seen = self.reply(request, question).await?.and_then(|it| Inspection::parse(&it));
+        seen.map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
+    }
+
+    /// Sends the request, and repeats it in case the idle connection had died. `question` applies
+    /// if it is an inspect.
+    pub(crate) async fn reply(
+        &self,
+        request: Request,
+        question: Question,
+    ) -> Result<Result<Value, Fault>, Error> {
         self.ready()?;
         let env = self.env();
         let mut timer = CallTimer::new(env.limits(), env.now(), env.now());
         let ask = |deadline| self.servers.ask(Lane::Callers, request.clone(), deadline);
         let mut is_first = true;
         loop {
-            match ask(timer.deadline(env.now())).await.reply {
+            match ask(timer.deadline(env.now())).answering(question.clone()).await.reply {
                 Err(fault) if timer.repeats_after(env.now(), &fault) => {}
                 Err(fault) if is_first && is_refusal_for_now(&fault) => {}
                 reply => return Ok(reply),

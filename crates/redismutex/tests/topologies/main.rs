@@ -10,12 +10,17 @@ mod answered;
 mod cluster;
 mod contention;
 mod costs;
+mod fences;
+mod fills;
 mod identity;
 mod managed;
 mod quorum;
+mod quorum_reads;
+mod quorum_tries;
 mod resp_quirks;
 mod sentinel;
 mod slot_migration;
+mod stale_sentinel;
 #[path = "../support/stalls.rs"]
 mod stalls;
 mod votes;

@@ -12,6 +12,7 @@ from functools import cache
 from typing import Any, Callable
 
 from .._blocks import record_block
+from .._calls import InspectAsOwner
 from .._log import logger
 from .._settings import seconds
 from ..errors import LockLost, MutexConfigError, MutexError, MutexUnavailableError
@@ -69,8 +70,8 @@ def _confirm_on_server(guard: Any, mutex: Any, wait: Wait) -> None:
     # The local clock cannot see that a key was deleted. In an outage, it decides alone.
     with suppress(MutexUnavailableError):
         for each in single_guards(guard) if guard.is_valid() else ():
-            holder = wait(mutex.holder(each.key))
-            if holder is None or all(one.value != each.value for one in (holder, *holder.holders)):
+            holder = wait(mutex._call(InspectAsOwner(mutex._lookup_name(each.key), each.value, is_strict=True)))
+            if holder is None or all(one["value"] != each.value for one in (holder, *holder["holders"])):
                 # Only `extend` can tell a loss from a restart. It does not come first, because in
                 # an outage it retries until the lease has ended.
                 wait(each.extend(max(seconds("expiry", mutex.expiry), each.remaining())))

@@ -314,7 +314,8 @@ class BaseLock:
         # The grant tells the transport, because a proxy or a TLS fallback chooses it at each call.
         timed: Optional[TimedGrant] = grant if can_restore and hasattr(grant, "extend_timed") else None
         if expiry is not None:
-            yield self._set_lease(token, expiry) if timed is None else partial(timed.extend_timed, expiry)
+            by_token = self._write(NewLease(grant.value, expiry), grant.fence)
+            yield by_token if timed is None else partial(timed.extend_timed, expiry)
         now, lease = _log.now(), max(expiry or 0.0, grant.remaining())
         hold = Hold(token, grant.fence, now + options.min_hold, now + lease, lease)
         if timed is not None:
@@ -397,7 +398,7 @@ class BaseLock:
             kept_guards.pop(token, None)
             return renewed.release
         if own is not None:
-            return self._write(own.release_by_token())
+            return self._write(own.release_by_token(), own.fence)
         # This token may belong to the next holder too, so nothing is retried in the background.
         return self._set_lease(token, None) if _core.is_generated_token(token) else self._plain(token).release
 
@@ -487,7 +488,8 @@ class BaseLock:
             return False
         token = self._token("inspect")
         if _core.is_generated_token(token):
-            return is_held_under((yield self._inspect), [token.decode()])
+            call = _calls.InspectAsOwner(self._key(), token.decode())
+            return is_held_under((yield partial(self._mutex._call, call)), [call.token])
         return bool((yield self._plain(token).owned))
 
     def _remaining(
@@ -518,10 +520,11 @@ class BaseLock:
         return self._mutex._call(_calls.Inspect(self._key()))
 
     def _set_lease(self, token: bytes, expiry: Optional[float]) -> Action:
-        return self._write(NewLease(token.decode(), expiry))
+        own = self._own_hold(token)
+        return self._write(NewLease(token.decode(), expiry), None if own is None else own.fence)
 
-    def _write(self, change: Union[NewLease, OwnRelease]) -> Action:
-        return partial(self._mutex._call, _calls.Write(self._key(), change, _RETRY_SECONDS))
+    def _write(self, change: Union[NewLease, OwnRelease], fence: Optional[int]) -> Action:
+        return partial(self._mutex._call, _calls.Write(self._key(), change, _RETRY_SECONDS, fence))
 
     def _key(self) -> Name:
         return self._mutex._prefixed_name(self.name)

@@ -52,6 +52,8 @@ pub(crate) fn keys(args: &KeysArgs) -> Result<u8, Failure> {
     let silent = |_| Failure::new(UNAVAILABLE, "the server does not answer in time");
     let mut keys = answer.recv_timeout(TIMEOUT).map_err(silent)??;
     keys.sort_unstable();
+    // The servers of a quorum have the same keys.
+    keys.dedup();
     let mut out = Stdout::new();
     for key in keys.iter().filter(|key| !String::from_utf8_lossy(key).contains(is_terminal_control))
     {
@@ -64,7 +66,7 @@ pub(crate) fn keys(args: &KeysArgs) -> Result<u8, Failure> {
 
 fn granted(server: &ServerArgs) -> Result<Vec<Vec<u8>>, Failure> {
     let mut keys = Vec::new();
-    for mut server in servers(&connect_quietly(server)?)? {
+    for mut server in servers(&connect_quietly(server)?)?.into_iter().flatten() {
         keys.extend(server.in_use()?);
     }
     Ok(keys)

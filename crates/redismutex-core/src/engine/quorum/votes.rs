@@ -13,18 +13,13 @@ use crate::{Instant, ReplyDeadline};
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
-
-/// If a majority has answered and its votes are split, the other servers get twice the time that
-/// the majority took, and at least this long.
-const MIN_SPLIT_VOTE_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// One request in flight to every server of a quorum.
 pub struct QuorumRequest<E: Env> {
     pub(crate) pending: Vec<Exchange<E>>,
     /// The servers that have voted, so that no server votes twice. `None` for a release.
     voted: Option<Vec<NodeConnection<E>>>,
-    ballot: Ballot,
+    pub(crate) ballot: Ballot,
     /// Failed requests that a server may still execute.
     in_doubt: Vec<Exchange<E>>,
     /// Whether any request that has left `pending` was written.
@@ -117,8 +112,7 @@ impl<E: Env> QuorumRequest<E> {
             }
         }
         if decided.is_none() && self.ballot.is_split() {
-            let now = self.env.now();
-            let until = now + (self.begun.until(now) * 2).max(MIN_SPLIT_VOTE_TIMEOUT);
+            let until = self.ballot.closes_at(self.env.now(), self.env.limits());
             let split_timeout =
                 self.split_timeout.get_or_insert_with(|| self.env.sleep_until(until));
             decided = Pin::new(split_timeout).poll(cx).is_ready().then(|| self.ballot.close());

@@ -7,6 +7,7 @@ use crate::engine::transport::exchange::Exchange;
 use crate::engine::{Env, JobSchedule, Lease};
 use crate::machine::{Doubt, Extension, PendingRelease, Response};
 use crate::protocol::Fault;
+use crate::quorum::Question;
 use crate::{ConnectionId, Instant};
 use std::future::Future;
 use std::pin::Pin;
@@ -68,6 +69,15 @@ impl<E: Env> Dispatch<E> {
             Self::Votes(votes, _) => {
                 votes.pending.iter_mut().for_each(|vote| vote.allow_restore(holder.clone()));
             }
+        }
+        self
+    }
+
+    /// Sets what a quorum's reply to an inspect means. The default is [`Question::Holder`].
+    #[must_use]
+    pub fn answering(mut self, question: Question) -> Self {
+        if let Self::Votes(votes, _) = &mut self {
+            votes.ballot.set_question(question);
         }
         self
     }

@@ -11,7 +11,7 @@ use crate::engine::transport::route::Route;
 use crate::engine::{Env, Exchange, HeldLock, Inbox, Lane, LocalFlights, WaitFaults};
 use crate::machine::{PendingRelease, Subscription};
 use crate::protocol::{Fault, LockKeys, Request};
-use crate::{ConnectionId, LONGEST, ReplyDeadline};
+use crate::{ConnectionId, Fence, LONGEST, ReplyDeadline};
 use dispatch::{DetachedQueue, Dispatch};
 use std::collections::VecDeque;
 use std::panic::UnwindSafe;
@@ -76,6 +76,12 @@ impl<E: Env> Servers<E> {
         self.voters.len() > 1
     }
 
+    /// The fence that a holder's release or extension carries. A single server has issued the fence
+    /// itself, so it is spared the work.
+    pub(crate) fn carried_fence(&self, fence: Option<Fence>) -> Option<Fence> {
+        fence.filter(|_| self.is_quorum())
+    }
+
     /// Every server that is known.
     pub fn nodes(&self) -> Vec<Arc<Node<E>>> {
         self.voters.iter().flat_map(Route::nodes).collect()
@@ -94,12 +100,16 @@ impl<E: Env> Servers<E> {
         }
     }
 
-    /// The servers to scan for a list of all locks. In a quorum, one connected server suffices.
-    pub fn owners(&self) -> Vec<Arc<Node<E>>> {
-        let is_open = |voter: &&Route<E>| {
+    /// The servers to scan for a list of all locks. There is one list for each voter. While a
+    /// majority is connected, the lists of the others are empty, so that they delay no scan.
+    pub fn owners(&self) -> Vec<Vec<Arc<Node<E>>>> {
+        let is_open = |voter: &Route<E>| {
             voter.nodes().iter().any(|node| node.current(Lane::Callers).is_some())
         };
-        self.voters.iter().find(is_open).unwrap_or(&self.voters[0]).owners()
+        let open: Vec<_> = self.voters.iter().map(is_open).collect();
+        let needs_all = open.iter().filter(|it| **it).count() <= open.len() / 2;
+        let voters = self.voters.iter().zip(open);
+        voters.map(|(it, open)| if open || needs_all { it.owners() } else { Vec::new() }).collect()
     }
 
     /// The server of a lock; in a quorum, the first one.

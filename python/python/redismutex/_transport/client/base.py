@@ -64,7 +64,7 @@ class BaseClientTransport:
         if isinstance(call, _calls.InspectWithPause):
             return self._drive(commands.holder_and_pause(self._dialect, call.key))
         # Annotated, so that mypy reports a call that has no branch above.
-        inspect: _calls.Inspect = call
+        inspect: _calls.Inspect | _calls.InspectAsOwner = call
         return self._drive(commands.holder(self._dialect, inspect.key))
 
     def acquire_all(self, keys: list[Name], token: Optional[str]) -> Any:

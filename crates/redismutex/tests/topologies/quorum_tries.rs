@@ -1,0 +1,66 @@
+//! A try that a quorum refuses reads the lock, and is repeated if nobody has won.
+
+/// A refused try has only 500 ms.
+mod timed {
+    use crate::quorum::start;
+    use crate::{builder, ms};
+    use redismutex::blocking::RedisMutex;
+    use redismutex_core::protocol::{Gate, Script};
+    use redismutex_testkit::proxy::{Action, Matcher, Rule};
+    use redismutex_testkit::{PATIENCE, Proxy, Server, eventually};
+    use std::thread;
+
+    /// A quorum in which another Redlock client has the first `votes` for "key".
+    fn with_rival(votes: usize) -> (Vec<Server>, Vec<Proxy>, RedisMutex) {
+        let servers = start(3);
+        let proxies: Vec<_> = servers.iter().map(|it| Proxy::start(it.address())).collect();
+        let mutex = builder(&proxies.iter().map(Proxy::url).collect::<Vec<_>>()).connect().unwrap();
+        mutex.acquire("before").unwrap().release().unwrap();
+        for (at, server) in servers.iter().enumerate() {
+            server.admin().cmd(&["SCRIPT", "LOAD", Script::Inspect(Gate::Off).source()]);
+            if at < votes {
+                server.admin().cmd(&["SET", "key", "rival"]);
+            }
+        }
+        (servers, proxies, mutex)
+    }
+
+    /// Only an inspect names the record of the last run.
+    fn read() -> Matcher {
+        Matcher::test(|words| words.iter().any(|it| it == b"redismutex:{key}:last"))
+    }
+
+    #[test]
+    fn two_votes_of_another_client_give_busy_after_one_read() {
+        let (servers, proxies, mutex) = with_rival(2);
+        // The free server must not be the second to answer, or a slow third would split the read.
+        proxies[2].rule(Rule::when(read()).then(Action::DelayReply(ms(500))));
+        assert!(mutex.try_acquire("key").unwrap().is_none());
+        eventually(|| proxies[0].requests_matching(&read()) == 1);
+        eventually(|| !servers[2].admin().exists("key"));
+    }
+
+    #[test]
+    fn try_is_repeated_if_the_refusals_arrive_before_its_grant() {
+        let (servers, proxies, mutex) = with_rival(2);
+        let admins = [servers[0].admin(), servers[1].admin()];
+        proxies[2].rule(Rule::when(Matcher::any()).then(Action::HoldReply));
+        let held =
+            [0, 1].map(|at| proxies[at].rule(Rule::when(read()).nth(1).then(Action::HoldRequest)));
+        let tried = thread::spawn(move || mutex.try_acquire("key").unwrap().is_some());
+        for at in [0, 1] {
+            assert!(held[at].wait_fired(PATIENCE));
+            admins[at].del("key");
+            proxies[at].let_go();
+        }
+        assert!(tried.join().unwrap());
+    }
+
+    #[test]
+    fn votes_that_stay_split_give_busy_after_a_few_reads() {
+        let (servers, proxies, mutex) = with_rival(1);
+        servers[2].kill9();
+        assert!(mutex.try_acquire("key").unwrap().is_none());
+        assert!((2..=8).contains(&proxies[0].requests_matching(&read())));
+    }
+}
