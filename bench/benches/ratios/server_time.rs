@@ -149,6 +149,7 @@ impl ServerCpuBench {
                     entry: None,
                     first_entry: None,
                     cuts_record: false,
+                    fence: None,
                 },
             );
         })
@@ -167,6 +168,7 @@ impl ServerCpuBench {
                 entry: None,
                 first_entry: None,
                 cuts_record: false,
+                fence: None,
             };
             for (script, command) in [
                 (Script::Acquire(Gate::Server), self.acquire(number, false)),
@@ -210,6 +212,7 @@ impl ServerCpuBench {
                         entry: None,
                         first_entry: None,
                         cuts_record: false,
+                        fence: None,
                     },
                 );
             }

@@ -232,6 +232,7 @@ impl Subject {
                 entry: None,
                 first_entry: None,
                 cuts_record: false,
+                fence: None,
             },
         );
     }

@@ -53,7 +53,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             caller_age: None,
         },
         Command::Renew { token: token(), expiry },
-        Command::Extend { token: token(), expiry: expiry / 2, seen_end: None },
+        Command::Extend { token: token(), expiry: expiry / 2, seen_end: None, fence: None },
         Command::OnceBegin {
             token: token(),
             label: label(),
@@ -71,7 +71,13 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
         },
         Command::OnceEnd { token: token(), exit_code: None },
         Command::Inspect { most: 10 },
-        Command::Release { token: token(), entry: None, first_entry: None, cuts_record: false },
+        Command::Release {
+            token: token(),
+            entry: None,
+            first_entry: None,
+            cuts_record: false,
+            fence: None,
+        },
     ];
     for fallback in [None, Some(Script::LockOnly)] {
         compare(commands.iter().map(|command| (command.clone(), fallback)).collect());
@@ -101,7 +107,13 @@ fn requests_of_shares_get_the_same_replies_as_in_lua_5_1() {
     };
     let (renew, release) = (
         Command::Renew { token: token("a"), expiry },
-        Command::Release { token: token("a"), entry: None, first_entry: None, cuts_record: false },
+        Command::Release {
+            token: token("a"),
+            entry: None,
+            first_entry: None,
+            cuts_record: false,
+            fence: None,
+        },
     );
     compare(vec![
         (acquire("a", None), Some(Script::ShareOnly)),
@@ -109,7 +121,10 @@ fn requests_of_shares_get_the_same_replies_as_in_lua_5_1() {
         (acquire("c", Some(token("b"))), None),
         (renew, Some(Script::ShareOnly)),
         (release.clone(), Some(Script::ShareOnly)),
-        (Command::Extend { token: token("a"), expiry: expiry / 2, seen_end: None }, None),
+        (
+            Command::Extend { token: token("a"), expiry: expiry / 2, seen_end: None, fence: None },
+            None,
+        ),
         (Command::Inspect { most: 10 }, None),
         (release, None),
     ]);

@@ -102,6 +102,14 @@ fn primary_that_is_confirmed_too_easily_grants_twice() {
 }
 
 #[test]
+fn fence_that_is_not_carried_falls_on_a_quorum() {
+    for name in ["release carries no fence", "shortening carries no fence"] {
+        let wrong = wrong_steps(mutant(name));
+        assert!(wrong.iter().any(|(_, promise)| promise == "P8"), "`{name}`: {wrong:?}");
+    }
+}
+
+#[test]
 fn every_mutant_of_shares_takes_a_wrong_step() {
     for mutant in mutants().filter(|it| it.needs_shares) {
         assert!(!wrong_share_steps(mutant).is_empty(), "`{}` shows in no step", mutant.name);

@@ -8,7 +8,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use redismutex::clock;
 use redismutex_core::engine::lock;
-use redismutex_core::external;
+use redismutex_core::{Fence, external};
 use std::sync::Mutex;
 
 /// The `change` of Python's `Write` record, told apart by its length.
@@ -24,7 +24,8 @@ enum Change {
 
 /// The state machine for Python's `Write` record, for either transport.
 pub(crate) fn retried_write(call: &Bound<'_, PyAny>) -> PyResult<external::RetriedWrite> {
-    let (KeyBytes(key), change, Seconds(timeout)) = call.extract()?;
+    let (KeyBytes(key), change, Seconds(timeout), fence): (_, _, _, Option<u64>) =
+        call.extract()?;
     let now = clock::now();
     let timeout_at = now + timeout;
     let write = match change {
@@ -40,7 +41,7 @@ pub(crate) fn retried_write(call: &Bound<'_, PyAny>) -> PyResult<external::Retri
         }
         None => external::RetriedWrite::invalidate(&key, timeout_at),
     };
-    write.map_err(|error| step_error(call.py(), error))
+    Ok(write.map_err(|error| step_error(call.py(), error))?.with_fence(fence.map(Fence)))
 }
 
 /// The state machine that sends a `Write` through the user's client.

@@ -59,7 +59,7 @@ pub(super) async fn send_extension<E: Env>(
     now: Instant,
 ) -> ExtensionResult {
     let env = servers.env();
-    let request = lease.request(&extension);
+    let request = lease.request(&extension).with_fence(servers.carried_fence(lease.fence));
     // Wait for half of the time until the deadline, which leaves time to reconnect.
     let timeout = lease.valid_for(now) / 2;
     let timeout = timeout.clamp(SHORTEST_EXTENSION_TIMEOUT, DEFAULT_REPLY_TIMEOUT);

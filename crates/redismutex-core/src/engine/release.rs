@@ -2,7 +2,7 @@
 
 use super::failover::restorable_lease::RestorableLease;
 use super::holding::claim::after_first_poll;
-use super::{Env, EventKind, HeldLock};
+use super::{Env, EventKind, HeldLock, HoldMode};
 use crate::machine::{Release, ReleaseOutcome, ReleaseStep};
 use crate::protocol::Fault;
 
@@ -18,6 +18,7 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> ReleaseOutcome {
     let lost = |reason| EventKind::Lost { reason, fence: lease.fence };
     let (now, deadline) = (env.now(), lease.deadline());
     let is_valid = lease.is_valid(now);
+    lease.grant_votes.iter().for_each(|votes| votes.set_mode(HoldMode::Guard));
     // Stop renewals now. `Renewal` is dropped later, while the request is in flight.
     if let Some(reason) = lease.end_at(now) {
         report(lost(reason));
@@ -68,6 +69,7 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> ReleaseOutcome {
 /// Stops renewing without a release: the lease expires.
 pub fn leak<E: Env>(held: HeldLock<E>) {
     let HeldLock { renewal, claim, .. } = held;
+    renewal.lease.grant_votes.iter().for_each(|votes| votes.leak());
     drop(renewal);
     claim.leak();
 }

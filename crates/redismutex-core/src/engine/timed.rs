@@ -32,7 +32,8 @@ pub async fn extend_timed<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> R
     let (servers, lease) = (held.claim.servers().clone(), held.lease().clone());
     let env = servers.env();
     let expiry = expiry.max(env.now().until(lease.kept_until()));
-    let command = Command::Extend { token: lease.token.clone(), expiry, seen_end: Some(0) };
+    let fence = servers.carried_fence(lease.fence);
+    let command = Command::Extend { token: lease.token.clone(), expiry, seen_end: Some(0), fence };
     // `reply_deadline` limits the retries.
     let mut write =
         RetriedWrite::new(Request { keys: lease.keys.clone(), command }, Instant::NEVER);

@@ -33,7 +33,9 @@ pub async fn write<E: Env>(
 ) -> Result<(), Error> {
     let env = servers.env();
     write.set_fence_retention(fence_retention);
-    let mut unconfirmed = UnconfirmedRelease { servers, retry: write.retry.take() };
+    let fence = servers.carried_fence(write.fence);
+    let retry = write.retry.take().map(|retry| PendingRelease { fence, ..retry });
+    let mut unconfirmed = UnconfirmedRelease { servers, retry };
     loop {
         let step = write.step(env.now());
         if matches!(step, Ok(Step::Done(())) | Err(Error::Lost { .. })) {
@@ -43,7 +45,8 @@ pub async fn write<E: Env>(
             Step::Ask(request) => {
                 let deadline = write.reply_deadline(env.now(), env.limits());
                 let released = request.released_token().cloned();
-                let response = servers.ask(Lane::Callers, request, deadline).await;
+                let response =
+                    servers.ask(Lane::Callers, request.with_fence(fence), deadline).await;
                 released.inspect(|token| servers.released_by_token(token));
                 write.answered(env.now(), response.reply);
             }

@@ -284,6 +284,7 @@ mod tests {
             entry: None,
             first_entry: None,
             cuts_record: false,
+            fence: None,
         };
         let keys = Arc::new(LockKeys::of(b"key").unwrap());
         ClientRequest::new(Request { keys, command }, known.clone())

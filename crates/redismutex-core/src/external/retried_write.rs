@@ -4,7 +4,7 @@ use super::{Cleanup, Error, Reply, Step, keys_of};
 use crate::machine::{CallTimer, PendingRelease};
 use crate::protocol::flight::{MAX_RESULT_BYTES, check_ttl};
 use crate::protocol::{Command, Effect, Fault, OwnerReply, Request, Value};
-use crate::{Instant, ReplyDeadline, TimeLimits};
+use crate::{Fence, Instant, ReplyDeadline, TimeLimits};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +29,7 @@ pub struct RetriedWrite {
     may_have_run: bool,
     /// What goes on in the background if this release fails.
     pub(crate) retry: Option<PendingRelease>,
+    pub(crate) fence: Option<Fence>,
     outcome: Option<Result<(), Error>>,
 }
 
@@ -84,12 +85,15 @@ impl RetriedWrite {
         timeout_at: Instant,
     ) -> Result<Self, Error> {
         let command = match expiry {
-            Some(expiry) => Command::Extend { token: token.into(), expiry, seen_end: Some(0) },
+            Some(expiry) => {
+                Command::Extend { token: token.into(), expiry, seen_end: Some(0), fence: None }
+            }
             None => Command::Release {
                 token: token.into(),
                 entry: None,
                 first_entry: None,
                 cuts_record: true,
+                fence: None,
             },
         };
         Ok(Self::new(Request { keys: keys_of(key)?, command }, timeout_at))
@@ -111,6 +115,12 @@ impl RetriedWrite {
         let pending = PendingRelease::new(write.request.keys.clone(), token.into(), lease_end);
         let kept_until = now + min_hold.unwrap_or_default();
         Ok(Self { retry: Some(PendingRelease { kept_until, longest_lease, ..pending }), ..write })
+    }
+
+    /// Sets the holder's fence, which a change of its lease carries to the servers of a quorum.
+    #[must_use]
+    pub fn with_fence(self, fence: Option<Fence>) -> Self {
+        Self { fence, ..self }
     }
 
     /// Sets how long the grant record outlives the lease.
@@ -139,6 +149,7 @@ impl RetriedWrite {
             conditional_cuts: 0,
             may_have_run: false,
             retry: None,
+            fence: None,
             outcome,
         }
     }

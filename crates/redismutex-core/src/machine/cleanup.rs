@@ -74,6 +74,8 @@ pub struct PendingRelease {
     pub keys: Arc<LockKeys>,
     /// The owner token of the acquisition.
     pub token: Arc<str>,
+    /// The fence that the release carries to the servers of a quorum.
+    pub fence: Option<Fence>,
     /// The queue entry, if the server may have one.
     pub entry: Option<Arc<[u8]>>,
     /// The entry that the server may have instead of `entry`.
@@ -108,6 +110,7 @@ impl PendingRelease {
         Self {
             keys,
             token,
+            fence: None,
             entry,
             first_entry: None,
             until,
@@ -129,13 +132,14 @@ impl PendingRelease {
             // The server counts whole milliseconds, so round up.
             true => {
                 let expiry = now.until(self.kept_until) + MILLISECOND;
-                Command::Extend { token, expiry, seen_end: None }
+                Command::Extend { token, expiry, seen_end: None, fence: self.fence }
             }
             false => Command::Release {
                 token,
                 entry: self.entry.clone(),
                 first_entry: self.first_entry.clone(),
                 cuts_record: self.keys.is_long_lease(self.longest_lease),
+                fence: self.fence,
             },
         };
         Request { keys: self.keys.clone(), command }

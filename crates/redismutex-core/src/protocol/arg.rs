@@ -23,6 +23,12 @@ impl<'a> Args<'a> {
         self.count += 1;
     }
 
+    /// Adds empty arguments up to `index`, and then `arg`.
+    pub(super) fn push_at(&mut self, index: usize, arg: Arg<'a>) {
+        self.count = self.count.max(index);
+        self.push(arg);
+    }
+
     pub(super) fn into_values(self) -> impl ExactSizeIterator<Item = Arg<'a>> {
         self.values.into_iter().take(self.count)
     }

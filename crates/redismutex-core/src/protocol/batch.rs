@@ -33,7 +33,7 @@ struct BatchSettings<'a> {
 #[derive(PartialEq, Eq)]
 enum Terms<'a> {
     Acquire { expiry: Duration, label: &'a str, queues: bool },
-    Release { cuts_record: bool },
+    Release { cuts_record: bool, has_fence: bool },
     Renew { expiry: Duration },
 }
 
@@ -51,8 +51,8 @@ fn member(script: Script, request: &Request) -> Option<(BatchSettings<'_>, &str)
             ticket: 0,
             ..
         } => (token, Terms::Acquire { expiry: *expiry, label, queues: entry.is_some() }),
-        Command::Release { token, entry: None, cuts_record, .. } => {
-            (token, Terms::Release { cuts_record: *cuts_record })
+        Command::Release { token, entry: None, cuts_record, fence, .. } => {
+            (token, Terms::Release { cuts_record: *cuts_record, has_fence: fence.is_some() })
         }
         Command::Renew { token, expiry } => (token, Terms::Renew { expiry: *expiry }),
         _ => return None,
@@ -153,8 +153,10 @@ impl Batch {
                     _ => None,
                 }));
             }
-            Terms::Release { cuts_record } => {
-                args.extend(cuts_record.then(|| millis(fence_retention)));
+            Terms::Release { cuts_record, has_fence } => {
+                let kept = cuts_record.then(|| millis(fence_retention));
+                args.extend(kept.or(has_fence.then(Vec::new)));
+                args.extend(self.0.iter().filter_map(|(_, it)| Some(it.fence()?.to_bytes())));
             }
             Terms::Renew { expiry } => args.extend([expiry, expiry + fence_retention].map(millis)),
         }

@@ -11,8 +11,12 @@ use super::kinds::{flight, mutex, once, share};
 use super::lua::Gate;
 use super::script::Script;
 use super::value::Value;
+use crate::Fence;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The index of the fence among the arguments of `release.lua` and `extend.lua`.
+const FENCE_INDEX: usize = 4;
 
 /// One request about one lock.
 #[derive(Clone, Debug)]
@@ -63,6 +67,8 @@ pub enum Command {
         /// If set, the lease is shortened only if it ends at this server time in milliseconds.
         /// Otherwise the reply is its end.
         seen_end: Option<u64>,
+        /// The fence of a quorum's holder, to which the server raises its last fence.
+        fence: Option<Fence>,
     },
     /// Release the lock, or leave the queue.
     Release {
@@ -74,6 +80,8 @@ pub enum Command {
         first_entry: Option<Arc<[u8]>>,
         /// Whether to cut the life of the grant record to the fence retention.
         cuts_record: bool,
+        /// The fence of a quorum's holder, to which the server raises its last fence.
+        fence: Option<Fence>,
     },
     /// Read the holder and the waiters.
     Inspect {
@@ -124,6 +132,22 @@ impl Request {
         };
         *seen = end.unsigned_abs();
         true
+    }
+
+    /// Sets the fence that a release or an extension carries. Other requests carry none.
+    #[must_use]
+    pub fn with_fence(mut self, carried: Option<Fence>) -> Self {
+        if let Command::Release { fence, .. } | Command::Extend { fence, .. } = &mut self.command {
+            *fence = carried;
+        }
+        self
+    }
+
+    pub(super) fn fence(&self) -> Option<Arg<'static>> {
+        let (Command::Release { fence, .. } | Command::Extend { fence, .. }) = self.command else {
+            return None;
+        };
+        fence.map(|fence| Arg::Number(fence.0))
     }
 
     /// A request that changes nothing, to find out whether the server of `keys` answers.
@@ -357,16 +381,19 @@ impl Request {
                     args.push(Arg::text("1"));
                 }
                 self.seen_end().into_iter().for_each(|end| args.push(end));
+                self.fence().into_iter().for_each(|fence| args.push_at(FENCE_INDEX, fence));
                 args
             }
-            Command::Release { token, entry, first_entry, cuts_record } => {
+            Command::Release { token, entry, first_entry, cuts_record, fence } => {
                 let waiter = Arg::Bytes(entry.as_deref().unwrap_or(b"-"));
                 let all = [Arg::text(token), waiter, Arg::Millis(self.keys.fence_retention)];
                 // A first entry has a long lease, so its record is cut in any case.
                 let has_kept = *cuts_record || first_entry.is_some();
-                let count = if has_kept { 3 } else { 1 + usize::from(entry.is_some()) };
+                let has_waiter = entry.is_some() || fence.is_some();
+                let count = if has_kept { 3 } else { 1 + usize::from(has_waiter) };
                 let mut args = Args::new(&all[..count]);
                 first_entry.iter().for_each(|first| args.push(Arg::Bytes(first)));
+                self.fence().into_iter().for_each(|fence| args.push_at(FENCE_INDEX, fence));
                 args
             }
             Command::Inspect { most } => Args::new(&[Arg::Number(*most as u64)]),

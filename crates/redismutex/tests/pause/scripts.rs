@@ -73,6 +73,7 @@ pub(crate) fn release(server: &Server, token: &str) -> Option<i64> {
         entry: None,
         first_entry: None,
         cuts_record: false,
+        fence: None,
     };
     server.admin().cmd(&words(Script::Release(Gate::Server), command)).int()
 }

@@ -1,7 +1,7 @@
 //! Mistakes in the scripts.
 
 use crate::mutant::{Mutant, script};
-use crate::plan::FaultMix::{Calm, Deadly, Failovers, Rough, SetBack, Vanishing};
+use crate::plan::FaultMix::{Calm, Deadly, Failovers, Quorum, Rough, SetBack, Vanishing};
 
 pub(super) const MUTANTS: &[Mutant] = &[
     script("release compares no token", Rough, "is_ours = holder == ARGV[1]", "is_ours = holder"),
@@ -87,6 +87,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "if waiting == 0 then",
         "if waiting == 0 then return 1 elseif false then",
     ),
+    script("release carries no fence", Quorum, "raise_fence(grant, ARGV[5])", ""),
+    script("shortening carries no fence", Quorum, "raise_fence(grant, carried)", ""),
     script("fence is kept forever", Calm, "record, 'PX', kept, 'GET')", "record, 'GET')"),
     script(
         "acquire takes a lock that is held",

@@ -338,7 +338,8 @@ impl Server {
             _ if matches!(self.refuses, Some((Refusal::All(_), _))) => None,
             Call::Script { script, request, .. } => {
                 let loaded = self.old_scripts.of(&mut self.machine, release, *script);
-                Some(self.run_script(loaded, *script, request))
+                // No client up to 2.3 sends its fence.
+                Some(self.run_script(loaded, *script, &request.clone().with_fence(None)))
             }
             Call::Command(argv) => self.old_scripts.eval(&mut self.machine, release, argv),
             Call::CompareAndDelete { .. } => None,

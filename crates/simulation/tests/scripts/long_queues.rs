@@ -69,7 +69,7 @@ impl Queue {
 
     fn extends(&mut self, name: &str, seconds: u64) -> (usize, Vec<String>) {
         let (token, expiry) = (self.token(name).into(), Duration::from_secs(seconds));
-        self.run(Command::Extend { token, expiry, seen_end: None })
+        self.run(Command::Extend { token, expiry, seen_end: None, fence: None })
     }
 
     fn releases(&mut self, name: &str, channel: Option<&str>) -> (usize, Vec<String>) {
@@ -79,6 +79,7 @@ impl Queue {
             entry,
             first_entry: None,
             cuts_record: false,
+            fence: None,
         })
     }
 }

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod decision;
+mod fences;
 mod lint;
 mod long_queues;
 mod overdue;
@@ -88,6 +89,7 @@ impl Bench {
             entry: None,
             first_entry: None,
             cuts_record: false,
+            fence: None,
         });
         assert_eq!(released, Value::Int(1), "{token} had it");
     }
@@ -186,6 +188,7 @@ fn watcher_that_gives_up_tells_the_next_process() {
             entry: Some(entry.into()),
             first_entry: None,
             cuts_record: false,
+            fence: None,
         });
         bench.told()
     };
@@ -216,12 +219,13 @@ fn demoted_server_tells_nobody_that_the_lock_is_theirs() {
     for command in [
         acquire(expiry),
         Command::Renew { token: token.clone(), expiry },
-        Command::Extend { token: token.clone(), expiry, seen_end: None },
+        Command::Extend { token: token.clone(), expiry, seen_end: None, fence: None },
         Command::Release {
             token: token.clone(),
             entry: None,
             first_entry: None,
             cuts_record: false,
+            fence: None,
         },
     ] {
         for script in [None, Some(Script::LockOnly)] {
@@ -259,18 +263,20 @@ fn demoted_server_tells_nobody_that_a_share_is_theirs() {
             acquire(None),
             acquire(Some(token.clone())),
             Command::Renew { token: token.clone(), expiry },
-            Command::Extend { token: token.clone(), expiry, seen_end: None },
+            Command::Extend { token: token.clone(), expiry, seen_end: None, fence: None },
             Command::Release {
                 token: token.clone(),
                 entry: None,
                 first_entry: None,
                 cuts_record: false,
+                fence: None,
             },
             Command::Release {
                 token: Share::READER.token("unknown"),
                 entry: None,
                 first_entry: None,
                 cuts_record: false,
+                fence: None,
             },
         ] {
             let reply = bench.reply(command.clone(), None);

@@ -118,6 +118,12 @@ fn replacement_of_a_first_entry_keeps_its_position_even_without_a_ticket() {
 fn waiter_that_gives_up_leaves_no_first_entry() {
     let mut bench = Bench::new();
     let [first_entry, entry] = queue_with_first_entry(&mut bench);
-    bench.run(Command::Release { token: "first".into(), entry, first_entry, cuts_record: false });
+    bench.run(Command::Release {
+        token: "first".into(),
+        entry,
+        first_entry,
+        cuts_record: false,
+        fence: None,
+    });
     assert_eq!(next_holder(&mut bench, START + SECOND, "holder"), "second");
 }

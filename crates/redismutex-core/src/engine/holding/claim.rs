@@ -1,9 +1,10 @@
 //! The cleanup guard of an acquisition, created before the first request is sent.
 
 use crate::engine::failover::restorable_lease::RestorableLease;
+use crate::engine::lease::grant_votes::GrantVotes;
 use crate::engine::{Dispatch, Env, Lane, Lease, Servers};
 use crate::machine::{AFTER_LEASE, Announcement, Doubt, DroppedGuard, PendingRelease, Response};
-use crate::protocol::{LockKeys, Request};
+use crate::protocol::{Effect, LockKeys, Request};
 use crate::{Instant, ReplyDeadline};
 use std::future::{Future, poll_fn};
 use std::sync::{Arc, Weak};
@@ -27,6 +28,8 @@ pub struct Claim<E: Env> {
     /// The request in flight. Boxed to keep guards small.
     ask: Option<Box<Dispatch<E>>>,
     pub(crate) restore: Option<RestorableLease>,
+    /// The servers of a quorum that have granted the lock, until the lease takes them over.
+    pub(super) votes: Option<Arc<GrantVotes>>,
     /// The guard's lease; `None` once the release or loss of the lock has been reported.
     guard: Option<Arc<Lease>>,
 }
@@ -43,6 +46,7 @@ impl<E: Env> Claim<E> {
             has_queue: false,
             ask: None,
             restore: None,
+            votes: None,
             guard: None,
         }
     }
@@ -93,6 +97,7 @@ impl<E: Env> Claim<E> {
     /// Records that a guard holds the lock, so that the release is logged and published to waiters.
     pub(crate) fn attach_guard(&mut self, lease: Arc<Lease>) {
         self.pending.announcement = Announcement::Pending;
+        self.pending.fence = self.servers.carried_fence(lease.fence);
         self.guard = Some(lease);
     }
 
@@ -130,7 +135,14 @@ impl<E: Env> Claim<E> {
         until: ReplyDeadline,
     ) -> impl Future<Output = Response> {
         // Outside the future, which would otherwise store both arguments.
-        let ask = self.servers.ask(Lane::Callers, request, until).made_for(self.restore.clone());
+        let takes = request.effect() == Effect::Takes;
+        let mut ask =
+            self.servers.ask(Lane::Callers, request, until).made_for(self.restore.clone());
+        if takes && let Dispatch::Votes(quorum, _) = &mut ask {
+            let voters = self.servers.voters().len();
+            let votes = self.votes.get_or_insert_with(|| Arc::new(GrantVotes::new(voters)));
+            quorum.pending.iter_mut().for_each(|vote| vote.record_grant_in(votes.clone()));
+        }
         self.response(Box::new(ask))
     }
 

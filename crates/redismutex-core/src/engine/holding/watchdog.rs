@@ -1,9 +1,10 @@
-//! The watchdog of one mutex: renews its leases and retries releases that failed.
+//! The watchdog of one mutex: renews its leases, fills missing votes and retries failed releases.
 //!
 //! It is one future with many requests in flight, so that a slow reply delays no other renewal.
 
 use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::lease::background::Job;
+use crate::engine::quorum::fill::Fill;
 use crate::engine::servers::dispatch::DetachedRequest;
 use crate::engine::{Dispatch, Env, Lane, Lease, Servers};
 use crate::machine::{Extension, ExtensionResult, PendingRelease, Response, RoundTrip};
@@ -18,11 +19,14 @@ use std::time::Duration;
 /// Renewals are duplicated (`Purpose::Spare`) only while at most this many requests are pending.
 const MAX_RENEWALS_WITH_SPARE: usize = 10;
 const MAX_IN_FLIGHT: usize = 2000;
+/// Fills have a limit of their own, so that those for a silent server delay no renewal.
+const MAX_FILLS: usize = 500;
 
 /// Renews leases and sends late releases. Ends when its mutex was dropped and no release is left.
 pub struct Watchdog<E: Env> {
     servers: Arc<Servers<E>>,
     in_flight: VecDeque<PendingRequest<E>>,
+    fills: Vec<Fill<E>>,
     round_trip: RoundTrip,
     sleep: Option<(Instant, E::Sleep)>,
 }
@@ -58,7 +62,7 @@ impl<E: Env> Watchdog<E> {
     /// Creates the watchdog for these servers.
     pub fn new(servers: Arc<Servers<E>>) -> Self {
         let (in_flight, round_trip) = (VecDeque::new(), RoundTrip::default());
-        Self { servers, in_flight, round_trip, sleep: None }
+        Self { servers, in_flight, fills: Vec::new(), round_trip, sleep: None }
     }
 
     /// Starts the due jobs, and takes over requests that no caller awaits. Returns whether any job
@@ -77,7 +81,8 @@ impl<E: Env> Watchdog<E> {
         let began = !due.is_empty();
         // Renewals first: a late release harms less than a late renewal.
         due.sort_by_key(|(_, job)| matches!(job, Job::Release(_)));
-        let has_few = due.len() + self.in_flight.len() <= MAX_RENEWALS_WITH_SPARE;
+        let requests = due.iter().filter(|(_, job)| !matches!(job, Job::Fill(..))).count();
+        let has_few = requests + self.in_flight.len() <= MAX_RENEWALS_WITH_SPARE;
         for (id, job) in due {
             self.start(id, job, now, has_few);
         }
@@ -115,7 +120,8 @@ impl<E: Env> Watchdog<E> {
                     return self.servers.inbox().background.cancel(id);
                 };
                 holder = Some(RestorableLease { lease: lease.clone(), releases: false });
-                let request = lease.request(&extension);
+                let fence = self.servers.carried_fence(lease.fence);
+                let request = lease.request(&extension).with_fence(fence);
                 let timeout =
                     self.round_trip.renewal_timeout(lease.renewal_validity(), lease.valid_for(now));
                 // The background connection may open too late, so also use the callers' one.
@@ -130,6 +136,7 @@ impl<E: Env> Watchdog<E> {
                 }
                 (request, Purpose::Renew(id, lease, extension), timeout)
             }
+            Job::Fill(lease, since) => return self.start_fills(id, lease, since, now),
             Job::Release(pending) => {
                 let (request, work) = (pending.request(now), Purpose::Release(id, *pending));
                 let timeout = self.timeout_of(&work);
@@ -138,6 +145,25 @@ impl<E: Env> Watchdog<E> {
         };
         let ask = self.servers.ask(Lane::Background, request, Instant::NEVER).made_for(holder);
         self.in_flight.push_back(PendingRequest::new(ask, work, now, timeout));
+    }
+
+    fn start_fills(&mut self, id: u64, lease: Arc<Lease>, since: Instant, now: Instant) {
+        let background = &self.servers.inbox().background;
+        if !lease.is_valid(now) || lease.grant_votes.as_ref().is_none_or(|it| it.is_complete()) {
+            return background.cancel(id);
+        }
+        if self.fills.len() < MAX_FILLS {
+            let voters = 0..self.servers.voters().len();
+            self.fills.extend(voters.filter_map(|it| Fill::begin(&self.servers, &lease, it)));
+        }
+        background.reschedule(id, Job::Fill(lease, since), now + since.until(now));
+    }
+
+    /// Returns whether any fill has ended.
+    fn poll_fills(&mut self, cx: &mut Context<'_>) -> bool {
+        let before = self.fills.len();
+        self.fills.retain_mut(|fill| fill.poll(cx).is_pending());
+        self.fills.len() < before
     }
 
     /// Handles the replies that have arrived and the requests that have timed out. Returns whether
@@ -251,7 +277,9 @@ impl<E: Env> Future for Watchdog<E> {
                 // Read before checking timeouts: no other thread may be reading these connections.
                 node.read_if_idle();
             }
-            if this.poll_in_flight(now, cx) || began {
+            let has_replies = this.poll_in_flight(now, cx);
+            // Fills come second, because a missing vote may be among those replies.
+            if this.poll_fills(cx) || has_replies || began {
                 continue;
             }
             if this.in_flight.is_empty() && servers.inbox().background.is_finished() {

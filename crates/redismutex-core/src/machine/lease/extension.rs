@@ -29,7 +29,7 @@ impl Extension {
     pub fn command(&self, token: &Arc<str>) -> Command {
         let (token, expiry) = (token.clone(), self.length);
         match self.replaces {
-            true => Command::Extend { token, expiry, seen_end: None },
+            true => Command::Extend { token, expiry, seen_end: None, fence: None },
             false => Command::Renew { token, expiry },
         }
     }

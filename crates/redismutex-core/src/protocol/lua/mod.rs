@@ -118,6 +118,7 @@ fn part(name: &str) -> &'static str {
         "overdue.lua" => include_str!("overdue.lua"),
         "place.lua" => include_str!("place.lua"),
         "publish.lua" => include_str!("publish.lua"),
+        "raise_fence.lua" => include_str!("raise_fence.lua"),
         "requeue.lua" => include_str!("requeue.lua"),
         "role.lua" => include_str!("role.lua"),
         "stale_cut.lua" => include_str!("stale_cut.lua"),

@@ -1,5 +1,8 @@
 //! Scenes, which are test cases in which three processes run the engine in a fixed order of events.
 
+mod fences;
+pub(crate) mod five_servers;
+pub(crate) mod fills;
 mod flights;
 pub(crate) mod late_clients;
 mod old_primary;
@@ -76,6 +79,11 @@ pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static st
     let others = old_primary::play_all(&behind_address).into_iter().chain(proofs::play_all(mutant));
     let others = others.chain(splits::play_all(mutant)).chain(flights::play_all(mutant));
     let others = others.chain(late_clients::play_all(mutant));
+    let others = others.chain(fences::play_all(mutant));
+    let others = others.chain(five_servers::play_all(mutant));
+    // The scenes of fills are many, so they have a test of their own and meet only their mutants.
+    let of_fills = mutant.filter(|it| it.name.starts_with("fill "));
+    let others = others.chain(of_fills.into_iter().flat_map(|it| fills::play_fills(Some(it))));
     wrong.into_iter().chain(others).filter_map(broken).collect()
 }
 

@@ -146,8 +146,13 @@ impl ScriptFixture {
     fn releases(&mut self, token: &str) -> bool {
         // Set `entry`, as a client does while its request to restore this lock may be in flight.
         let entry = Some(Arc::default());
-        let command =
-            Command::Release { token: token.into(), entry, first_entry: None, cuts_record: false };
+        let command = Command::Release {
+            token: token.into(),
+            entry,
+            first_entry: None,
+            cuts_record: false,
+            fence: None,
+        };
         self.run(Script::Release(Gate::Server), command) == Some(Value::Int(1))
     }
 

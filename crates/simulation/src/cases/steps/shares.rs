@@ -79,6 +79,7 @@ impl ScriptFixture {
             entry: None,
             first_entry: None,
             cuts_record: false,
+            fence: None,
         }) == Some(Value::Int(1))
     }
 

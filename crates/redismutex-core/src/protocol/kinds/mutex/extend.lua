@@ -5,6 +5,7 @@
 -- ARGV[2] expiry  ms from now; replaces the remaining time, even if that is longer
 -- ARGV[3] kept    ms for which the grant record is kept
 -- ARGV[4] seen_end  optional: the condition for shortening the lease (see stale_cut.lua)
+-- ARGV[5] fence   of a quorum's holder (see raise_fence.lua); `seen_end` may then be empty
 -- returns 1 it lasts for expiry, 0 not ours, or the end of a lease that was not shortened
 
 --#include keys.lua
@@ -18,8 +19,13 @@ local failure = touch_record(grant, ARGV[3], holder == ARGV[1]) or select(2, rea
 if failure then return failure end
 if holder ~= ARGV[1] then return 0 end
 local before = call('PTTL', lock)
-local lease_end = unseen_end(ARGV[4], before, ARGV[2])
+local lease_end = unseen_end(ARGV[4] ~= '' and ARGV[4], before, ARGV[2])
 if lease_end then return lease_end end
+local carried = ARGV[5]
+if carried then
+  --#include raise_fence.lua
+  raise_fence(grant, carried)
+end
 call('PEXPIRE', lock, ARGV[2])
 if before >= 0 and before <= tonumber(ARGV[2]) then return 1 end
 

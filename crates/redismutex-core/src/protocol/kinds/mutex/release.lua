@@ -8,13 +8,18 @@
 -- ARGV[3] kept    ms to which the life of the grant record is cut if the lock becomes free; absent:
 --                 it keeps its life
 -- ARGV[4] first   the entry that the queue may have instead of `waiter`
+-- ARGV[5] fence   of a quorum's holder (see raise_fence.lua); `kept` and `first` may then be empty
 -- returns 1 it was ours and is released, 0 it was not ours (only the queue entry was removed)
 
 --#include keys.lua
-local me, kept = ARGV[2] ~= '-' and ARGV[2], ARGV[3]
+local me, kept = ARGV[2] ~= '-' and ARGV[2], ARGV[3] ~= '' and ARGV[3]
 
 local holder = try('GET', lock)
 local is_ours = holder == ARGV[1]
+if is_ours and ARGV[5] then
+  --#include raise_fence.lua
+  raise_fence(grant, ARGV[5])
+end
 local waiting = is_ours and not me and try('ZCARD', queue)
 -- If nobody waits, nothing is handed off, so the failover check below is not needed.
 if waiting == 0 then
@@ -34,7 +39,7 @@ if me and me ~= '' then
   rank = call('ZRANK', queue, me)
   call('ZREM', queue, me)
   call('ZREM', seen, me)
-  if ARGV[4] then
+  if ARGV[4] and ARGV[4] ~= '' then
     rank = rank or call('ZRANK', queue, ARGV[4])
     call('ZREM', queue, ARGV[4])
   end

@@ -6,13 +6,14 @@
 -- ARGV[1] tokens  the n owner tokens, one after the other
 -- ARGV[2] length  of each token
 -- ARGV[3] kept    as in release.lua
+-- ARGV[4] fences  only on a quorum: n arguments, each as in release.lua
 -- returns {1, position, reply, position, reply, ...}  each listed position (from 1) has its own
 --         reply of release.lua, or nil if that failed; all other locks are released
 
 --#include calls.lua
 --#include holders.lua
 local keys, sub, unpack = KEYS, string.sub, table.unpack or unpack
-local tokens, length, kept = ARGV[1], tonumber(ARGV[2]), ARGV[3]
+local tokens, length, kept = ARGV[1], tonumber(ARGV[2]), ARGV[3] ~= '' and ARGV[3]
 local count = #tokens / length
 
 local function release(KEYS, ARGV)
@@ -26,6 +27,10 @@ for at = 1, count do
   if holders[at] == sub(tokens, (at - 1) * length + 1, at * length)
     and not (has_queues and call('EXISTS', keys[count + at]) == 1) then
     free[#free + 1] = keys[at]
+    if ARGV[4] then
+      --#include raise_fence.lua
+      raise_fence(sub(keys[count + at], 1, -#'queue' - 1) .. 'grant', ARGV[3 + at])
+    end
     if kept then try('PEXPIRE', sub(keys[count + at], 1, -#'queue' - 1) .. 'grant', kept) end
   else
     others[#others + 1] = at
@@ -39,7 +44,7 @@ for _, at in ipairs(others) do
   local stem = sub(keys[count + at], 1, -#'queue' - 1)
   local has_run, reply = pcall(release,
     { keys[at], stem .. 'queue', stem .. 'seen', stem .. 'grant', keys[2 * count + 1], stem .. 'shown' },
-    { sub(tokens, (at - 1) * length + 1, at * length), '-', kept })
+    { sub(tokens, (at - 1) * length + 1, at * length), '-', kept, '', ARGV[3 + at] })
   replies[#replies + 1] = at
   replies[#replies + 1] = has_run and type(reply) == 'number' and reply
 end
