@@ -1,6 +1,8 @@
 //! Failovers that forget the last grants. Many: `cargo xtask simulate --failovers N`.
 
-use redismutex_simulation::{Condition, FaultMix, Plan, Tally, do_without, play_late_client, run};
+use redismutex_simulation::{
+    Condition, FaultMix, FiveServers, Plan, Tally, do_without, mutant, play_late_client, run,
+};
 use redismutex_testkit::Release;
 use std::time::Duration;
 
@@ -95,10 +97,47 @@ fn first_client_outwaits_the_old_primary_whenever_it_comes() {
 }
 
 #[test]
+fn five_servers_get_a_false_proof_only_from_a_client_of_2_3() {
+    for seed in 0..32 {
+        let scene = FiveServers {
+            seed,
+            has_plain_rival: seed & 1 > 0,
+            has_old_client: seed & 2 > 0,
+            mutant: None,
+        };
+        let planned = scene.play_planned_failover();
+        assert_eq!((planned.verdict, planned.tally.proved), (None, 1), "{scene:?}");
+        let lossy = scene.play_two_failovers();
+        assert_eq!(lossy.tally.proved > 0, scene.has_old_rival(), "{scene:?}");
+        assert!(lossy.verdict.is_none() || scene.has_old_rival(), "{scene:?}: {:?}", lossy.verdict);
+    }
+}
+
+#[test]
+fn five_servers_grant_twice_after_a_proof_with_too_few_replicas() {
+    for (name, has_plain_rival) in
+        [("former primary alone gives the proof", false), ("plain client proves for all", true)]
+    {
+        let scene = FiveServers { has_plain_rival, mutant: mutant(name), ..FiveServers::default() };
+        let verdict = scene.play_two_failovers().verdict;
+        assert!(verdict.as_ref().is_some_and(|it| it.contains("P15")), "`{name}`: {verdict:?}");
+    }
+}
+
+#[test]
 fn every_condition_of_failovers_is_necessary() {
     for condition in Condition::ALL.into_iter().chain(Condition::OF_PROOF) {
         // Another promise may be the first to go.
         let grants_twice = |runs| do_without(condition, runs, MOST_RUNS).broke("P15");
         assert!([1, 3, MOST_RUNS].into_iter().any(grants_twice), "without {condition:?}");
     }
+}
+
+#[test]
+fn missing_vote_is_filled_and_never_left_behind() {
+    use redismutex_simulation::{mutant, play_fills};
+    let verdicts = |mutant| play_fills(mutant).into_iter().filter_map(|(_, it)| it.verdict);
+    assert_eq!(verdicts(None).collect::<Vec<_>>(), [""; 0]);
+    let mut broken = verdicts(mutant("fill yields to the fence of a failed try"));
+    assert!(broken.any(|verdict| verdict.contains("was not filled")));
 }

@@ -7,6 +7,7 @@
 mod confirmation;
 pub(crate) mod copy;
 mod engine;
+mod fills;
 mod flights;
 pub(crate) mod matrix;
 mod pause;
@@ -38,6 +39,7 @@ pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
         shares::MUTANTS,
         confirmation::MUTANTS,
         flights::MUTANTS,
+        fills::MUTANTS,
     ]
     .into_iter()
     .flatten()

@@ -1,5 +1,7 @@
 //! The inner state of every guard.
 
+use crate::engine::lease::background::Job;
+use crate::engine::quorum::fill::FIRST_FILL_DELAY;
 use crate::engine::waiting::mailboxes::MailboxGuard;
 use crate::engine::{Claim, Env, HoldMode, JobSchedule, Lease};
 use crate::{Fence, Instant};
@@ -18,10 +20,12 @@ impl<E: Env> HeldLock<E> {
     pub(crate) fn new(
         mut claim: Claim<E>,
         mailbox: Option<MailboxGuard>,
-        lease: Lease,
+        mut lease: Lease,
         now: Instant,
     ) -> Self {
         claim.granted();
+        // A grant without a fence was made without scripts, which a fill needs.
+        lease.grant_votes = claim.votes.take().filter(|_| lease.fence.is_some());
         let lease = Arc::new(lease);
         claim.attach_guard(lease.clone());
         let renewal = Renewal::new(claim.servers().env().clone(), &claim, lease, now);
@@ -61,6 +65,7 @@ impl<E: Env> HeldLock<E> {
     /// Changes what this lock does without being asked.
     pub fn set_mode(&mut self, mode: HoldMode) {
         self.claim.leaks = mode != HoldMode::Guard;
+        self.lease().grant_votes.iter().for_each(|votes| votes.set_mode(mode));
         if mode == HoldMode::Idle {
             self.renewal.cancel();
         } else if self.renewal.scheduled.is_none() {
@@ -72,6 +77,7 @@ impl<E: Env> HeldLock<E> {
     /// the reply, or has given up.
     pub fn release_detached(mut self) -> Weak<()> {
         self.claim.leaks = false;
+        self.lease().grant_votes.iter().for_each(|votes| votes.set_mode(HoldMode::Guard));
         self.claim.watch_release()
     }
 
@@ -90,22 +96,38 @@ pub(crate) struct Renewal<E: Env> {
     background: Arc<JobSchedule>,
     /// The id of the watchdog's job, and the timer of the deadline. An idle lock has neither.
     scheduled: Option<(u64, E::Watch)>,
+    /// The id of the watchdog's job that fills missing votes.
+    fill_job: Option<u64>,
 }
 
 impl<E: Env> Renewal<E> {
     fn new(env: E, claim: &Claim<E>, lease: Arc<Lease>, now: Instant) -> Self {
         let background = claim.servers().inbox().background.clone();
-        let mut renewal = Self { lease, env, background, scheduled: None };
+        let mut renewal = Self { lease, env, background, scheduled: None, fill_job: None };
         renewal.schedule(now);
         renewal
     }
 
     fn schedule(&mut self, now: Instant) {
-        let job_id = self.background.renew(self.lease.clone(), self.lease.renewal_due(now));
+        self.schedule_renewal(now);
+        if self.lease.grant_votes.as_ref().is_some_and(|votes| !votes.is_complete()) {
+            let job = Job::Fill(self.lease.clone(), now);
+            self.fill_job = Some(self.background.schedule(job, now + FIRST_FILL_DELAY));
+        }
+    }
+
+    fn schedule_renewal(&mut self, now: Instant) {
+        let job = Job::Renew(self.lease.clone());
+        let job_id = self.background.schedule(job, self.lease.renewal_due(now));
         self.scheduled = Some((job_id, self.env.watch(&self.lease)));
     }
 
     fn cancel(&mut self) {
+        self.cancel_renewal();
+        self.fill_job.take().into_iter().for_each(|job_id| self.background.cancel(job_id));
+    }
+
+    fn cancel_renewal(&mut self) {
         if let Some((job_id, _watch)) = self.scheduled.take() {
             self.background.cancel(job_id);
         }
@@ -114,8 +136,8 @@ impl<E: Env> Renewal<E> {
     /// Moves the renewal and the timer after the length of the lease has changed.
     pub(crate) fn reschedule(&mut self) {
         if self.scheduled.is_some() {
-            self.cancel();
-            self.schedule(self.env.now());
+            self.cancel_renewal();
+            self.schedule_renewal(self.env.now());
         }
     }
 }

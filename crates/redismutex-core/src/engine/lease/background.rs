@@ -1,4 +1,4 @@
-//! The watchdog's schedule of renewals and pending releases.
+//! The watchdog's schedule of renewals, fills and pending releases.
 
 use super::Lease;
 use crate::Instant;
@@ -13,6 +13,8 @@ use std::time::Duration;
 #[derive(Clone)]
 pub(crate) enum Job {
     Renew(Arc<Lease>),
+    /// Fills the missing votes of a lock that has been looked after since this time.
+    Fill(Arc<Lease>, Instant),
     /// Boxed to keep the more common `Renew` jobs small.
     Release(Box<PendingRelease>),
 }
@@ -25,7 +27,7 @@ pub struct JobSchedule(Mutex<ScheduleState>);
 struct ScheduleState {
     /// Ordered by due time, then by id.
     jobs: BTreeMap<(Instant, u64), Job>,
-    /// The due time of each renewal by its id, to find it in `jobs`.
+    /// The due time of each renewal or fill by its id, to find it in `jobs`.
     due: BTreeMap<u64, Instant>,
     last_id: u64,
     pending_releases: usize,
@@ -54,11 +56,12 @@ fn unlock_and_wake(mut state: MutexGuard<'_, ScheduleState>, due: Instant) {
 }
 
 impl JobSchedule {
-    pub(crate) fn renew(&self, lease: Arc<Lease>, due: Instant) -> u64 {
+    /// Schedules a renewal or a fill, and returns the id that cancels it.
+    pub(crate) fn schedule(&self, job: Job, due: Instant) -> u64 {
         let mut state = lock(&self.0);
         let id = state.new_id();
         state.due.insert(id, due);
-        state.jobs.insert((due, id), Job::Renew(lease));
+        state.jobs.insert((due, id), job);
         unlock_and_wake(state, due);
         id
     }
@@ -105,7 +108,7 @@ impl JobSchedule {
         let ScheduleState { jobs, due, .. } = &mut *state;
         let renewals = |(key, job): (&(Instant, u64), &Job)| match job {
             Job::Renew(lease) => filter(lease).then_some(*key),
-            Job::Release(_) => None,
+            Job::Fill(..) | Job::Release(_) => None,
         };
         for key in jobs.iter().filter_map(renewals).collect::<Vec<_>>() {
             if let Some(job) = jobs.remove(&key) {
@@ -155,13 +158,13 @@ impl JobSchedule {
         state.closing && state.pending_releases == 0
     }
 
-    /// Schedules a job again, unless it is a cancelled renewal. Only the watchdog calls this, so no
+    /// Schedules a job again, unless it has been cancelled. Only the watchdog calls this, so no
     /// wake-up is needed.
     pub(crate) fn reschedule(&self, id: u64, job: Job, when: Instant) {
         let mut state = lock(&self.0);
         let ScheduleState { jobs, due, .. } = &mut *state;
         let mut listed = None;
-        if let Job::Renew(_) = job {
+        if let Job::Renew(_) | Job::Fill(..) = job {
             let Some(due) = due.get_mut(&id) else { return };
             // A second request for the same lease may have rescheduled the job already.
             listed = jobs.remove(&(std::mem::replace(due, when), id));

@@ -1,6 +1,7 @@
 //! The shared state of a lease, and the schedule of renewals. Does no I/O.
 
 pub(super) mod background;
+pub(super) mod grant_votes;
 mod missing_votes;
 
 use super::{Event, EventKind};
@@ -8,6 +9,7 @@ use crate::engine::sync::{lock, wake};
 use crate::machine::{Extension, ExtensionResult, LeaseState, LossReason, Phase, Response};
 use crate::protocol::{Fault, LockKeys, Request};
 use crate::{ConnectionId, Fence, Instant};
+use grant_votes::GrantVotes;
 use missing_votes::MissingVotes;
 use std::any::Any;
 use std::future::Future;
@@ -27,6 +29,8 @@ pub struct Lease {
     /// The fencing token.
     pub fence: Option<Fence>,
     pub(crate) missing_votes: MissingVotes,
+    /// `None` unless a quorum granted the lock.
+    pub(crate) grant_votes: Option<Arc<GrantVotes>>,
     state: Mutex<ObservedLease>,
     attached: OnceLock<Arc<dyn Any + Send + Sync>>,
     observer: OnceLock<Observer>,
@@ -82,8 +86,8 @@ impl Lease {
     ) -> Self {
         let state =
             Mutex::new(ObservedLease { lease, listeners: Vec::new(), last_id: 0, was_gone: false });
-        let (missing_votes, attached, observer) = Default::default();
-        Self { keys, token, label, fence, missing_votes, state, attached, observer }
+        let (missing_votes, grant_votes, attached, observer) = Default::default();
+        Self { keys, token, label, fence, missing_votes, grant_votes, state, attached, observer }
     }
 
     /// Sends the events of this lease to `observer`, unless it already has one.
@@ -300,6 +304,12 @@ impl Lease {
             is_early.then(|| lease.deadline())
         });
         is_early.map_or(Ok(new_loss), Err)
+    }
+
+    /// Marks the lock as lost because a majority lacks it. Returns the event of a new loss.
+    pub(crate) fn take_away(&self, now: Instant) -> Option<EventKind> {
+        let (_, loss) = self.change(|lease| lease.expire(now) || lease.lose(LossReason::TakenAway));
+        loss.map(|reason| EventKind::Lost { reason, fence: self.fence })
     }
 
     /// Wakes `waker` at `ending`, for callers that cannot poll a [`Lost`].

@@ -1,5 +1,6 @@
 //! Locks on several independent servers that vote.
 
+pub(super) mod fill;
 pub(super) mod same_server;
 pub(super) mod votes;
 pub(super) mod waiting;

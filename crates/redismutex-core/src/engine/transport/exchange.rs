@@ -8,6 +8,7 @@ use crate::engine::failover::checks::FailoverChecks;
 use crate::engine::failover::phase::{CheckPhase, NextStep, Preflight};
 use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::failover::{history, moving};
+use crate::engine::lease::grant_votes::GrantVotes;
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::transport::node::{Connecting, NodeConnection};
 use crate::engine::transport::route::{Route, SeedDialer};
@@ -29,6 +30,7 @@ use std::time::Duration;
 pub struct Exchange<E: Env> {
     target: RoutedRequest<E>,
     failover: FailoverChecks,
+    grant_votes: Option<Arc<GrantVotes>>,
     phase: Phase<E>,
     timer: SilenceTimer<E>,
     written_on: Option<ConnectionId>,
@@ -85,6 +87,7 @@ impl<E: Env> Exchange<E> {
                 sent: now,
             },
             failover: FailoverChecks::default(),
+            grant_votes: None,
             timer: SilenceTimer::new(now, deadline),
             written_on: None,
             is_repeated: false,
@@ -98,6 +101,11 @@ impl<E: Env> Exchange<E> {
     pub(crate) fn of_voter(mut self, index: usize) -> Self {
         self.failover.voter = Some(index);
         self
+    }
+
+    /// Records this voter's grant in `votes`, even if it comes after the quorum has decided.
+    pub(crate) fn record_grant_in(&mut self, votes: Arc<GrantVotes>) {
+        self.grant_votes = Some(votes);
     }
 
     pub(crate) fn allow_restore(&mut self, holder: RestorableLease) {

@@ -57,6 +57,11 @@ impl<E: Env> Exchange<E> {
         }
         let id = connection.id();
         self.failover.on_verdict(target, id, verdict);
+        if verdict == Verdict::Granted
+            && let (Some(votes), Some(voter)) = (&self.grant_votes, self.failover.voter)
+        {
+            votes.record(voter);
+        }
         let reply = match self.may_be_shortened(id) && verdict != Verdict::NotOurs {
             true => Err(Fault::unknown("an earlier extension may still shorten the lease")),
             false => Ok(value),
