@@ -31,7 +31,7 @@ main() {
   trap 'give_up "stopped before the end, so a failover pause may follow"' INT TERM
   read_settings
   started_at=$(now)
-  own=$(server INFO)
+  own=$(server INFO 2>&1)
   role=$(field role "$own") ||
     fail "$own" "no reply to INFO: check PRESTOP_PORT, PRESTOP_PASSWORD and PRESTOP_CLI"
   if [ "$role" != master ]; then
@@ -60,7 +60,7 @@ read_settings() {
 }
 
 identify_primary() {
-  watched=$(sentinel MASTER)
+  watched=$(sentinel MASTER 2>&1)
   primary >/dev/null ||
     fail "$watched" "the Sentinel names no primary: check PRESTOP_SERVICE and PRESTOP_SENTINEL_*"
   run_id=$(field run_id "$own") && contains "$watched" "$run_id" ||
@@ -295,8 +295,9 @@ fall_back() {
 }
 # Ends with the message $2. Only a lasting refusal in the reply $1 allows another hook.
 fail() {
+  [ -z "$1" ] || say "$(echo "$1" | sed 1q)"
   case $1 in
-    NOAUTH* | WRONGPASS* | NOPERM* | "ERR "[Uu]nknown* | "ERR syntax"*) fall_back "$2" ;;
+    *NOAUTH* | *WRONGPASS* | NOPERM* | "ERR "[Uu]nknown* | "ERR syntax"*) fall_back "$2" ;;
     *) give_up "$2" ;;
   esac
 }
