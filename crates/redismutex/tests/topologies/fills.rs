@@ -27,23 +27,12 @@ impl Contest {
             let _other = mutex.acquire("other").unwrap();
             servers[2].admin().exists("other")
         });
-        (
-            Self {
-                mutex,
-                proxy,
-                servers,
-            },
-            held,
-        )
+        (Self { mutex, proxy, servers }, held)
     }
 
     /// The rival leaves, and its grant record has a greater fence than the holder's.
     fn free_last_vote(&self) {
-        connect(&self.servers[2].url())
-            .adopt("key", "rival")
-            .unwrap()
-            .release()
-            .unwrap();
+        connect(&self.servers[2].url()).adopt("key", "rival").unwrap().release().unwrap();
     }
 
     fn last_votes_for(&self, token: &str) -> bool {
@@ -64,9 +53,7 @@ fn overtake(interrupt: fn(&RedisMutex, Guard) -> Option<Guard>, check: fn(&Conte
         let restore = Matcher::test(|words| {
             words.len() > 3 && words[1].starts_with(b"-- restore.lua") && words[3] == b"key"
         });
-        let rule = contest
-            .proxy
-            .rule(Rule::when(restore.clone()).first(1).then(action));
+        let rule = contest.proxy.rule(Rule::when(restore.clone()).first(1).then(action));
         contest.free_last_vote();
         assert!(rule.wait_fired(PATIENCE));
         let kept = interrupt(&contest.mutex, held);
@@ -105,12 +92,7 @@ fn fill_does_not_revive_a_lock_that_was_released_by_force() {
     assert!(contest.mutex.release_by_force("key").unwrap());
     contest.free_last_vote();
     thread::sleep(ms(500));
-    assert!(
-        contest
-            .servers
-            .iter()
-            .all(|server| !server.admin().exists("key"))
-    );
+    assert!(contest.servers.iter().all(|server| !server.admin().exists("key")));
 }
 
 #[test]
@@ -153,10 +135,8 @@ mod timed {
 
     #[test]
     fn fill_asks_only_for_the_rest_of_the_lease() {
-        let limits: [fn(Builder) -> Builder; 2] = [
-            |it| it.expiry(LONG_LEASE),
-            |it| it.renew(true).max_hold(LONG_LEASE),
-        ];
+        let limits: [fn(Builder) -> Builder; 2] =
+            [|it| it.expiry(LONG_LEASE), |it| it.renew(true).max_hold(LONG_LEASE)];
         for limit in limits {
             let (contest, held) = Contest::won_with(limit);
             thread::sleep(ms(1200));

@@ -25,11 +25,7 @@ struct State {
 impl GrantVotes {
     pub(crate) fn new(voters: usize) -> Self {
         let votes = vec![VoteState::Missing; voters];
-        Self(Mutex::new(State {
-            votes,
-            mode: HoldMode::Guard,
-            is_leaked: false,
-        }))
+        Self(Mutex::new(State { votes, mode: HoldMode::Guard, is_leaked: false }))
     }
 
     pub(crate) fn record(&self, voter: usize) {
@@ -41,10 +37,7 @@ impl GrantVotes {
     }
 
     pub(crate) fn is_complete(&self) -> bool {
-        lock(&self.0)
-            .votes
-            .iter()
-            .all(|vote| *vote == VoteState::Given)
+        lock(&self.0).votes.iter().all(|vote| *vote == VoteState::Given)
     }
 
     /// Returns `false` if the vote is given, or is being filled already.

@@ -72,9 +72,7 @@ impl Seen {
             return Self::Unknown;
         };
         // `Inspection` omits the grant record of a free lock.
-        let record = value
-            .list()
-            .and_then(|parts| GrantRecord::parse(parts.get(3)?));
+        let record = value.list().and_then(|parts| GrantRecord::parse(parts.get(3)?));
         match inspection.token {
             Some(holder) if holder == token.as_bytes() => Self::Ours,
             _ if inspection.pause_left.is_some() => Self::Unknown,
@@ -93,10 +91,7 @@ impl<E: Env> Fill<E> {
         voter: usize,
     ) -> Option<Self> {
         Some(Self {
-            votes: lease
-                .grant_votes
-                .clone()
-                .filter(|votes| votes.begin_fill(voter))?,
+            votes: lease.grant_votes.clone().filter(|votes| votes.begin_fill(voter))?,
             servers: servers.clone(),
             lease: lease.clone(),
             voter,
@@ -154,10 +149,7 @@ impl<E: Env> Fill<E> {
             Stage::Confirming(target) => {
                 let target = target.clone();
                 let is_confirmed = ready!(self.poll_majority(cx));
-                is_confirmed
-                    .then(|| self.restore(&target))
-                    .flatten()
-                    .map(Stage::Restoring)
+                is_confirmed.then(|| self.restore(&target)).flatten().map(Stage::Restoring)
             }
         })
     }
@@ -181,32 +173,16 @@ impl<E: Env> Fill<E> {
     }
 
     fn restore(&self, (node, connection): &NodeConnection<E>) -> Option<Reply> {
-        let Lease {
-            keys,
-            token,
-            label,
-            fence,
-            ..
-        } = &*self.lease;
-        let grant = Grant {
-            keys,
-            token,
-            label,
-            fence: (*fence)?,
-        };
+        let Lease { keys, token, label, fence, .. } = &*self.lease;
+        let grant = Grant { keys, token, label, fence: (*fence)? };
         let era = era_of(node.eras()?.slot(keys));
         let left = length_for(self.lease.remaining(node.env().now()));
         // Without a replication id, the script refuses during a failover pause.
-        connection
-            .send(&[failover::restore(&era, grant, left, "", Vote::Owed, true)])
-            .pop()
+        connection.send(&[failover::restore(&era, grant, left, "", Vote::Owed, true)]).pop()
     }
 
     fn on_restored(&mut self, reply: &Result<Value, Fault>) -> Option<Stage<E>> {
-        if !reply
-            .as_ref()
-            .map_or_else(Fault::may_have_run, |value| *value != Value::Int(0))
-        {
+        if !reply.as_ref().map_or_else(Fault::may_have_run, |value| *value != Value::Int(0)) {
             return None;
         }
         self.votes.record(self.voter);
@@ -228,10 +204,7 @@ impl<E: Env> Fill<E> {
             let request = Request::probe(self.lease.keys.clone());
             let mut exchange = Exchange::new(route, Lane::Background, request, now, until.into());
             // A holder's request checks the era record first, so a restart shows as a pause.
-            exchange.allow_restore(RestorableLease {
-                lease: self.lease.clone(),
-                releases: false,
-            });
+            exchange.allow_restore(RestorableLease { lease: self.lease.clone(), releases: false });
             self.inspections.push(exchange);
         }
     }
@@ -240,17 +213,11 @@ impl<E: Env> Fill<E> {
     fn poll_majority(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         self.inspections.retain_mut(|exchange| {
             let polled = Pin::new(exchange).poll(cx);
-            polled
-                .map(|it| self.seen.push(Seen::of(&it.reply, &self.lease.token)))
-                .is_pending()
+            polled.map(|it| self.seen.push(Seen::of(&it.reply, &self.lease.token))).is_pending()
         });
         let is_ours = self.majority_shows(&[Seen::Ours]);
         let is_decided = is_ours || self.is_denied() || self.inspections.is_empty();
-        if is_decided {
-            Poll::Ready(is_ours)
-        } else {
-            Poll::Pending
-        }
+        if is_decided { Poll::Ready(is_ours) } else { Poll::Pending }
     }
 
     fn is_denied(&self) -> bool {
@@ -280,29 +247,16 @@ impl<E: Env> Fill<E> {
         let request =
             PendingRelease::new(lease.keys.clone(), lease.token.clone(), now).request(now);
         let route = &self.servers.voters()[self.voter];
-        self.detach(Exchange::new(
-            route,
-            Lane::Background,
-            request,
-            now,
-            Instant::NEVER.into(),
-        ));
+        self.detach(Exchange::new(route, Lane::Background, request, now, Instant::NEVER.into()));
     }
 
     /// Leaves unanswered inspections to the watchdog, because they may be opening a connection.
     fn detach_inspections(&mut self) {
-        std::mem::take(&mut self.inspections)
-            .into_iter()
-            .for_each(|it| self.detach(it));
+        std::mem::take(&mut self.inspections).into_iter().for_each(|it| self.detach(it));
     }
 
     fn detach(&self, exchange: Exchange<E>) {
-        let request = DetachedRequest {
-            ask: Dispatch::One(exchange),
-            release: None,
-        };
-        self.servers
-            .detached
-            .push(request, self.servers.env().now());
+        let request = DetachedRequest { ask: Dispatch::One(exchange), release: None };
+        self.servers.detached.push(request, self.servers.env().now());
     }
 }

@@ -25,24 +25,11 @@ enum Interruption {
 /// Plays the scenes of fills, and returns each with a description of its failure.
 pub fn play_fills(mutant: Option<&'static Mutant>) -> Vec<(&'static str, Outcome)> {
     // With this seed, the first and the third process run the old scripts.
-    let fleet = Fleet {
-        old_release: Some(Release::Vb67c6348),
-        ..Fleet::default()
-    };
-    let plan = Plan {
-        fleet,
-        has_fixed_latency: true,
-        ..quiet_plan(FaultMix::Quorum, mutant)
-    };
+    let fleet = Fleet { old_release: Some(Release::Vb67c6348), ..Fleet::default() };
+    let plan = Plan { fleet, has_fixed_latency: true, ..quiet_plan(FaultMix::Quorum, mutant) };
     let mut outcomes = vec![
-        (
-            "a contested lock keeps its bare majority",
-            play(plan.clone(), fills_after_a_rival),
-        ),
-        (
-            "a lock that needs no fill sends requests",
-            play(plan.clone(), stays_silent),
-        ),
+        ("a contested lock keeps its bare majority", play(plan.clone(), fills_after_a_rival)),
+        ("a lock that needs no fill sends requests", play(plan.clone(), stays_silent)),
     ];
     use Interruption::{Adoption, ForcedRelease, Release as OwnRelease, Shortening};
     for interruption in [OwnRelease, ForcedRelease, Adoption, Shortening] {
@@ -75,24 +62,15 @@ impl Worker {
     fn votes_of(&self, token: &str) -> usize {
         self.with(|world| {
             let lock = world.keys[0].lock.as_bytes();
-            world
-                .servers
-                .iter()
-                .for_each(|server| server.set_time(world.now));
-            let holders = world
-                .servers
-                .iter()
-                .map(|it| it.machine.command(&[b"GET", lock]));
-            holders
-                .filter(|it| *it == redismutex_testkit::Reply::Bulk(token.into()))
-                .count()
+            world.servers.iter().for_each(|server| server.set_time(world.now));
+            let holders = world.servers.iter().map(|it| it.machine.command(&[b"GET", lock]));
+            holders.filter(|it| *it == redismutex_testkit::Reply::Bulk(token.into())).count()
         })
     }
 
     fn expects(&self, holds: bool, failure: &str) {
         if !holds {
-            self.env
-                .judge(|judge, world| judge.report(world, "P14 (a majority decides)", failure));
+            self.env.judge(|judge, world| judge.report(world, "P14 (a majority decides)", failure));
         }
     }
 }
@@ -111,23 +89,12 @@ async fn fills_after_a_rival([rival, holder, third]: [Worker; 3]) {
     });
     holder.expects(holder.votes_of("holder") == 2, "the scene has no missing vote");
     pause(&holder.env, ms(300)).await;
-    holder.expects(
-        holder.votes_of("holder") == 3,
-        "the missing vote was not filled",
-    );
-    holder.expects(
-        held.lease().deadline() == deadline,
-        "a fill moved the deadline",
-    );
-    holder
-        .env
-        .begin_release(&Guard::Engine(held.lease().clone()));
+    holder.expects(holder.votes_of("holder") == 3, "the missing vote was not filled");
+    holder.expects(held.lease().deadline() == deadline, "a fill moved the deadline");
+    holder.env.begin_release(&Guard::Engine(held.lease().clone()));
     leak(held);
     pause(&holder.env, holder.env.now().until(deadline) + ms(80)).await;
-    holder.expects(
-        holder.votes_of("holder") == 0,
-        "the filled vote outlasts the lease",
-    );
+    holder.expects(holder.votes_of("holder") == 0, "the filled vote outlasts the lease");
     holder.finishes(None).await;
     third.finishes(None).await;
 }
@@ -145,10 +112,7 @@ async fn stays_silent([first, holder, third]: [Worker; 3]) {
     holder.expects(is_silent().await, "an idle timed lock sent a request");
     held.set_mode(HoldMode::InBlock);
     pause(&holder.env, ms(100)).await;
-    holder.expects(
-        holder.votes_of("holder") == 3,
-        "a timed lock was not filled in its block",
-    );
+    holder.expects(holder.votes_of("holder") == 3, "a timed lock was not filled in its block");
     holder.releases(Some(held)).await;
     pause(&holder.env, ms(500)).await;
     let held = holder.acquires("uncontested", ms(1_000)).await;
@@ -172,9 +136,7 @@ async fn is_overtaken(workers: [Worker; 3], interruption: Interruption, after: D
         }
     });
     pause(&holder.env, ms(2)).await;
-    holder
-        .env
-        .begin_release(&Guard::Engine(held.lease().clone()));
+    holder.env.begin_release(&Guard::Engine(held.lease().clone()));
     let kept = match interruption {
         Interruption::Release => {
             holder.releases(Some(held)).await;
@@ -186,19 +148,10 @@ async fn is_overtaken(workers: [Worker; 3], interruption: Interruption, after: D
         }
         Interruption::Adoption => {
             let keys = held.lease().keys.clone();
-            let settings = Settings {
-                expiry: LONGEST,
-                ..Settings::default()
-            };
+            let settings = Settings { expiry: LONGEST, ..Settings::default() };
             leak(held);
-            let adopted = adopt(
-                other.servers.clone(),
-                &settings,
-                keys,
-                "holder".into(),
-                "heir".into(),
-            )
-            .await;
+            let adopted =
+                adopt(other.servers.clone(), &settings, keys, "holder".into(), "heir".into()).await;
             other.expects(adopted.is_ok(), "the lock could not be adopted");
             adopted.ok()
         }
