@@ -14,7 +14,7 @@ const BETWEEN_ZONES: Duration = Duration::from_millis(2);
 
 fn quorum() -> ([Server; 3], String) {
     let servers = HOSTS.map(|_| Server::start());
-    let urls = servers.each_ref().map(|it| patient(&it.url())).join(" ");
+    let urls = servers.each_ref().map(|it| patient(it.url())).join(" ");
     (servers, urls)
 }
 

@@ -7,9 +7,8 @@
 use super::extend::ExtensionInFlight;
 use super::failover::restorable_lease::RestorableLease;
 use super::{Env, HeldLock, Lane};
-use crate::Instant;
 use crate::external::{Error, RetriedWrite, Step};
-use crate::protocol::{Command, Fault, Request, Value};
+use crate::protocol::Fault;
 use std::time::Duration;
 
 /// What a [`HeldLock`] does without being asked.
@@ -33,10 +32,7 @@ pub async fn extend_timed<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> R
     let env = servers.env();
     let expiry = expiry.max(env.now().until(lease.kept_until()));
     let fence = servers.carried_fence(lease.fence);
-    let command = Command::Extend { token: lease.token.clone(), expiry, seen_end: Some(0), fence };
-    // `reply_deadline` limits the retries.
-    let mut write =
-        RetriedWrite::new(Request { keys: lease.keys.clone(), command }, Instant::NEVER);
+    let mut write = RetriedWrite::extend(lease.keys.clone(), lease.token.clone(), expiry, fence);
     held.claim.arm(None, expiry);
     loop {
         let (now, before) = (env.now(), lease.deadline());
@@ -46,8 +42,8 @@ pub async fn extend_timed<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> R
                 if lease.deadline() < before {
                     held.renewal.reschedule();
                 }
-                let may_shorten = servers.replaces_leases(&lease.keys)
-                    || !matches!(request.command, Command::Extend { seen_end: Some(0), .. });
+                let cuts = write.conditional_cuts;
+                let may_shorten = cuts > 0 || servers.replaces_leases(&lease.keys);
                 let holder = RestorableLease { lease: lease.clone(), releases: false };
                 let ask =
                     servers.ask(Lane::Callers, request, write.reply_deadline(now, env.limits()));
@@ -56,7 +52,7 @@ pub async fn extend_timed<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> R
                     ExtensionInFlight { env, lease: &lease, extension, ask, may_shorten };
                 let mut response = (&mut in_flight.ask).await;
                 write.answered(env.now(), response.reply.clone());
-                if let Ok(Value::Int(2..)) = response.reply {
+                if write.conditional_cuts > cuts {
                     // The server has only named the end of a longer lease, which proves nothing.
                     response.reply = Err(Fault::not_sent("the lease is not shortened yet"));
                 }

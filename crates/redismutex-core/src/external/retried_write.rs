@@ -3,7 +3,7 @@
 use super::{Cleanup, Error, Reply, Step, keys_of};
 use crate::machine::{CallTimer, PendingRelease};
 use crate::protocol::flight::{MAX_RESULT_BYTES, check_ttl};
-use crate::protocol::{Command, Effect, Fault, OwnerReply, Request, Value};
+use crate::protocol::{Command, Effect, Fault, LockKeys, OwnerReply, Request, Value};
 use crate::{Fence, Instant, ReplyDeadline, TimeLimits};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,8 @@ pub struct RetriedWrite {
     timeout_at: Instant,
     /// `None` if the driver's own client keeps the time.
     timer: Option<CallTimer>,
-    conditional_cuts: u32,
+    /// How often the server has named the end of a longer lease. Until then nothing is shortened.
+    pub(crate) conditional_cuts: u32,
     /// Whether an attempt got no reply, and so may have been executed.
     may_have_run: bool,
     /// What goes on in the background if this release fails.
@@ -99,6 +100,17 @@ impl RetriedWrite {
         Ok(Self::new(Request { keys: keys_of(key)?, command }, timeout_at))
     }
 
+    /// [`Self::set_lease`] for the engine, where [`Self::reply_deadline`] limits the retries.
+    pub(crate) fn extend(
+        keys: Arc<LockKeys>,
+        token: Arc<str>,
+        expiry: Duration,
+        fence: Option<Fence>,
+    ) -> Self {
+        let command = Command::Extend { token, expiry, seen_end: Some(0), fence };
+        Self::new(Request { keys, command }, Instant::NEVER)
+    }
+
     /// Releases a lock whose `token` is known to be unique, so that a release which fails may be
     /// retried until `lease_end`. The key stays for `min_hold`, if that is given.
     ///
@@ -134,12 +146,13 @@ impl RetriedWrite {
         }
     }
 
-    /// The retries that the driver has to run after [`Self::release_own`] has failed or was cancelled.
+    /// The retries that the driver has to run after [`Self::release_own`] has failed or was
+    /// cancelled.
     pub fn cleanup(&mut self) -> Option<Cleanup> {
         self.retry.take().map(Cleanup::new)
     }
 
-    pub(crate) fn new(request: Request, timeout_at: Instant) -> Self {
+    fn new(request: Request, timeout_at: Instant) -> Self {
         let (send_at, timer, outcome) = (Instant(0), None, None);
         Self {
             request,

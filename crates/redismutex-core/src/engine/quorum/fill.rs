@@ -13,7 +13,7 @@ use crate::engine::{Connection as _, Dispatch, Env, Exchange, Lane, Lease, Reply
 use crate::lease::length_for;
 use crate::machine::{LossReason, PendingRelease};
 use crate::protocol::failover::{self, Grant, Vote};
-use crate::protocol::{Fault, GrantRecord, Inspection, Request, Value, era_of};
+use crate::protocol::{Fault, GrantRecord, Inspection, OwnerReply, Request, Value, era_of};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -182,7 +182,8 @@ impl<E: Env> Fill<E> {
     }
 
     fn on_restored(&mut self, reply: &Result<Value, Fault>) -> Option<Stage<E>> {
-        if !reply.as_ref().map_or_else(Fault::may_have_run, |value| *value != Value::Int(0)) {
+        let is_stored = |value| !matches!(OwnerReply::parse(value), Ok(OwnerReply::NotOurs));
+        if !reply.as_ref().map_or_else(Fault::may_have_run, is_stored) {
             return None;
         }
         self.votes.record(self.voter);
