@@ -102,7 +102,7 @@ pub(crate) struct Judge {
     /// grant.
     landed: HashMap<Arc<str>, Nanos>,
     /// In `FaultMix::Vanishing`, when the block time of each acquisition ends.
-    block_time_ends: HashMap<Arc<str>, Nanos>,
+    block_time_ends: HashMap<Arc<str>, overdue::BlockTime>,
     /// Tokens that are exempt from the checks for leftovers.
     late: HashSet<Arc<str>>,
     /// Tokens whose release the server has executed.

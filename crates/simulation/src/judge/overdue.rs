@@ -6,9 +6,17 @@ use super::{Judge, one_way, seconds};
 use crate::plan::{FaultMix, Release};
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::World;
+use redismutex_core::Settings;
 use redismutex_core::protocol::{Waiter, flight};
 use std::sync::Arc;
-use std::time::Duration;
+
+/// The end of one wait.
+pub(super) struct BlockTime {
+    end: Nanos,
+    /// The waiter's process, if it queues with a first entry. That entry is overdue after 2 s, and
+    /// only a living process replaces it.
+    first_entry_of: Option<usize>,
+}
 
 /// Whether the block time in a waiter's id ended over a second ago, counted from `ticket`.
 pub(super) fn is_overdue(world: &World, waiter: &Waiter, ticket: f64) -> bool {
@@ -23,10 +31,20 @@ pub(super) fn skips_overdue(world: &World) -> bool {
 
 impl Judge {
     /// Records when a wait ends by true time, so that the checks do not rely on the waiter's id.
-    pub(super) fn note_block_time(&mut self, world: &World, token: &Arc<str>, length: Duration) {
+    pub(super) fn note_block_time(
+        &mut self,
+        world: &World,
+        process: usize,
+        token: &Arc<str>,
+        settings: &Settings,
+    ) {
         // A flight that has followed another caller queues late, with its whole block time.
         if world.plan.fault_mix == FaultMix::Vanishing && !flight::is_token(token) {
-            self.block_time_ends.insert(token.clone(), world.now + nanos(length));
+            let has_first_entry =
+                settings.hands_expiry_at_first && settings.handed_expiry.is_some();
+            let (end, first_entry_of) =
+                (world.now + nanos(settings.block_time), has_first_entry.then_some(process));
+            self.block_time_ends.insert(token.clone(), BlockTime { end, first_entry_of });
         }
     }
 
@@ -40,12 +58,14 @@ impl Judge {
         for (waiter, is_alive) in queue {
             let is_holder = waiter.token.as_bytes() == holder;
             if let Some(channel) = &waiter.channel
-                && let Some(&end) = self.block_time_ends.get(&*waiter.token)
+                && let Some(&BlockTime { end, first_entry_of }) =
+                    self.block_time_ends.get(&*waiter.token)
                 && world.server().machine.listeners(channel.as_bytes()) > 0
             {
                 let is_skipped = !is_alive && !is_holder;
                 self.tally.overdue += u64::from(is_skipped);
-                if is_skipped && world.now < end {
+                let is_abandoned = first_entry_of.is_some_and(|it| !world.processes[it].is_alive);
+                if is_skipped && world.now < end && !is_abandoned {
                     let text = format!("{} was skipped within its block time", waiter.token);
                     self.report(world, "P11 (first come, first served)", &text);
                 }

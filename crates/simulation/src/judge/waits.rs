@@ -95,7 +95,7 @@ impl Judge {
         if !settings.block_time.is_zero() {
             self.record_interval(world, key, settings.delay());
         }
-        self.note_block_time(world, token, settings.block_time);
+        self.note_block_time(world, process, token, settings);
         let wait = TrackedWait {
             process,
             key,

@@ -1,8 +1,8 @@
 //! Scenes, which are test cases in which three processes run the engine in a fixed order of events.
 
 mod fences;
-pub(crate) mod five_servers;
 pub(crate) mod fills;
+pub(crate) mod five_servers;
 mod flights;
 pub(crate) mod late_clients;
 mod old_primary;
