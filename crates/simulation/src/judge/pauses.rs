@@ -14,7 +14,9 @@ impl Judge {
         let [_, _, _, _, Reply::Int(left @ 1..)] = reply.parts() else { return };
         let server = world.server();
         let is_proved = server.proved == Some(server.machine.replication().history);
-        let Some(end_us) = server.former_era.as_deref().and_then(latest_end_us) else { return };
+        let declared_ms = world.plan.longest_lease().map_or(0, |it| it.as_millis() as u64);
+        let end_of = |record| latest_end_us(record, declared_ms);
+        let Some(end_us) = server.former_era.as_deref().and_then(end_of) else { return };
         if is_proved && world.plan.without.is_none() && end_us < server.script_us(world.now) {
             let text = format!("the server pauses for {:?} more", ms(left.unsigned_abs()));
             self.report(world, NO_NEEDLESS_PAUSE, &text);
@@ -23,10 +25,15 @@ impl Judge {
 }
 
 /// The latest end of the pause in an era record. In state 2 there is no pause yet, but a client may
-/// start one for as long as the longest lease.
-fn latest_end_us(record: &[u8]) -> Option<u64> {
+/// start one for as long as the longest lease. A pause that a client with a shorter `longest_lease`
+/// has begun must be lengthened to the `declared_ms` of the others.
+fn latest_end_us(record: &[u8], declared_ms: u64) -> Option<u64> {
     let words = std::str::from_utf8(record).ok()?.split(' ').skip(1);
     let numbers: Vec<u64> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
     let [over, since, longest_ms, state] = numbers[..] else { return None };
-    Some(if state == 2 { since + 2_000 * (longest_ms + 1) } else { over })
+    Some(match state {
+        2 => since + 2_000 * (longest_ms + 1),
+        _ if longest_ms < declared_ms => over.max(since + 1_000 * (declared_ms + 1)),
+        _ => over,
+    })
 }
