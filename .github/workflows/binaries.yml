@@ -15,6 +15,9 @@ on:
 permissions:
   contents: read
 
+env:
+  CARGO_PROFILE_RELEASE_LTO: thin
+
 jobs:
   build:
     strategy:

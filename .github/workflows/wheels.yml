@@ -12,6 +12,7 @@ permissions:
   contents: read
 
 env:
+  CARGO_PROFILE_RELEASE_LTO: thin
   # maturin packs the files in this directory as scripts.
   SCRIPTS: redismutex._core.data/scripts
 

@@ -7,6 +7,9 @@ use std::path::Path;
 use crate::image;
 use crate::run::{Result, built, cargo, on_path, program, quietly, read, root, run, write};
 
+/// What we publish is built with LTO. The profile has none, because users wait for it.
+pub(crate) const LTO: [(&str, &str); 1] = [("CARGO_PROFILE_RELEASE_LTO", "thin")];
+
 const DIR: &str = "target/package";
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "usr/share/bash-completion/completions/redismutex"),
@@ -25,7 +28,7 @@ You may choose the Apache License 2.0, /usr/share/common-licenses/Apache-2.0, or
 pub(crate) fn command(target: Option<String>) -> Result {
     let target = target.unwrap_or_else(|| format!("{}-unknown-linux-musl", std::env::consts::ARCH));
     let options = ["--release", "--locked", "-p", "redismutex-cli", "--target", &target];
-    run(cargo().arg("build").args(options))?;
+    run(cargo().arg("build").args(options).envs(LTO))?;
     let (dir, built) = (root().join(DIR), built()?.join(&target));
     // Start with an empty directory, or leftovers of an earlier build would be packaged.
     let _ = fs::remove_dir_all(&dir);

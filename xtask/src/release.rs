@@ -27,7 +27,7 @@ pub(crate) fn wheel() -> Result {
     let _ = std::fs::remove_dir_all(&dist);
     sandbox.add_tools(MANYLINUX_TOOLS)?;
     let mut build = sandbox.tool("pyproject-build");
-    build.args(["--no-isolation", "--sdist", "--wheel", "-o"]).arg(&dist);
+    build.args(["--no-isolation", "--sdist", "--wheel", "-o"]).arg(&dist).envs(package::LTO);
     if cfg!(all(target_os = "linux", target_env = "gnu")) {
         build.env("MATURIN_PEP517_ARGS", MANYLINUX);
     }
