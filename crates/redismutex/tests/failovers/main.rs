@@ -19,7 +19,7 @@ mod shares;
 mod stage;
 
 use crowd::{Load, Outcome, Way, contend};
-use redismutex_testkit::Rng;
+use redismutex_testkit::{Rng, Sentinels};
 use stage::{Behind, How, Shard, Stage};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::sleep;
@@ -27,6 +27,8 @@ use std::time::Duration;
 
 /// How long a grant lasts.
 const LEASE: Duration = Duration::from_secs(3);
+/// The lease of "A faster row" in docs/operations/failover.md.
+const FAST_LEASE: Duration = Duration::from_secs(5);
 
 const LOAD: Load = Load {
     ways: &Way::ALL,
@@ -70,6 +72,25 @@ fn many_failovers_of_a_cluster() {
 #[ignore = "takes FAILOVERS failovers, 15 unless set: cargo xtask failovers"]
 fn many_failovers_with_sentinels() {
     many_failovers(&Stage::services());
+}
+
+/// Sentinels with their ordinary periods replace a primary that has been dead for 1 s.
+#[test]
+#[ignore = "takes two minutes: cargo xtask failovers"]
+fn many_failovers_with_the_faster_settings() {
+    const CRASHES: usize = 5;
+    let stage = Stage::of_service(Sentinels::builder().replicas(2).start());
+    let ways = &[Way::OursAcknowledged, Way::Plain];
+    let judged = contend(&stage, &Load { ways, lease: Some(FAST_LEASE), ..LOAD }, || {
+        sleep(FAST_LEASE);
+        for _ in 0..CRASHES {
+            stage.fail_over(&stage.shards()[0], How { behind: Behind::Nobody, dies: true });
+            sleep(FAST_LEASE * 3 / 2);
+        }
+    });
+    println!();
+    judged.iter().for_each(|outcome| println!("| {CRASHES}, Sentinel, faster | {outcome} |"));
+    assert!(judged[0].report.overlaps.is_empty(), "{}", judged[0].report);
 }
 
 /// Prints a row for each way to lock.

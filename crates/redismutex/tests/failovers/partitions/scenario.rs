@@ -12,6 +12,8 @@ pub(super) enum Timing {
     Tuned,
     /// The same, but the Sentinel beside the primary would wait for 30 s.
     Uneven,
+    /// After 1 s, for leases of 5 s.
+    Fast,
     /// The servers and Sentinels have no settings beyond their addresses.
     Defaults,
 }
@@ -65,6 +67,7 @@ impl Scenario {
                 ..row
             }));
         }
+        all.insert(4, Self { timing: Timing::Fast, is_recommended: true, ..row });
         let (case, action) = (Self { is_row: false, ..row }, Some(Action::ForceFailover));
         for cut in [Cut::DropPackets, Cut::LinkDown] {
             all.push(Self { cut, timing: Timing::Uneven, ..case });
@@ -85,9 +88,14 @@ impl Scenario {
         let timing = match self.timing {
             Timing::Tuned => "tuned to 3 s",
             Timing::Uneven => "tuned to 3 s, isolated Sentinel 30 s",
+            Timing::Fast => "tuned to 1 s",
             Timing::Defaults => "default (30 s)",
         };
-        let clients = if self.is_recommended { "recommended" } else { "default" };
+        let clients = match self.timing {
+            Timing::Fast => "faster",
+            _ if self.is_recommended => "recommended",
+            _ => "default",
+        };
         let topology = self.topology.name();
         if self.is_row {
             return format!("{topology} | {timing} | {clients}");
@@ -110,7 +118,11 @@ impl Scenario {
 
     /// In a safety case, the majority's holders must outlast the failover, as 7 s often do not.
     pub(super) fn lease(self) -> Duration {
-        if self.is_recommended || !self.is_row { Duration::from_secs(15) } else { DEFAULT_LEASE }
+        match self.timing {
+            Timing::Fast => crate::FAST_LEASE,
+            _ if self.is_recommended || !self.is_row => Duration::from_secs(15),
+            _ => DEFAULT_LEASE,
+        }
     }
 
     /// The plain URL, or that of "Settings to copy" in docs/operations/failover.md.

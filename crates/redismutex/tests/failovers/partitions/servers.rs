@@ -250,8 +250,11 @@ fn monitor(network: &Network, primary: &Node, scenario: Scenario) -> Vec<Node> {
     let start = |place: (Side, u16)| {
         let mut settings = format!("sentinel monitor service {} 2", primary.words());
         if scenario.timing != Timing::Defaults {
-            let is_slow = scenario.timing == Timing::Uneven && place.0 == Isolated;
-            let down_after = if is_slow { 30_000 } else { DOWN_AFTER_MS };
+            let down_after = match scenario.timing {
+                Timing::Uneven if place.0 == Isolated => 30_000,
+                Timing::Fast => 1000,
+                _ => DOWN_AFTER_MS,
+            };
             settings += &format!("\nsentinel down-after-milliseconds service {down_after}");
             // After a split vote, the next election waits for twice `failover-timeout`.
             settings += "\nsentinel failover-timeout service 10000";
