@@ -62,7 +62,8 @@ def start_tasks() -> None:
 
 
 def stop_tasks() -> None:
-    # With `--preload` the master may call this too, and must not pass a set event on to new workers.
+    # With `--preload` the master may call this too, and must not pass a set event on to new
+    # workers.
     if tasks:
         stop.set()
         # This waits for the release, so that another worker takes over at once.
