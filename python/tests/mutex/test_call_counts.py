@@ -18,6 +18,12 @@ from support.waiting import PATIENT
 HOUR = 3600
 
 
+@pytest.fixture(autouse=True)
+def without_django(monkeypatch):
+    """An earlier test may have imported Django, whose transactions each lock then watches."""
+    monkeypatch.delitem(sys.modules, "django.db", raising=False)
+
+
 @contextmanager
 def python_calls() -> Iterator[list[str]]:
     """The names of the package's functions that this thread calls or resumes."""
