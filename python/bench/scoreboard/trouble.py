@@ -152,9 +152,11 @@ REASONS = {
     "`blocking_timeout` does not hang. A waiter that has queued goes on.",
     "killed_waiter": "A release hands the lock to the first waiter for a whole lease, which is 30 s for a `Lock` "
     "without `timeout`. A shorter `expiry` shortens this delay.",
-    "short_stall": "`RedisMutex` keeps the lease of 7 s that 1.0.0 had. Set `expiry` above your longest stall.",
+    "short_stall": "`RedisMutex` keeps the lease of 7 s that 1.0.0 had. "
+    "[Size the lease](../concepts/leases.md#how-long-an-outage-a-holder-survives) for your longest stall.",
     "long_stall": "A server cannot tell a dead holder from one that it has not heard. A lock without an expiry "
-    "survives any stall, and stays for ever when its holder dies. Set `expiry` above your longest stall.",
+    "survives any stall, and stays for ever when its holder dies. "
+    "[Size the lease](../concepts/leases.md#how-long-an-outage-a-holder-survives) for your longest stall.",
     "deleted_key": "The waiters of `RedisMutex` are silent until a message comes or the lease ends. Release with "
     "`redismutex release --force`, or use `Lock`, whose first waiter polls.",
     "clean_restart": "A client cannot prove that the dump has every grant, so free locks "

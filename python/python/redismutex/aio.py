@@ -68,9 +68,10 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
     Many tasks and loops may share one mutex. `key`, `value` and `release_lock()` refer to the lock
     that the running task acquired last with `acquire_lock`.
 
-    The event loop reads the connection, and up to three threads do the rest. One watches deadlines.
+    The event loop reads the connection, and up to four threads do the rest. One watches deadlines.
     Another renews, releases and opens connections. A third writes the log while locks are renewed.
-    Releasing a guard ends an `extend` that is still running.
+    A fourth reports outages during long waits. Releasing a guard ends an `extend` that is still
+    running.
     """
 
     _is_async = True

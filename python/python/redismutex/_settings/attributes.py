@@ -196,7 +196,7 @@ class Settings:
 
         **Settings in the URL.** `longest_lease`, `after_restart`, `after_failover`,
         `acknowledged_by`, `fence_retention` and `reply_timeout` need the native transport. They may
-        also be parameters of the URL, which an argument overrides. Give all clients the same
+        also be parameters of the URL, which an argument overrides. Give all users of a key the same
         `longest_lease`, `after_restart` and `acknowledged_by`.
 
         **Who may re-enter a lock.** Both acquisitions need `reentrant=True`. They also need the
