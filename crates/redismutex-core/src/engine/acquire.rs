@@ -137,15 +137,14 @@ pub(super) async fn acquire_from<E: Env>(
     token: Arc<str>,
     failure_event: FailureEvent,
 ) -> Result<HeldLock<E>, AcquireError> {
-    let env = servers.env();
-    let started = env.now();
-    let mut call = AcquireCall::new(&servers, &keys, settings, started);
+    let mut call = AcquireCall::new(&servers, &keys, settings, servers.env().now());
     call.previous_token = previous_token;
     let outcome = match servers.is_quorum() {
         false => acquire_in_one_round(&mut call, settings, token).await,
         // Boxed to keep the future small for a single server.
         true => Box::pin(acquire_on_quorum(&mut call, settings, token, failure_event)).await,
     };
+    let (env, started) = (servers.env(), call.started);
     drop(call);
     outcome.map_err(|failure| acquire_error(env, &keys, settings, started, failure, failure_event))
 }

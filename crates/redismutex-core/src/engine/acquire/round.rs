@@ -78,7 +78,6 @@ struct Round<E: Env> {
     mailbox: Option<MailboxGuard>,
     acquisition: Acquisition,
     waiter_id: WaiterId,
-    token: Arc<str>,
     has_reported_pause: bool,
     /// Explains the failover pause, if the last reply reported one.
     paused: Option<Box<Fault>>,
@@ -98,11 +97,10 @@ impl<E: Env> Round<E> {
             acquisition.check_for_failovers();
         }
         Self {
-            claim: Claim::new(servers.clone(), keys.clone(), token.clone()),
+            claim: Claim::new(servers.clone(), keys.clone(), token),
             mailbox: None,
             acquisition,
             waiter_id: id,
-            token,
             has_reported_pause: false,
             paused: None,
         }
@@ -113,7 +111,8 @@ impl<E: Env> Round<E> {
         let AcquireCall { servers, keys, .. } = *call;
         if self.acquisition.queue_entry().is_some() {
             self.mailbox.get_or_insert_with(|| {
-                servers.inbox().mailboxes.register(self.waiter_id, &keys.lock, self.token.clone())
+                let token = self.claim.token().clone();
+                servers.inbox().mailboxes.register(self.waiter_id, &keys.lock, token)
             });
         }
         (call.requests, call.asked_at, call.is_asking) = (call.requests + 1, now, true);
@@ -183,7 +182,7 @@ impl<E: Env> Round<E> {
         now: Instant,
     ) -> HeldLock<E> {
         let AcquireCall { servers, keys, started, .. } = *call;
-        let Self { claim, mailbox, token, .. } = self;
+        let Self { claim, mailbox, .. } = self;
         let hold_until = settings.max_hold.map(|longest| now + longest);
         let mut state = LeaseState::new(granted.end, settings.expiry, hold_until)
             .with_reply_validity(servers.reply_validity(), granted.deadline);
@@ -193,7 +192,7 @@ impl<E: Env> Round<E> {
         if servers.replaces_leases(keys) {
             state.may_be_shortened(now, settings.expiry, claim.doubt());
         }
-        let fence = granted.fence;
+        let (token, fence) = (claim.token().clone(), granted.fence);
         let lease = Lease::new(keys.clone(), token, settings.label.clone(), fence, state);
         let held = HeldLock::new(claim, mailbox, lease, now);
         let (waited, requests) = (started.until(now), self.acquisition.requests());
