@@ -53,7 +53,7 @@ const PYTHON: &[&str] = &[
 
 /// The packages of `python/requirements-test.txt` that the wheel and the files of [`PYTHON`] need.
 const PYTHON_PACKAGES: &str = "apscheduler celery django gevent maturin opentelemetry-sdk \
-    pytest pytest-asyncio pytest-timeout pytest-xdist redis valkey";
+    pytest pytest-asyncio pytest-timeout pytest-xdist redis sqlalchemy[asyncio] valkey";
 
 impl Suite {
     pub(super) fn of(binary: &TestBinary, test: &str) -> Self {
