@@ -11,6 +11,7 @@ import re
 import textwrap
 from collections.abc import Iterator
 from functools import cache
+from itertools import groupby
 from pathlib import Path
 from typing import Union
 
@@ -34,6 +35,18 @@ FIRST_FILES = "mutex aio guard aio_guard several_keys aio_several_keys held_mute
 RETURNED = {"Acquisition", "Guard", "HeldMutex", "Lost", "MultiGuard", "Turn", "Turns"}
 # asyncio and Celery call these methods.
 HOOKS = {"close", "on_bound", "send", "throw"}
+# `help()` needs these parameters and bold paragraphs in full. The manual links to their own pages.
+EXPLAINED_ELSEWHERE = {
+    **dict.fromkeys(
+        ["longest_lease", "after_restart", "acknowledged_by", "after_failover"],
+        "[Failovers and restarts](settings.md#failovers-and-restarts)",
+    ),
+    "What a nested acquisition may ask for": "[Reentrant locks](../guides/python-guide.md#reentrant-locks)",
+    "Waiting for a predecessor": "[the guide](../integrations/celery.md#retries-redeliveries-and-duplicates)",
+    **dict.fromkeys(
+        ["Jobs in memory", "A shared job store"], "[the guide](../integrations/apscheduler.md#which-runs-happen)"
+    ),
+}
 
 Function = Union[ast.FunctionDef, ast.AsyncFunctionDef]
 Definition = Union[ast.ClassDef, Function]
@@ -150,14 +163,16 @@ class Reference:
         self.shown: dict[Definition, str] = {}
         #: The docstring under each heading.
         self.docs: dict[str, str] = {}
-        self.page = self.prefix = ""
+        #: The first heading that has each parameter with this description.
+        self.first_use: dict[tuple[str, str], str] = {}
+        self.page = self.prefix = self.current = ""
 
     def link(self, heading: str, text: str = "") -> str:
         page, anchor = self.pages[heading], heading.lower().replace(".", "")
         return f"[`{text or heading}`]({'' if page == self.page else page}#{anchor})"
 
     def heading(self, level: int, name: str) -> str:
-        self.pages[name] = self.page
+        self.pages[name], self.current = self.page, name
         return f"{'#' * level} `{name}`"
 
     def linked(self, text: str) -> str:
@@ -170,14 +185,29 @@ class Reference:
 
         return re.sub(r"\bdocs/(\w+/([\w-]+\.md))", r"[\2](../\1)", re.sub(r"`(\w+(?:\.\w+)+)`", name, text))
 
+    def parameter_list(self, found: list[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+        """Merges neighbouring parameters that one other place describes into a link to it."""
+
+        def place(entry: tuple[str, str]) -> str:
+            first = self.first_use.setdefault((entry[0], " ".join(entry[1].split())), self.current)
+            return EXPLAINED_ELSEWHERE.get(entry[0], "" if first == self.current else self.link(first))
+
+        for link, group in groupby(found, place):
+            run = dict(group)
+            yield from [("`, `".join(run), f"See {link}.")] if link and len(run) > 1 else run.items()
+
     def prose(self, doc: str) -> Iterator[str]:
+        for title, link in EXPLAINED_ELSEWHERE.items():
+            doc = re.sub(rf"(?s)(\*\*{title}\.\*\*).*?(?=\n\n\*\*|\Z)", rf"\1 See {link}.", doc)
         # A blank line between two indented lines is inside an example.
         for block in re.split(r"\n\n(?! )", doc) if doc else []:
             text, _, example = block.partition("\n\n")
             section, _, rest = text.partition(":\n")
             if section in ("Args", "Attributes", "Raises"):
                 yield "Parameters:" if section == "Args" else f"{section}:"
-                yield "\n".join(fill(f"- `{name}`: {self.linked(it)}", "  ") for name, it in entries(text, section))
+                found = [(name, self.linked(it)) for name, it in entries(text, section)]
+                shown = self.parameter_list(found) if section == "Args" else found
+                yield "\n".join(fill(f"- `{name}`: {it}", "  ") for name, it in shown)
             elif section == "Returns":
                 yield fill(f"Returns: {self.linked(rest)}")
             elif text.startswith("- "):
