@@ -79,6 +79,13 @@ def test_dependency(quiet_server, tmp_path):
         assert not site.conn.exists(KEY)
 
 
+def test_dependency_answers_409_when_its_wait_ends(quiet_server, tmp_path):
+    text = recipe("A lock in a dependency", '{user}")', '{user}", block_time=0.5)')
+    with serve(text, quiet_server, tmp_path) as site:
+        site.conn.set(KEY, "holder")
+        assert outcome(site.send(PATH)) == 409
+
+
 def is_stalled(site):
     """Whether the stream stands still while the event loop serves other requests."""
     chunks = site.conn.get("chunks")
