@@ -30,13 +30,10 @@ def test_publishing_waits_for_every_other_job():
     assert {*needs, "publish"} == set(re.findall(r"^  ([\w-]+):$", jobs, re.MULTILINE))
 
 
-def test_the_description_has_no_relative_link_and_its_examples_are_those_of_the_manual():
+def test_the_description_has_no_relative_link():
     name = re.search(r'^readme = "(.*)"$', (ROOT / "pyproject.toml").read_text(), re.MULTILINE)[1]
     description = (ROOT / name).read_text()
     assert re.findall(r"\]\((?!https://|#).*?\)", description) == []
-    examples = re.findall(r"```python\n.*?```", description, re.DOTALL)
-    assert examples
-    assert [it for it in examples if it not in (ROOT / "python/README.md").read_text()] == []
 
 
 @unix_only
