@@ -169,7 +169,7 @@ impl Settings {
     }
 
     /// The lease in a waiter's queue entry. Never longer than [`first_lease`](Self::first_lease).
-    pub(crate) fn handed_lease(&self) -> Duration {
+    pub fn handed_lease(&self) -> Duration {
         self.covering_min_hold(self.handed_expiry.map_or(self.expiry, |it| it.min(self.expiry)))
     }
 

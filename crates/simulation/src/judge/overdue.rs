@@ -13,9 +13,18 @@ use std::sync::Arc;
 /// The end of one wait.
 pub(super) struct BlockTime {
     end: Nanos,
-    /// The waiter's process, if it queues with a first entry. That entry is overdue after 2 s, and
-    /// only a living process replaces it.
-    first_entry_of: Option<usize>,
+    process: usize,
+    settings: Settings,
+}
+
+impl BlockTime {
+    /// Whether `waiter` is a first entry that a dead process has left. Such an entry is overdue
+    /// after 2 s, and only it asks for more than the handed lease.
+    fn is_abandoned(&self, world: &World, waiter: &Waiter) -> bool {
+        self.settings.hands_expiry_at_first
+            && waiter.expiry > self.settings.handed_lease()
+            && !world.processes[self.process].is_alive
+    }
 }
 
 /// Whether the block time in a waiter's id ended over a second ago, counted from `ticket`.
@@ -40,11 +49,8 @@ impl Judge {
     ) {
         // A flight that has followed another caller queues late, with its whole block time.
         if world.plan.fault_mix == FaultMix::Vanishing && !flight::is_token(token) {
-            let has_first_entry =
-                settings.hands_expiry_at_first && settings.handed_expiry.is_some();
-            let (end, first_entry_of) =
-                (world.now + nanos(settings.block_time), has_first_entry.then_some(process));
-            self.block_time_ends.insert(token.clone(), BlockTime { end, first_entry_of });
+            let (end, settings) = (world.now + nanos(settings.block_time), settings.clone());
+            self.block_time_ends.insert(token.clone(), BlockTime { end, process, settings });
         }
     }
 
@@ -58,13 +64,12 @@ impl Judge {
         for (waiter, is_alive) in queue {
             let is_holder = waiter.token.as_bytes() == holder;
             if let Some(channel) = &waiter.channel
-                && let Some(&BlockTime { end, first_entry_of }) =
-                    self.block_time_ends.get(&*waiter.token)
+                && let Some(block_time) = self.block_time_ends.get(&*waiter.token)
                 && world.server().machine.listeners(channel.as_bytes()) > 0
             {
                 let is_skipped = !is_alive && !is_holder;
                 self.tally.overdue += u64::from(is_skipped);
-                let is_abandoned = first_entry_of.is_some_and(|it| !world.processes[it].is_alive);
+                let (end, is_abandoned) = (block_time.end, block_time.is_abandoned(world, waiter));
                 if is_skipped && world.now < end && !is_abandoned {
                     let text = format!("{} was skipped within its block time", waiter.token);
                     self.report(world, "P11 (first come, first served)", &text);
