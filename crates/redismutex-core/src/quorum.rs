@@ -118,7 +118,7 @@ impl Ballot {
             return self.count_inspection(answered);
         }
         self.votes.push((self.vote(&answered), answered));
-        let quorum = self.voters / 2 + 1;
+        let quorum = majority(self.voters);
         let (granted, refused) = (self.tally(Vote::Granted), self.tally(Vote::Refused));
         let missing = self.voters - self.votes.len();
         // With an even number of servers, half of them refusing already rules out a majority.
@@ -186,7 +186,10 @@ impl Ballot {
         let voters = self.voters;
         let is_silence = faults.iter().all(|fault| fault.is_silence());
         let verb = if is_silence { "answered" } else { "accepted the request" };
-        let message = too_few(answered, voters, verb, faults.iter().copied());
+        let message = match answered < majority(voters) {
+            true => too_few(answered, voters, verb, faults.iter().copied()),
+            false => self.disagreement(),
+        };
         // The combined fault gets the first of these kinds that any server's fault has.
         let kinds = [FaultKind::Unknown, FaultKind::Refusing, FaultKind::NotSent];
         let kind = kinds.into_iter().find(|kind| faults.iter().any(|fault| fault.kind == *kind));
@@ -196,7 +199,8 @@ impl Ballot {
         let is_in_doubt =
             matches!(self.kind, RequestKind::Owner | RequestKind::Adopt) && may_be_done;
         let kind = if is_in_doubt { Some(FaultKind::Unknown) } else { kind };
-        let paused = kind.and_then(|kind| failover::quorum_fault(kind, voters, &faults));
+        let paused =
+            kind.and_then(|kind| failover::quorum_fault(kind, voters, majority(voters), &faults));
         let fault = paused.unwrap_or_else(|| match (kind, faults.first()) {
             // If all faults are permanent, report the first.
             (None, Some(first)) => (*first).clone(),
@@ -224,19 +228,29 @@ impl Ballot {
         match decision.and_then(|at| responses().filter(|it| it.reply.is_ok()).nth(at)) {
             Some(response) => response.clone(),
             None if self.reading.has_majority() => {
-                let faults = responses().filter_map(|it| it.reply.as_ref().err());
-                let why = "the servers that answered disagree about the lock's holder";
-                let says: Vec<_> = [why].into_iter().chain(faults.map(|it| &*it.message)).collect();
-                self.answered(self.begun, Err(Fault::unknown(says.join("; "))))
+                self.answered(self.begun, Err(Fault::unknown(self.disagreement())))
             }
             None => self.unavailable(self.reading.replies.len()),
         }
+    }
+
+    /// The message for a majority that has answered, but not alike.
+    fn disagreement(&self) -> String {
+        let faults = self.votes.iter().filter_map(|(_, it)| it.reply.as_ref().err());
+        let why = "the servers that answered disagree about the lock's holder";
+        let says: Vec<_> = [why].into_iter().chain(faults.map(|it| &*it.message)).collect();
+        says.join("; ")
     }
 
     fn answered(&self, sent: Instant, reply: Result<Value, Fault>) -> Response {
         let read = self.votes.iter().map(|(_, it)| it.read).max().unwrap_or(self.begun);
         Response { sent, read, connection: None, reply }
     }
+}
+
+/// How many of `voters` decide.
+pub(crate) fn majority(voters: usize) -> usize {
+    voters / 2 + 1
 }
 
 /// The message for a missing majority. `did` is a verb phrase, such as "answered".
@@ -249,7 +263,7 @@ pub(crate) fn too_few<'a>(
     let mut says: Vec<_> = faults.map(|fault| &*fault.message).collect();
     // Sorted, so that the message does not depend on the order of the failures.
     says.sort_unstable();
-    let (needed, says) = (voters / 2 + 1, says.join("; "));
+    let (needed, says) = (majority(voters), says.join("; "));
     format!("{count} of {voters} servers {did}, {needed} are needed: {says}")
 }
 
@@ -307,6 +321,15 @@ mod tests {
         assert_eq!(ballot.count(answer(Vote::Refused, 1)), None);
         let decided = ballot.count(not_sent).expect("all have answered");
         assert!(decided.reply.unwrap_err().may_have_run());
+    }
+
+    #[test]
+    fn undecided_release_does_not_say_that_too_few_have_answered() {
+        let mut ballot = ballot(3);
+        let votes = [Vote::Granted, Vote::Refused, Vote::Fault];
+        let decided = votes.into_iter().find_map(|vote| ballot.count(answer(vote, 1)));
+        let message = decided.unwrap().reply.unwrap_err().message;
+        assert!(message.contains("disagree") && message.ends_with("silence"), "{message}");
     }
 
     /// The silent server may be about to execute the release.

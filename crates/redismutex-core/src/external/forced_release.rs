@@ -13,8 +13,8 @@ const MOST_REFUSALS: usize = 8;
 pub struct ForcedRelease {
     keys: Arc<LockKeys>,
     state: ReleaseStage,
-    /// The owner tokens of the last refused releases, which are all equal.
-    refused: Vec<Arc<str>>,
+    /// The owner token of the last release, and how often in a row it was sent.
+    last_release: Option<(Arc<str>, usize)>,
 }
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl ForcedRelease {
     /// # Errors
     /// [`Error::Invalid`] for an invalid key.
     pub fn new(key: &[u8]) -> Result<Self, Error> {
-        Ok(Self { keys: keys_of(key)?, state: ReleaseStage::Inspecting, refused: Vec::new() })
+        Ok(Self { keys: keys_of(key)?, state: ReleaseStage::Inspecting, last_release: None })
     }
 
     /// Returns the next action.
@@ -63,11 +63,12 @@ impl ForcedRelease {
         let next = reply.and_then(|value| match &self.state {
             ReleaseStage::Inspecting => Inspection::parse(&value).map(|seen| held_by(seen.token)),
             ReleaseStage::Releasing(token) => {
-                self.refused.retain(|it| it == token);
-                self.refused.push(token.clone());
+                let repeated = self.last_release.take().filter(|(last, _)| last == token);
+                let tries = repeated.map_or(1, |(_, tries)| tries + 1);
+                self.last_release = Some((token.clone(), tries));
                 match OwnerReply::parse(&value)? {
                     OwnerReply::Done => Ok(ReleaseStage::Finished(Ok(true))),
-                    OwnerReply::NotOurs if self.refused.len() == MOST_REFUSALS => {
+                    OwnerReply::NotOurs if tries == MOST_REFUSALS => {
                         Err(Fault::unknown(Self::STILL_HELD))
                     }
                     // The holder has changed or left since the inspection, so inspect again.

@@ -85,19 +85,18 @@ impl RetriedWrite {
         expiry: Option<Duration>,
         timeout_at: Instant,
     ) -> Result<Self, Error> {
-        let command = match expiry {
-            Some(expiry) => {
-                Command::Extend { token: token.into(), expiry, seen_end: Some(0), fence: None }
-            }
-            None => Command::Release {
-                token: token.into(),
-                entry: None,
-                first_entry: None,
-                cuts_record: true,
-                fence: None,
-            },
+        let (keys, token) = (keys_of(key)?, token.into());
+        if let Some(expiry) = expiry {
+            return Ok(Self { timeout_at, ..Self::extend(keys, token, expiry, None) });
+        }
+        let command = Command::Release {
+            token,
+            entry: None,
+            first_entry: None,
+            cuts_record: true,
+            fence: None,
         };
-        Ok(Self::new(Request { keys: keys_of(key)?, command }, timeout_at))
+        Ok(Self::new(Request { keys, command }, timeout_at))
     }
 
     /// [`Self::set_lease`] for the engine, where [`Self::reply_deadline`] limits the retries.

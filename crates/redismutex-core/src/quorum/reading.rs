@@ -68,7 +68,7 @@ impl Reading {
     }
 
     fn majority(&self) -> usize {
-        self.voters / 2 + 1
+        super::majority(self.voters)
     }
 
     fn matching(&self, test: impl Fn(Option<&[u8]>) -> bool) -> impl Iterator<Item = usize> {

@@ -195,8 +195,18 @@ impl fmt::Debug for Waiter {
 
 impl From<Reply> for Inspection {
     fn from(reply: Reply) -> Self {
-        let Reply { server_us, token, left, grant, waiting, waiters, last_run, pause_left, shares } =
-            reply;
+        let Reply {
+            server_us,
+            token,
+            left,
+            grant,
+            waiting,
+            waiters,
+            last_run,
+            pause_left,
+            shares,
+            ..
+        } = reply;
         let last_run = last_run.map(|run| {
             let is_held = token.as_deref() == Some(run.token.as_bytes());
             let is_running = is_held && run.ended.is_none();

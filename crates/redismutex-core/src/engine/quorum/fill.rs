@@ -13,7 +13,8 @@ use crate::engine::{Connection as _, Dispatch, Env, Exchange, Lane, Lease, Reply
 use crate::lease::length_for;
 use crate::machine::{LossReason, PendingRelease};
 use crate::protocol::failover::{self, Grant, Vote};
-use crate::protocol::{Fault, GrantRecord, Inspection, OwnerReply, Request, Value, era_of};
+use crate::protocol::{Fault, Inspection, OwnerReply, Request, Value, era_of};
+use crate::quorum::majority;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -65,19 +66,16 @@ enum Seen {
 
 impl Seen {
     fn of(reply: &Result<Value, Fault>, token: &str) -> Self {
-        let Ok(value) = reply else {
+        let Ok(Ok(inspection)) = reply.as_ref().map(Inspection::parse) else {
             return Self::Unknown;
         };
-        let Ok(inspection) = Inspection::parse(value) else {
-            return Self::Unknown;
-        };
-        // `Inspection` omits the grant record of a free lock.
-        let record = value.list().and_then(|parts| GrantRecord::parse(parts.get(3)?));
         match inspection.token {
             Some(holder) if holder == token.as_bytes() => Self::Ours,
             _ if inspection.pause_left.is_some() => Self::Unknown,
             Some(_) => Self::Rival,
-            None if record.is_some_and(|it| it.token == token.as_bytes()) => Self::Released,
+            None if inspection.former_token.is_some_and(|it| it == token.as_bytes()) => {
+                Self::Released
+            }
             None => Self::Free,
         }
     }
@@ -226,7 +224,8 @@ impl<E: Env> Fill<E> {
     }
 
     fn majority_shows(&self, any_of: &[Seen]) -> bool {
-        self.seen.iter().filter(|it| any_of.contains(it)).count() > self.servers.voters().len() / 2
+        self.seen.iter().filter(|it| any_of.contains(it)).count()
+            >= majority(self.servers.voters().len())
     }
 
     fn report_loss(&self) {

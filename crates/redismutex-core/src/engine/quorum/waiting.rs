@@ -98,7 +98,7 @@ impl<E: Env> ReleaseChannel<'_, E> {
             return false;
         }
         let (until, mut publishes) = (last.at + FIRST_PAUSE_AFTER_RELEASE, last.publishes);
-        let (majority, mut replies) = (publishes.len() / 2 + 1, 0);
+        let (majority, mut replies) = (crate::quorum::majority(publishes.len()), 0);
         // The release was sent just before, so a majority of these replies arrives soon.
         let has_others = poll_fn(|cx| {
             let mut index = 0;

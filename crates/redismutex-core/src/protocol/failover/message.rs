@@ -61,12 +61,16 @@ fn explained(left: Duration, origin: PauseOrigin) -> Fault {
 }
 
 /// The fault for a quorum that lacks a majority because of `faults`. `None` if no server pauses.
-pub(crate) fn quorum_fault(kind: FaultKind, voters: usize, faults: &[&Fault]) -> Option<Fault> {
+pub(crate) fn quorum_fault(
+    kind: FaultKind,
+    voters: usize,
+    needed: usize,
+    faults: &[&Fault],
+) -> Option<Fault> {
     let paused = faults.iter().filter(|fault| &*fault.code == "SETTLING").count();
     if paused == 0 {
         return None;
     }
-    let needed = voters / 2 + 1;
     let causes: Vec<_> = faults.iter().map(|it| it.message.trim_end_matches(REMEDY)).collect();
     let message = format!(
         "{paused} of {voters} servers have no vote during their pause, and {needed} votes are \
@@ -95,7 +99,7 @@ mod tests {
         let [short, long] = [5, 9].map(|seconds| fault(Duration::from_secs(seconds)));
         let down = Fault::not_sent("refused");
         let left = |faults: &[&Fault]| {
-            let fault = quorum_fault(FaultKind::Refusing, 3, faults).unwrap();
+            let fault = quorum_fault(FaultKind::Refusing, 3, 2, faults).unwrap();
             assert_eq!(fault.message.matches(REMEDY).count(), 1, "{fault}");
             fault.pause_left().map(|left| left.as_secs())
         };

@@ -130,6 +130,8 @@ pub struct Inspection {
     pub left: Option<Duration>,
     /// The grant record, if it belongs to the current holder.
     pub grant: Option<GrantRecord>,
+    /// The owner token in the grant record, if that holder has the lock no more.
+    pub former_token: Option<Vec<u8>>,
     /// The length of the queue.
     pub waiting: u64,
     /// The first waiters, each with its ticket: the server's time in µs when it first queued.
@@ -157,7 +159,8 @@ impl Inspection {
         };
         // Without scripts, the key can vanish between GET and PTTL, which then answers -2.
         let token = token.bytes().filter(|_| left.int() != Some(-2)).map(<[u8]>::to_vec);
-        let grant = GrantRecord::parse(grant).filter(|grant| Some(&grant.token) == token.as_ref());
+        let mut grant = GrantRecord::parse(grant);
+        let former_grant = grant.take_if(|grant| Some(&grant.token) != token.as_ref());
         let waiters = waiters
             .list()?
             .chunks_exact(2)
@@ -182,6 +185,7 @@ impl Inspection {
             left,
             shares: rest.get(2).and_then(Shares::parse).or_else(sole_share),
             grant,
+            former_token: former_grant.map(|grant| grant.token),
             waiting: waiting.count()?,
             waiters: waiters.collect(),
             last_run: rest.first().and_then(LastRun::parse),
