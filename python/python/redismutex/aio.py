@@ -119,6 +119,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         async def acquire() -> HeldMutex:
             name = self._prefixed_name(mutex_key)
             if share == WHOLE_LOCK and not self._frozen.reentrant and is_held_by_generator(name):
+                # This waits for the generator to leave its block. If it stays, `begin` raises.
                 await self._is_inside_block_of(name)
             stack.begin(name, _TASK, is_share=share != WHOLE_LOCK, reenters=self._frozen.reentrant)
             hold = HeldLock(

@@ -67,6 +67,20 @@ except MutexConfigError as error:
     assert re.search("LocMemCache.*LOCK_SERVER", project.script(script))
 
 
+def test_empty_lock_server_is_refused_by_name(project):
+    script = """
+from django.conf import settings
+from redismutex import MutexConfigError
+from redismutex.django import cache_lock
+settings.CACHES["default"]["LOCK_SERVER"] = ""
+try:
+    cache_lock("key")
+except MutexConfigError as error:
+    print(error)
+"""
+    assert "LOCK_SERVER of the cache 'default' is empty" in project.script(script)
+
+
 def test_command_locks_on_the_lock_server(project, conn, key):
     words = ("with_redismutex", "--using", "dummy", "-n", "--quiet-busy", key, "job", "0")
     with RedisMutex(conn, **PATIENT).acquire(f"app:1:{key}"):

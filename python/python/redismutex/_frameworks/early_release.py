@@ -17,6 +17,7 @@ from typing import Any, Callable, Optional
 
 from .. import _core, _log
 from . import django_internals
+from .transactions import single_guards
 
 _WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE)\b", re.IGNORECASE)
 _ROW_LOCKS = (" FOR UPDATE", " FOR NO KEY UPDATE")
@@ -39,7 +40,7 @@ def watch(key: object, is_held: Callable[[], bool], lease: Optional[float] = Non
 
 def exempt(guard: Any) -> None:
     """Keeps the lock of a guard of any kind from causing the warning."""
-    for each in getattr(guard, "_guards", [guard]):
+    for each in single_guards(guard):
         found, each._watch = each._watch, None
         if found is not None:
             found.stop()

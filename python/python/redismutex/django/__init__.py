@@ -293,7 +293,10 @@ def _warn_of_raw_keys(using: str) -> None:
 
 def _lock_server(using: str) -> Any:
     """The URL or client in the cache's `LOCK_SERVER`, or `None`."""
-    return caches.settings.get(using, {}).get("LOCK_SERVER")
+    server = caches.settings.get(using, {}).get("LOCK_SERVER")
+    if server == "":
+        raise MutexConfigError(f"the LOCK_SERVER of the cache {using!r} is empty: give a server's URL, or None")
+    return server
 
 
 def _is_sharded(using: str) -> bool:
