@@ -16,6 +16,7 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from functools import partial
+from functools import partial
 from pathlib import Path
 from typing import Any, Callable, NamedTuple, Optional
 from urllib.parse import urlencode
@@ -111,21 +112,21 @@ def on_a_cluster(server: Server, _: Path, stack: contextlib.ExitStack) -> SlowLi
     )
 
 
-def try_by_mutex(link: SlowLink, port: int) -> None:
-    guard = RedisMutex(link.url(port)).try_acquire(new_key())
+def try_by_mutex(url: str) -> None:
+    guard = RedisMutex(url).try_acquire(new_key())
     assert guard is not None
     guard.release()
 
 
-def try_by_lock(link: SlowLink, port: int) -> None:
-    lock = Lock(link.client(port), new_key(), timeout=LONG_LEASE)
+def try_by_lock(client: Any) -> None:
+    lock = Lock(client, new_key(), timeout=LONG_LEASE)
     assert lock.acquire(blocking=False)
     lock.release()
 
 
-def try_by_command_line(link: SlowLink, port: int) -> None:
+def try_by_command_line(url: str) -> None:
     program = Path(sys.executable).with_name("redismutex")
-    ended = run_program([program, "run", "-n", "--url", link.url(port), new_key(), "--", "echo", "ran"])
+    ended = run_program([program, "run", "-n", "--url", url, new_key(), "--", "echo", "ran"])
     assert (ended.returncode, ended.stdout) == (0, "ran\n"), ended.stderr
 
 
@@ -138,13 +139,15 @@ def test_cold_tries_succeed_over_a_slow_link(
     with contextlib.ExitStack() as stack:
         link = topology(server, tmp_path, stack)
 
-        def cold(attempt: Callable[[SlowLink, int], None]) -> Callable[[], None]:
+        def ports() -> list[int]:
             # Mutexes with one address would share their connections.
-            relay = stack.enter_context(Relay(link.port, ROUND_TRIP))
-            return lambda: attempt(link, relay.port)
+            return [stack.enter_context(Relay(link.port, ROUND_TRIP)).port for _ in range(8)]
 
-        attempts = (try_by_mutex, try_by_lock, try_by_command_line)
-        at_once({f"{attempt.__name__} {number}": cold(attempt) for attempt in attempts for number in range(8)})
+        # `RedisCluster()` computes for so long that the relays' threads would fall silent during a try.
+        with ThreadPoolExecutor(8) as pool:
+            tries = [partial(try_by_lock, client) for client in pool.map(link.client, ports())]
+        tries += [partial(way, link.url(port)) for way in (try_by_mutex, try_by_command_line) for port in ports()]
+        at_once({f"{one.func.__name__} {number}": one for number, one in enumerate(tries)})
 
 
 # --- the setting
