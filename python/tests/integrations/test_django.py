@@ -81,6 +81,18 @@ except MutexConfigError as error:
     assert "LOCK_SERVER of the cache 'default' is empty" in project.script(script)
 
 
+def test_arguments_of_django_redis_get_their_new_names(project):
+    script = """
+from redismutex.django import cache_lock
+for name in ("timeout", "blocking_timeout"):
+    try:
+        cache_lock("key", **{name: 5})
+    except TypeError as error:
+        print(error)
+"""
+    assert re.findall(r"pass (\w+)=", project.script(script)) == ["expiry", "block_time"]
+
+
 def test_command_locks_on_the_lock_server(project, conn, key):
     words = ("with_redismutex", "--using", "dummy", "-n", "--quiet-busy", key, "job", "0")
     with RedisMutex(conn, **PATIENT).acquire(f"app:1:{key}"):

@@ -143,7 +143,7 @@ def test_cold_tries_succeed_over_a_slow_link(
             # Mutexes with one address would share their connections.
             return [stack.enter_context(Relay(link.port, ROUND_TRIP)).port for _ in range(8)]
 
-        # `RedisCluster()` computes for so long that the relays' threads would fall silent during a try.
+        # `RedisCluster()` keeps the GIL so busy that the relays would fall silent during a try.
         with ThreadPoolExecutor(8) as pool:
             tries = [partial(try_by_lock, client) for client in pool.map(link.client, ports())]
         tries += [partial(way, link.url(port)) for way in (try_by_mutex, try_by_command_line) for port in ports()]

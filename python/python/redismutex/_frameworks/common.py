@@ -42,6 +42,9 @@ def without_frames(error: Exception) -> Exception:
 def connect(kind: Any, conn: Any, settings: Mapping[str, Any]) -> Any:
     """Calls `kind(conn, **settings)` and strips the tracebacks from its errors."""
     try:
+        for theirs, ours in (("timeout", "expiry"), ("blocking_timeout", "block_time")):
+            if theirs in settings:
+                raise TypeError(f"{theirs}= is an argument of redis-py's lock: pass {ours}= here")
         return kind(conn, **settings)
     except (MutexConfigError, TypeError) as error:
         del conn
