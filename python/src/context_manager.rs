@@ -3,6 +3,7 @@
 //! Python runs signal handlers between bytecodes, and a handler may raise, as a time limit does.
 //! No handler runs inside Rust code, so the lock is released however the block ends.
 
+use crate::callback::{call, call_method};
 use crate::errors::is_ours;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple};
@@ -23,7 +24,7 @@ impl Block {
     }
 
     fn __enter__(slf: Bound<'_, Self>) -> PyResult<Bound<'_, Self>> {
-        unless_interrupted(&slf, slf.call_method0("_enter"))?;
+        unless_interrupted(&slf, call_method(&slf, "_enter", ()))?;
         Ok(slf)
     }
 
@@ -33,7 +34,7 @@ impl Block {
         error: &Bound<'_, PyAny>,
         _trace: &Bound<'_, PyAny>,
     ) -> PyResult<()> {
-        unless_interrupted(slf, slf.call_method1("_leave", (error,)))
+        unless_interrupted(slf, call_method(slf, "_leave", (error,)))
     }
 }
 
@@ -43,7 +44,7 @@ fn unless_interrupted(block: &Bound<'_, Block>, done: PyResult<Bound<'_, PyAny>>
     let Err(error) = done else { return Ok(()) };
     if !is_ours(block.py(), &error) {
         // A failure here is ignored, so that `error` is the one raised.
-        let _ = block.call_method0("_give_back");
+        let _ = call_method(block, "_give_back", ());
     }
     Err(error)
 }
@@ -95,7 +96,7 @@ impl Finalizer {
 
     fn run(&self, py: Python<'_>) -> PyResult<()> {
         let work = lock(&self.0).take();
-        work.map_or(Ok(()), |work| work.call0(py).map(drop))
+        work.map_or(Ok(()), |work| call(work.bind(py), ()).map(drop))
     }
 
     fn cancel(&self) {

@@ -1,5 +1,6 @@
 //! The library's errors as the exceptions of `redismutex.errors`.
 
+use crate::callback::{call, call_method};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 use redismutex::{Error, Key};
@@ -7,7 +8,7 @@ use redismutex::{Error, Key};
 /// An instance of the exception `name` from `redismutex.errors`.
 pub(crate) fn exception(py: Python<'_>, name: &str, message: String, key: Option<&Key>) -> PyErr {
     let arguments = (message, key.map(|key| key_object(py, key)));
-    let instance = class(py, name).and_then(|class| class.call1(arguments));
+    let instance = class(py, name).and_then(|class| call(&class, arguments));
     instance.map_or_else(|error| error, PyErr::from_value)
 }
 
@@ -20,7 +21,7 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
     if let Some(left) = error.retry_after() {
         let key = error.key().map(|key| key_object(py, key));
         let arguments = (error.to_string(), key, left.as_secs_f64());
-        let instance = class(py, "_paused").and_then(|class| class.call1(arguments));
+        let instance = class(py, "_paused").and_then(|class| call(&class, arguments));
         return instance.map_or_else(|error| error, PyErr::from_value);
     }
     let name = match error {
@@ -28,7 +29,7 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
             let [held_for, free_in] = [held_for, free_in].map(|it| it.map(|it| it.as_secs_f64()));
             let arguments =
                 (error.to_string(), key_object(py, key), holder, held_for, waiting, free_in);
-            let instance = class(py, "BlockTimeExceedError").and_then(|it| it.call1(arguments));
+            let instance = class(py, "BlockTimeExceedError").and_then(|it| call(&it, arguments));
             let busy = instance.map_or_else(|error| error, PyErr::from_value);
             return with_detail(py, busy, "_without_wait", Some(&error.describe_without_wait()));
         }
@@ -58,7 +59,7 @@ pub(crate) fn log_warnings(py: Python<'_>) -> PyResult<()> {
     ] {
         for message in messages {
             let logger = py.import("redismutex._log")?.getattr("logger")?;
-            logger.call_method1("warning", (format, message))?;
+            call_method(&logger, "warning", (format, message))?;
         }
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! The extension module `redismutex._core`. The API that users see is in `python/redismutex`.
 
+mod callback;
 mod client;
 mod context_manager;
 mod convert;

@@ -1,5 +1,6 @@
 //! The Python frontend of the private server. `redismutex/local.py` supplies the callbacks.
 
+use crate::callback::call_method;
 use crate::errors::exception;
 use pyo3::prelude::*;
 use redismutex::unstable::local::{self, Error, Frontend, Launch, LocalServer, StopOutcome};
@@ -23,17 +24,17 @@ impl Frontend for PythonFrontend<'_> {
     const FORCE_STOP: &'static str = "stop_local_server(force=True)";
 
     fn program(&self) -> io::Result<Option<PathBuf>> {
-        Ok(Some(self.callbacks()?.call_method0("_program")?.extract()?))
+        Ok(Some(call_method(&self.callbacks()?, "_program", ())?.extract()?))
     }
 
     fn launch(&self, launch: &Launch<'_>) -> io::Result<bool> {
         let Launch { wrapper, command, environment, directory, log } = launch;
         let arguments = (wrapper, command, environment, directory, log.as_raw_fd());
-        Ok(self.callbacks()?.call_method1("_launch", arguments)?.is_truthy()?)
+        Ok(call_method(&self.callbacks()?, "_launch", arguments)?.is_truthy()?)
     }
 
     fn sleep(&self, pause: Duration) -> io::Result<()> {
-        self.0.import("time")?.call_method1("sleep", (pause.as_secs_f64(),))?;
+        call_method(&self.0.import("time")?, "sleep", (pause.as_secs_f64(),))?;
         Ok(self.0.check_signals()?)
     }
 

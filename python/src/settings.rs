@@ -1,5 +1,6 @@
 //! The connection and mutex settings that Python passes in.
 
+use crate::callback::call_method;
 use crate::convert::Seconds;
 use crate::errors::exception;
 use crate::native::teardown::HelperThread;
@@ -92,8 +93,8 @@ impl ServerSettings {
     }
 }
 
-/// Calls a credential provider on a thread of Python's own. At exit, Python unwinds the threads
-/// that still run its code, which aborts the process if Rust is on their stack.
+/// Calls a credential provider on a thread of Python's own. At exit, Python ends the threads that
+/// still run its code, which must not happen to a thread of the library.
 fn ask_provider(provider: &Py<PyAny>) -> Result<(Option<String>, Option<String>), String> {
     // The exit waits until Python drops `reply` with its thread, because greenlet can crash if
     // that thread ends during finalization.
@@ -109,7 +110,7 @@ fn ask_provider(provider: &Py<PyAny>) -> Result<(Option<String>, Option<String>)
     let started = Python::try_attach(|py| {
         let start = || {
             let arguments = (provider, PyCFunction::new_closure(py, None, None, reply)?);
-            py.import("redismutex._runtime.threads")?.call_method1("call_on_thread", arguments)
+            call_method(&py.import("redismutex._runtime.threads")?, "call_on_thread", arguments)
         };
         start().map(drop).map_err(|error| error.to_string())
     });

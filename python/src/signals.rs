@@ -1,5 +1,6 @@
 //! Waits that Python signal handlers can interrupt, and the detection of forks.
 
+use crate::callback::{call, call_method};
 use crate::errors::{log_warnings, to_exception};
 use pyo3::prelude::*;
 use redismutex::{Error, blocking};
@@ -21,8 +22,8 @@ fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
         return Ok(is_main);
     }
     let threading = py.import("threading")?;
-    let is_main =
-        threading.call_method0("current_thread")?.is(&threading.call_method0("main_thread")?);
+    let current = call_method(&threading, "current_thread", ())?;
+    let is_main = current.is(&call_method(&threading, "main_thread", ())?);
     IS_MAIN.set((process, is_main));
     Ok(is_main)
 }
@@ -59,7 +60,7 @@ pub(crate) fn interruptible_until<T: Send>(
             // A daemon thread may still wait while the interpreter shuts down.
             let checked = Python::try_attach(|py| {
                 py.check_signals()?;
-                check_stop.as_ref().map(|check| check.call0(py)).transpose()?;
+                check_stop.as_ref().map(|check| call(check.bind(py), ())).transpose()?;
                 log_warnings(py)
             });
             let error = checked.and_then(Result::err);

@@ -1,6 +1,7 @@
 //! The library's futures as tasks, and the queue through which they wake the event loop.
 
 use super::reactor::{IoEvent, Notifier};
+use crate::callback::{call, call_method};
 use pyo3::prelude::*;
 use redismutex_core::engine::lock;
 use std::future::Future;
@@ -145,9 +146,9 @@ impl Task {
         // Unlock first: while Python runs here, another thread may take the GIL to cancel the task.
         let awaited = lock(&self.awaited).take();
         if let Some(awaited) = awaited {
-            let awaited = awaited.bind(py).call0()?;
-            if !awaited.is_none() && !awaited.call_method0("done")?.is_truthy()? {
-                awaited.call_method1("set_result", (py.None(),))?;
+            let awaited = call(awaited.bind(py), ())?;
+            if !awaited.is_none() && !call_method(&awaited, "done", ())?.is_truthy()? {
+                call_method(&awaited, "set_result", (py.None(),))?;
             }
         }
         Ok(())
