@@ -1,6 +1,6 @@
 //! A try that a quorum refuses reads the lock, and is repeated if nobody has won.
 
-/// A refused try has only 500 ms.
+/// The first read of a refused try has only 500 ms.
 mod timed {
     use crate::quorum::start;
     use crate::{builder, ms};
@@ -53,6 +53,17 @@ mod timed {
             admins[at].del("key");
             proxies[at].let_go();
         }
+        assert!(tried.join().unwrap());
+    }
+
+    #[test]
+    fn try_over_a_slow_link_outlasts_split_votes() {
+        let (servers, proxies, mutex) = with_rival(1);
+        servers[2].kill9();
+        let slow = proxies[0].rule(Rule::when(read()).then(Action::DelayRequest(ms(200))));
+        let tried = thread::spawn(move || mutex.try_acquire("key").unwrap().is_some());
+        eventually(|| slow.matched() >= 3 || tried.is_finished());
+        servers[0].admin().del("key");
         assert!(tried.join().unwrap());
     }
 

@@ -15,6 +15,8 @@ use std::time::Duration;
 /// A try gives up after this many reads, or this long after its first refusal.
 const MOST_READS: u32 = 8;
 const TIME_LIMIT: Duration = Duration::from_millis(500);
+/// On a slow link, the time limit grows to this many round trips, which the reads and delays need.
+const ROUND_TRIPS_PER_TRY: u32 = MOST_READS * (1 + ROUND_TRIPS_PER_DELAY);
 /// The bounds of the longest random delay after a read, which doubles with each read.
 const SHORTEST_DELAY: Duration = Duration::from_millis(8);
 const LONGEST_DELAY: Duration = Duration::from_millis(128);
@@ -23,6 +25,7 @@ const ROUND_TRIPS_PER_DELAY: u32 = 4;
 
 pub(super) struct RefusedTry {
     reads: u32,
+    refused_at: Instant,
     until: Instant,
     delay: Duration,
     random: Jitter,
@@ -31,7 +34,7 @@ pub(super) struct RefusedTry {
 impl RefusedTry {
     pub(super) fn new(token: &str, now: Instant) -> Self {
         let random = Jitter::new(token, now.0);
-        Self { reads: 0, until: now + TIME_LIMIT, delay: Duration::ZERO, random }
+        Self { reads: 0, refused_at: now, until: now + TIME_LIMIT, delay: Duration::ZERO, random }
     }
 
     /// Returns `true` when the next try is due, or `false` if the lock counts as busy. `refused` is
@@ -59,8 +62,11 @@ impl RefusedTry {
                 Ok(Some(_)) | Err(_) => break,
             };
             let now = env.now();
-            let wanted = (self.delay * 2).max(begun.until(now) * ROUND_TRIPS_PER_DELAY);
-            self.delay = wanted.clamp(SHORTEST_DELAY, LONGEST_DELAY);
+            let round_trip = begun.until(now);
+            let limit = (round_trip * ROUND_TRIPS_PER_TRY).min(env.limits().slow_call());
+            self.until = self.until.max(self.refused_at + limit);
+            let doubled = (self.delay * 2).clamp(SHORTEST_DELAY, LONGEST_DELAY);
+            self.delay = doubled.max(round_trip * ROUND_TRIPS_PER_DELAY);
             env.waits_for(None);
             env.sleep_until(now + self.random.spread(self.delay.min(now.until(self.until)))).await;
             if is_free {
