@@ -112,7 +112,6 @@ fail_over() {
 }
 
 prove_and_redirect() {
-  [ "${1##*:}" != 0 ] || return 0 # a sync tool without a port
   # The proof may need a replica that the Sentinel has skipped.
   until try_proof; do
     redirect_followers

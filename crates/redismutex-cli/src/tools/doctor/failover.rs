@@ -80,7 +80,7 @@ fn costs(
     // A failover promotes one of the replicas, so the new primary has one fewer.
     let lacks_spare = matches!(&survey, Some(Ok(it)) if needed > 0 && it.connected <= needed);
     let mut text = match (is_quorum, primary.fails_over()) {
-        (true, _) => format!("a server that loses data has no vote for {pause}"),
+        (true, _) => format!("a server that restarts has no vote for {pause}"),
         (false, true) if lacks_spare => format!(
             "after a crash and its failover, free locks wait for a new replica, and then for \
              {pause}"

@@ -132,8 +132,9 @@ async fn open_at(
             connector.link.measured(shaken.round_trip);
             identity.verify(&connection, address, shaken.answer, &connector.warnings).await
         };
-        let hint =
-            address.access.tls.as_ref().map(|_| " (if this port has no TLS, write redis://)");
+        let hint = address.access.tls.as_ref().map(
+            |_| " (if this port has no TLS, write redis://; on a slow link, raise reply_timeout)",
+        );
         let limit = connector.limits().reply_timeout;
         let silent = || {
             Fault::not_sent(format!("no handshake within {limit:?}{}", hint.unwrap_or_default()))
