@@ -81,6 +81,15 @@ pub(crate) fn other_tests() -> Result {
     OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(&[client], WITH_OLDER))
 }
 
+/// Runs the tests whose outcome depends on the optimizer and the linker.
+pub(crate) fn test_release_wheel(wheel: &Path) -> Result {
+    let venv = Venv::with_requirements(Suite::Main)?;
+    venv.install_wheel(wheel)?;
+    let mut tests = venv.command("pytest -q python/tests/runtimes/test_daemon_threads.py");
+    Suite::Main.choose_server(&mut tests)?;
+    pytest(&mut tests, false)
+}
+
 fn suite_command(suite: Suite) -> Result<Command> {
     Venv::with_package(suite)?.suite_command(suite)
 }
@@ -193,6 +202,10 @@ impl Venv {
     fn install_package(&self) -> Result {
         let program = tested_program()?;
         let wheel = self.build_wheel("", |pip| _ = pip.env("REDISMUTEX_WHEEL_PROGRAM", program))?;
+        self.install_wheel(&wheel)
+    }
+
+    fn install_wheel(&self, wheel: &Path) -> Result {
         println!("  installing {}", wheel.file_name().unwrap_or_default().display());
         run::run(self.pip_install().args(["--force-reinstall", "--no-deps"]).arg(wheel))
     }

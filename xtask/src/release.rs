@@ -1,8 +1,8 @@
 //! `cargo xtask release`: builds and verifies all release artifacts, without publishing them.
 
 use crate::installs::{Sandbox, artifact};
-use crate::package;
 use crate::run::{self, Result, cargo, on_path, root};
+use crate::{package, python};
 
 /// Zig links against glibc 2.28, whatever this system has. maturin fails if the extension module or
 /// the program breaks the manylinux policy.
@@ -29,10 +29,19 @@ pub(crate) fn wheel() -> Result {
     let mut build = sandbox.tool("pyproject-build");
     build.args(["--no-isolation", "--sdist", "--wheel", "-o"]).arg(&dist).envs(package::LTO);
     if cfg!(all(target_os = "linux", target_env = "gnu")) {
-        build.env("MATURIN_PEP517_ARGS", MANYLINUX);
+        build.env("MATURIN_PEP517_ARGS", MANYLINUX).env("RUSTFLAGS", system_unwinder()?);
     }
     run::run(build.arg(sandbox.clone_source()?))?;
-    sandbox.check_pip_install("wheel", artifact(&dist, "whl")?)?;
+    let wheel = artifact(&dist, "whl")?;
+    sandbox.check_pip_install("wheel", &wheel)?;
+    python::test_release_wheel(&wheel)?;
     println!("the sdist and the wheel are in target/dist");
     Ok(())
+}
+
+/// The `RUSTFLAGS` that link libgcc's unwinder instead of Zig's. Python ends a daemon thread
+/// through libgcc's, and the process crashes if the extension module has another.
+fn system_unwinder() -> Result<String> {
+    let library = run::quietly(run::program("cc").arg("-print-file-name=libgcc_s.so.1"))?;
+    Ok(format!("-Clink-arg={} -Clink-arg=-Wl,--allow-shlib-undefined", library.trim()))
 }
