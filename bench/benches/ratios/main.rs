@@ -156,8 +156,8 @@ fn machine(server: &Server) -> String {
     let model = model.map_or(std::env::consts::ARCH, |(_, model)| model);
     let kind = if info.contains(" hypervisor") { "virtual machine" } else { "machine" };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let version = server.admin().info("server", "redis_version").unwrap_or_default();
-    format!("a {kind} with {cores} cores ({model}), Redis {version}")
+    let name = server.admin().info("server", "valkey_version").map_or("Redis", |_| "Valkey");
+    format!("a {kind} with {cores} cores ({model}), {name} {}", server.version())
 }
 
 /// The entry point of a worker process.
