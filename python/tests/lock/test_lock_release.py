@@ -54,14 +54,16 @@ async def test_release_that_meets_a_restart_is_retried(own_server, transport, ki
             assert conn.expire(name, HOUR)
         elif name == "extended":
             await done(lock.extend(HOUR))
-    ended = time.monotonic() + 8
     locks["assigned"].local.token = str(uuid.uuid4())
     conn.set("assigned", locks["assigned"].local.token)
     conn.save()
     server.kill()
-    for lock in locks.values():
+    for name, lock in locks.items():
         with pytest.raises(redis.ConnectionError):
             await done(lock.release())
+        if name == "ended":
+            # A guard retries for one lease from the failure, and its last try may take 3 s.
+            ended = time.monotonic() + 8 + 3
     # The background may free the lock at any moment, so its holder must not go on.
     assert not await done(locks["plain"].owned())
     with pytest.raises(LockNotOwnedError):
