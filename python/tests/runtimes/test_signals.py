@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import gc
 import os
 import signal
 import subprocess
@@ -54,27 +56,40 @@ def test_ctrl_c_ends_a_wait_and_leaves_nothing(
     assert leftovers(conn, key) == [key]
 
 
+@contextlib.contextmanager
+def interrupted_by(error, interval=0.0):
+    """Expects the block to end with the `error` that a signal handler raises, once, after 0.2 s."""
+    pending = [error]
+
+    def handler(*_):
+        if pending:
+            raise pending.pop()
+
+    before = signal.signal(signal.SIGALRM, handler)
+    # Python would discard an exception that the handler raises inside a finalizer.
+    gc.disable()
+    try:
+        with pytest.raises(error):
+            signal.setitimer(signal.ITIMER_REAL, 0.2, interval)
+            yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, before)
+        gc.enable()
+
+
 def test_a_handler_s_exception_comes_out(conn: redis.StrictRedis, key: str) -> None:
     from redismutex import RedisMutex
 
     class Enough(Exception):
         pass
 
-    def handler(*_: object) -> None:
-        raise Enough
-
     conn.set(key, "somebody", ex=LONG_LEASE)
     mutex = RedisMutex(conn, **PATIENT)
-    before = signal.signal(signal.SIGALRM, handler)
-    try:
-        begin = time.monotonic()
-        with pytest.raises(Enough):
-            signal.setitimer(signal.ITIMER_REAL, 0.2)
-            mutex.acquire_lock(key)
-        assert time.monotonic() - begin < PATIENCE
-    finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
+    begin = time.monotonic()
+    with interrupted_by(Enough):
+        mutex.acquire_lock(key)
+    assert time.monotonic() - begin < PATIENCE
     # An interrupted waiter leaves the queue in the background.
     eventually(lambda: leftovers(conn, key) == [key])
 
@@ -219,23 +234,16 @@ def test_ctrl_c_ends_a_look(own_server: Callable[..., Server], key: str) -> None
     """At a lock of a server that does not answer."""
     from redismutex import RedisMutex
 
-    def handler(*_: object) -> None:
-        raise KeyboardInterrupt
-
     server = own_server()
     mutex = RedisMutex(server.url)
     mutex.holder(key)
-    before = signal.signal(signal.SIGALRM, handler)
     os.kill(server.process.pid, signal.SIGSTOP)
     try:
         for look in (mutex.holder, mutex.release_by_force):
-            with Stopwatch() as watch, pytest.raises(KeyboardInterrupt):
-                signal.setitimer(signal.ITIMER_REAL, 0.2)
+            with Stopwatch() as watch, interrupted_by(KeyboardInterrupt):
                 look(key)
             assert watch.seconds < 1.5
     finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
         os.kill(server.process.pid, signal.SIGCONT)
 
 
@@ -246,23 +254,17 @@ def test_a_silent_server_does_not_hold_up_who_gives_up(
     """Ctrl-C, or a time limit by a signal, while the client waits for the server."""
     from redismutex import RedisMutex
 
-    def handler(*_: object) -> None:
-        raise error
-
     server = own_server()
     client = server.client()
     mutex = RedisMutex(client, block_time=1, expiry=1, transport=transport)
     mutex.holder(key)
-    before = signal.signal(signal.SIGALRM, handler)
     os.kill(server.process.pid, signal.SIGSTOP)
     try:
-        with Stopwatch() as watch, pytest.raises(error):
-            signal.setitimer(signal.ITIMER_REAL, 0.2)
+        # Python's `socket.recv` misses a signal that comes just before it blocks, until the next.
+        with Stopwatch() as watch, interrupted_by(error, interval=0.2 if transport == "client" else 0):
             mutex.acquire_lock(key, block_time=PATIENCE)
         assert watch.seconds < 2.5
     finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
         os.kill(server.process.pid, signal.SIGCONT)
     eventually(lambda: leftovers(client, key) == [])
     # It goes on giving back until the lease has ended.
