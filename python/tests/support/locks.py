@@ -26,7 +26,8 @@ def queued(conn: Any, key: str) -> int:
 
 def has_lease(conn: Any, key: str, seconds: float, begin: float) -> bool:
     """Whether the key's TTL was set to `seconds` at some time since `begin`, by `time.monotonic`."""
-    left = conn.pttl(key) / 1000
+    # group.lua rounds the end of a share's lease up to the next millisecond.
+    left = (conn.pttl(key) - 1) / 1000
     return bool(seconds - (time.monotonic() - begin) - 0.01 <= left <= seconds)
 
 
