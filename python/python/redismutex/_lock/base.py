@@ -159,7 +159,7 @@ class BaseLock:
         delay = duration("sleep", sleep)
         options = _options(delay, not timeout, settings) if settings else _default_options(delay, not timeout)
         self._mutex: AnyMutex = self._mutex_class._bound(redis, options)
-        if self._is_overridden("register_scripts") and self._can_use("register_scripts"):
+        if hooks.is_overridden(self, "register_scripts") and self._can_use("register_scripts"):
             self.register_scripts()
 
     def register_scripts(self) -> None:
@@ -240,7 +240,7 @@ class BaseLock:
         wait = _core.LONGEST if wait is None else duration("blocking_timeout", wait)
         sleep = duration("sleep", self.sleep if sleep is None else sleep)
         is_untouched = hooks.are_untouched(self)
-        is_hooked = not is_untouched and self._is_overridden("do_acquire") and self._can_use("do_acquire")
+        is_hooked = not is_untouched and hooks.is_overridden(self, "do_acquire") and self._can_use("do_acquire")
         if token is not None or is_hooked:
             return (yield from self._acquire_plain(sleep, blocking, wait, token, is_hooked))
         mutex, until = self._mutex, _log.now() + (wait if blocking else 0.0)
@@ -251,7 +251,8 @@ class BaseLock:
         given = self.timeout if isinstance(self.timeout, (int, float)) else self._timeout()
         plan = plan_for(options, os.getpid(), binding.longest_lease, given, wait)
         timeout, lease, expiry, enough, can_restore, settings = plan
-        can_restore = can_restore and (is_untouched or not self._has_hooks())
+        # A guard would not know what a hook has done.
+        can_restore = can_restore and (is_untouched or not hooks.has_any(self))
         request: Action
         if not blocking or wait <= 0 or binding.is_quorum:
             # On a quorum, only a try fails at once if the servers are down.
@@ -299,10 +300,6 @@ class BaseLock:
         if is_acquired:
             self._replace_hold(Hold(), plain.local.token)
         return bool(is_acquired)
-
-    def _has_hooks(self) -> bool:
-        """Such a lock keeps no guard, which would not know what a hook has done."""
-        return hooks.has_replaced_script(self) or any(map(self._is_overridden, hooks.METHODS))
 
     def _hold(self, guard: AnyGuard, expiry: Optional[float], can_restore: bool) -> Generator[Action, Any, None]:
         """Makes the lock of `guard` outlive this object, after setting its lease to `expiry`."""
@@ -459,11 +456,6 @@ class BaseLock:
                 yield partial(guard.extend_timed, expiry)
                 return
         yield self._set_lease(token, expiry)
-
-    def _is_overridden(self, method: str) -> bool:
-        # Not `__module__`, which `functools.wraps` copies to a wrapper.
-        origin = getattr(getattr(self, method), "__globals__", {})
-        return not origin.get("__name__", "").startswith("redismutex.")
 
     def _uses_script(self, action: str) -> bool:
         name = hooks.replaced_script(self, action)

@@ -62,8 +62,16 @@ def replaced_script(lock: Any, action: str) -> str:
     return ""
 
 
-def has_replaced_script(lock: Any) -> bool:
-    return any(replaced_script(lock, action) for action in _SCRIPT_NAMES)
+def is_overridden(lock: Any, method: str) -> bool:
+    # Not `__module__`, which `functools.wraps` copies to a wrapper.
+    origin = getattr(getattr(lock, method), "__globals__", {})
+    return not origin.get("__name__", "").startswith("redismutex.")
+
+
+def has_any(lock: Any) -> bool:
+    """Whether a script or a `do_…` method was replaced."""
+    has_script = any(replaced_script(lock, action) for action in _SCRIPT_NAMES)
+    return has_script or any(is_overridden(lock, method) for method in METHODS)
 
 
 def script(lock: Any, action: str) -> Any:
