@@ -181,8 +181,7 @@ impl Ballot {
     }
 
     fn unavailable(&self, answered: usize) -> Response {
-        let faults: Vec<_> =
-            self.votes.iter().filter_map(|(_, it)| it.reply.as_ref().err()).collect();
+        let faults: Vec<_> = self.faults().collect();
         let voters = self.voters;
         let is_silence = faults.iter().all(|fault| fault.is_silence());
         let verb = if is_silence { "answered" } else { "accepted the request" };
@@ -236,10 +235,13 @@ impl Ballot {
 
     /// The message for a majority that has answered, but not alike.
     fn disagreement(&self) -> String {
-        let faults = self.votes.iter().filter_map(|(_, it)| it.reply.as_ref().err());
         let why = "the servers that answered disagree about the lock's holder";
-        let says: Vec<_> = [why].into_iter().chain(faults.map(|it| &*it.message)).collect();
+        let says: Vec<_> = [why].into_iter().chain(self.faults().map(|it| &*it.message)).collect();
         says.join("; ")
+    }
+
+    fn faults(&self) -> impl Iterator<Item = &Fault> {
+        self.votes.iter().filter_map(|(_, it)| it.reply.as_ref().err())
     }
 
     fn answered(&self, sent: Instant, reply: Result<Value, Fault>) -> Response {

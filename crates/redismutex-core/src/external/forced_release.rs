@@ -46,13 +46,7 @@ impl ForcedRelease {
     pub fn step(&self) -> Result<Step<bool>, Error> {
         let command = match &self.state {
             ReleaseStage::Inspecting => Command::Inspect { most: 0 },
-            ReleaseStage::Releasing(token) => Command::Release {
-                token: token.clone(),
-                entry: None,
-                first_entry: None,
-                cuts_record: true,
-                fence: None,
-            },
+            ReleaseStage::Releasing(token) => Command::release_by_token(token.clone()),
             ReleaseStage::Finished(outcome) => return outcome.clone().map(Step::Done),
         };
         Ok(Step::Ask(Request { keys: self.keys.clone(), command }))

@@ -89,14 +89,7 @@ impl RetriedWrite {
         if let Some(expiry) = expiry {
             return Ok(Self { timeout_at, ..Self::extend(keys, token, expiry, None) });
         }
-        let command = Command::Release {
-            token,
-            entry: None,
-            first_entry: None,
-            cuts_record: true,
-            fence: None,
-        };
-        Ok(Self::new(Request { keys, command }, timeout_at))
+        Ok(Self::new(Request { keys, command: Command::release_by_token(token) }, timeout_at))
     }
 
     /// [`Self::set_lease`] for the engine, where [`Self::reply_deadline`] limits the retries.

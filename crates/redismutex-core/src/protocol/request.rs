@@ -121,6 +121,13 @@ pub enum Command {
     Invalidate,
 }
 
+impl Command {
+    /// A release by a caller who knows only the owner token, and not how long its lease was.
+    pub(crate) fn release_by_token(token: Arc<str>) -> Self {
+        Self::Release { token, entry: None, first_entry: None, cuts_record: true, fence: None }
+    }
+}
+
 impl Request {
     /// Whether `reply` names the end of the lease that this request would cut, so that it has to be
     /// sent again with that condition. Each server of a quorum has an end of its own.
