@@ -137,20 +137,25 @@ fn signal_to_the_whole_group_reaches_the_command_once() {
     }
     let bench = Bench::new("all");
     // As `kill %1` and `timeout` do, and as systemd does to each process of a service.
-    for how in
-        ["kill -TERM -$pid", "kill -TERM $pid; kill -TERM -$pid", "kill -TERM $(pgrep -g $pid)"]
+    for (how, calls) in
+        [("kill -TERM -$pid", 1), ("kill -TERM $pid; kill -TERM -$pid", 2), ("kill -TERM $all", 3)]
     {
         let run = bench.run(&["--expiry", ENDLESS], &["sh", "-c", &counts_terms(&bench)]);
         let script = format!(
-            "set -m; \"$@\" & pid=$!; while ! grep -qs up {0}; do sleep 0.02; done; sleep 0.2; {how}; wait $pid",
+            "set -m; \"$@\" & pid=$!; while ! grep -qs up {0}; do sleep 0.02; done; sleep 0.2; \
+             all=$(pgrep -g $pid); began=${{EPOCHREALTIME/[.,]}}; {how}; \
+             echo $((${{EPOCHREALTIME/[.,]}} - began)); wait $pid",
             bench.file("log").display()
         );
         let mut shell = std::process::Command::new("bash");
         shell.args(["-c", &script, "bash"]).arg(run.get_program()).args(run.get_args());
         shell.env("REDISMUTEX_URL", bench.server.url());
-        output(shell);
+        let took = Duration::from_micros(output(shell).stdout.trim().parse().unwrap());
         assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
-        assert_eq!(read(&bench.file("log")), "up\nTERM\n", "{how}");
+        // If the sender stalls for `SAME_SIGNAL_WINDOW` between its calls, each is a new signal.
+        let most = if took < Duration::from_millis(50) { 1 } else { calls };
+        let terms = read(&bench.file("log")).matches("TERM").count();
+        assert!((1..=most).contains(&terms), "{how} took {took:?}: {terms} signals");
         std::fs::remove_file(bench.file("log")).unwrap();
     }
 }

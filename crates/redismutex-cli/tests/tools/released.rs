@@ -45,6 +45,8 @@ const CALLS: &[&str] = &[
     "once --every 1h --finish-run free true",
     // Tabs separate the fields of this calendar, because spaces separate the arguments.
     "once --json --cron 0/5\t*\t*\t*\t* stepped true",
+    // `exited.signal` needs this call, because `--max-hold 0.3` may end before its command starts.
+    "run --json free -c kill\t$$",
     // The help leaves out these spellings of flock's options.
     "run -o free true",
     "run --close free true",

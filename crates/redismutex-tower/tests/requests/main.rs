@@ -203,7 +203,8 @@ async fn failover_pause_is_503_until_its_end() {
         let response = send(&app, "/a").await;
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         let seconds: u64 = response.headers()[RETRY_AFTER].to_str().unwrap().parse().unwrap();
-        assert!((30..=60).contains(&seconds), "{seconds}");
+        // The pause is 1 ms longer than the lease, and the header is rounded up.
+        assert!((30..=61).contains(&seconds), "{seconds}");
     }
 }
 

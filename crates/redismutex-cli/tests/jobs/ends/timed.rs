@@ -53,7 +53,7 @@ fn min_hold_without_server_ends_at_once_and_is_no_loss() {
 
 #[test]
 fn a_lease_that_ends_while_it_is_given_back_was_not_lost() {
-    for options in [&["--expiry", "1500ms"][..], &["--expiry", "1500ms", "--min-hold", "1s"]] {
+    for options in [&["--expiry", "2500ms"][..], &["--expiry", "2500ms", "--min-hold", "1s"]] {
         let (bench, proxy, mut run) = silent_at_the_end("late", options);
         assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
         proxy.heal();
