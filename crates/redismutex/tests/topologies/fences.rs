@@ -2,6 +2,7 @@
 
 use crate::quorum::{start, urls};
 use crate::{builder, ms};
+use redismutex::Fence;
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex_testkit::{Server, eventually};
 
@@ -15,7 +16,8 @@ fn hold(servers: &[Server], mutex: &RedisMutex) -> Guard {
     servers[0].admin().cmd(&["SET", RECORD, &format!("{AHEAD} 0 ")]);
     servers[2].admin().cmd(&["SET", "key", "rival"]);
     let guard = mutex.acquire("key").unwrap();
-    assert_eq!(guard.fence().unwrap().0, AHEAD + 1);
+    // A late vote costs a round, and each round takes a fence.
+    assert!(guard.fence().unwrap().0 > AHEAD);
     guard
 }
 
@@ -25,12 +27,12 @@ fn held() -> (Vec<Server>, Guard) {
     (servers, guard)
 }
 
-fn assert_fence_grows_without_first_server(servers: &[Server]) {
+fn assert_fence_grows_without_first_server(servers: &[Server], last: Fence) {
     eventually(|| !servers[1].admin().exists("key"));
     servers[0].admin().cmd(&["SET", "key", "rival"]);
     servers[2].admin().del("key");
     let next = builder(&urls(servers)).connect().unwrap().acquire("key").unwrap();
-    assert!(next.fence().unwrap().0 > AHEAD + 1, "{:?}", next.fence());
+    assert!(next.fence().unwrap() > last, "{:?}", next.fence());
 }
 
 #[test]
@@ -40,8 +42,10 @@ fn fence_grows_after_a_release_or_a_drop() {
         for min_hold in [ms(0), ms(200)] {
             let servers = start(3);
             let mutex = builder(&urls(&servers)).min_hold(min_hold).connect().unwrap();
-            end(hold(&servers, &mutex));
-            assert_fence_grows_without_first_server(&servers);
+            let guard = hold(&servers, &mutex);
+            let fence = guard.fence().unwrap();
+            end(guard);
+            assert_fence_grows_without_first_server(&servers, fence);
         }
     }
 }
@@ -50,18 +54,19 @@ fn fence_grows_after_a_release_or_a_drop() {
 fn shortening_raises_the_record() {
     let (servers, mut guard) = held();
     guard.extend(guard.remaining() / 2).unwrap();
-    assert!(servers[1].admin().get(RECORD).unwrap().starts_with(&(AHEAD + 1).to_string()));
+    let fence = guard.fence().unwrap().0.to_string();
+    assert!(servers[1].admin().get(RECORD).unwrap().starts_with(&fence));
 }
 
 #[test]
 fn full_server_releases_and_raises_its_record() {
     let (servers, guard) = held();
-    let admin = servers[1].admin();
+    let (admin, fence) = (servers[1].admin(), guard.fence().unwrap());
     admin.config_set("maxmemory", "1");
     guard.release().unwrap();
     admin.config_set("maxmemory", "0");
     assert!(admin.pttl(RECORD) > 0);
-    assert_fence_grows_without_first_server(&servers);
+    assert_fence_grows_without_first_server(&servers, fence);
 }
 
 #[test]

@@ -90,7 +90,10 @@ fn fill_leaves_a_foreign_token() {
 fn fill_does_not_revive_a_lock_that_was_released_by_force() {
     let (contest, _held) = Contest::won_with(|it| it);
     assert!(contest.mutex.release_by_force("key").unwrap());
-    contest.free_last_vote();
+    // If one of the holder's servers answers late, the forced release removes the rival too.
+    if contest.last_votes_for("rival") {
+        contest.free_last_vote();
+    }
     thread::sleep(ms(500));
     assert!(contest.servers.iter().all(|server| !server.admin().exists("key")));
 }

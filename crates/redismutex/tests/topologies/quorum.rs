@@ -184,7 +184,6 @@ fn holders_ask_a_server_for_its_history_together() {
     let paused = servers[2].pause();
     let held: Vec<_> =
         (0..LOCKS).map(|number| mutex.acquire(format!("key:{number}")).unwrap()).collect();
-    drop(paused);
     let admin = servers[0].admin();
     // Each renewal calls PTTL, alone or in a batch.
     let [asked, renewed] = ["eval", "pttl"].map(|command| calls_of(&admin, command));
@@ -192,6 +191,8 @@ fn holders_ask_a_server_for_its_history_together() {
     eventually(|| calls_of(&admin, "pttl") >= renewed + LOCKS);
     let asked = calls_of(&admin, "eval") - asked;
     assert!(asked < LOCKS / 5, "{asked} questions");
+    // Only now, because the fills of its missing votes call EVAL and PTTL too.
+    drop(paused);
     held.into_iter().for_each(|guard| guard.release().unwrap());
 }
 

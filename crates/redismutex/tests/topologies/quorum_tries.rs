@@ -60,10 +60,14 @@ mod timed {
     fn try_over_a_slow_link_outlasts_split_votes() {
         let (servers, proxies, mutex) = with_rival(1);
         servers[2].kill9();
-        let slow = proxies[0].rule(Rule::when(read()).then(Action::DelayRequest(ms(200))));
+        // The first read earns the try 2 s, and the second outlasts the usual 500 ms.
+        let slow = proxies[0].rule(Rule::when(read()).nth(2).then(Action::HoldRequest));
+        proxies[1].rule(Rule::when(read()).nth(1).then(Action::DelayRequest(ms(50))));
         let tried = thread::spawn(move || mutex.try_acquire("key").unwrap().is_some());
-        eventually(|| slow.matched() >= 3 || tried.is_finished());
+        eventually(|| slow.fired() > 0 || tried.is_finished());
         servers[0].admin().del("key");
+        thread::sleep(ms(500));
+        proxies[0].let_go();
         assert!(tried.join().unwrap());
     }
 
