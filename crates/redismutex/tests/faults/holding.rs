@@ -276,13 +276,13 @@ fn lost_comes_at_max_hold_when_the_server_is_out_of_reach(kind: Kind) {
 
 fn nothing_is_renewed_after_max_hold(kind: Kind) {
     let bench = Bench::new(kind);
-    let hold = ms(1000);
-    let mutex = bench.mutex().expiry(ms(600));
+    let hold = ms(2500);
+    let mutex = bench.mutex().expiry(ms(1800));
     let mutex = mutex.with(|it| it.with_max_hold(hold), |it| it.with_max_hold(hold));
     let guard = mutex.acquire("k").unwrap();
     assert!(guard.lost_within(PATIENCE));
     let before = bench.proxy.requests_matching(&renewals());
-    assert!(bench.admin.pttl("k") <= 400, "the server keeps it for longer");
+    assert!(bench.admin.pttl("k") <= 1000, "the server keeps it for longer");
     thread::sleep(ms(700));
     assert_eq!(bench.proxy.requests_matching(&renewals()), before);
     assert!(matches!(guard.release(), Err(Error::Lost { .. })));

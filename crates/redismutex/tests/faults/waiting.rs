@@ -327,7 +327,7 @@ fn waiter_that_polls_rarer_than_its_lease_gets_its_turn(kind: Kind) {
     bench.admin.acl_setuser("polls", &["on", ">secret", "~*", "+@all", "resetchannels"]);
     let url = format!("redis://polls:secret@{}/0", bench.server.address());
     let holder = bench.direct().acquire("k").unwrap();
-    let polls = Mutex::new(kind, url).block(PATIENCE).delay(ms(1000)).expiry(ms(200));
+    let polls = Mutex::new(kind, url).block(PATIENCE).delay(ms(2500)).expiry(ms(1000));
     let waiter = polls.acquiring("k");
     bench.queued("k", 1);
     let behind = bench.direct().acquiring("k");
