@@ -25,10 +25,12 @@ def test_lock_raises_the_last_fence_of_a_slower_server(own_server, kind, ending)
     options = {"min_hold": 30} if ending == "min_hold" else {}
     lock = kind(clients, "key", timeout=None if ending == "renewed" else 600, **options)
     assert lock.acquire()
+    # A late vote makes the acquisition try again, and each try draws a fence.
+    fence = lock.fence
     # The acquisition may itself have set the lease, and so have raised the record.
     slow.setrange(RECORD, 0, "1")
     if ending == "shorten":
         lock.extend(60, replace_ttl=True)
     else:
         lock.release()
-    assert int(slow.get(RECORD).split()[0]) == AHEAD + 1
+    assert int(slow.get(RECORD).split()[0]) == fence > AHEAD

@@ -249,6 +249,9 @@ def test_only_block_time_limits_the_wait_for_an_earlier_run(conn, key, transport
     time.sleep(0.02)
     with pytest.raises(BlockTimeExceedError):
         RedisMutex(conn, transport=transport, block_time=0).once(key, 0.01)
-    threading.Timer(0.3, earlier.finish).start()
+    timer = threading.Timer(0.3, earlier.finish)
+    timer.start()
     with mutex.once(key, 0.01) as turn:
         assert turn.due > earlier.due
+    # The timer may still be reading its reply, on a connection that the `conn` fixture closes.
+    timer.join()
