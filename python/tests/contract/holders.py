@@ -3,11 +3,13 @@ tasks, on both transports, and prints what each holder has seen."""
 
 import asyncio
 import contextlib
+import faulthandler
 import gc
 import json
 import logging.handlers
 import os
 import sys
+import threading
 import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
@@ -155,6 +157,14 @@ async def tell(message):
         os._exit(1)
 
 
+def explain_a_hang(cells):
+    """Prints where the holders stand, shortly before the test's earliest timeout."""
+    time.sleep(2 * PATIENCE - 10)
+    for cell in cells:
+        print(cell.key, cell.seen, file=sys.stderr)
+    faulthandler.dump_traceback()
+
+
 async def main(url, lease, work):
     reader, log = InMemoryMetricReader(), logging.handlers.BufferingHandler(sys.maxsize)
     telemetry.measure(MeterProvider([reader]))
@@ -164,6 +174,7 @@ async def main(url, lease, work):
     cells = [Cell(*cell, url, float(lease), work) for cell in product(WAYS, apis, ["native", "client"])]
     # The decorator, `Lock` and single flight do not show their guards to the work.
     _log.acquired = lambda guard, _: next(it for it in cells if it.key in str(guard.key)).guards.append(guard)
+    threading.Thread(target=explain_a_hang, args=[cells], daemon=True).start()
     pool = ThreadPoolExecutor(len(cells))
     for cell in cells:
         cell.start(pool)

@@ -111,7 +111,7 @@ def test_fire_time_without_a_leader_runs_late(start, conn, key):
     # The lease of a leader that was killed.
     conn.set(key, "somebody", px=1000)
     settle(start("second", {"trigger": "date", "run_date": in_seconds(0.3)}))
-    assert RUNS == ["second"]
+    assert eventually(lambda: RUNS) == ["second"]
 
 
 def test_lock_is_kept_until_running_jobs_have_ended(start, leader):

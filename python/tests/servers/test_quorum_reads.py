@@ -5,12 +5,13 @@ import redis
 
 from redismutex import Lock, LockLost, MutexUnavailableError, RedisMutex
 from redismutex._frameworks.transactions import confirm
-from support.waiting import LONG_LEASE, SHORT_LEASE
+from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE
 
 
 @pytest.fixture
 def voters(own_server):
-    """Three servers, of which the last gives no vote for "key"."""
+    """Three servers, of which the last gives no vote for "key". So a try would lose if another
+    of them were slow."""
     servers = [own_server(patient=True) for _ in range(3)]
     servers[2].client().set("key", "rival")
     return servers
@@ -44,7 +45,7 @@ def test_owned_needs_a_majority(voters):
 @pytest.mark.parametrize("dead", [1, 2])
 def test_commit_is_refused_if_a_server_denies_a_lock_without_a_majority(voters, dead):
     mutex = RedisMutex(urls(voters), expiry=SHORT_LEASE)
-    guard = mutex.try_acquire("key")
+    guard = mutex.acquire("key", block_time=PATIENCE)
     confirm([(guard, mutex)])
     for server in voters[:dead]:
         server.kill()
@@ -54,7 +55,7 @@ def test_commit_is_refused_if_a_server_denies_a_lock_without_a_majority(voters, 
 
 def test_lease_decides_on_a_commit_if_no_server_denies_the_lock(voters):
     mutex = RedisMutex(urls(voters), expiry=LONG_LEASE)
-    guard = mutex.try_acquire("key")
+    guard = mutex.acquire("key", block_time=PATIENCE)
     for server in voters[1:]:
         server.kill()
     confirm([(guard, mutex)])

@@ -51,9 +51,10 @@ class Service:
         sentinel_port, self.sentinel = sentinels[0]
         self.other_sentinel_port = sentinels[1][0]
         for _, client in sentinels:
-            # A stall of a busy machine would stop the failover for 30 s. Redis 6 has no remedy.
+            # A stall of a busy machine would stop the failover for 30 s, and one may have happened
+            # already. Redis 6 has no remedy.
             with contextlib.suppress(redis.ResponseError):
-                client.execute_command("SENTINEL", "DEBUG", "TILT-TRIGGER", 600000)
+                client.execute_command("SENTINEL", "DEBUG", "TILT-TRIGGER", 600000, "TILT-PERIOD", 1)
         eventually(lambda: all(it.info()["master0"]["sentinels"] == 3 for _, it in sentinels))
         eventually(
             lambda: [it["master-link-status"] for it in self.sentinel.sentinel_slaves("it")].count("ok") >= 2
