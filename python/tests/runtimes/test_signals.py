@@ -115,6 +115,26 @@ def test_a_handler_that_returns_ends_nothing(conn: redis.StrictRedis, key: str) 
         signal.signal(signal.SIGALRM, before)
 
 
+SLOW_HANDLER = """
+import signal, sys, time, redis
+from redismutex import BlockTimeExceedError, RedisMutex
+url, key, transport = sys.argv[1:]
+mutex = RedisMutex(redis.from_url(url), block_time=2, transport=transport)
+signal.signal(signal.SIGALRM, lambda *_: time.sleep(0.6))
+signal.setitimer(signal.ITIMER_REAL, 0.7)
+try:
+    mutex.acquire(key)
+except BlockTimeExceedError:
+    print("busy")
+"""
+
+
+def test_a_wait_ends_although_a_handler_outlasts_its_pause(server, conn, key, transport):
+    conn.set(key, "somebody", ex=LONG_LEASE)
+    ended = run_script(SLOW_HANDLER, server.url, key, transport)
+    assert ended.stdout == "busy\n", ended.stderr
+
+
 DURING_ITS_EXTENSION = (
     LIMITS
     + """

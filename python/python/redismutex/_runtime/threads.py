@@ -16,6 +16,7 @@ import threading
 import time
 from collections import deque
 from importlib import import_module
+from math import inf
 from types import BuiltinFunctionType
 from typing import Any, Callable, Generic, Optional, TypeVar
 
@@ -24,6 +25,8 @@ from .. import _core
 T = TypeVar("T")
 
 _POLL_SECONDS = 0.005
+# A lock's timeout has a limit, which depends on the system.
+_LONGEST_WAIT_SECONDS = 86400.0
 # On Windows, Ctrl-C does not interrupt a wait for a queue, so long waits are cut into slices.
 _SLICE_SECONDS = 0.1
 
@@ -93,31 +96,50 @@ def call_on_thread(
         run()
 
 
-class _PollingQueue(Generic[T]):
-    """A queue for greenlets when `threading` is unpatched: `SimpleQueue.get` would block them
-    all."""
+class _Queue(Generic[T]):
+    """Replaces the `SimpleQueue` that is written in C. Before Python 3.13, its `get` waits forever
+    if the timeout passes while a signal handler runs, or while the thread is preempted."""
 
     def __init__(self) -> None:
         self._items: deque[T] = deque()
+        # If `threading` is unpatched, a wait for its lock would block all greenlets.
+        self._polls = _greenlet_library() is not None
+        # Each `put` releases this lock, which wakes a `get`.
+        self._unchanged = threading.Lock()
 
     def put(self, item: T) -> None:
-        self._items.append(item)
+        """A signal handler's exception must neither prevent the release nor be swallowed."""
+        try:
+            self._items.append(item)
+        finally:
+            try:
+                self._unchanged.release()
+            except RuntimeError as error:
+                if "unlocked lock" not in str(error):
+                    raise
 
     def get(self, timeout: Optional[float]) -> T:
-        until = None if timeout is None else _core.now() + timeout * 1e9
-        while not self._items:
-            if until is not None and _core.now() >= until:
+        until = inf if timeout is None else _core.now() / 1e9 + timeout
+        while True:
+            if self._items:
+                # Another thread may take the item first.
+                with contextlib.suppress(IndexError):
+                    return self._items.popleft()
+            left = until - _core.now() / 1e9
+            if left <= 0:
                 raise queue.Empty
-            time.sleep(_POLL_SECONDS)
-        return self._items.popleft()
+            if self._polls:
+                time.sleep(_POLL_SECONDS)
+            else:
+                self._unchanged.acquire(timeout=min(left, _LONGEST_WAIT_SECONDS))
 
 
 def new_queue() -> Any:
     """A queue that is safe to `put` into from a finalizer."""
-    if _greenlet_library():
-        return _PollingQueue[Any]()
+    if _greenlet_library() or not starts_greenlets():
+        return _Queue()
     # After `patch_thread` alone, the queue that is written in C would block all greenlets.
-    would_block = starts_greenlets() and queue.SimpleQueue.__module__ == "_queue"
+    would_block = queue.SimpleQueue.__module__ == "_queue"
     return vars(queue)["_PySimpleQueue"]() if would_block else queue.SimpleQueue()
 
 
