@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -34,11 +35,14 @@ def python_calls() -> Iterator[list[str]]:
             calls.append(frame.f_code.co_name)
 
     before = sys.getprofile()
+    # The finalizers of earlier tests would count too.
+    gc.disable()
     sys.setprofile(record)
     try:
         yield calls
     finally:
         sys.setprofile(before)
+        gc.enable()
 
 
 @pytest.mark.parametrize("timeout", [HOUR, None])
