@@ -20,6 +20,7 @@ from opentelemetry.metrics import Histogram, Meter, MeterProvider, get_meter
 
 from . import __version__, _log
 from ._calls import NO_GRANT, Adopt
+from ._runtime.scheduler import pending_releases
 from .errors import BlockTimeExceedError, LockLost, MutexUnavailableError
 
 __all__ = ["measure"]
@@ -81,6 +82,12 @@ class _Instruments:
             return [_MeasuredGrant(grant, self, attributes) for grant in outcome]
         return outcome if isinstance(outcome, NO_GRANT) else _MeasuredGrant(outcome, self, attributes)
 
+    def record_hold(self, attributes: Attributes, seconds: float, is_lost: bool) -> None:
+        self.hold.record(seconds, attributes)
+        if is_lost:
+            self.lost.add(1, attributes)
+        self.held.add(-1, attributes)
+
     @contextmanager
     def acquisition(self, label: str, call: object) -> Iterator[Callable[[Any], Any]]:
         attributes, since = self._attributes(label), _log.now()
@@ -133,12 +140,12 @@ class _MeasuredGrant:
             self.end(is_lost)
 
     def leak(self) -> None:
-        self.end(self.unmeasured.is_lost())
+        self._end_in_background()
         self.unmeasured.leak()
 
     def give_back(self) -> None:
         self.unmeasured.give_back()
-        self.end(self.unmeasured.is_lost())
+        self._end_in_background()
 
     def set_timed(self, in_block: bool) -> None:
         # A timed `Lock` may expire by design or be released elsewhere, so its end is unknown.
@@ -148,13 +155,17 @@ class _MeasuredGrant:
     def end(self, is_lost: bool) -> None:
         since, self._since = self._since, None
         if since is not None:
-            self._to.held.add(-1, self._attributes)
-            self._to.hold.record(_log.now() - since, self._attributes)
-            if is_lost:
-                self._to.lost.add(1, self._attributes)
+            self._to.record_hold(self._attributes, _log.now() - since, is_lost)
+
+    def _end_in_background(self) -> None:
+        """For calls from a finalizer, which may run while its thread holds a lock of the SDK."""
+        since, self._since = self._since, None
+        if since is not None:
+            record = partial(self._to.record_hold, self._attributes, _log.now() - since, self.unmeasured.is_lost())
+            pending_releases().add(0.0, record)
 
     def __del__(self) -> None:
-        self.end(self.unmeasured.is_lost())
+        self._end_in_background()
 
 
 async def _awaited(released: Coroutine[Any, Any, Any], ending: ExitStack) -> Any:

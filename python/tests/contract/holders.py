@@ -22,6 +22,7 @@ from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
 import redismutex
 from redismutex import _log, aio, telemetry
+from redismutex._runtime.scheduler import pending_releases
 from support.waiting import PATIENCE, done, eventually_async, finish
 
 WAYS = ("guard", "block", "decorator", "lock", "keys", "share", "flight", "once", "repeat", "lead")
@@ -204,6 +205,9 @@ async def main(url, lease, work):
     for cell in cells:
         cell.look_back(log.buffer)
     gc.collect()
+    # This job runs after those that record the end of the dropped guards.
+    last = pending_releases().add(0.0, lambda: None)
+    await eventually_async(lambda: last.due is None)
     metrics = metrics_by_label(reader)
     await tell({cell.key: cell.seen | metrics[cell.key] for cell in cells})
 

@@ -17,6 +17,7 @@ from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
 from redismutex import BlockTimeExceedError, LockLost, RedisMutex, _log, aio, telemetry
 from redismutex.celery import MutexTask
+from support.processes import run_script
 from support.servers import Server
 from support.waiting import LONG_LEASE, PATIENT, eventually
 
@@ -74,6 +75,34 @@ def test_every_end_of_a_hold_is_measured_once(conn: redis.StrictRedis, key: str,
         conn.delete(f"{key}:lost")
     eventually(lambda: read("redismutex.held") == 0)
     assert (read("redismutex.hold"), read("redismutex.lost")) == (3, 1)
+
+
+COLLECTED = """
+import gc, sys
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+from redismutex import RedisMutex, telemetry
+url, key = sys.argv[1:]
+reader = InMemoryMetricReader()
+telemetry.measure(MeterProvider([reader]))
+mutex = RedisMutex(url, block_time=45, expiry=60)
+# Each round moves the garbage collection one allocation further into the export.
+for number in range(1, 150):
+    gc.disable()
+    gc.collect(0)
+    cycle = [mutex.acquire(f"{key}:{number}")]
+    cycle.append(cycle)
+    del cycle
+    gc.set_threshold(gc.get_count()[0] + number)
+    gc.enable()
+    reader.get_metrics_data()
+print("exported")
+"""
+
+
+def test_guard_that_is_collected_during_an_export_does_not_deadlock(server, key):
+    ended = run_script(COLLECTED, server.url, key)
+    assert (ended.stdout, ended.stderr) == ("exported\n", "")
 
 
 def test_several_keys_are_one_wait_and_a_reentered_lock_is_one_hold(conn, key, read):
