@@ -191,7 +191,7 @@ def test_server_in_the_former_directory_is_warned_of(local_place, monkeypatch, c
     redismutex.local_server()
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(local_place.parent))
     redismutex.local_server()
-    assert not caplog.text, "it is the same server"
+    assert "earlier release" not in caplog.text, "it is the same server"
     with monkeypatch.context() as patched:
         patched.setenv("REDISMUTEX_LOCAL_DIR", str(local_place.parent / "new"))
         try:

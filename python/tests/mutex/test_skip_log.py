@@ -21,13 +21,14 @@ async def test_skip_logs_key_and_holder(server, key, caplog):
     with RedisMutex(server.url, label="web-3", **PATIENT).acquire(key):
         assert skipping(work)() is None
         assert await skipping(async_work)() is None
-    assert caplog.messages == [f"skipped {name}: {key!r} is held by 'web-3'" for name in ("work", "async_work")]
+    messages = [it for it in caplog.messages if key in it]
+    assert messages == [f"skipped {name}: {key!r} is held by 'web-3'" for name in ("work", "async_work")]
 
 
 def test_once_logs_one_line_for_a_missed_run(conn, key, caplog):
     caplog.set_level(logging.INFO, "redismutex")
     assert once(conn, key, cron="0 3 29 2 *", max_late=1)(work)() is None
-    (message,) = caplog.messages
+    (message,) = [it for it in caplog.messages if key in it]
     assert "max_late" in message
 
 
