@@ -119,6 +119,7 @@ impl Batch {
         let (mut command, start) = (self.binary.command(), Instant::now());
         command.args(["--show-output", "--exact"]).args(&self.tests);
         self.suite.choose_server(command.env("RUST_TEST_THREADS", THREADS))?;
+        self.suite.forbid_tools(&mut command);
         let package = self.binary.package.file_name().unwrap_or_default().display();
         let name = format!("{package} {}", self.binary.name);
         let (outcome, text) = run::tests(&name, &mut command, self.with_stops)?;

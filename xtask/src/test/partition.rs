@@ -92,6 +92,13 @@ impl Suite {
         }
         Ok(())
     }
+
+    /// Makes the testkit's `is_installed` refuse the main tests.
+    pub(super) fn forbid_tools(self, tests: &mut Command) {
+        if self == Self::Main {
+            tests.env("REDISMUTEX_MAIN_TESTS", "1");
+        }
+    }
 }
 
 /// Fails if an entry of [`RUST`] selects nothing, as after a module was renamed. Names the tests

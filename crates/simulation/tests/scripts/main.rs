@@ -5,7 +5,6 @@
 
 mod decision;
 mod fences;
-mod lint;
 mod long_queues;
 mod overdue;
 mod released;

@@ -1,9 +1,11 @@
 //! The scripts of the locks give the replies, data and messages of 2.3.0, in generated states.
 
-use super::{SECOND, START, lint::protocol};
+use super::{SECOND, START};
 use redismutex_core::protocol::{Gate, assemble};
 use redismutex_testkit::{LoadedScript, Release, Reply, Rng, SimulatedServer};
 use std::collections::BTreeMap;
+
+const PROTOCOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../redismutex-core/src/protocol");
 
 /// Each script's file, keys and arguments. `gate` stands for the keys of the failover check. A word
 /// that begins with `$` is drawn, and one that ends in `?` may end the arguments.
@@ -156,7 +158,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
     let mut load = |file: &str, gate| -> [LoadedScript; 2] {
         // This script makes the check itself, once for all its locks.
         let gate = if file.ends_with("acquire_batch") { Gate::Off } else { gate };
-        let text = std::fs::read_to_string(protocol().join(format!("{file}.lua"))).unwrap();
+        let text = std::fs::read_to_string(format!("{PROTOCOL}/{file}.lua")).unwrap();
         let name = ["kinds/", "mutex/", "once/", "failover/"]
             .iter()
             .fold(file, |it, folder| it.trim_start_matches(folder));

@@ -156,9 +156,12 @@ pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
 }
 
 /// Whether a tool is on the `PATH`. If not, prints that its tests are left out, or panics if `CI`
-/// is set.
+/// is set. Always panics in `cargo xtask test`, which installs no tool, so that a machine that
+/// happens to have the tool does not hide the mistake.
 #[must_use]
 pub fn is_installed(program: &str) -> bool {
+    let is_main = env::var_os("REDISMUTEX_MAIN_TESTS").is_some();
+    assert!(!is_main, "a main test needs {program}: take it out of xtask/src/test/partition.rs");
     let found = on_path(program).is_some();
     if !found {
         assert!(env::var_os("CI").is_none(), "CI is set, but {program} is not installed");

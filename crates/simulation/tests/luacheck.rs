@@ -1,14 +1,14 @@
 //! luacheck reads each Lua file with only its own includes.
 
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
 use redismutex_core::protocol::{Gate, assemble};
 use redismutex_testkit::is_installed;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-pub(super) fn protocol() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../redismutex-core/src/protocol")
-}
+const PROTOCOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../redismutex-core/src/protocol");
 
 fn lua_files(path: PathBuf) -> Vec<String> {
     match path.read_dir() {
@@ -36,7 +36,7 @@ fn no_file_uses_a_name_that_it_has_not_included() {
         return;
     }
     assert!(undefined_names("return kept", "redis").contains("kept"));
-    let files = lua_files(protocol());
+    let files = lua_files(PROTOCOL.into());
     assert!(files.len() > 40);
     for file in files {
         let is_script =
