@@ -72,7 +72,7 @@ impl<'a> RunAttempt<'a> {
             lock.decline();
             return interrupted(signal);
         }
-        let loss = LossContext::new(args, &mutex, began);
+        let loss = LossContext::new(args, &mutex, lock.lease());
         let ended = supervise::run(&program, &guardian, &lock, signals, &loss, &hooks, report);
         let CommandExit { status, lost, left_orphans } = match ended {
             Ok(ended) => ended,

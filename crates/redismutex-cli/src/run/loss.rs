@@ -6,7 +6,7 @@ use crate::report::LossReason;
 use crate::report::holders::held_by;
 use crate::text;
 use redismutex::blocking::{RedisMutex, interruptible};
-use redismutex::{Error, Key};
+use redismutex::{Error, Key, Lease};
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
@@ -22,13 +22,12 @@ pub(super) struct LossContext<'a> {
     pub(super) args: &'a RunArgs,
     mutex: &'a RedisMutex,
     held_since: Instant,
-    /// When the wait began. With `--also`, the first key may have been held since then.
-    began: Instant,
+    lease: Lease,
 }
 
 impl<'a> LossContext<'a> {
-    pub(super) fn new(args: &'a RunArgs, mutex: &'a RedisMutex, began: Instant) -> Self {
-        Self { args, mutex, held_since: Instant::now(), began }
+    pub(super) fn new(args: &'a RunArgs, mutex: &'a RedisMutex, lease: Lease) -> Self {
+        Self { args, mutex, held_since: Instant::now(), lease }
     }
 
     /// How long the lock is valid after each renewal: `--expiry`, but at most `longest_lease`.
@@ -58,10 +57,8 @@ impl<'a> LossContext<'a> {
         stopped: bool,
         fault: Option<String>,
     ) -> LossReason {
-        let max_hold_within = |held: Duration| {
-            self.args.max_hold.filter(|most| held + self.margin() + MAX_HOLD_MARGIN >= *most)
-        };
-        if let Some(most) = max_hold_within(self.held_for()) {
+        let is_at_max_hold = self.lease.max_hold_ends_within(self.margin() + MAX_HOLD_MARGIN);
+        if let Some(most) = self.args.max_hold.filter(|_| is_at_max_hold) {
             return LossReason::MaxHold(most);
         }
         if stopped {
@@ -79,10 +76,7 @@ impl<'a> LossContext<'a> {
             }
             Some(Err(why)) => LossReason::NotRenewed(Some(why)),
             // The lease expired unrenewed, whether or not the server answers now.
-            Some(Ok(_)) | None => {
-                let most = max_hold_within(self.began.elapsed()).filter(|_| has_several);
-                most.map_or(LossReason::NotRenewed(None), LossReason::MaxHold)
-            }
+            Some(Ok(_)) | None => LossReason::NotRenewed(None),
         }
     }
 

@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, Logged, SHORT_LEASE, eventually, is_alive, output, patience, read, start,
+    Bench, ENDLESS, Logged, SHORT_LEASE, eventually, held, is_alive, output, patience, read, start,
 };
 use redismutex_testkit::Proxy;
 use redismutex_testkit::proxy::Direction;
@@ -189,4 +189,24 @@ fn loss_tells_why() {
         scope.spawn(|| told(&lease, end, "not_renewed", "no connection"));
         scope.spawn(|| told(&lease, lock_out, "not_renewed", "NOAUTH"));
     });
+}
+
+/// `--max-hold` counts from a key's grant, which may be long before the command starts.
+#[test]
+fn loss_at_max_hold_is_named_although_the_command_started_late() {
+    let bench = Bench::new("a");
+    let later = format!("z{}", bench.key);
+    let rival = held(&bench.server, &later, "rival");
+    let up = bench.file("up");
+    let script = format!("echo up > {}; exec sleep 600", up.display());
+    let options = ["--json", "--max-hold", "12s", "--expiry", ENDLESS, "--also", &later];
+    let options = [&options[..], &["-w", patience()]].concat();
+    let mut holder = start(bench.run(&options, &["sh", "-c", &script]));
+    let admin = bench.server.admin();
+    assert!(eventually(|| (1..10_000).contains(&admin.pttl(&bench.key))));
+    rival.release().unwrap();
+    assert!(eventually(|| up.exists()));
+    // The server cannot say who has the key, so only the lease can tell why it ended.
+    bench.server.kill9();
+    holder.end().code(79).stderr_has(r#""reason":"max_hold""#);
 }

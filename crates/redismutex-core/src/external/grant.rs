@@ -60,7 +60,7 @@ impl Grant {
         if left > overdue_below {
             return Some((left - overdue_below).min(LONGEST_TIMER));
         }
-        if !self.0.ends_at_max_hold(now) {
+        if !self.0.max_hold_ends_before(now + self.0.expiry()) {
             // The server need not be the cause: after a freeze, no request has been sent yet.
             let fault = Fault::unknown("the renewal is overdue");
             self.0.notify(&EventKind::RenewalFailed { fault, left });

@@ -280,6 +280,12 @@ impl Lease {
         here.for_each(|lease| lease.keep_for(clock::now(), min_hold));
     }
 
+    /// Whether the `max_hold` of any key ends within `time`, for the command line.
+    #[doc(hidden)]
+    pub fn max_hold_ends_within(&self, time: Duration) -> bool {
+        self.origin.is_here() && self.all().any(|it| it.max_hold_ends_before(clock::now() + time))
+    }
+
     pub(crate) fn error(&self) -> Error {
         if let Some((key, loss)) = self.first_loss() {
             return Error::of_loss(key.as_bytes(), loss);

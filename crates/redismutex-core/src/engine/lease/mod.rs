@@ -136,9 +136,9 @@ impl Lease {
         self.read(LeaseState::renewal_validity)
     }
 
-    /// Whether `max_hold` ends before a renewal at `now` would.
-    pub(crate) fn ends_at_max_hold(&self, now: Instant) -> bool {
-        self.read(|lease| lease.hold_until().is_some_and(|until| until < now + lease.expiry()))
+    /// Whether `max_hold` ends before `time`.
+    pub fn max_hold_ends_before(&self, time: Instant) -> bool {
+        self.read(LeaseState::hold_until).is_some_and(|until| until < time)
     }
 
     /// Whether the lease is held at `now`.
