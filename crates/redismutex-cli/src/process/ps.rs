@@ -130,8 +130,10 @@ pub(super) fn refresh() -> bool {
     refresh_within(TIMEOUT)
 }
 
-pub(super) fn refresh_before_signal() {
-    refresh_within(if latest().is_some() { SIGNAL_TIMEOUT } else { TIMEOUT });
+/// A listing that is older than one of the `targets` has none of its children, so cannot stand in.
+pub(super) fn refresh_before_signal(mut targets: impl Iterator<Item = i32>) {
+    let can_stand_in = latest().is_some_and(|it| targets.all(|pid| it.get(pid).is_some()));
+    refresh_within(if can_stand_in { SIGNAL_TIMEOUT } else { TIMEOUT });
 }
 
 pub(crate) fn refresh_within(timeout: Duration) -> bool {

@@ -188,7 +188,8 @@ impl ProcessTree {
             children.for_each(|child| drop(child.signal(SIGSTOP)));
             let _ = self.group.map(|group| handle::send(-group, SIGSTOP));
         }
-        ps::refresh_before_signal();
+        let living = self.order.iter().copied().filter(|pid| self.alive(*pid).is_some());
+        ps::refresh_before_signal(living);
         self.earlier_listing = ps::latest();
     }
 

@@ -226,6 +226,13 @@ fn ps_that_is_slower_than_the_margin_does_not_delay_the_signal() {
     row(host, Outcome::Stopped, &[("run", Ending::Loss)]);
 }
 
+/// The listing with which `run` has tried `ps` is older than the command, so it cannot stand in.
+#[test]
+fn slow_ps_is_awaited_if_the_guardian_is_killed_at_the_start() {
+    let host = Host { as_root: Some("posix_only && only_ps 'sleep 0.3'"), ..POSIX_TERMINAL };
+    row(host, Outcome::Listed, &[("run", Ending::GuardianKilled)]);
+}
+
 /// Without /proc, a search for each of these 40 generations would outlast the margin.
 #[test]
 fn deep_step_with_a_process_group_is_killed_in_time_although_ps_hangs() {
