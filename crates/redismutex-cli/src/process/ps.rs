@@ -125,6 +125,14 @@ pub(super) fn children(parent: i32) -> Option<Vec<i32>> {
     Some(latest()?.children(parent).map(|it| it.pid).collect())
 }
 
+/// The children of init that have started since `time`, to the second.
+pub(crate) fn orphans_since(time: Instant) -> Vec<i32> {
+    let Some(listing) = refresh().then(latest).flatten() else { return Vec::new() };
+    let oldest = time.elapsed().as_secs().cast_signed() + 1;
+    let is_young = |it: &&Entry| listing.time.duration_since(it.started).as_secs() <= oldest;
+    listing.children(1).filter(is_young).map(|it| it.pid).collect()
+}
+
 /// Returns whether there is a new listing.
 pub(super) fn refresh() -> bool {
     refresh_within(TIMEOUT)

@@ -1,7 +1,9 @@
 //! The supervisor's event loop: sends renewals, signals and a loss to the guardian until the
 //! command exits.
 
-use super::guardian::{BootInstant, Guardian, GuardianMessage, MessageReader, Request};
+use super::guardian::{
+    BootInstant, CommandState, Guardian, GuardianMessage, MessageReader, Request,
+};
 use super::held::HeldLock;
 use super::hooks::Hooks;
 use super::interrupt::reap;
@@ -53,7 +55,8 @@ pub(super) fn run(
         environment(loss.args, lock).into_iter().map(variable).collect();
     let lease_end = end_of(&lease, loss.margin());
     requests.push(Request::Start(lease_end));
-    guardian.send(&requests);
+    let requested = CommandState::Requested(Instant::now());
+    let command = if guardian.send(&requests) { requested } else { CommandState::Absent };
     let watch = Supervisor {
         program,
         guardian,
@@ -64,7 +67,7 @@ pub(super) fn run(
         report,
         notices,
         lease_end,
-        command: None,
+        command,
         status: None,
         check_at: lease_end,
         lost: false,
@@ -88,8 +91,7 @@ struct Supervisor<'a> {
     notices: MessageReader,
     /// The deadline that was last sent to the guardian.
     lease_end: BootInstant,
-    /// The command's PID, until it has exited.
-    command: Option<i32>,
+    command: CommandState,
     status: Option<ExitStatus>,
     /// When the lease is to be checked next.
     check_at: BootInstant,
@@ -216,7 +218,7 @@ impl Supervisor<'_> {
     fn handle(&mut self, notice: GuardianMessage) -> Result<bool, Failure> {
         match notice {
             GuardianMessage::Started(pid) => {
-                self.command = Some(pid);
+                self.command = CommandState::Running(pid);
                 self.hooks.at_start();
             }
             GuardianMessage::Lost(was_signalled) => {
@@ -235,7 +237,8 @@ impl Supervisor<'_> {
                 return Ok(true);
             }
             GuardianMessage::Ended(raw) => {
-                (self.command, self.status) = (None, Some(ExitStatus::from_raw(raw)));
+                self.command = CommandState::Absent;
+                self.status = Some(ExitStatus::from_raw(raw));
             }
             GuardianMessage::NotStarted(error) => {
                 return Err(not_started(&self.program.name, &io::Error::from_raw_os_error(error)));

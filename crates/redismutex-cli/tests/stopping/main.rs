@@ -233,6 +233,27 @@ fn slow_ps_is_awaited_if_the_guardian_is_killed_at_the_start() {
     row(host, Outcome::Listed, &[("run", Ending::GuardianKilled)]);
 }
 
+/// On one CPU and with `SCHED_BATCH`, the command runs before the guardian can report its PID.
+#[test]
+fn posix_command_is_found_if_the_guardian_is_killed_before_it_reports_the_start() {
+    let setup = r#"cpu=$(taskset -pc $$ | sed 's/.*: //; s/[,-].*//')
+        taskset -pc $cpu $$; chrt --batch -p 0 $$
+        ( (trap 'echo neighbour >&2' TERM; sleep 200) & )"#;
+    let launcher = r#"sh -c 'kill -STOP $PPID; "$0"; true'"#;
+    if !can_run(POSIX) {
+        return;
+    }
+    let server = Server::start();
+    for host in [POSIX, POSIX_TERMINAL] {
+        let mut scene = Scene::start(&server, Host { setup, launcher, ..host }, "run");
+        let next = scene.wait_for_the_lock();
+        scene.guardian().signal(Signal::SIGKILL);
+        assert!(next.join().unwrap(), "the job works on: {}", scene.log());
+        assert_ne!(scene.exit_code(), Some(0));
+        assert!(!scene.log().contains("neighbour"));
+    }
+}
+
 /// Without /proc, a search for each of these 40 generations would outlast the margin.
 #[test]
 fn deep_step_with_a_process_group_is_killed_in_time_although_ps_hangs() {

@@ -16,7 +16,7 @@ use super::program::Program;
 use crate::args::OnLost;
 use crate::exit::Failure;
 use crate::identity::current_exe;
-use crate::process::{Handle, Orphans, Process, ProcessTree, linux, own_id, session_id};
+use crate::process::{Handle, Orphans, Process, ProcessTree, linux, own_id, ps, session_id};
 use crate::{fd_passing, server};
 use clap::ValueEnum as _;
 use rustix::io::Errno;
@@ -50,6 +50,16 @@ pub(super) struct StopPolicy {
 pub(super) struct OutputPipes {
     pub(super) out: PipeWriter,
     pub(super) errors: PipeWriter,
+}
+
+/// The command, as far as the guardian has reported it.
+#[derive(Clone, Copy)]
+pub(super) enum CommandState {
+    /// The guardian was sent [`Request::Start`] at this time.
+    Requested(Instant),
+    Running(i32),
+    /// The command has exited, or the guardian was gone before the request.
+    Absent,
 }
 
 /// A handle to the guardian process. If the socket closes, the guardian treats the lock as lost.
@@ -116,10 +126,20 @@ impl Guardian {
         self.socket.try_clone().map(MessageReader::new).map_err(failed)
     }
 
-    /// The command with this PID and its descendants, after the guardian was killed.
-    pub(super) fn orphans(&self, command: Option<i32>) -> ProcessTree {
+    /// The command and its descendants, after the guardian was killed.
+    pub(super) fn orphans(&self, command: CommandState) -> ProcessTree {
         // The socket closes before the kernel has passed the children on.
         while matches!(waitpid(self.pid, WaitOptions::empty()), Err(Errno::INTR)) {}
+        let roots = match command {
+            CommandState::Running(pid) => vec![pid],
+            // The guardian may have started the command, and had no time to say so. What the
+            // calling script has started before the guardian has a lower PID.
+            CommandState::Requested(time) if !linux::is_subreaper() => {
+                let is_later = |pid: &i32| *pid > Pid::as_raw(self.pid);
+                ps::orphans_since(time).into_iter().filter(is_later).collect()
+            }
+            CommandState::Requested(_) | CommandState::Absent => Vec::new(),
+        };
         let open = |pid| match linux::is_subreaper() {
             true => Some(Handle::child(pid)),
             // Init reaps the command, so in another session its PID may be a stranger's.
@@ -127,7 +147,7 @@ impl Guardian {
                 Process::of(pid).filter(|_| session_id(pid) == session_id(0)).map(Handle::open)
             }
         };
-        let mut tree = ProcessTree::new(command.and_then(open), Orphans::Adopted);
+        let mut tree = ProcessTree::new(roots.into_iter().filter_map(open), Orphans::Adopted);
         tree.add_children_of(own_id());
         tree
     }
