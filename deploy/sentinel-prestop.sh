@@ -192,7 +192,8 @@ successor_has_all() {
 failover_has_begun() {
   if [ -n "$old_id" ]; then
     own=$(server INFO replication)
-    for it in $(strays "$(candidates)"); do
+    # A promotion closes the other Sentinels' connections to that replica.
+    for it in $(strays "$(candidates or_disconnected)"); do
       successor_id "$it" >/dev/null && return 0
     done
   fi
@@ -210,12 +211,13 @@ live_replicas() {
     sed -En "s/^slave[0-9]+:ip=(.*),port=([0-9]+),state=online,offset=$1,lag=[0-5](,.*)?$/\1:\2/p"
 }
 # Prints the priority and address of each replica that the Sentinel may promote, preferred first.
+# With an argument, it includes those to which the Sentinel has just lost its connection.
 candidates() {
   sentinel REPLICAS | while read -r name && read -r value; do
     case $name in
       ip) host=$value is_fit=yes ;;
       port) port=$value ;;
-      flags) case $value in *_down* | *disconnected*) is_fit= ;; esac ;;
+      flags) case $1:$value in *_down* | :*disconnected*) is_fit= ;; esac ;;
       last-ok-ping-reply) [ "$value" -le 5000 ] || is_fit= ;;
       *-priority) [ -z "$is_fit" ] || [ "$value" = 0 ] || echo "$value $host:$port" ;;
     esac

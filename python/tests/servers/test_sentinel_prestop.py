@@ -358,6 +358,19 @@ def test_no_other_hook_may_run_after_the_failover_of_somebody_else(start):
     assert "another failover has begun" in result.stderr and (result.returncode, service.failovers()) == (1, 1)
 
 
+@pytest.mark.parametrize("may_pause", [True, False])
+def test_promoted_replica_is_noticed_while_the_sentinel_is_disconnected_from_it(start, may_pause):
+    service = start(replicas=["replica-priority 1", ""])
+    service.settings["STEP"] = 5
+    if not may_pause:
+        deny("-client +client|setname +client|list", service.primary)
+    replica = f"$cli -p {port_of(service.replicas[0])}"
+    # A promotion closes the Sentinels' connections. After the second time, they wait a second to reconnect.
+    disconnect = f"{replica} CLIENT KILL TYPE pubsub; sleep 0.15; " * 2
+    service.intercept('*"CLIENT PAUSE"*', f"{{ {replica} REPLICAOF NO ONE; {disconnect} }} >/dev/null")
+    assert (service.hook().returncode, service.failovers()) == (1, 0)
+
+
 def test_only_a_missing_login_or_tool_allows_another_hook(start, tmp_path):
     service = start(password=PASSWORD)
     right = service.settings
