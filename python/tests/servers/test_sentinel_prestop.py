@@ -365,7 +365,7 @@ def test_promoted_replica_is_noticed_while_the_sentinel_is_disconnected_from_it(
     if not may_pause:
         deny("-client +client|setname +client|list", service.primary)
     replica = f"$cli -p {port_of(service.replicas[0])}"
-    # A promotion closes the Sentinels' connections. After the second time, they wait a second to reconnect.
+    # A promotion closes the Sentinels' connections. Closed twice, they stay so for a second.
     disconnect = f"{replica} CLIENT KILL TYPE pubsub; sleep 0.15; " * 2
     service.intercept('*"CLIENT PAUSE"*', f"{{ {replica} REPLICAOF NO ONE; {disconnect} }} >/dev/null")
     assert (service.hook().returncode, service.failovers()) == (1, 0)
