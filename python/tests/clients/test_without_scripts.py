@@ -11,7 +11,7 @@ import redis
 import redis.asyncio
 
 from redismutex import MutexConfigError, MutexUnavailableError, RedisMutex, _core, aio
-from redismutex._transport.client.blocking import drive
+from redismutex._runtime.steps import drive
 from redismutex._transport.client.commands import Dialect
 from redismutex._types import NativeSettings, ShareOptions
 from support.servers import Server
