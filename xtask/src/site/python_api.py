@@ -30,7 +30,9 @@ PAGES = {
     ),
 }
 # Names are in the order of their files here, and then in the order of their definitions.
-FIRST_FILES = "mutex aio guard aio_guard several_keys aio_several_keys held_mutex periods decorators lock"
+FIRST_FILES = (
+    "mutex turns aio aio_turns guard aio_guard several_keys aio_several_keys held_mutex periods decorators lock"
+)
 # The library creates these objects, so their constructors are not public.
 RETURNED = {"Acquisition", "Guard", "HeldMutex", "Lost", "MultiGuard", "Turn", "Turns"}
 # asyncio and Celery call these methods.

@@ -1,0 +1,32 @@
+"""The iterator that `aio.RedisMutex.repeat` returns."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING
+
+from .._runtime.aio_steps import drive
+from .aio_guard import Turn
+from .attempts import Job
+
+if TYPE_CHECKING:
+    from ..aio import RedisMutex
+
+
+class Turns(AsyncIterator[Turn]):
+    """The turns of a repeating job, from `RedisMutex.repeat`. It can go on after an exception or a
+    cancellation."""
+
+    def __init__(self, mutex: RedisMutex, job: Job) -> None:
+        self._mutex, self._job = mutex, job
+
+    async def __anext__(self) -> Turn:
+        job = self._job
+        job.end_turn()
+        while True:
+            await asyncio.sleep(job.pause_left())
+            with job.asking():
+                await drive(job.recover(self._mutex._call))
+                if turn := job.turn_of(await self._mutex._once(job.key, *job.request())):
+                    return turn

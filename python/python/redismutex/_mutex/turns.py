@@ -1,0 +1,38 @@
+"""The iterator that `RedisMutex.repeat` returns."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from .._runtime.steps import drive
+from ..periods import Turn
+from .attempts import Job, Stopped
+
+if TYPE_CHECKING:
+    from ..mutex import RedisMutex
+
+
+class Turns(Iterator[Turn]):
+    """The turns of a repeating job, from `RedisMutex.repeat`. It can go on after an exception."""
+
+    def __init__(self, mutex: RedisMutex, job: Job) -> None:
+        self._mutex, self._job = mutex, job
+
+    def __next__(self) -> Turn:
+        job, turn = self._job, None
+        job.end_turn()
+        try:
+            while turn is None:
+                job.sleep()
+                with job.asking():
+                    drive(job.recover(self._mutex._call))
+                    turn = self._mutex._once(job.key, *job.request(), job.turn_of)
+            return turn
+        except Stopped:
+            raise StopIteration from None
+        except BaseException:
+            # If a signal handler has raised, the traceback would keep the turn alive.
+            if turn is not None:
+                turn._give_back()
+            raise
