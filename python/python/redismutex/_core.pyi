@@ -198,16 +198,13 @@ class _NativeGuard(_Lease):
 
 @final
 class Mutex:
-    """A native connection with lock settings."""
+    """A native connection."""
 
     def __new__(cls, server: ServerConfig, expiry: float | None) -> Mutex:
         """`expiry`: the expected lease length, in seconds; `None` for the server's default."""
 
     def wait_faults(self) -> WaitFaults: ...
-    def configured(self, settings: NativeSettings) -> Mutex:
-        """A mutex with these settings that shares the connection."""
-
-    def call(self, call: Call) -> Any: ...
+    def call(self, call: Call, settings: NativeSettings) -> Any: ...
 
 @final
 class Guard(_NativeGuard):
@@ -269,12 +266,11 @@ class Operation:
 
 @final
 class AsyncMutex:
-    """A native connection driven by an event loop, with lock settings."""
+    """A native connection driven by an event loop."""
 
     def __new__(cls, reactor: Reactor, server: ServerConfig, expiry: float | None) -> AsyncMutex: ...
     def wait_faults(self) -> WaitFaults: ...
-    def configured(self, settings: NativeSettings) -> AsyncMutex: ...
-    def call(self, call: Call) -> Operation: ...
+    def call(self, call: Call, settings: NativeSettings) -> Operation: ...
     def is_releasing(self) -> bool:
         """Whether releases are pending in the background, such as those of dropped guards."""
 

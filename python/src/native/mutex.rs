@@ -18,15 +18,21 @@ macro_rules! mutex_methods {
             use $crate::settings::Settings;
 
             impl $class {
-                /// A clone of the mutex that acquires with the owner token `token`, or with a
-                /// random one. Fails in a forked child.
-                fn handle(&self, py: Python<'_>, token: Option<String>) -> PyResult<$mutex> {
+                /// A clone of the mutex with `settings`, which acquires with the owner token
+                /// `token`, or with a random one. Fails in a forked child.
+                fn handle(
+                    &self,
+                    py: Python<'_>,
+                    Settings { values, expiry }: Settings,
+                    token: Option<String>,
+                ) -> PyResult<$mutex> {
                     if !self.context.owner.is_in_this_process() {
                         return Err($crate::errors::forked(py));
                     }
+                    let mutex = self.mutex.clone().with_settings(values).with_expiry(expiry);
                     Ok(match token {
-                        Some(token) => self.mutex.clone().with_value(token),
-                        None => self.mutex.clone(),
+                        Some(token) => mutex.with_value(token),
+                        None => mutex,
                     })
                 }
             }
@@ -39,22 +45,21 @@ macro_rules! mutex_methods {
                     $crate::events::WaitFaults(std::sync::Arc::downgrade(self.mutex.wait_faults()))
                 }
 
-                /// A mutex with these settings on the same connection.
-                fn configured(&self, py: Python<'_>, settings: Settings) -> PyResult<Self> {
-                    let Settings { values, expiry } = settings;
-                    let mutex = self.handle(py, None)?.with_settings(values).with_expiry(expiry);
-                    Ok(Self { mutex, context: self.context.clone() })
-                }
-
                 /// Runs one of the records of `redismutex._calls`, which describes their outcomes.
-                fn call(&self, py: Python<'_>, call: &Bound<'_, PyAny>) -> PyResult<Py<PyAny>> {
+                fn call(
+                    &self,
+                    py: Python<'_>,
+                    call: &Bound<'_, PyAny>,
+                    settings: Settings,
+                ) -> PyResult<Py<PyAny>> {
+                    let handle = |token| self.handle(py, settings, token);
                     let (name, context) = (call.get_type().name()?, self.context.clone());
                     match name.to_cow()?.as_ref() {
                         "Acquire" => {
                             let (KeyBytes(key), token, waits, check_stop) = call.extract()?;
                             let mutex = match waits {
-                                true => self.handle(py, token)?,
-                                false => self.handle(py, token)?.with_block_time(Duration::ZERO),
+                                true => handle(token)?,
+                                false => handle(token)?.with_block_time(Duration::ZERO),
                             };
                             $run!(py, self.context, mutex.acquire(&key), move |py, guard| {
                                 context.guard(guard, None).into_py_any(py)
@@ -62,14 +67,14 @@ macro_rules! mutex_methods {
                         }
                         "TryAcquire" => {
                             let (KeyBytes(key), token) = call.extract()?;
-                            let mutex = self.handle(py, token)?;
+                            let mutex = handle(token)?;
                             $run!(py, self.context, mutex.try_acquire(&key), move |py, guard| {
                                 guard.map(|guard| context.guard(guard, None)).into_py_any(py)
                             })
                         }
                         "AcquireAll" => {
                             let (keys, token): (Vec<KeyBytes>, _) = call.extract()?;
-                            let mutex = self.handle(py, token)?;
+                            let mutex = handle(token)?;
                             let keys: Vec<_> = keys.into_iter().map(|key| key.0).collect();
                             let order: HashMap<_, _> = keys.iter().cloned().zip(0_u64..).collect();
                             $run!(py, self.context, mutex.acquire_all(keys), move |py, all| {
@@ -81,7 +86,7 @@ macro_rules! mutex_methods {
                         }
                         "Adopt" => {
                             let (KeyBytes(key), token): (_, String) = call.extract()?;
-                            let mutex = self.handle(py, None)?;
+                            let mutex = handle(None)?;
                             $run!(py, self.context, mutex.adopt(&key, &token), move |py, guard| {
                                 context.guard(guard, None).into_py_any(py)
                             })
@@ -89,7 +94,7 @@ macro_rules! mutex_methods {
                         "Once" => {
                             let (KeyBytes(key), when, retries, check_stop, Seconds(delay)) =
                                 call.extract()?;
-                            let mutex = self.handle(py, None)?;
+                            let mutex = handle(None)?;
                             let schedule = ScheduleArgs::schedule(&when, py)?.retries(retries);
                             let schedule = schedule.with_shared_delay(delay);
                             $run!(py, self.context, mutex.once(&key, schedule), move |py, once| {
@@ -110,7 +115,7 @@ macro_rules! mutex_methods {
                         }
                         "JoinFlight" => {
                             let (KeyBytes(key),) = call.extract()?;
-                            let mutex = self.handle(py, None)?;
+                            let mutex = handle(None)?;
                             $run!(py, self.context, mutex.join_flight(&key), move |py, flight| {
                                 match flight {
                                     Flight::Ready(result) => (&*result).into_py_any(py),
@@ -119,21 +124,21 @@ macro_rules! mutex_methods {
                             })
                         }
                         "Write" => {
-                            let (mutex, write) = (self.handle(py, None)?, retried_write(call)?);
+                            let (mutex, write) = (handle(None)?, retried_write(call)?);
                             $run!(py, self.context, mutex.write(write), |py, ()| {
                                 Ok(py.None())
                             })
                         }
                         "Inspect" => {
                             let (KeyBytes(key),) = call.extract()?;
-                            let mutex = self.handle(py, None)?;
+                            let mutex = handle(None)?;
                             $run!(py, self.context, mutex.inspect(&key), |py, inspection| {
                                 HolderRecord::of_lock(inspection).into_py_any(py)
                             })
                         }
                         "InspectAsOwner" => {
                             let (KeyBytes(key), token, is_strict): (_, String, _) = call.extract()?;
-                            let mutex = self.handle(py, None)?;
+                            let mutex = handle(None)?;
                             let question = match is_strict {
                                 true => Question::UndisputedOwner(token.into()),
                                 false => Question::Owner(token.into()),
@@ -144,14 +149,14 @@ macro_rules! mutex_methods {
                         }
                         "InspectWithPause" => {
                             let (KeyBytes(key),) = call.extract()?;
-                            let mutex = self.handle(py, None)?;
+                            let mutex = handle(None)?;
                             $run!(py, self.context, mutex.inspect(&key), |py, inspection| {
                                 convert::holder_and_pause(inspection).into_py_any(py)
                             })
                         }
                         "ReleaseByForce" => {
                             let (KeyBytes(key),) = call.extract()?;
-                            let mutex = self.handle(py, None)?;
+                            let mutex = handle(None)?;
                             $run!(py, self.context, mutex.release_by_force(&key), |py, was_held| {
                                 was_held.into_py_any(py)
                             })

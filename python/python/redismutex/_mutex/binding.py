@@ -11,7 +11,7 @@ from .._redis_py import detection, key_mapping, patches, tls_fallback
 from .._redis_py.snapshot import ClientSnapshot
 from .._settings import NO_FAILOVER, Options, TransportChoice, refuse_through_client, remember
 from .._transport.client.waiters import pool_of
-from .._types import NativeSettings, ServerConfig
+from .._types import ServerConfig
 from ..errors import MutexConfigError
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ _bindings: weakref.WeakKeyDictionary[object, dict[object, Binding]] = weakref.We
 
 
 class Binding:
-    """The result of inspecting a client, and the native connection that was made from it.
+    """The result of inspecting a client, and the transport that was made from it.
 
     Inspecting takes longer than a request, so the mutexes of one pool share a binding. A shared
     one refers to neither client nor pool, so that both can be collected.
@@ -52,13 +52,10 @@ class Binding:
         self.greenlets = patches.unsupported_greenlets()
         of_urls = min(filter(None, map(_core.url_longest_lease, urls)), default=None)
         self.longest_lease = failover["longest_lease"] or of_urls
-        #: The native transport for threads, before it is configured.
+        #: The transport for threads, from its first use on.
         self.blocking: Optional[Transport] = None
-        #: The same with the options, and with the settings of one call, that were last asked for.
-        self.for_options: Optional[tuple[Options, Transport]] = None
-        self.for_call: Optional[tuple[NativeSettings, Transport]] = None
         #: The result of `NativeTransport.weakly`, for the event loop that last used this binding.
-        self.in_loop: Optional[Callable[[LoopConnections, NativeSettings], Optional[AsyncTransport]]] = None
+        self.in_loop: Optional[Callable[[LoopConnections], Optional[AsyncTransport]]] = None
 
     @classmethod
     def of(cls, client: Any, options: Options) -> Binding:

@@ -20,8 +20,6 @@ from .._types import NativeSettings
 from ..errors import MutexConfigError, MutexUnavailableError
 from . import fallback_log
 
-MakeTransport = Callable[[NativeSettings], Any]
-
 # For each pool that was probed: why the native connection fails, or `None` if it works.
 _refusals: weakref.WeakKeyDictionary[Any, Optional[str]] = weakref.WeakKeyDictionary()
 
@@ -50,29 +48,27 @@ class TlsFallback:
     """A blocking transport that probes the native connection before its first request."""
 
     def __init__(
-        self, client: Any, native: MakeTransport, through: MakeTransport, settings: NativeSettings, drive: Any
+        self, client: Any, native: Callable[[NativeSettings], Any], through: Callable[[], Any], drive: Any
     ) -> None:
-        """`drive` runs a generator of actions, as for the client transport."""
+        """`native` and `through` make the two transports. `drive` runs a generator of actions."""
         self._drive = drive
         self._client = client
         self._native = native
         self._through = through
-        self._settings = settings
         self._chosen: Any = None
 
-    def configured(self, settings: NativeSettings) -> TlsFallback:
-        return type(self)(self._client, self._native, self._through, settings, self._drive)
+    def call(self, call: Call, settings: NativeSettings) -> Any:
+        if self._chosen is None:
+            settings = self._drive(self._choose(call, settings))
+        return self._chosen.call(call, settings)
 
-    def call(self, call: Call) -> Any:
-        transport = self._chosen or self._drive(self._choose(call))
-        return transport.call(call)
-
-    def _choose(self, call: Call) -> Generator[Any, Any, Any]:
-        """The transport for `call`. Probes for as long as `call` would retry in an outage."""
-        settings, until = self._settings, now() + _patience(call, self._settings)
+    def _choose(self, call: Call, given: NativeSettings) -> Generator[Any, Any, NativeSettings]:
+        """Probes for as long as `call` would retry in an outage, and chooses the transport. Returns
+        the settings with the rest of `block_time`."""
+        settings, until = given, now() + _patience(call, given)
         try:
             while not is_decided(self._client):
-                error = yield from self._probe(call)
+                error = yield from self._probe(call, given)
                 if error is None or is_decided(self._client):
                     break
                 if isinstance(error, MutexConfigError) or now() >= until:
@@ -86,16 +82,17 @@ class TlsFallback:
                 settings = {**settings, "block_time": max(until - now(), settings["delay"])}
         finally:
             wait_log().set_fault(self, _key(call), None)
-        make = self._through if refusal(self._client) else self._native
-        self._chosen = make(self._settings)
-        return self._chosen if settings is self._settings else make(settings)
+        self._chosen = self._through() if refusal(self._client) else self._native(given)
+        return settings
 
-    def _probe(self, call: Call) -> Generator[Callable[[], Any], Any, Optional[Exception]]:
+    def _probe(
+        self, call: Call, settings: NativeSettings
+    ) -> Generator[Callable[[], Any], Any, Optional[Exception]]:
         """Sends one native request, and returns its error."""
         probe = None
         try:
-            probe = self._native(self._settings)
-            yield partial(probe.call, Inspect(_key(call)))
+            probe = self._native(settings)
+            yield partial(probe.call, Inspect(_key(call)), settings)
         except (MutexConfigError, MutexUnavailableError) as error:
             if self._is_about_tls(error, probe):
                 # If the client cannot connect either, stay native, so that its error is raised.
@@ -129,9 +126,10 @@ class TlsFallback:
 class AsyncTlsFallback(TlsFallback):
     """The asyncio counterpart of `TlsFallback`."""
 
-    async def call(self, call: Call) -> Any:
-        transport = self._chosen or await self._drive(self._choose(call))
-        return await transport.call(call)
+    async def call(self, call: Call, settings: NativeSettings) -> Any:
+        if self._chosen is None:
+            settings = await self._drive(self._choose(call, settings))
+        return await self._chosen.call(call, settings)
 
 
 def _key(call: Call) -> Name:

@@ -8,9 +8,9 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-def remember(cache: dict[object, T], key: object, value: T) -> None:
+def remember(cache: dict[object, T], key: object, value: T, most: int = 256) -> None:
     """Keeps `cache` small, since a program may pass another `label` each time."""
-    if len(cache) >= 256:
+    if len(cache) >= most:
         cache.clear()
     # An argument need not be hashable.
     with suppress(TypeError):

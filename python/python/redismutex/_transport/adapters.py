@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
 from typing import Any, Callable, Optional
 
 from .._calls import AcquireAll, Call
 from .._keys import Name
 from .._redis_py import overrides, proxies
+from .._settings import remember
 from .._types import NativeSettings
 
 
@@ -18,13 +18,10 @@ class KeyMappedTransport:
         self._transport = transport
         self._names = names
 
-    def configured(self, settings: NativeSettings) -> KeyMappedTransport:
-        return KeyMappedTransport(self._transport.configured(settings), self._names)
-
-    def call(self, call: Call) -> Any:
+    def call(self, call: Call, settings: NativeSettings) -> Any:
         if isinstance(call, AcquireAll):
-            return self._transport.call(call._replace(keys=[self._names(key) for key in call.keys]))
-        return self._transport.call(call._replace(key=self._names(call.key)))
+            return self._transport.call(call._replace(keys=[self._names(key) for key in call.keys]), settings)
+        return self._transport.call(call._replace(key=self._names(call.key)), settings)
 
 
 def with_key_mapping(transport: Any, names: Optional[Callable[[Name], bytes]]) -> Any:
@@ -34,22 +31,23 @@ def with_key_mapping(transport: Any, names: Optional[Callable[[Name], bytes]]) -
 class ProxyTransport:
     """Resolves a context-local proxy on each request, and uses the transport of that client."""
 
-    def __init__(self, proxy: Any, make_transport: Callable[[Any, Any], Any], settings: Any = None) -> None:
+    def __init__(self, proxy: Any, make_transport: Callable[[Any, NativeSettings], Any]) -> None:
         self._proxy = proxy
         self._make_transport = make_transport
         # Each client has its own transport, because one mutex may serve several applications.
-        self._transport_for = lru_cache(maxsize=32)(lambda client: make_transport(client, settings))
+        self._transports: dict[object, Any] = {}
 
-    def configured(self, settings: NativeSettings) -> ProxyTransport:
-        return ProxyTransport(self._proxy, self._make_transport, settings)
+    def call(self, call: Call, settings: NativeSettings) -> Any:
+        client = proxies.unwrap(self._proxy)
+        if (transport := self._transports.get(client)) is None:
+            transport = self._make_transport(client, settings)
+            remember(self._transports, client, transport, most=32)
+        return transport.call(call, settings)
 
-    def call(self, call: Call) -> Any:
-        return self._transport_for(proxies.unwrap(self._proxy)).call(call)
 
-
-def through_client(transport: Callable[[Any, NativeSettings], Any], client: Any, settings: NativeSettings) -> Any:
+def through_client(transport: Callable[[Any], Any], client: Any) -> Any:
     """Builds a client transport that honours the proxies and key mapping of `client`."""
     if proxies.depends_on_context(client):
-        return ProxyTransport(client, lambda one, _: through_client(transport, one, settings), settings)
+        return ProxyTransport(client, lambda one, _: through_client(transport, one))
     found = overrides.profile_for_commands(client)
-    return with_key_mapping(transport(found.client, settings), found.names)
+    return with_key_mapping(transport(found.client), found.names)

@@ -47,8 +47,7 @@ class LoopConnections(Driver):
             loop.add_reader(wakeup_fd, self._on_wakeup, wakeup_fd, awaited)
 
     def mutex_for(self, server: ServerConfig, owner: Optional[object], settings: NativeSettings) -> Any:
-        """The shared mutex for `server`. Keep the result and call `configured` on it, because
-        `settings` apply only to a new connection."""
+        """The shared mutex for `server`. `settings` apply only to a new connection."""
         server = with_default_timeout(server, settings)
         mutex = self._shared.get(
             server, owner, lambda: wait_log().watching(_core.AsyncMutex(self._reactor, server, settings["expiry"]))

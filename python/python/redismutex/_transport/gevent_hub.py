@@ -162,41 +162,16 @@ class HubMutex:
         self._expiry = expiry
         self._thread = _ThreadLocal()
 
-    def configured(self, settings: NativeSettings) -> HubTransport:
-        return HubTransport(self, settings)
+    def call(self, call: Call, settings: NativeSettings) -> Any:
+        hub, mutex = self.bind()
+        return HubGrant.wrap(hub, hub.run(mutex.call(call, settings), getattr(call, "check_stop", None)))
 
-    def on(self, hub: HubConnections) -> _core.AsyncMutex:
-        """The mutex on `hub`, which must be that of this thread."""
-        own = self._thread
+    def bind(self) -> tuple[HubConnections, _core.AsyncMutex]:
+        """The hub of this thread, and the mutex on it."""
+        hub, own = _current(), self._thread
         if getattr(own, "hub", None) is not hub:
             own.mutex, own.hub = hub.connect(self._server, self._expiry), hub
-        mutex: _core.AsyncMutex = own.mutex
-        return mutex
-
-
-class HubTransport:
-    """Runs lock operations on the connection of the calling thread."""
-
-    def __init__(self, shared: HubMutex, settings: NativeSettings) -> None:
-        self._shared = shared
-        self._settings = settings
-        # Bound at once, because `TlsFallback` expects unusable certificates to raise here.
-        self._bind(_current())
-
-    def configured(self, settings: NativeSettings) -> HubTransport:
-        return HubTransport(self._shared, settings)
-
-    def call(self, call: Call) -> Any:
-        # Read `_bound` only once, because another thread may replace it.
-        hub, (bound, mutex) = _current(), self._bound
-        if bound is not hub:
-            mutex = self._bind(hub)
-        return HubGrant.wrap(hub, hub.run(mutex.call(call), getattr(call, "check_stop", None)))
-
-    def _bind(self, hub: HubConnections) -> _core.AsyncMutex:
-        mutex = self._shared.on(hub).configured(self._settings)
-        self._bound = (hub, mutex)
-        return mutex
+        return hub, own.mutex
 
 
 def _login(provider: Callable[[], Login]) -> Login:

@@ -34,7 +34,7 @@ impl MutexContext {
     }
 }
 
-/// A connection that an event loop drives, with lock settings.
+/// A connection that an event loop drives.
 #[pyclass(frozen, weakref, module = "redismutex._core")]
 pub(crate) struct AsyncMutex {
     mutex: RedisMutex,

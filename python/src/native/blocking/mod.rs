@@ -16,13 +16,13 @@ use redismutex::{Error, blocking, unstable};
 use redismutex_core::engine::HoldMode;
 use std::sync::Arc;
 
-/// Keeps the connection open while a mutex, a configured copy of it or one of their guards lives.
+/// Keeps the connection open while a mutex or one of its guards lives.
 #[derive(Clone)]
 struct MutexContext {
     owner: Arc<ConnectionOwner<blocking::RedisMutex>>,
 }
 
-/// A native connection, with lock settings.
+/// A native connection.
 #[pyclass(frozen, weakref, module = "redismutex._core")]
 pub(crate) struct Mutex {
     mutex: blocking::RedisMutex,
