@@ -707,6 +707,15 @@ mod lease {
     fn fence(it: &It) -> Option<redismutex::Fence> {
         It::fence(it)
     }
+    fn ended(it: &It) -> impl Future<Output = ()> + Send + 'static + use<> {
+        It::ended(it)
+    }
+    fn ended_token(it: &It) -> CancellationToken {
+        It::ended_token(it)
+    }
+    fn ended_within(it: &It, a: Duration) -> bool {
+        It::ended_within(it, a)
+    }
 }
 
 mod redis_mutex {
@@ -1211,6 +1220,12 @@ mod values {
     }
     fn fence_with_serde(it: Fence) -> impl serde::Serialize + serde::de::DeserializeOwned {
         it
+    }
+    fn fence_as_i64(it: Fence) -> Result<i64, std::num::TryFromIntError> {
+        it.try_into()
+    }
+    fn fence_from_text(text: &str) -> Result<Fence, std::num::ParseIntError> {
+        text.parse()
     }
 }
 

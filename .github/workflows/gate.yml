@@ -114,9 +114,8 @@ jobs:
       - uses: actions/checkout@v6
         with:
           fetch-depth: 0
-      - id: last
-        run: echo "tag=$(git describe --tags --match 'v*' --abbrev=0 || true)" >> "$GITHUB_OUTPUT"
-      - if: steps.last.outputs.tag
-        uses: taiki-e/install-action@cargo-semver-checks
-      - if: steps.last.outputs.tag
-        run: cargo semver-checks -p redismutex --all-features --baseline-rev "${{ steps.last.outputs.tag }}"
+      - uses: taiki-e/install-action@cargo-semver-checks
+      - name: Compare with the last release in compat/README.md
+        run: |
+          commit=$(sed -En 's/^\| [0-9][^ ]* \| .([0-9a-f]+). \|.*/\1/p' compat/README.md | tail -n 1)
+          cargo semver-checks -p redismutex --all-features --baseline-rev "${commit:?no release found}"

@@ -15,7 +15,7 @@ fn age_first_waiter(server: &Server) {
 
 #[test]
 fn released_scripts_pass_on_the_longest_id() {
-    for release in Release::since(Release::V91ccbe9) {
+    for release in Release::since(Release::V2_0_0A) {
         let server = Server::start();
         let released = ReleasedClient::connect(release, &server, "old");
         let current = current_client(&server).with_block_time(Duration::from_secs(99_999));
@@ -36,7 +36,7 @@ fn released_scripts_pass_on_the_longest_id() {
 
 #[test]
 fn released_waiter_without_a_block_time_is_never_too_old_for_its_turn() {
-    for release in Release::since(Release::V91ccbe9).take_while(|it| *it < Release::V0588b954) {
+    for release in Release::since(Release::V2_0_0A).take_while(|it| *it < Release::V2_1_0) {
         let server = Server::start();
         let guard = current_client(&server).acquire(KEY).unwrap();
         let subscriber = ReleasedClient::connect(release, &server, "old").enqueue(&server);
@@ -49,7 +49,7 @@ fn released_waiter_without_a_block_time_is_never_too_old_for_its_turn() {
 
 #[test]
 fn a_current_client_skips_a_released_waiter_after_its_block_time() {
-    for release in Release::since(Release::V0588b954) {
+    for release in Release::since(Release::V2_1_0) {
         let server = Server::start();
         let guard = current_client(&server).acquire(KEY).unwrap();
         let [late, next] = ["late", "next"].map(|it| ReleasedClient::connect(release, &server, it));
@@ -69,7 +69,7 @@ fn a_current_client_skips_a_released_waiter_after_its_block_time() {
 
 #[test]
 fn a_released_client_skips_a_current_waiter_after_its_block_time() {
-    for release in Release::since(Release::V0588b954) {
+    for release in Release::since(Release::V2_1_0) {
         let server = Server::start();
         let [holder, next] =
             ["old", "next"].map(|it| ReleasedClient::connect(release, &server, it));

@@ -35,7 +35,7 @@ fn wait_for_hint(subscriber: &Admin) {
 /// 2.2.0 lowers the bookmark. Earlier releases void it, by shortening the queue's TTL.
 #[test]
 fn a_current_holder_finds_a_released_waiter_that_returns_below_the_bookmark() {
-    for release in Release::since(Release::Vdbbe4cf) {
+    for release in Release::since(Release::V2_0_0B) {
         // The scripts compare a ticket with the time as text, so it needs as many digits.
         let (server, ticket) = (Server::start(), 1_700_000_000_000_000);
         let mut guard = current_client(&server).acquire(KEY).unwrap();
@@ -54,7 +54,7 @@ fn a_current_holder_finds_a_released_waiter_that_returns_below_the_bookmark() {
 
 #[test]
 fn a_released_holder_finds_a_current_waiter_that_returns_below_the_bookmark() {
-    for release in Release::since(Release::V835ba92d) {
+    for release in Release::since(Release::V2_2_0) {
         let server = Server::start();
         let holder = ReleasedClient::connect(release, &server, "old");
         let shorten = || [LONG, SHORT].map(|lease| holder.extend(lease));

@@ -12,7 +12,7 @@ pub(crate) struct ReleasedClient {
     pub(crate) connection: Admin,
     token: &'static str,
     release: Release,
-    /// The argument `scope` of `settle.lua`, which dbbe4cf does not have.
+    /// The argument `scope` of `settle.lua`, which 2.0.0-b does not have.
     scope: &'static str,
 }
 
@@ -28,7 +28,7 @@ impl ReleasedClient {
 
     pub(crate) fn connect(release: Release, server: &Server, token: &'static str) -> Self {
         let client = Self::new(release, server, token);
-        if release >= Release::Vdbbe4cf {
+        if release >= Release::V2_0_0B {
             client.settle("");
         }
         client
@@ -41,7 +41,7 @@ impl ReleasedClient {
     /// The keys of the queue and of the failover pause, followed by these companion keys.
     fn lock_keys(&self, more: &[&str]) -> Vec<String> {
         let mut keys = queue_keys();
-        if self.release >= Release::Vdbbe4cf {
+        if self.release >= Release::V2_0_0B {
             keys.extend([ERA.to_owned(), companion("shown")]);
         }
         keys.extend(more.iter().copied().map(companion));
@@ -64,10 +64,10 @@ impl ReleasedClient {
     pub(crate) fn settle(&self, known_id: &str) -> (String, i64) {
         let [lease, _] = lease_and_retention();
         let mut args = vec![&*lease, known_id, "-"];
-        if self.release >= Release::V1fc203ca {
+        if self.release >= Release::V2_0_0C {
             args.extend(["released", self.scope]);
         }
-        let name = if self.release >= Release::V0588b954 { "check_era.lua" } else { "settle.lua" };
+        let name = if self.release >= Release::V2_1_0 { "check_era.lua" } else { "settle.lua" };
         let reply = self.eval(name, &[ERA.to_owned()], &args);
         (reply.parts()[0].text().unwrap(), reply.parts()[1].int().unwrap())
     }
@@ -88,7 +88,7 @@ impl ReleasedClient {
         let (owner, [lease, kept]) = (self.owner(), lease_and_retention());
         let mut args = vec![self.token, &lease, &owner, &kept];
         args.extend(waiter);
-        if waiter.len() == 1 && self.release == Release::V91ccbe9 {
+        if waiter.len() == 1 && self.release == Release::V2_0_0A {
             // The waiter is subscribed, and has not queued before.
             args.extend(["0", "0"]);
         }
@@ -122,7 +122,7 @@ impl ReleasedClient {
     pub(crate) fn enqueue(&self, server: &Server) -> Admin {
         let subscriber = self.subscribe(server);
         // The digits before the last 14 are a block time, here of an hour.
-        let id = if self.release >= Release::V0588b954 { 360_000_000_000_000_001 } else { 1 };
+        let id = if self.release >= Release::V2_1_0 { 360_000_000_000_000_001 } else { 1 };
         assert_eq!(self.acquire(Some(&self.entry(id))), None);
         subscriber
     }
@@ -153,6 +153,12 @@ impl ReleasedClient {
             false => self.eval("release.lua", &self.lock_keys(&[]), &[self.token]),
         };
         reply == Reply::Int(1)
+    }
+
+    /// Releases as a quorum's holder does, whose `fence` may come from another server.
+    pub(crate) fn release_with_fence(&self, fence: u64) -> bool {
+        let args = [self.token, "-", "", "", &fence.to_string()];
+        self.eval("release.lua", &self.lock_keys(&[]), &args) == Reply::Int(1)
     }
 
     /// Stores the result of a single flight. Returns whether this client held the lock.

@@ -6,7 +6,7 @@ use std::thread;
 
 #[test]
 fn a_current_waiter_gets_the_result_of_a_released_client() {
-    for release in Release::since(Release::V1fc203ca) {
+    for release in Release::since(Release::V2_0_0C) {
         let server = Server::start();
         let released = ReleasedClient::connect(release, &server, "~flight:old");
         let current = current_client(&server);
@@ -24,7 +24,7 @@ fn a_current_waiter_gets_the_result_of_a_released_client() {
 
 #[test]
 fn a_released_waiter_gets_the_result_of_a_current_client() {
-    for release in Release::since(Release::V1fc203ca) {
+    for release in Release::since(Release::V2_0_0C) {
         let server = Server::start();
         let released = ReleasedClient::connect(release, &server, "~flight:old");
         let (current, mut subscriber) = (current_client(&server), None);
@@ -46,7 +46,7 @@ fn a_released_waiter_gets_the_result_of_a_current_client() {
 
 #[test]
 fn a_released_client_takes_an_overtaken_computation_for_no_result() {
-    for release in Release::since(Release::V1fc203ca) {
+    for release in Release::since(Release::V2_0_0C) {
         let server = Server::start();
         let released = ReleasedClient::connect(release, &server, "~flight:old");
         let current = current_client(&server);
@@ -62,7 +62,7 @@ fn a_released_client_takes_an_overtaken_computation_for_no_result() {
 
 #[test]
 fn a_released_client_invalidates_the_result_and_the_computation_of_a_current_one() {
-    for release in Release::since(Release::V0588b954) {
+    for release in Release::since(Release::V2_1_0) {
         let server = Server::start();
         let released = ReleasedClient::connect(release, &server, "~flight:old");
         let current = current_client(&server);
@@ -80,7 +80,7 @@ fn a_released_client_invalidates_the_result_and_the_computation_of_a_current_one
 
 #[test]
 fn a_current_client_invalidates_the_result_and_the_computation_of_a_released_one() {
-    for release in Release::since(Release::V0588b954) {
+    for release in Release::since(Release::V2_1_0) {
         let server = Server::start();
         let [first, second] = ["~flight:first", "~flight:second"]
             .map(|token| ReleasedClient::connect(release, &server, token));

@@ -55,7 +55,7 @@ fn wait_for_waiters(mutex: &RedisMutex, count: u64) {
 
 #[test]
 fn released_and_current_clients_exclude_each_other() {
-    for release in Release::since(Release::Vdbbe4cf) {
+    for release in Release::since(Release::V2_0_0B) {
         let server = Server::start();
         let (released, current) =
             (ReleasedClient::connect(release, &server, "old"), current_client(&server));
@@ -78,8 +78,20 @@ fn released_and_current_clients_exclude_each_other() {
 }
 
 #[test]
+fn a_current_client_goes_on_from_the_fence_that_a_released_one_raised() {
+    const HOUR_US: u64 = 3_600_000_000;
+    for release in Release::since(Release::V2_4_0) {
+        let server = Server::start();
+        let released = ReleasedClient::connect(release, &server, "old");
+        let raised = released.acquire(None).unwrap() + HOUR_US;
+        assert!(released.release_with_fence(raised));
+        assert_eq!(current_client(&server).acquire(KEY).unwrap().fence().unwrap().0, raised + 1);
+    }
+}
+
+#[test]
 fn released_and_current_waiters_share_one_queue() {
-    for release in Release::since(Release::V91ccbe9) {
+    for release in Release::since(Release::V2_0_0A) {
         let server = Server::start();
         let current = current_client(&server);
         let [first, third] =
@@ -108,7 +120,7 @@ fn released_and_current_waiters_share_one_queue() {
 
 #[test]
 fn a_current_client_obeys_the_pause_that_a_released_one_began() {
-    for release in Release::since(Release::Vdbbe4cf) {
+    for release in Release::since(Release::V2_0_0B) {
         let server = Server::start();
         let (earlier_id, _) = ReleasedClient::connect(release, &server, "old").settle("");
         server.restart_empty();
@@ -123,7 +135,7 @@ fn a_current_client_obeys_the_pause_that_a_released_one_began() {
 
 #[test]
 fn a_released_client_obeys_the_pause_that_a_current_one_began() {
-    for release in Release::since(Release::Vdbbe4cf) {
+    for release in Release::since(Release::V2_0_0B) {
         let server = Server::start();
         let current = current_client(&server);
         current.acquire(KEY).unwrap().release().unwrap();
@@ -191,7 +203,7 @@ impl Service {
         self.old.wait_until_caught_up(&self.new);
         self.current_client().acquire(KEY).unwrap().release().unwrap();
 
-        // The parser of 1fc203ca takes the first item of the third field for the former id.
+        // The parser of 2.0.0-c takes the first item of the third field for the former id.
         let lineage = released.connection.get("redismutex:{0}:lineage").unwrap();
         let fields: Vec<_> = lineage.splitn(10, ' ').collect();
         assert_eq!(fields[2].split(',').next(), Some(&*self.first_id), "{lineage}");
@@ -199,19 +211,19 @@ impl Service {
     }
 }
 
-/// dbbe4cf records nothing from which a proof could be made.
+/// 2.0.0-b records nothing from which a proof could be made.
 #[test]
 fn a_planned_failover_pauses_if_a_released_client_comes_first() {
-    let service = Service::start(Release::Vdbbe4cf);
+    let service = Service::start(Release::V2_0_0B);
     service.current_client().acquire(KEY).unwrap().release().unwrap();
     assert!(service.fail_over().settle(&service.first_id).1 > 0);
     service.assert_paused();
 }
 
-/// dbbe4cf records nothing from which a proof could be made.
+/// 2.0.0-b records nothing from which a proof could be made.
 #[test]
 fn a_planned_failover_pauses_if_only_released_clients_knew_the_former_primary() {
-    let service = Service::start(Release::Vdbbe4cf);
+    let service = Service::start(Release::V2_0_0B);
     let released = service.fail_over();
     service.assert_paused();
     assert_eq!(released.acquire(None), None);
@@ -219,7 +231,7 @@ fn a_planned_failover_pauses_if_only_released_clients_knew_the_former_primary() 
 
 #[test]
 fn a_released_client_accepts_the_proof_of_a_current_one() {
-    for release in Release::since(Release::Vdbbe4cf) {
+    for release in Release::since(Release::V2_0_0B) {
         let service = Service::start(release);
         service.current_client().acquire(KEY).unwrap().release().unwrap();
         let released = service.fail_over();
@@ -236,7 +248,7 @@ fn a_released_client_accepts_the_proof_of_a_current_one() {
 
 #[test]
 fn a_current_client_ends_the_pause_that_a_released_one_began_by_a_proof() {
-    for release in Release::since(Release::V1fc203ca) {
+    for release in Release::since(Release::V2_0_0C) {
         let service = Service::start(release);
         let released = service.fail_over();
         assert!(released.settle(&service.first_id).1 > 0);
@@ -253,7 +265,7 @@ fn a_current_client_ends_the_pause_that_a_released_one_began_by_a_proof() {
 
 #[test]
 fn a_released_client_keeps_the_byte_count_that_outlasts_the_backlog() {
-    for release in Release::since(Release::V1fc203ca) {
+    for release in Release::since(Release::V2_0_0C) {
         let service = Service::start(release);
         service.current_client().acquire(KEY).unwrap().release().unwrap();
         service.assert_proof_outlasts_the_backlog();
@@ -262,7 +274,7 @@ fn a_released_client_keeps_the_byte_count_that_outlasts_the_backlog() {
 
 #[test]
 fn a_current_client_proves_a_failover_with_the_byte_count_of_a_released_one() {
-    for release in Release::since(Release::V0588b954) {
+    for release in Release::since(Release::V2_1_0) {
         Service::start(release).assert_proof_outlasts_the_backlog();
     }
 }

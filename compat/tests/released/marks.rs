@@ -15,7 +15,7 @@ fn newest_mark(server: &Server) -> u32 {
 
 #[test]
 fn a_current_client_raises_the_mark_of_a_released_one() {
-    for release in Release::since(Release::Vb67c6348) {
+    for release in Release::since(Release::V2_3_0) {
         let server = Server::start();
         let (_replica, sentinel) =
             (Server::replica_of(&server), ManualSentinel::start(server.address()));
@@ -34,9 +34,9 @@ fn a_current_client_raises_the_mark_of_a_released_one() {
 
 #[test]
 fn a_released_client_raises_the_mark_of_a_current_one() {
-    for release in Release::since(Release::Vb67c6348) {
-        // Only dbbe4cf knew the former primary, so no proof ends the pause.
-        let service = Service::start(Release::Vdbbe4cf);
+    for release in Release::since(Release::V2_3_0) {
+        // Only 2.0.0-b knew the former primary, so no proof ends the pause.
+        let service = Service::start(Release::V2_0_0B);
         service.fail_over();
         let current = service.current_client();
         eventually(|| {
@@ -54,7 +54,7 @@ fn a_released_client_raises_the_mark_of_a_current_one() {
 /// Scripts before 2.3.0 write no marks and drop those they find: their pause is early for nobody.
 #[test]
 fn upgrade_and_rollback_cause_no_pause_with_acknowledged_by() {
-    for release in Release::since(Release::V1fc203ca) {
+    for release in Release::since(Release::V2_0_0C) {
         let service = Service::start(release);
         let url = format!("{}?acknowledged_by=1", service.sentinel.url());
         let takes_the_lock = || connect(url.clone()).acquire(KEY).unwrap().release().unwrap();

@@ -10,7 +10,7 @@ const PERIOD: Duration = Duration::from_secs(9 * 365 * 24 * 3600);
 
 #[test]
 fn a_period_of_once_has_one_run_across_versions() {
-    for release in Release::since(Release::Vdbbe4cf) {
+    for release in Release::since(Release::V2_0_0B) {
         let server = Server::start();
         let (released, current) =
             (ReleasedClient::connect(release, &server, "old"), current_client(&server));
@@ -33,7 +33,7 @@ fn a_period_of_once_has_one_run_across_versions() {
 
 #[test]
 fn a_current_client_delays_its_retry_after_a_released_one_has_failed() {
-    for release in Release::since(Release::Vdbbe4cf) {
+    for release in Release::since(Release::V2_0_0B) {
         let (server, delay) = (Server::start(), Duration::from_millis(200));
         let (released, current) =
             (ReleasedClient::connect(release, &server, "old"), current_client(&server));
@@ -53,7 +53,7 @@ fn a_current_client_delays_its_retry_after_a_released_one_has_failed() {
 
 #[test]
 fn a_released_client_delays_its_retry_after_a_current_one_has_failed() {
-    for release in Release::since(Release::Vb67c6348) {
+    for release in Release::since(Release::V2_3_0) {
         let server = Server::start();
         let (released, current) =
             (ReleasedClient::connect(release, &server, "old"), current_client(&server));

@@ -20,7 +20,7 @@ fn enqueue(mutex: &RedisMutex) -> JoinHandle<Guard> {
 
 #[test]
 fn released_clients_and_shares_exclude_each_other() {
-    for release in Release::since(Release::V91ccbe9) {
+    for release in Release::since(Release::V2_0_0A) {
         let server = Server::start();
         let released = ReleasedClient::connect(release, &server, "old");
         for shares in [client(&server).shared(), client(&server).with_limit(3)] {
@@ -43,7 +43,7 @@ fn released_clients_and_shares_exclude_each_other() {
 
 #[test]
 fn a_released_writer_hands_over_to_all_waiting_readers_and_they_to_the_next_writer() {
-    for release in Release::since(Release::V91ccbe9) {
+    for release in Release::since(Release::V2_0_0A) {
         let server = Server::start();
         let [first, second] =
             ["first", "second"].map(|it| ReleasedClient::connect(release, &server, it));
@@ -75,7 +75,7 @@ fn a_released_writer_hands_over_to_all_waiting_readers_and_they_to_the_next_writ
 
 #[test]
 fn released_and_current_shares_count_against_one_limit() {
-    for release in Release::since(Release::V1fc203ca) {
+    for release in Release::since(Release::V2_0_0C) {
         let server = Server::start();
         let [two, one] = ["~share:2:3:two", "~share:1:3:one"]
             .map(|token| ReleasedClient::connect(release, &server, token));
@@ -101,7 +101,7 @@ fn released_and_current_shares_count_against_one_limit() {
 
 #[test]
 fn released_and_current_readers_are_admitted_together_and_hand_over_to_a_writer() {
-    for release in Release::since(Release::V1fc203ca) {
+    for release in Release::since(Release::V2_0_0C) {
         let server = Server::start();
         let released = ReleasedClient::connect(release, &server, "~share:1:4294967295:old");
         let writer = client(&server);

@@ -45,7 +45,7 @@ fn simulated_failovers_keep_locks_exclusive_and_alive() {
     let all = sound(FaultMix::Failovers, 0..30);
     assert!(all.failovers > 100 && all.acquisitions > 500 && all.by_message > 200, "{all:?}");
     assert!(all.planned > 10 && all.proved > 10, "{all:?}");
-    let releases = &all.old_scripts[Release::Vdbbe4cf as usize..];
+    let releases = &all.old_scripts[Release::V2_0_0B as usize..];
     assert!(releases.iter().all(|count| *count > 10), "{all:?}");
     let mixed = [all.long_acquisitions, all.outsider_acquisitions, all.joined];
     assert!(mixed.iter().all(|count| *count > 10), "{all:?}");
@@ -56,7 +56,7 @@ fn simulated_partitions_keep_locks_exclusive_with_default_settings() {
     let has_splits = |seed: &u64| Plan::of(*seed).under(FaultMix::Failovers).has_splits();
     let all = sound(FaultMix::Failovers, (16..).filter(has_splits).take(8));
     assert!(all.splits > 10 && all.unconfirmed > 10 && all.acquisitions > 200, "{all:?}");
-    assert!(all.old_scripts[Release::V1fc203ca as usize] > 10, "{all:?}");
+    assert!(all.old_scripts[Release::V2_0_0C as usize] > 10, "{all:?}");
 }
 
 #[test]

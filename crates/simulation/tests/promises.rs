@@ -31,7 +31,7 @@ fn simulated_hosts_that_vanish_get_no_lock_after_their_block_time() {
     let mut all = Tally::default();
     (0..6).for_each(|seed| all.add(&sound(&Plan::of(seed).under(FaultMix::Vanishing))));
     assert!(all.crashes > 10 && all.overdue > 10, "{all:?}");
-    assert!(all.old_scripts[Release::V1fc203ca as usize] > 10, "{all:?}");
+    assert!(all.old_scripts[Release::V2_0_0C as usize] > 10, "{all:?}");
 }
 
 #[test]

@@ -2,8 +2,6 @@
 //!
 //! The assembler shares no code with the core's, so that a change there cannot alter a record.
 
-use std::path::Path;
-
 /// The placeholders in the recorded scripts, and their values.
 const CONSTANTS: [(&str, &str); 3] = [
     ("$FENCE_RETENTION_MS", "600000"),
@@ -11,31 +9,34 @@ const CONSTANTS: [(&str, &str); 3] = [
     ("$GRANT_RECORD", "^(%d+) (%d+) "),
 ];
 
-/// A released version, named after its commit. The oldest comes first.
+/// A released version, or one of the three builds of 2.0.0. The oldest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Release {
     /// Only the scripts that acquire and release are recorded.
-    V91ccbe9,
+    V2_0_0A,
     /// The first release with the failover pause. It takes no lease above `longest_lease`.
-    Vdbbe4cf,
+    V2_0_0B,
     /// The first release with shares, single flight and the proof of a lossless failover.
-    V1fc203ca,
-    /// 2.1.0, the first release with block times in the queue, invalidation and byte counts.
-    V0588b954,
-    /// 2.2.0, the first release with a bookmark in the queue.
-    V835ba92d,
-    /// 2.3.0, the first release with marks in the lineage record and a shared retry delay.
-    Vb67c6348,
+    V2_0_0C,
+    /// The first release with block times in the queue, invalidation and byte counts.
+    V2_1_0,
+    /// The first release with a bookmark in the queue.
+    V2_2_0,
+    /// The first release with marks in the lineage record and a shared retry delay.
+    V2_3_0,
+    /// The first release in which a quorum's holder sends its fence, and a proof counts replicas.
+    V2_4_0,
 }
 
 impl Release {
-    pub const ALL: [Self; 6] = [
-        Self::V91ccbe9,
-        Self::Vdbbe4cf,
-        Self::V1fc203ca,
-        Self::V0588b954,
-        Self::V835ba92d,
-        Self::Vb67c6348,
+    pub const ALL: [Self; 7] = [
+        Self::V2_0_0A,
+        Self::V2_0_0B,
+        Self::V2_0_0C,
+        Self::V2_1_0,
+        Self::V2_2_0,
+        Self::V2_3_0,
+        Self::V2_4_0,
     ];
 
     /// `first` and all later releases. Prints each, so that a failure shows which one it was.
@@ -43,14 +44,9 @@ impl Release {
         Self::ALL.into_iter().filter(move |it| *it >= first).inspect(|it| println!("{it:?}"))
     }
 
-    /// The folder of the scripts, from the root of the workspace.
-    pub fn folder(self) -> String {
-        format!("compat/{}/lua", &format!("{self:?}")[1..])
-    }
-
     /// The code of a script such as `share/acquire.lua`, with or without its failover check.
     pub fn script(self, name: &str, has_gate: bool) -> String {
-        if self == Self::V91ccbe9 {
+        if self == Self::V2_0_0A {
             let parts = [name, "common.lua", &name.replace(".lua", "_queued.lua")];
             return parts.map(|part| self.file(part)).concat();
         }
@@ -68,10 +64,10 @@ impl Release {
     ) -> String {
         // Before 2.3.0 a part has statements, so it is pasted wherever it is named. Since then it
         // only has definitions, and is left out where those are visible.
-        let parts_define = self >= Self::Vb67c6348;
+        let parts_define = self >= Self::V2_3_0;
         let text = match name {
             "gate.lua" if !has_gate && parts_define => self.file("no_gate.lua"),
-            "gate.lua" if !has_gate => String::new(),
+            "gate.lua" if !has_gate => "",
             _ => self.file(name),
         };
         let mut source = String::new();
@@ -95,11 +91,26 @@ impl Release {
         source
     }
 
-    fn file(self, name: &str) -> String {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(self.folder());
-        let read = |kind| std::fs::read_to_string(folder.join(kind).join(name)).ok();
+    fn file(self, name: &str) -> &'static str {
+        let find = |folder: &str| {
+            let head = format!("{folder}{name}\n");
+            self.record().split("--#file ").find_map(|file| file.strip_prefix(&head))
+        };
         // An `--#include` line names the parts of shares and flights without their folder.
-        let text = ["", "share", "flight"].into_iter().find_map(read);
+        let text = ["", "share/", "flight/"].into_iter().find_map(find);
         text.unwrap_or_else(|| panic!("{self:?} has no {name}"))
+    }
+
+    /// All Lua files of the release, each after a line `--#file <name>`.
+    fn record(self) -> &'static str {
+        match self {
+            Self::V2_0_0A => include_str!("../../../compat/scripts/2.0.0-a.lua"),
+            Self::V2_0_0B => include_str!("../../../compat/scripts/2.0.0-b.lua"),
+            Self::V2_0_0C => include_str!("../../../compat/scripts/2.0.0-c.lua"),
+            Self::V2_1_0 => include_str!("../../../compat/scripts/2.1.0.lua"),
+            Self::V2_2_0 => include_str!("../../../compat/scripts/2.2.0.lua"),
+            Self::V2_3_0 => include_str!("../../../compat/scripts/2.3.0.lua"),
+            Self::V2_4_0 => include_str!("../../../compat/scripts/2.4.0.lua"),
+        }
     }
 }

@@ -4,7 +4,7 @@ use crate::support::{CommandOutput, call, keyspace, plant_foreign_era, told, unt
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::era_of;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, PATIENCE, Sentinels, Server};
+use redismutex_testkit::{Cluster, PATIENCE, Release, Sentinels, Server};
 use serde_json::Value;
 
 const ERA: &str = "redismutex:{0}:era";
@@ -26,11 +26,10 @@ fn grants(url: &str, key: &str) -> bool {
     guard.is_ok_and(|guard| guard.unwrap().release().is_ok())
 }
 
-/// Runs `settle.lua` of the release dbbe4cf for a client that knew another replication id and
-/// declares a day. Returns whether the server pauses afterwards.
+/// Runs `settle.lua` of 2.0.0-b for a client that knew another replication id and declares a day.
+/// Returns whether the server pauses afterwards.
 fn released_client_pauses(server: &Server, key: &str) -> bool {
-    let script = include_str!("../../../../compat/dbbe4cf/lua/settle.lua")
-        .replace("--#include clock.lua", include_str!("../../../../compat/dbbe4cf/lua/clock.lua"));
+    let script = Release::V2_0_0B.script("settle.lua", false);
     let script = format!("return tostring((function() {script}\nend)()[2] > 0)");
     let known = format!("{:040x}", 1);
     let reply =

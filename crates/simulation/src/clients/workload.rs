@@ -254,7 +254,7 @@ fn settings(rng: &mut Rng, plan: &Plan, process: usize) -> Settings {
     // As in Python's `Lock` with a long `timeout`.
     let is_lock = !renew && plan.seed.is_multiple_of(3);
     let handed_expiry = is_lock.then(|| (expiry / 2).max(ms(10)));
-    let hands_expiry_at_first = !plan.predates(process, Release::Vb67c6348);
+    let hands_expiry_at_first = !plan.predates(process, Release::V2_3_0);
     let base = Settings {
         needs_first_reply: is_lock,
         handed_expiry,

@@ -220,7 +220,7 @@ impl Judge {
             .split(|it| !is_flight(&it))
             .find(|run| run.iter().any(|(waiter, _)| waiter == new));
         let mut rivals = live.filter(|it| consecutive.is_some_and(|run| run.contains(it)));
-        // The scripts of shares and those before 0588b954 serve the oldest flight.
+        // The scripts of shares and those before 2.1.0 serve the oldest flight.
         let is_of_share = match command {
             Command::Acquire { token, .. } | Command::Release { token, .. } => {
                 Share::of_token(token).is_some()
@@ -230,7 +230,7 @@ impl Judge {
         if let Some((newer, _)) = rivals.find(|(waiter, _)| began_us(waiter) > began_us(new))
             && !self.is_unordered
             && !is_of_share
-            && !world.plan.predates(world.caller, Release::V0588b954)
+            && !world.plan.predates(world.caller, Release::V2_1_0)
         {
             let text =
                 format!("{} is newer than the flight that got key{}", newer.token, before.key);

@@ -243,9 +243,9 @@ impl Judge {
         world.note(|_| format!("p{process} has released {token}: {outcome:?}"));
         let is_released = self.released_tokens.contains(token.as_bytes());
 
-        // The `release.lua` of dbbe4cf does not check the server's role, so a former primary that
+        // The `release.lua` of 2.0.0-b does not check the server's role, so a former primary that
         // has loaded its successor's older data answers "not ours".
-        let must_keep = self.keeps_locks_of(world, process) && !world.plan.runs_dbbe4cf(process);
+        let must_keep = self.keeps_locks_of(world, process) && !world.plan.predates_shares(process);
         match outcome {
             ReleaseOutcome::Lost(_) if in_lease && must_keep => {
                 let text = format!("{token} could not be released within its lease");

@@ -33,9 +33,9 @@ pub(super) fn is_overdue(world: &World, waiter: &Waiter, ticket: f64) -> bool {
     limit > 0 && now_us > ticket as u64 + (limit + 1) * 1_000_000
 }
 
-/// Whether the running script skips overdue waiters. Those before 0588b954 do not.
+/// Whether the running script skips overdue waiters. Those before 2.1.0 do not.
 pub(super) fn skips_overdue(world: &World) -> bool {
-    !world.plan.predates(world.caller, Release::V0588b954)
+    !world.plan.predates(world.caller, Release::V2_1_0)
 }
 
 impl Judge {

@@ -3,7 +3,6 @@
 
 use crate::mutant::MutationSite;
 use crate::mutants::mutants;
-use crate::plan::Release;
 use std::path::Path;
 use std::{fs, io};
 
@@ -32,9 +31,7 @@ pub fn write_copy(to: &Path) -> io::Result<()> {
     for name in ["redismutex-core", "testkit", "simulation"] {
         copy(&root.join("crates").join(name), &to.join("crates").join(name))?;
     }
-    for folder in Release::ALL.map(Release::folder) {
-        copy(&root.join(&folder), &to.join(folder))?;
-    }
+    copy(&root.join("compat/scripts"), &to.join("compat/scripts"))?;
     let core = to.join("crates/redismutex-core/src");
     for (number, mutant) in mutants().enumerate() {
         let MutationSite::Source(file, from, into) = mutant.place else { continue };

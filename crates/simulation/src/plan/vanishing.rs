@@ -5,9 +5,9 @@ use crate::time::{SECOND, ms};
 
 impl Plan {
     /// Starts from a calm plan, with enough workers that a host vanishes with several waiters. In
-    /// one run of three, every second process runs the scripts of 1fc203ca.
+    /// one run of three, every second process runs the scripts of 2.0.0-c.
     pub(super) fn vanishing(self) -> Self {
-        let old_release = (self.seed % 3 == 2).then_some(Release::V1fc203ca);
+        let old_release = (self.seed % 3 == 2).then_some(Release::V2_0_0C);
         Self {
             fault_mix: FaultMix::Vanishing,
             processes: self.processes.clamp(2, 4),

@@ -52,7 +52,7 @@ impl OldScripts {
             return None;
         }
         let (keys, args) = rest.split_at(std::str::from_utf8(count).ok()?.parse().ok()?);
-        let check_era = if release < Release::V0588b954 { "settle.lua" } else { "check_era.lua" };
+        let check_era = if release < Release::V2_1_0 { "settle.lua" } else { "check_era.lua" };
         let name = match keys.last() {
             _ if source.starts_with(b"-- check_era.lua") => check_era,
             Some(_) if command == b"EVALSHA" && keys.len() == 1 => check_era,
@@ -62,12 +62,12 @@ impl OldScripts {
             _ => "restore.lua",
         };
         let script = self.load(machine, release, name, false);
-        if (release, name) != (Release::Vdbbe4cf, "settle.lua") {
+        if (release, name) != (Release::V2_0_0B, "settle.lua") {
             return Some(machine.run(script, keys, args));
         }
         let mut reply = machine.run(script, keys, &settle_args(args));
         if let Reply::Array(parts) = &mut reply {
-            // The script of dbbe4cf knows no lineage record.
+            // The script of 2.0.0-b knows no lineage record.
             parts.push(Reply::Bulk(Vec::new()));
         }
         Some(reply)
@@ -85,7 +85,7 @@ impl OldScripts {
     }
 }
 
-/// Translates today's arguments of `settle.lua` into those of dbbe4cf.
+/// Translates today's arguments of `settle.lua` into those of 2.0.0-b.
 fn settle_args(args: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let scope = match &*args[4] {
         b"server" => Vec::new(),

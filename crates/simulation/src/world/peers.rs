@@ -54,7 +54,7 @@ impl World {
             4 => self.pause_server(),
             5..=7 => self.cut_off_from_some(),
             12 | 13 => self.switch_shard_over(),
-            14 if self.plan.fleet.old_release == Some(Release::Vdbbe4cf) => {}
+            14 if self.plan.fleet.old_release == Some(Release::V2_0_0B) => {}
             14 => self.free_backlog_if_safe(),
             _ => {
                 use SurvivingData::{All, Nothing, OldData};
@@ -141,7 +141,7 @@ impl World {
             self.server().machine.set_replication(now);
             // The old `settle.lua` misses a node's pause if a first replica changes the replication
             // id between its runs for the node and for a slot. So no replica returns here.
-            if self.plan.fleet.old_release == Some(Release::Vdbbe4cf) {
+            if self.plan.fleet.old_release == Some(Release::V2_0_0B) {
                 let primary = Some(self.primary);
                 for replica in self.servers.iter_mut().filter(|it| it.follows == primary) {
                     replica.follows = None;

@@ -338,8 +338,12 @@ impl Server {
             _ if matches!(self.refuses, Some((Refusal::All(_), _))) => None,
             Call::Script { script, request, .. } => {
                 let loaded = self.old_scripts.of(&mut self.machine, release, *script);
-                // No client up to 2.3 sends its fence.
-                Some(self.run_script(loaded, *script, &request.clone().with_fence(None)))
+                let request = match release < Release::V2_4_0 {
+                    // These clients do not send their fence.
+                    true => &request.clone().with_fence(None),
+                    false => request,
+                };
+                Some(self.run_script(loaded, *script, request))
             }
             Call::Command(argv) => self.old_scripts.eval(&mut self.machine, release, argv),
             Call::CompareAndDelete { .. } => None,

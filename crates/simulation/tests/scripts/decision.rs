@@ -276,7 +276,7 @@ const CHANGES: [(&str, &str); 2] = [
 #[test]
 fn generated_states_are_decided_as_in_2_1() {
     let mut machine = SimulatedServer::new();
-    let released = MORE_INFO.to_owned() + &Release::V0588b954.script("check_era.lua", true);
+    let released = MORE_INFO.to_owned() + &Release::V2_1_0.script("check_era.lua", true);
     let released = CHANGES.iter().fold(released, |script, (old, new)| script.replace(old, new));
     let unmarked = current_source().replace("if marks ~= '' then", "if false then");
     let (released, current) = (machine.load(&released), machine.load(&unmarked));

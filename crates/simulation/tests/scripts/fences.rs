@@ -57,8 +57,7 @@ fn release_goes_on_if_the_record_cannot_be_raised() {
 
 #[test]
 fn released_scripts_go_on_from_a_raised_record() {
-    use Release::{V1fc203ca, V0588b954, V835ba92d, Vb67c6348, Vdbbe4cf};
-    for old in [Vdbbe4cf, V1fc203ca, V0588b954, V835ba92d, Vb67c6348] {
+    for old in Release::since(Release::V2_0_0B) {
         let mut bench = held();
         bench.run(release("holder", AHEAD, false));
         let script = bench.machine.load(&old.script("acquire.lua", false));

@@ -1,4 +1,4 @@
-//! The scripts of the locks give the replies, data and messages of 2.3.0, in generated states.
+//! The scripts of the locks give the replies, data and messages of 2.4.0, in generated states.
 
 use super::{SECOND, START};
 use redismutex_core::protocol::{Gate, assemble};
@@ -17,14 +17,14 @@ const CALLS: &[(&str, &str, &str)] = &[
     ),
     ("kinds/mutex/acquire", "all gate", "$token $ms $owner $kept $entry $window"),
     ("kinds/mutex/release", "all gate", "$token $entry? $kept? $first?"),
-    ("kinds/mutex/release", "all gate", "$token - $kept?"),
+    ("kinds/mutex/release", "all gate", "$token - $kept? $empty? $fence"),
     ("kinds/mutex/adopt", "all gate", "$other $ms $owner_of_other $kept $token"),
-    ("kinds/mutex/extend", "all", "$token $ms $kept $end?"),
+    ("kinds/mutex/extend", "all", "$token $ms $kept $end? $fence?"),
     ("kinds/mutex/renew", "lock grant", "$token $ms $kept"),
     ("kinds/mutex/inspect", "all last era", "5"),
     ("kinds/mutex/lock_only", "lock", "$verb $token $ms $end?"),
     ("kinds/mutex/acquire_batch", "all era", "$token $length $ms $kept label $entry?"),
-    ("kinds/mutex/release_batch", "lock queue era", "$token $length $kept?"),
+    ("kinds/mutex/release_batch", "lock queue era", "$token $length $kept? $fence?"),
     ("kinds/mutex/renew_batch", "lock grant", "$token $length $ms $kept"),
     ("failover/restore", "all era shown", "$token $ms $owner $kept $fence $history $vote"),
     ("kinds/once/once_begin", "lock last", "$token 0 9999999999999 3 $kept $owner $ms?"),
@@ -128,6 +128,7 @@ fn arguments(
             "$window" => channel.strip_prefix('-').unwrap_or("0").to_owned(),
             "$ticket" | "$fence" => recent.clone(),
             "$end" => rng.pick(&[0, ends.unwrap_or(0)]).to_string(),
+            "$empty" => String::new(),
             "$history" => "a".repeat(40),
             "$vote" => rng.below(4).to_string(),
             "$verb" => (*rng.pick(&["acquire", "adopt", "renew", "extend", "release", "inspect"]))
@@ -152,7 +153,7 @@ fn disturb(server: &SimulatedServer, rng: &mut Rng, now: u64) {
     };
 }
 
-/// The first difference from 2.3.0 of today's scripts, after `edit`.
+/// The first difference from 2.4.0 of today's scripts, after `edit`.
 fn difference(edit: impl Fn(String) -> String) -> Option<String> {
     let (mut old, mut new) = (SimulatedServer::new(), SimulatedServer::new());
     let mut load = |file: &str, gate| -> [LoadedScript; 2] {
@@ -162,7 +163,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
         let name = ["kinds/", "mutex/", "once/", "failover/"]
             .iter()
             .fold(file, |it, folder| it.trim_start_matches(folder));
-        let released = Release::Vb67c6348.script(&format!("{name}.lua"), gate != Gate::Off);
+        let released = Release::V2_4_0.script(&format!("{name}.lua"), gate != Gate::Off);
         [old.load(&released), new.load(&edit(assemble(&text, gate)))]
     };
     let scripts: Vec<_> =
@@ -193,7 +194,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
             let args = arguments(pattern, kind, &old, rng, channels);
             let (refusal, is_primary) =
                 (rng.chance(0.1).then(|| *rng.pick(REFUSALS)), rng.chance(0.98));
-            let [mut before, after] = [0, 1].map(|side| {
+            let [before, after] = [0, 1].map(|side| {
                 let server = [&old, &new][side];
                 server.refuse(refusal);
                 server.change_replication(|it| {
@@ -204,15 +205,6 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
                 server.change_replication(|it| it.is_primary = true);
                 (reply, data(server), messages(server))
             });
-            // In 2.3.0, a share's renewal could make the record expire before another share.
-            if matches!(file, "kinds/share/renew" | "kinds/share/restore")
-                && let Some((Reply::Int(was), _)) = before.1.get_mut("grant")
-                && let [Some((Reply::Int(record), _)), Some((Reply::Int(lock), _))] =
-                    ["grant", "lock"].map(|key| after.1.get(key))
-                && record > lock
-            {
-                *was = *record.max(was);
-            }
             if before != after {
                 let args = String::from_utf8(args.join(&b'|')).unwrap();
                 return Some(format!(
@@ -225,7 +217,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
 }
 
 #[test]
-fn scripts_do_what_those_of_2_3_did() {
+fn scripts_do_what_those_of_2_4_did() {
     if let Some(difference) = difference(|source| source) {
         panic!("{difference}");
     }

@@ -26,9 +26,9 @@ enum Ending {
     ByToken,
 }
 
-/// Plays the scene with today's clients alone, and beside those of 2.3.
-pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 2] {
-    [None, Some(Release::Vb67c6348)].map(|old_release| {
+/// Plays the scene with today's clients alone, and beside those of 2.3 and 2.4.
+pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 3] {
+    [None, Some(Release::V2_3_0), Some(Release::V2_4_0)].map(|old_release| {
         let fleet = Fleet { old_release, ..Fleet::default() };
         let plan = Plan { fleet, ..quiet_plan(FaultMix::Quorum, mutant) };
         ("a fence falls when another majority votes", play(plan, change_majorities))
@@ -37,14 +37,14 @@ pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outco
 
 /// One holder takes its fence from the fast clock, and the next one from the two others.
 async fn change_majorities(workers: [Worker; 3]) {
-    use Ending::{ByToken, Drop, Extend, ExtendTimed, MinHold, Release};
+    use Ending::{ByToken, Drop, Extend, ExtendTimed, MinHold};
     let [first, second, _] = &workers;
     first.with(|world| {
         let latest = world.servers.iter().map(|it| it.clock.start).max().unwrap_or_default();
         world.servers.iter_mut().for_each(|it| it.clock.start = latest);
         world.servers[0].clock.start += SECOND / 2;
     });
-    for ending in [Release, Drop, MinHold, Extend, ExtendTimed, ByToken] {
+    for ending in [Ending::Release, Drop, MinHold, Extend, ExtendTimed, ByToken] {
         for (holder, next) in [(first, second), (second, first)] {
             let token = format!("{ending:?}{}", holder.env.process);
             let Some(held) = holder.acquires_without(2, &token).await else { continue };
@@ -54,7 +54,7 @@ async fn change_majorities(workers: [Worker; 3]) {
             let after = held.as_ref().and_then(HeldLock::fence);
             holder.env.judge(|judge, world| {
                 // Nothing is promised after a holder of 2.3, but such a client may be the next one.
-                if after <= before && world.plan.release_of(holder.env.process).is_none() {
+                if after <= before && !world.plan.predates(holder.env.process, Release::V2_4_0) {
                     let text = format!("{after:?} follows {before:?} after {ending:?}");
                     judge.report(world, "P8 (fences grow)", &text);
                 }

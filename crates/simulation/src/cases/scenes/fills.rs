@@ -25,7 +25,7 @@ enum Interruption {
 /// Plays the scenes of fills, and returns each with a description of its failure.
 pub fn play_fills(mutant: Option<&'static Mutant>) -> Vec<(&'static str, Outcome)> {
     // With this seed, the first and the third process run the old scripts.
-    let fleet = Fleet { old_release: Some(Release::Vb67c6348), ..Fleet::default() };
+    let fleet = Fleet { old_release: Some(Release::V2_3_0), ..Fleet::default() };
     let plan = Plan { fleet, has_fixed_latency: true, ..quiet_plan(FaultMix::Quorum, mutant) };
     let mut outcomes = vec![
         ("a contested lock keeps its bare majority", play(plan.clone(), fills_after_a_rival)),

@@ -32,7 +32,7 @@ pub struct FiveServers {
 impl FiveServers {
     fn plan(self) -> Plan {
         let fleet = Fleet {
-            old_release: self.has_old_client.then_some(Release::Vb67c6348),
+            old_release: self.has_old_client.then_some(Release::V2_3_0),
             plain_process: self.has_plain_rival.then_some(RIVAL),
             ..Fleet::default()
         };

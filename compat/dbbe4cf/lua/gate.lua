@@ -1,9 +1,0 @@
--- gate.lua: sets `settles` to the ms for which this lock must not be granted, if there are any.
--- Left out of the scripts for a server that cannot have forgotten grants.
-
-local era_key = KEYS[5]
---#include era.lua
-if not left then
-  return redis.error_reply('SETTLING nobody has asked this server yet whether it may have forgotten grants')
-end
-if left > 0 and not (pause and pcall('GET', KEYS[6]) == pause) then settles = left end
