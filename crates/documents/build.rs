@@ -1,5 +1,5 @@
-//! Turns every document with a Rust example into a module of doc tests, and the tutorial's
-//! programs into modules of `examples/tutorial.rs`.
+//! Turns every document with a Rust example, and the macro's documentation, into a module of doc
+//! tests, and the tutorial's programs into modules of `examples/tutorial.rs`.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -10,6 +10,8 @@ const SERVER: &str = "\"redis://localhost:6379";
 const OTHER_SERVERS: &[&str] = &["+sentinel://", "+cluster://", "rediss://", ".node("];
 /// The tutorial starts a server of its own, with this URL.
 const TUTORIAL_SERVER: &str = "\"redis://127.0.0.1:6390\"";
+/// The file with the macro's documentation, whose own crate cannot use the library.
+const MACRO: &str = "../redismutex-macros/src/lib.rs";
 
 fn main() {
     let root = Path::new("../..");
@@ -32,6 +34,10 @@ fn main() {
         }
     }
     assert!(!modules.is_empty(), "found no document with a Rust example");
+    println!("cargo::rerun-if-changed={MACRO}");
+    let source = fs::read_to_string(MACRO).expect("the macro's source is text");
+    modules.extend(source.split_inclusive('\n').filter(|line| line.starts_with("///")));
+    modules += "mod with_redismutex {}\n";
     fs::write(out.join("pages.rs"), modules).expect("OUT_DIR is writable");
 }
 

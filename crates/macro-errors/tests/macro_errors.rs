@@ -2,7 +2,7 @@
 //!
 //! Few files with many mistakes each, as each file is compiled by itself. The compiler stops at
 //! the first stage that finds mistakes, so those of one file belong to one stage. After a change
-//! of the wording: `TRYBUILD=overwrite cargo test -p redismutex-macros`.
+//! of the wording: `TRYBUILD=overwrite cargo test -p redismutex-macro-errors`.
 
 use std::process::Command;
 
