@@ -2,11 +2,11 @@
 //! `docs/project/benchmarks.md`. That crate stores and renders the results, so xtask needs no JSON
 //! parser.
 
-use std::env::consts::DLL_SUFFIX;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use crate::python;
 use crate::run::{self, Result, cargo, program, root};
 
 /// Runs the benchmarks and writes the page. `quick` measures one round of each. `only_page` writes
@@ -44,13 +44,7 @@ fn build_package(place: &Path) -> Result {
     let mut build = cargo();
     build.args(["build", "--release", "-p", "redismutex-python"]);
     run::run(build.env("PYO3_BUILD_EXTENSION_MODULE", "1"))?;
-    let _ = fs::remove_dir_all(place);
-    let sources = root().join("python/python/redismutex");
-    for file in crate::check::tree::files(&sources) {
-        run::write(&place.join(&file), run::read(&sources.join(&file))?)?;
-    }
-    let extension = run::built()?.join(format!("release/lib_core{DLL_SUFFIX}"));
-    run::write(&place.join("_core.abi3.so"), run::read(&extension)?)
+    python::copy_package("release", place)
 }
 
 fn write_page() -> Result {

@@ -1,10 +1,13 @@
-//! The Python steps of the gate: builds the wheel and tests it in `target/venv`.
+//! The Python steps of the gate, in `target/venv`. `cargo xtask ci` tests the wheel. `cargo xtask
+//! test` copies the package there instead, because maturin would compile the library again.
 
+use std::env::consts::DLL_SUFFIX;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, OnceLock};
 
+use crate::check::tree;
 use crate::installs::artifact;
 use crate::run::{self, Result, WORKSPACE, cargo, program, root};
 use crate::test::Suite;
@@ -21,7 +24,7 @@ const CHECKS: &[&str] = &[
     "python -m mypy.stubtest redismutex._core",
 ];
 
-/// Builds the wheel in the dev profile, which reuses the dependencies that were compiled for the
+/// Builds the wheel in the dev profile, which reuses some dependencies that were compiled for the
 /// Rust tests, and checks for overflows. Compressing a debug build would take seconds.
 const BUILD: &str = "pip wheel --quiet --disable-pip-version-check --no-build-isolation --no-deps \
                      --wheel-dir target/wheels .";
@@ -59,24 +62,36 @@ pub(crate) fn prepare(suite: Suite) -> Result {
 }
 
 pub(crate) fn install() -> Result {
-    Venv::with_package(Suite::Main).map(drop)
+    Venv::with_package(Suite::Rest).map(drop)
+}
+
+/// Builds the extension together with the main tests of Rust. Only that gives the library the
+/// features that it has in those tests, so that Cargo compiles it once.
+pub(crate) fn build_extension() -> Result {
+    // `--bins` would build xtask again, with the features of the whole workspace.
+    let is_kept = |arg: &&str| !["--exclude=redismutex-python", "--bins"].contains(arg);
+    let selection = WORKSPACE.split(' ').chain(Suite::Main.cargo_targets()).filter(is_kept);
+    let mut build = cargo();
+    build.args(["build", "--quiet"]).args(selection);
+    run::run(build.env("PYO3_BUILD_EXTENSION_MODULE", "1").env("PYO3_PYTHON", "python3"))
 }
 
 pub(crate) fn main_tests() -> Result {
-    pytest(&mut suite_command(Suite::Main)?, false)
+    pytest(&mut Venv::with_copy()?.suite_command(Suite::Main)?, false)
 }
 
 /// Runs the main tests: those with the mark `timed` undisturbed, and the others with stops.
 pub(crate) fn stress() -> Result {
+    let venv = Venv::with_copy()?;
     let outcomes = [("timed", false), ("not timed", true)].map(|(marks, with_stops)| {
-        pytest(suite_command(Suite::Main)?.args(["-m", marks]), with_stops)
+        pytest(venv.suite_command(Suite::Main)?.args(["-m", marks]), with_stops)
     });
     run::all_passed(outcomes.into_iter().filter_map(Result::err).collect())
 }
 
 pub(crate) fn other_tests() -> Result {
-    pytest(&mut suite_command(Suite::Rest)?, false)?;
     let venv = Venv::with_package(Suite::Rest)?;
+    pytest(&mut venv.suite_command(Suite::Rest)?, false)?;
     venv.test_with(&[APSCHEDULER_4], WITH_APSCHEDULER_4)?;
     OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(&[client], WITH_OLDER))
 }
@@ -88,10 +103,6 @@ pub(crate) fn test_release_wheel(wheel: &Path) -> Result {
     let mut tests = venv.command("pytest -q python/tests/runtimes/test_daemon_threads.py");
     Suite::Main.choose_server(&mut tests)?;
     pytest(&mut tests, false)
-}
-
-fn suite_command(suite: Suite) -> Result<Command> {
-    Venv::with_package(suite)?.suite_command(suite)
 }
 
 pub(crate) fn check() -> Result {
@@ -125,6 +136,18 @@ impl Venv {
         let venv = Self::with_requirements(suite)?;
         INSTALLED.get_or_init(|| venv.install_package()).clone()?;
         Ok(venv)
+    }
+
+    /// The environment for the main tests, with the sources and what [`build_extension`] has built.
+    fn with_copy() -> Result<Self> {
+        let venv = Self::with_requirements(Suite::Main)?;
+        copy_package("debug", &venv.package_directory()?)?;
+        Ok(venv)
+    }
+
+    fn package_directory(&self) -> Result<PathBuf> {
+        let code = "import sysconfig; print(sysconfig.get_path('platlib'), end='')";
+        Ok(Path::new(&run::quietly(self.command("python -c").arg(code))?).join("redismutex"))
     }
 
     fn with_requirements(suite: Suite) -> Result<Self> {
@@ -207,6 +230,8 @@ impl Venv {
 
     fn install_wheel(&self, wheel: &Path) -> Result {
         println!("  installing {}", wheel.file_name().unwrap_or_default().display());
+        // pip would keep the files of a copy, which could hide that the wheel lacks them.
+        let _ = fs::remove_dir_all(self.package_directory()?);
         run::run(self.pip_install().args(["--force-reinstall", "--no-deps"]).arg(wheel))
     }
 
@@ -242,6 +267,18 @@ impl Venv {
             .env_remove("PYTHONDONTWRITEBYTECODE");
         command
     }
+}
+
+/// Replaces the directory `to` with the package, whose extension Cargo has built in `profile`.
+pub(crate) fn copy_package(profile: &str, to: &Path) -> Result {
+    let _ = fs::remove_dir_all(to);
+    let sources = root().join("python/python/redismutex");
+    // `pip install -e` leaves an extension among the sources.
+    for file in tree::files(&sources).iter().filter(|it| it.extension() != Some("so".as_ref())) {
+        run::write(&to.join(file), run::read(&sources.join(file))?)?;
+    }
+    let extension = run::built()?.join(profile).join(format!("lib_core{DLL_SUFFIX}"));
+    run::write(&to.join("_core.so"), run::read(&extension)?)
 }
 
 fn pytest(command: &mut Command, with_stops: bool) -> Result {

@@ -17,7 +17,7 @@ pub(crate) type Result<T = ()> = std::result::Result<T, String>;
 
 /// The packages and features for tests, clippy and rustdoc. All three use the same selection,
 /// because a different one would make Cargo compile the dependencies again.
-pub(crate) const WORKSPACE: &str = "--workspace --exclude redismutex-python \
+pub(crate) const WORKSPACE: &str = "--workspace --exclude=redismutex-python \
     --features redismutex/metrics,redismutex/tokio-util,redismutex/tracing";
 
 /// The directory for Debian packages that are unpacked instead of installed.

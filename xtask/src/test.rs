@@ -28,23 +28,25 @@ struct Step {
 type Lanes = [&'static [Step]; 2];
 
 const PREPARE_TEST: Lanes = [
-    &[Step { name: "build", about: "compile the main tests", run: || build(Suite::Main) }],
+    &[Step {
+        name: "build",
+        about: "compile the Python extension and the main tests",
+        run: || python::build_extension().and_then(|()| build(Suite::Main)),
+    }],
     &[Step { name: "venv", about: "install pytest", run: || python::prepare(Suite::Main) }],
 ];
 
 const TEST: Lanes = [
     &[Step {
         name: "rust",
-        about: "unit tests, simulation, contract, compat, command line",
+        about: "unit tests, contract, compat, command line",
         run: || binaries::run_all(&batches(Suite::Main)?),
     }],
-    &[WHEEL, Step { name: "python", about: "the main tests of Python", run: python::main_tests }],
+    &[Step { name: "python", about: "the main tests of Python", run: python::main_tests }],
 ];
 
-const WHEEL: Step = Step { name: "wheel", about: "build the Python package", run: python::install };
-
 const PREPARE_CI: Lanes = [
-    &[Step { name: "build", about: "compile all tests", run: || build(Suite::Rest) }, WHEEL],
+    &[Step { name: "build", about: "compile all tests", run: || build(Suite::Rest) }],
     &[
         Step { name: "tools", about: "install Debian's tools", run: servers::install_tools },
         Step { name: "servers", about: "fetch the servers", run: servers::command },
@@ -57,7 +59,7 @@ const CI: Lanes = [
     &[
         Step {
             name: "rust",
-            about: "other topologies and server versions, faults, the rest of the command line",
+            about: "simulation, other topologies and servers, faults, the rest of the command line",
             run: || binaries::run_all(&batches(Suite::Rest)?),
         },
         Step { name: "chaos", about: "holders killed at random, short", run: short_chaos },
@@ -69,6 +71,7 @@ const CI: Lanes = [
         },
     ],
     &[
+        Step { name: "wheel", about: "build the Python package", run: python::install },
         Step { name: "lint", about: "ruff and mypy", run: python::check },
         Step {
             name: "check",

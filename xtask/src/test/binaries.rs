@@ -44,7 +44,7 @@ pub(super) struct TestBinary {
     /// The names of its tests, the ignored ones included.
     pub(super) tests: Vec<String>,
     executable: PathBuf,
-    package: PathBuf,
+    pub(super) package: PathBuf,
 }
 
 /// Tests of one binary that run in one process.

@@ -19,14 +19,13 @@ pub(crate) enum Suite {
 
 const ALL: &[&str] = &[""];
 
+/// The simulation is compiled with optimization, which takes too long for the main tests. It must
+/// enable no feature that they lack, or `cargo xtask ci` would compile them again.
+const SIMULATION: &str = "redismutex-simulation";
+const SIMULATION_DIRECTORY: &str = "crates/simulation";
+
 /// The main tests besides the unit tests: Cargo's test targets, and prefixes of test names.
 const RUST: &[(&str, &[&str])] = &[
-    // The simulation.
-    ("promises", ALL),
-    ("failover", ALL),
-    ("flights", ALL),
-    ("external", ALL),
-    ("scripts", ALL),
     // The library.
     ("contract", &["one_server::"]),
     ("contract", &["sentinel::queue::", "sentinel::fence::", "sentinel::several_keys::"]),
@@ -58,14 +57,16 @@ const PYTHON_PACKAGES: &str = "apscheduler celery django gevent maturin opentele
 impl Suite {
     pub(super) fn of(binary: &TestBinary, test: &str) -> Self {
         let is_listed = rust_prefixes().any(|(target, it)| is_match(target, it, binary, test));
-        if binary.is_unit || is_listed { Self::Main } else { Self::Rest }
+        let is_main_unit = binary.is_unit && !binary.package.ends_with(SIMULATION_DIRECTORY);
+        if is_main_unit || is_listed { Self::Main } else { Self::Rest }
     }
 
-    /// The arguments with which `cargo test` builds this suite's binaries.
-    pub(super) fn cargo_targets(self) -> Vec<&'static str> {
+    /// The arguments with which Cargo builds this suite's binaries.
+    pub(crate) fn cargo_targets(self) -> Vec<&'static str> {
         let listed = RUST.iter().flat_map(|(target, _)| ["--test", target]);
+        let units = ["--exclude", SIMULATION, "--lib", "--bins"];
         match self {
-            Self::Main => ["--lib", "--bins"].into_iter().chain(listed).collect(),
+            Self::Main => units.into_iter().chain(listed).collect(),
             Self::Rest => Vec::new(),
         }
     }

@@ -1,7 +1,7 @@
 //! `cargo xtask stress`: the tests of `cargo xtask test` on a machine that is busy and stalls.
 
 use super::binaries::{self, Batch};
-use super::{Lanes, PREPARE_TEST, Step, Suite, WHEEL, batches, run_lanes, signals};
+use super::{Lanes, PREPARE_TEST, Step, Suite, batches, run_lanes, signals};
 use crate::run::{self, Result};
 use crate::{python, stops};
 
@@ -21,7 +21,6 @@ pub(crate) fn command(rounds: u32) -> Result {
     signals::reset_for_children()?;
     run::on_path("ps").ok_or("needs `ps`: install the package procps")?;
     run_lanes(PREPARE_TEST, false)?;
-    run_lanes([&[WHEEL], &[]], false)?;
     for _ in 0..BUSY_LOOPS {
         // The threads end with this process.
         std::thread::spawn(|| {
