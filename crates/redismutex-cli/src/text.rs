@@ -79,7 +79,9 @@ pub(crate) fn fit_start(text: &str, most: usize) -> String {
 fn first(characters: impl Iterator<Item = char>, most: usize) -> Vec<char> {
     let mut taken = 0;
     let fits = |character: &char| {
-        taken += character.width().unwrap_or_default();
+        // A variation selector has no width of its own, but may widen the character before it.
+        let is_selector = matches!(character, '\u{fe00}'..='\u{fe0f}');
+        taken += character.width().unwrap_or_default() + usize::from(is_selector);
         taken <= most
     };
     characters.take(2 * most).take_while(fits).collect()
@@ -139,6 +141,9 @@ pub(crate) fn is_interactive(stream: &impl IsTerminal) -> bool {
 pub(crate) fn is_dumb() -> bool {
     std::env::var_os("TERM").is_none_or(|term| term == "dumb" || term.is_empty())
 }
+
+#[cfg(test)]
+mod property_tests;
 
 #[cfg(test)]
 mod tests {
