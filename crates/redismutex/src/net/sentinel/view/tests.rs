@@ -1,8 +1,8 @@
 use super::*;
 
-const START: Instant = Instant(0);
+pub(super) const START: Instant = Instant(0);
 
-fn host(port: u16) -> HostPort {
+pub(super) fn host(port: u16) -> HostPort {
     HostPort { host: "a".into(), port }
 }
 
@@ -11,7 +11,7 @@ fn peer(port: u16) -> SentinelPeer {
 }
 
 /// The answer of one of the Sentinels 1, 2 and 3.
-fn answer(from: u16, epoch: u64, primary: u16) -> SentinelReport {
+pub(super) fn answer(from: u16, epoch: u64, primary: u16) -> SentinelReport {
     let peers = (1..=3).filter(|port| *port != from).map(peer).collect();
     let primary = Primary { epoch, host: host(primary), run_ids: Vec::new() };
     SentinelReport {
@@ -31,7 +31,7 @@ fn decide(view: &mut ServiceView, answers: &[SentinelReport], now: Instant) -> O
 }
 
 /// A view in which the primary is 10, in epoch 1.
-fn view_of(seeds: &[u16]) -> ServiceView {
+pub(super) fn view_of(seeds: &[u16]) -> ServiceView {
     let mut view = ServiceView::new(seeds.iter().copied().map(host).collect());
     assert_eq!(decide(&mut view, &[answer(1, 1, 10)], START), Some(10));
     view
