@@ -124,6 +124,9 @@ fn find_zone(name: &str) -> Result<TimeZone, Error> {
 }
 
 #[cfg(test)]
+mod property_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
