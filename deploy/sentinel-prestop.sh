@@ -63,9 +63,10 @@ identify_primary() {
   watched=$(sentinel MASTER 2>&1)
   primary >/dev/null ||
     fail "$watched" "the Sentinel names no primary: check PRESTOP_SERVICE and PRESTOP_SENTINEL_*"
-  run_id=$(field run_id "$own") && contains "$watched" "$run_id" ||
+  { run_id=$(field run_id "$own") && contains "$watched" "$run_id"; } ||
     give_up "the Sentinel has another server as the primary"
   # Late in somebody else's failover, `primary` already prints the successor.
+  # shellcheck disable=SC2005,SC2046 # the outer echo joins the two lines
   old=$(echo $(echo "$watched" | sed -n '/^ip$/{n;p;}; /^port$/{n;p;}'))
   old_id=$(field master_replid "$own")
 }
@@ -106,6 +107,7 @@ fail_over() {
   within 3 "$paused_at" primary_has_changed || give_up "no replica was promoted in time"
 
   # Left to the Sentinels, this server would resync in full, and could then prove nothing.
+  # shellcheck disable=SC2086 # the host and the port are two arguments
   server REPLICAOF $new | grep -q ^OK || give_up "REPLICAOF is refused"
   server CLIENT UNPAUSE >/dev/null
   say "handed over to $new"
@@ -127,7 +129,7 @@ prove_and_redirect() {
 # Fails if another try may help. One database without a proof must not keep the others from theirs.
 try_proof() {
   has redismutex || { no_proof="redismutex is not in PATH"; return 0; }
-  no_proof= should_retry=
+  no_proof='' should_retry=''
   for url in "$REDISMUTEX_URL" $PRESTOP_OTHER_URLS; do
     { error=$(with_url "$url" redismutex pause --prove 2>&1 >&3); } 3>&1
     case $? in
@@ -159,6 +161,7 @@ redirect() {
   [ "$named" = "$new" ] || return 0
   [ -n "$new_id" ] || return 1
   [ "$(field role "$its") $its_id" = "slave $new_id" ] || return 0
+  # shellcheck disable=SC2086 # the host and the port are two arguments
   say "redirecting $1: $(peer "$1" REPLICAOF $new)"
 }
 
@@ -235,6 +238,7 @@ successor_id() {
     field master_replid "$1"
 }
 # Prints the primary's host and port, and fails after any other reply.
+# shellcheck disable=SC2046 # the reply is split into its words
 primary() { set -- $(sentinel GET-MASTER-ADDR-BY-NAME) && [ $# = 2 ] && echo "$1 $2"; }
 # Prints the value of $1 in the INFO reply $2, and fails if there is none.
 field() { echo "$2" | sed -n "s/^$1://p" | grep .; }
@@ -244,6 +248,7 @@ cli() (
   unset REDISCLI_AUTH VALKEYCLI_AUTH
   [ -z "$1" ] || export REDISCLI_AUTH="$1"
   shift
+  # shellcheck disable=SC2086 # PRESTOP_CLI may have options
   timeout "$step" $client "$@" | tr -d '\r'
 )
 server() { cli "$PRESTOP_PASSWORD" -p "${PRESTOP_PORT:-6379}" "$@"; }
@@ -256,6 +261,7 @@ sentinel() {
   cli "$PRESTOP_SENTINEL_PASSWORD" -h "${PRESTOP_SENTINEL_HOST:-127.0.0.1}" \
     -p "${PRESTOP_SENTINEL_PORT:-26379}" SENTINEL "$1" "$service"
 }
+# shellcheck disable=SC2030 # the URL with its passwords is meant for this subshell alone
 with_url() (
   REDISMUTEX_URL=$1
   shift
@@ -263,6 +269,7 @@ with_url() (
   fill_url '{sentinel_password}' "$PRESTOP_SENTINEL_PASSWORD"
   exec "$@"
 )
+# shellcheck disable=SC2031 # it runs in the subshell of with_url
 fill_url() {
   while contains "$REDISMUTEX_URL" "$1"; do
     encoded=$(for byte in $(printf %s "$2" | od -An -v -tx1); do printf %s "%$byte"; done)

@@ -15,6 +15,7 @@ pub(crate) fn command() -> Result {
     check_files()?;
     println!("  links between the documents");
     site::check_links()?;
+    lint_hook()?;
     run_cargo("fmt --all --check")?;
     println!("  files in the packages");
     packages::check()?;
@@ -34,6 +35,17 @@ pub(crate) fn command() -> Result {
     // No `--bins`: the `redismutex` program's pages would overwrite those of the library.
     let targets = "--features redismutex/testing --lib --examples --bin xtask";
     run_cargo(&format!("doc --quiet --no-deps {WORKSPACE} {targets}"))
+}
+
+/// Like a test that lacks its tool, this is left out with a notice, or fails if `CI` is set.
+fn lint_hook() -> Result {
+    const HOOK: &str = "deploy/sentinel-prestop.sh";
+    if run::on_path("shellcheck").is_none() && std::env::var_os("CI").is_none() {
+        println!("  shellcheck is not installed: the lint of {HOOK} is left out");
+        return Ok(());
+    }
+    println!("  shellcheck {HOOK}");
+    run::run(run::program("shellcheck").arg(HOOK))
 }
 
 fn run_cargo(line: &str) -> Result {

@@ -16,7 +16,7 @@ pub(crate) fn on_path() -> Option<PathBuf> {
     ["redis-server", "valkey-server"].into_iter().find_map(run::on_path)
 }
 
-/// The programs that tests use, and their Debian packages.
+/// The programs that tests and checks use, and their Debian packages.
 const TOOLS: &[(&str, &str)] = &[
     ("ip", "iproute2"),
     ("faketime", "faketime"),
@@ -25,6 +25,7 @@ const TOOLS: &[(&str, &str)] = &[
     ("fish", "fish"),
     ("lua5.4", "lua5.4"),
     ("luacheck", "lua-check"),
+    ("shellcheck", "shellcheck"),
     ("openssl", "openssl"),
     ("ps", "procps"),
     ("sudo", "sudo"),
