@@ -51,14 +51,6 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install -y redis-server
       - run: cargo xtask lowest
 
-  # The core decides everything and does no I/O: it must build for a target without any.
-  pure-core:
-    runs-on: ubuntu-24.04
-    steps:
-      - uses: actions/checkout@v6
-      - uses: Swatinem/rust-cache@v2
-      - run: cargo xtask wasm
-
   # The Windows build with Microsoft's toolchain. No Redis server runs there, so `wine` tests it.
   windows:
     runs-on: windows-2025

@@ -35,6 +35,7 @@ use run::Result;
 const USAGE: &str = "\
 cargo xtask <command>
 
+Demo:
   demo                    see eight processes take turns on one key
     --url URL               on your own server (default: a private one, started for it)
     --sentinel              on a private service with Sentinels, with a failover in the middle
@@ -44,24 +45,26 @@ cargo xtask <command>
     --seconds S             for that long (default 5)
     --picture FILE          write the timeline as SVG, too
 
+The gate and its parts:
   test                    the main tests; changes nothing outside the checkout and the caches
-    --only STEP             one step: rust, wheel, python
+    --only STEP             one step: rust, python
     --matrix                instead: every topology on every server version, in a table
   ci                      the rest of the gate; as root, it installs Debian's tools for the tests
-    --only STEP             one step: rust, chaos, demo, python, lint, check, doc, oldest-rust
+    --only STEP             rust, chaos, demo, python, wheel, lint, check, doc or oldest-rust
   stress                  repeat `test` beside two busy loops, with stops of 3 s at random
     --rounds N              that many times (default 5)
-  check                   format, clippy, docs, import direction
+  check                   format, clippy, ShellCheck, docs, import direction
+  servers                 fetch the test servers into target/servers/
+    --more                  also Redis 7.2 and 8.8 and Valkey 9.0, which the gate does not need
+
+Other platforms and versions:
   platforms               lint for a Mac, test other Pythons, lock on ARM, lint the workflows
     --only STEP             workflows, mac, oldest-python, newest-python, free-threaded or arm
   lowest                  an application with our lowest dependencies, and TLS with each provider
-  wasm                    build the core for WebAssembly: no sockets, threads or clocks
   windows                 check and lint for Windows, then test under Wine against Linux servers
     --only STEP             one step: check, rust, python
 
-  bench                   measure, and write docs/project/benchmarks.md
-    --quick                 one round of each; the page is marked as rough
-    --page                  write the page again from the last results
+Long runs:
   chaos                   holders killed at random, the history checked
     --seconds N             for that long (default 60)
     --topology NAME         sentinel, cluster or quorum: servers fail over, die and stop, too
@@ -75,7 +78,6 @@ cargo xtask <command>
   partitions              real network cuts, compared with a plain lock (needs root, ip and nft)
   frameworks              real Python software on our locks, with kill -9; redis-py's own tests
     --only STEP             one step: queues, packages, clients, transactions, faults
-  scoreboard              other lock libraries when things go wrong: docs/project/scoreboard.md
   simulate                every topology of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)
     --failovers N           only runs with failovers, until there were that many
@@ -86,22 +88,26 @@ cargo xtask <command>
     --from N                the first of them (default 0)
     --seed N                replay one run, with a trace
   mutants                 mutation tests: each mutant must break a guarantee
+    --from N                the first seed (default 0)
   fuzz                    the parsers, under a memory limit (needs cargo-fuzz)
     --seconds N             for that long (default 300)
 
+Measurements and documents:
+  bench                   measure, and write docs/project/benchmarks.md
+    --quick                 one round of each; the page is marked as rough
+    --page                  write the page again from the last results
+  scoreboard              other lock libraries when things go wrong: docs/project/scoreboard.md
   pictures                draw docs/images/ with the program's own code
     --check                 only check whether they are up to date
+  site                    the documents as a searchable site in target/site/
 
+Packages and releases:
   package                 the static program, its Debian package and its image: target/package/
     --target TRIPLE         for another architecture
   wheel                   the sdist and a manylinux wheel of the last commit: target/dist/
   installs                install the last commit with pip, uvx, pipx and cargo; lock with each
     --quick                 with debug builds
   release                 build and verify all release artifacts
-  site                    the documents as a searchable site in target/site/
-
-  servers                 fetch the test servers into target/servers/
-    --more                  also Redis 7.2 and 8.8 and Valkey 9.0, which the gate does not need
 ";
 
 fn main() -> ExitCode {
@@ -145,7 +151,6 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
             Box::new(move || platforms::command(only.as_deref()))
         }
         "lowest" => Box::new(lowest::command),
-        "wasm" => Box::new(platforms::wasm),
         "windows" => {
             let only = option::<String>(args, "--only")?;
             Box::new(move || windows::command(only.as_deref()))
@@ -211,7 +216,10 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
             let seconds = option(args, "--seconds")?.unwrap_or(300);
             Box::new(move || slow::fuzz(seconds))
         }
-        "mutants" => Box::new(slow::mutants),
+        "mutants" => {
+            let first = option(args, "--from")?.unwrap_or(0);
+            Box::new(move || slow::mutants(first))
+        }
         // This command is not in `USAGE`, because only the demo runs it.
         "keep-server" => match (args.free_from_str::<PathBuf>(), args.free_from_str::<PathBuf>()) {
             (Ok(binary), Ok(dir)) => Box::new(move || demo::keep(&binary, &dir)),

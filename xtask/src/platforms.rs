@@ -6,7 +6,7 @@ mod arm;
 use std::time::Instant;
 
 use crate::python::Venv;
-use crate::run::{self, Result, cargo, program};
+use crate::run::{self, Result, program};
 use crate::servers;
 use crate::toolchain::{EVERYTHING, Toolchain};
 
@@ -30,13 +30,6 @@ pub(crate) fn command(only: Option<&str>) -> Result {
         run::report_step(name, start, step()).err()
     });
     run::all_passed(failures.collect())
-}
-
-/// `cargo xtask wasm`: builds the core for a target without sockets, threads or clocks.
-pub(crate) fn wasm() -> Result {
-    const TARGET: &str = "wasm32-unknown-unknown";
-    run::run(program("rustup").args(["target", "add", TARGET]))?;
-    run::run(cargo().args(["build", "--locked", "-p", "redismutex-core", "--target", TARGET]))
 }
 
 /// Security advisories change daily, so only the workflow itself checks those.

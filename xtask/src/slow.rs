@@ -67,13 +67,14 @@ pub(crate) fn simulate(
     run::run(&mut simulation)
 }
 
-/// Simulates each mutant (a deliberate bug) and writes the results to `target/mutants.md`.
-pub(crate) fn mutants() -> Result {
+/// Simulates each mutant (a deliberate bug) with the seeds from `first` on, and writes the results
+/// to `target/mutants.md`.
+pub(crate) fn mutants(first: u64) -> Result {
     let copy = root().join("target/mutants");
     run::run(simulation().arg("--copy").arg(&copy))?;
     let mut runner = cargo();
     runner.args(["run", "--release", "-p", "redismutex-simulation"]).current_dir(&copy);
-    runner.env("RUSTFLAGS", "-Awarnings").args(["--", "--matrix"]);
+    runner.env("RUSTFLAGS", "-Awarnings").args(["--", "--matrix", "--from", &first.to_string()]);
     let (has_passed, table) = run::capture_stdout(&mut runner)?;
     if !table.starts_with('|') {
         return Err("the copy of the core with the mutants in it does not build or run".to_owned());

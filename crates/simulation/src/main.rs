@@ -46,6 +46,10 @@ fn plan(seed: u64) -> Plan {
     without.map_or(plan.clone(), |condition| plan.without(condition))
 }
 
+fn first_seed() -> u64 {
+    option("--from").unwrap_or(0)
+}
+
 fn threads() -> u64 {
     option("--threads")
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from) as u64)
@@ -60,10 +64,8 @@ fn mutants() -> Option<ExitCode> {
     if let Some(name) = text("--mutant") {
         let Some(mutant) = mutant(&name) else { return Some(ExitCode::FAILURE) };
         let hunt = if option("--failovers").is_some() { hunt_in_lean_runs } else { hunt };
-        println!(
-            "{}",
-            written(&hunt(mutant, ENOUGH_KILLS, option("--seeds").unwrap_or(MOST_RUNS)))
-        );
+        let seeds = first_seed()..first_seed() + option("--seeds").unwrap_or(MOST_RUNS);
+        println!("{}", written(&hunt(mutant, ENOUGH_KILLS, seeds)));
         return Some(ExitCode::SUCCESS);
     }
     if has_flag("--conditions") {
@@ -77,7 +79,7 @@ fn mutants() -> Option<ExitCode> {
         return Some(ExitCode::SUCCESS);
     }
     if has_flag("--matrix") {
-        let (table, missing) = matrix(threads() as usize);
+        let (table, missing) = matrix(first_seed(), threads() as usize);
         println!("{table}");
         return Some(if missing == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
@@ -93,7 +95,7 @@ fn main() -> ExitCode {
         println!("{}\n{}", outcome.trace, outcome.tally);
         return exit_code_of(seed, outcome.verdict.as_deref());
     }
-    let first = option("--from").unwrap_or(0);
+    let first = first_seed();
     match option("--failovers") {
         Some(failovers) => many(first, u64::MAX - first, failovers, threads()),
         None => many(first, option("--seeds").unwrap_or(1000), u64::MAX, threads()),

@@ -27,7 +27,7 @@ fn mistakes_in_the_scripts_of_flights_break_a_promise() {
         ("invalidation keeps the stored result", "flight"),
         ("oldest waiter of a flight computes", "P11"),
     ] {
-        let kills = hunt(mutant(name).unwrap(), 1, 40);
+        let kills = hunt(mutant(name).unwrap(), 1, 0..40);
         assert!(kills.broke(promise), "`{name}`: {kills:?}");
     }
 }

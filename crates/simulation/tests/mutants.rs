@@ -138,7 +138,7 @@ fn mutants_of_scripts_and_world_are_found_out() {
     for name in quick {
         let mutant = mutant(name).expect("there is such a mutant");
         assert!(
-            !hunt(mutant, 1, MOST_RUNS).is_alive(),
+            !hunt(mutant, 1, 0..MOST_RUNS).is_alive(),
             "`{name}` broke no promise in {MOST_RUNS} runs"
         );
     }

@@ -10,12 +10,13 @@ use crate::run::run;
 use crate::run::shrink::promise;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::ops::Range;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The limit of random runs for a mutant that a fixed case has already detected.
-const MOST_RUNS_BESIDE_STEPS: u64 = 60;
+const MOST_RUNS_BESIDE_STEPS: usize = 60;
 
 /// The promises that the simulation checks.
 const PROMISES: [&str; 16] = [
@@ -45,12 +46,12 @@ pub fn mutant(name: &str) -> Option<&'static Mutant> {
     mutants().find(|mutant| mutant.name == name)
 }
 
-/// Runs up to `most` seeds with a mutant, and stops when `enough` runs have broken a promise. Runs
-/// fewer seeds if a fixed case detects the mutant.
-pub fn hunt(mutant: &'static Mutant, enough: u64, most: u64) -> KillCounts {
+/// Runs `seeds` with a mutant, and stops when `enough` runs have broken a promise. Runs fewer
+/// seeds if a fixed case detects the mutant.
+pub fn hunt(mutant: &'static Mutant, enough: u64, seeds: Range<u64>) -> KillCounts {
     let wrong = wrong_steps(Some(mutant));
-    let most = if wrong.is_empty() { most } else { most.min(MOST_RUNS_BESIDE_STEPS) };
-    let mut kills = count_kills(|plan| plan.with(mutant), enough, most);
+    let most = if wrong.is_empty() { usize::MAX } else { MOST_RUNS_BESIDE_STEPS };
+    let mut kills = count_kills(|plan| plan.with(mutant), enough, seeds.take(most));
     if kills.is_alive() {
         for (_, promise) in wrong {
             *kills.by_promise.entry(promise).or_default() += 1;
@@ -60,8 +61,8 @@ pub fn hunt(mutant: &'static Mutant, enough: u64, most: u64) -> KillCounts {
 }
 
 /// As [`hunt`], but only in runs like those of [`Plan::lean`], and without the fixed cases.
-pub fn hunt_in_lean_runs(mutant: &'static Mutant, enough: u64, most: u64) -> KillCounts {
-    count_kills(|plan| plan.with(mutant).leaner(), enough, most)
+pub fn hunt_in_lean_runs(mutant: &'static Mutant, enough: u64, seeds: Range<u64>) -> KillCounts {
+    count_kills(|plan| plan.with(mutant).leaner(), enough, seeds)
 }
 
 /// Runs up to `most` seeds without `condition`, until `enough` have broken a promise. If a scene
@@ -71,13 +72,19 @@ pub fn do_without(condition: Condition, enough: u64, most: u64) -> KillCounts {
         let broken = outcome.verdict.iter().map(|verdict| (promise(verdict).to_owned(), 1));
         return KillCounts { runs: 1, by_promise: broken.collect() };
     }
-    count_kills(|plan| plan.without(condition), enough, most)
+    count_kills(|plan| plan.without(condition), enough, 0..most)
 }
 
-fn count_kills(mutate: impl Fn(Plan) -> Plan, enough: u64, most: u64) -> KillCounts {
+fn count_kills(
+    mutate: impl Fn(Plan) -> Plan,
+    enough: u64,
+    mut seeds: impl Iterator<Item = u64>,
+) -> KillCounts {
     let mut kills = KillCounts::default();
-    while kills.runs < most && kills.by_promise.values().sum::<u64>() < enough {
-        let outcome = run(&mutate(Plan::of(kills.runs)));
+    while kills.by_promise.values().sum::<u64>() < enough
+        && let Some(seed) = seeds.next()
+    {
+        let outcome = run(&mutate(Plan::of(seed)));
         kills.runs += 1;
         if let Some(verdict) = outcome.verdict {
             *kills.by_promise.entry(promise(&verdict).to_owned()).or_default() += 1;
@@ -100,12 +107,12 @@ fn read(line: &str) -> Option<KillCounts> {
     Some(KillCounts { runs, by_promise: words.chunks_exact(2).map(count).collect::<Option<_>>()? })
 }
 
-/// Runs each mutant in its own process. Returns a Markdown table and the number of gaps, which are
-/// mutants that survive and promises that no mutant breaks.
+/// Runs each mutant in its own process, with the seeds from `first` on. Returns a Markdown table
+/// and the number of gaps, which are mutants that survive and promises that no mutant breaks.
 ///
 /// # Panics
 /// If this program cannot start a copy of itself.
-pub fn matrix(threads: usize) -> (String, usize) {
+pub fn matrix(first: u64, threads: usize) -> (String, usize) {
     let program = std::env::current_exe().expect("this program has a path");
     let (next, all) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
     let work = || {
@@ -113,7 +120,8 @@ pub fn matrix(threads: usize) -> (String, usize) {
             let number = next.fetch_add(1, Ordering::Relaxed);
             let Some(mutant) = mutants().nth(number) else { return };
             let mut hunting = Command::new(&program);
-            hunting.args(["--mutant", mutant.name]).env(SWITCH, number.to_string());
+            hunting.args(["--mutant", mutant.name, "--from", &first.to_string()]);
+            hunting.env(SWITCH, number.to_string());
             let output = hunting.stderr(Stdio::null()).output().expect("this program starts");
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             // Output that does not parse means that the run panicked, which also detects the

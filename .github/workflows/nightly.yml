@@ -1,0 +1,43 @@
+# The runs that take too long for the gate, with seeds that no earlier night has tried.
+name: nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  long-run:
+    strategy:
+      fail-fast: false
+      matrix:
+        # The fuzzer and the tests with real servers draw their own seeds.
+        command:
+          - simulate --from "$FIRST_SEED"
+          - simulate --from "$FIRST_SEED" --failovers 100000
+          - mutants --from "$FIRST_SEED"
+          - fuzz
+          - failovers
+          - failovers --planned
+          - failovers --rules
+          - failovers --shares
+    runs-on: ubuntu-24.04
+    env:
+      # Each run has a million seeds of its own, and a repeated run has the same ones.
+      FIRST_SEED: ${{ github.run_number }}000000
+    steps:
+      - uses: actions/checkout@v6
+      - uses: Swatinem/rust-cache@v2
+      - if: matrix.command == 'fuzz'
+        run: cargo install --locked cargo-fuzz
+      - if: startsWith(matrix.command, 'failovers')
+        run: sudo apt-get update && sudo apt-get install -y redis-server && cargo xtask servers
+      - run: set -x; cargo xtask ${{ matrix.command }}
+      - if: failure() && matrix.command == 'fuzz'
+        uses: actions/upload-artifact@v7
+        with:
+          name: fuzz-inputs
+          path: fuzz/artifacts
