@@ -159,6 +159,9 @@ use proc_macro::TokenStream;
 ///   one on the methods in the `impl`.
 /// - Functions that are not `async` and return a future do not compile: the lock would be released
 ///   before the future runs.
+// `crates/documents` tests these examples. A dev-dependency on the library would make Cargo compile
+// it a second time, for the host.
+#[cfg(not(doctest))]
 #[proc_macro_attribute]
 pub fn with_redismutex(options: TokenStream, item: TokenStream) -> TokenStream {
     let item = proc_macro2::TokenStream::from(item);
