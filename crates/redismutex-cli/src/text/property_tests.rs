@@ -20,8 +20,8 @@ fn text() -> impl Strategy<Value = String> {
     let pieces =
         ["\x1b[2J", "\\", "\"", " ", "鍵", "\u{301}", "\u{61c}", "❤\u{fe0f}", "👩\u{200d}🔬"];
     let character = prop_oneof![
-        prop::char::range('\0', '\u{ff}'),
-        prop::char::range('\u{2000}', '\u{206f}'),
+        select(('\0'..='\u{ff}').collect::<Vec<_>>()),
+        select(('\0'..='\u{206f}').filter(|it| controls_a_terminal(*it)).collect::<Vec<_>>()),
         any::<char>(),
     ];
     let piece = prop_oneof![
