@@ -33,7 +33,8 @@ class Binding:
         self.patch_state = patches.state()
         # Taken first, so that it does not hide a change that another thread makes meanwhile.
         snapshot, failover = ClientSnapshot.of(client), options.failover
-        found = _detect(client, options.wanted, falls_back=options.wanted == "auto" and failover == NO_FAILOVER)
+        falls_back = options.falls_back or (options.wanted == "auto" and failover == NO_FAILOVER)
+        found = _detect(client, options.wanted, falls_back)
         if not options.is_lock:
             key_mapping.warn_if_lock_differs(client)
         #: `None` for the client transport.
@@ -60,7 +61,8 @@ class Binding:
     @classmethod
     def of(cls, client: Any, options: Options) -> Binding:
         # The class is held weakly, because a subclass may refer to the pool.
-        key = (weakref.ref(type(client)), options.wanted, options.is_lock, *options.failover.values())
+        kind = weakref.ref(type(client))
+        key = (kind, options.wanted, options.is_lock, options.falls_back, *options.failover.values())
         try:
             known = _bindings[getattr(client, "connection_pool", client)][key]
             if known.patch_state is patches.state() and known.snapshot and known.snapshot.fits(client):
