@@ -34,6 +34,7 @@ from .periods import Done, LastRun, Turn
 
 if TYPE_CHECKING:
     from . import aio, decorators, local
+    from ._patch import patch_redis_py
     from .decorators import once, single_flight, with_redismutex
     from .local import local_server, stop_local_server
 
@@ -63,6 +64,7 @@ __all__ = [
     "local",
     "local_server",
     "once",
+    "patch_redis_py",
     "single_flight",
     "stop_local_server",
     "with_redismutex",
@@ -71,6 +73,7 @@ __all__ = [
 _LAZY = {
     "local_server": "local",
     "once": "decorators",
+    "patch_redis_py": "_patch",
     "single_flight": "decorators",
     "stop_local_server": "local",
     "with_redismutex": "decorators",

@@ -10,7 +10,6 @@ import pytest
 import redis
 
 import redismutex
-from support.documents import SWITCH_RECIPE
 from support.host import ROOT
 from support.processes import run_script
 from support.servers import Server
@@ -21,19 +20,21 @@ DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "doc
 DOCUMENTS.remove(ROOT / "docs/integrations/job-queues.md")
 # test_tutorial.py runs these programs, which need terminals and each other.
 DOCUMENTS.remove(ROOT / "docs/start/tutorial.md")
+# This call changes redis-py for a whole process, so its examples run in a child.
+PATCH = "patch_redis_py("
 
 
-def blocks() -> list[Any]:
+def blocks(patching: bool) -> list[Any]:
     found = []
     for document in DOCUMENTS:
         for match in re.finditer(r"^```python\n(.*?)^```", document.read_text(), re.MULTILINE | re.DOTALL):
             line = document.read_text()[: match.start()].count("\n") + 2
-            if match[1] != SWITCH_RECIPE:
+            if (PATCH in match[1]) == patching:
                 found.append(pytest.param(document, line, match[1], id=f"{document.relative_to(ROOT)}:{line}"))
     return found
 
 
-@pytest.mark.parametrize(("document", "line", "text"), blocks())
+@pytest.mark.parametrize(("document", "line", "text"), blocks(patching=False))
 def test_block(
     document: Path,
     line: int,
@@ -52,19 +53,10 @@ def test_block(
     exec(compile("\n" * (line - 1) + text, str(document), "exec"), {"__name__": "example"})
 
 
-def test_recipe_switches_clients_but_not_pipelines(server: Server) -> None:
-    script = """
-conn, async_conn = redis.from_url(sys.argv[1]), redis.asyncio.from_url(sys.argv[1])
-assert isinstance(conn.lock("a"), redismutex.Lock)
-assert isinstance(redis.lock.Lock(redis=conn, name="a"), redismutex.Lock)
-assert isinstance(async_conn.lock("a"), redismutex.aio.Lock)
-assert type(conn.pipeline().lock("a")).__module__ == "redis.lock"
-assert type(async_conn.pipeline().lock("a")).__module__ == "redis.asyncio.lock"
-lock = conn.lock("switched", timeout=60)
-assert lock.acquire(token="mine") and conn.get("switched") == b"mine"
-lock.release()
-"""
-    ended = run_script(f"import sys\n{SWITCH_RECIPE}{script}", server.url)
+@pytest.mark.parametrize(("document", "line", "text"), blocks(patching=True))
+def test_block_that_patches_redis_py(document: Path, line: int, text: str, server: Server) -> None:
+    check = "import redis, sys\nassert isinstance(redis.from_url(sys.argv[1]).lock('a'), redismutex.Lock)"
+    ended = run_script(f"{text}\n{check}", server.url)
     assert ended.returncode == 0, ended.stderr
 
 

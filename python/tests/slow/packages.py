@@ -1,6 +1,6 @@
-"""Packages that use redis-py's lock, each in its real flow, switched by the recipe of
-docs/start/packages.md. `cargo xtask frameworks` installs them and names this file; the gate does not
-collect it. The recipe changes redis-py for a whole process, so each package runs in a child."""
+"""Packages that use redis-py's lock, each in its real flow, switched by `patch_redis_py`.
+`cargo xtask frameworks` installs them and names this file; the gate does not collect it. The
+function changes redis-py for a whole process, so each package runs in a child."""
 
 from __future__ import annotations
 
@@ -18,11 +18,10 @@ import pytest
 import redis_lock
 
 from redismutex import MutexPausedError, RedisMutex
-from support.documents import SWITCH_RECIPE
 from support.locks import queued
 from support.processes import run_program
 from support.servers import Server
-from support.waiting import LIMITS, PATIENCE, Stopwatch, eventually
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, Stopwatch, eventually
 
 
 class Process:
@@ -55,15 +54,16 @@ class Process:
 
 
 class Project:
-    """A user's module `app`, which begins with the recipe, and its server and processes."""
+    """A user's module `app`, which calls `patch_redis_py`, and its server and processes."""
 
     def __init__(self, server: Server, directory: Path) -> None:
         self.server, self.directory, self.conn = server, directory, server.client()
         self.processes: list[Process] = []
 
-    def write(self, source: str) -> None:
+    def write(self, source: str, **settings: Any) -> None:
+        patch = f"import redis, redismutex\nredismutex.patch_redis_py(**{settings!r})"
         url = f"redis://127.0.0.1:{self.server.port}/1"
-        (self.directory / "app.py").write_text(f"{SWITCH_RECIPE}\n{LIMITS}\nURL = {url!r}\n{source}")
+        (self.directory / "app.py").write_text(f"{patch}\n{LIMITS}\nURL = {url!r}\n{source}")
 
     def start(self, *arguments: str) -> Process:
         self.processes.append(Process(self.directory / f"{len(self.processes)}.log", list(arguments)))
@@ -84,9 +84,17 @@ class Project:
         """Whether `key` was locked by redismutex: redis-py's lock records no grant."""
         return bool(self.conn.exists(f"redismutex:{{{key}}}:grant"))
 
-    def restart_server(self) -> None:
-        """A clean restart that keeps the data."""
-        self.conn.save()
+    def is_paused(self) -> bool:
+        """Whether a whole pause runs, since a try sleeps through a short one."""
+        try:
+            RedisMutex(self.conn).try_acquire("free").release()
+        except MutexPausedError:
+            return True
+        return False
+
+    def restart_server(self, keeps_data: bool) -> None:
+        """A clean restart. The server saves as it stops, so that it loses no write."""
+        self.conn.config_set("save", "3600 1" if keeps_data else "")
         self.server.signal("SIGTERM")
         self.server.process.wait()
         self.server.start()
@@ -102,26 +110,32 @@ def project(own_server: Callable[..., Server], tmp_path: Path) -> Iterator[Proje
 
 
 WORKER = "worker --pool solo --without-mingle --without-gossip"
+EVENTLET_WORKER = WORKER.replace("solo", "eventlet")
+restarts = pytest.mark.parametrize("keeps_data", [True, False], ids=["clean", "empty"])
 
 BEAT_TIMEOUT_SECONDS = 6
 BEAT_KEY = "redbeat::lock"
 SENT = "Sending due task"
-REDBEAT = f"""
+REDBEAT = """
 import celery
 
 app = celery.Celery("app", broker=URL)
 app.conf.update(
     beat_scheduler="redbeat.RedBeatScheduler",
     beat_max_loop_interval=1,
-    beat_schedule={{"tick": {{"task": "tick", "schedule": 1}}}},
+    beat_schedule={"tick": {"task": "tick", "schedule": 1}},
     redbeat_redis_url=URL,
-    redbeat_lock_timeout={BEAT_TIMEOUT_SECONDS},
 )
+
+@app.task(name="tick")
+def tick():
+    with redis.from_url(URL).lock("tick", timeout=SHORT_LEASE):
+        print("ticked")
 """
 
 
-def start_beats(project: Project) -> tuple[Process, Process]:
-    project.write(REDBEAT)
+def start_beats(project: Project, timeout: int = BEAT_TIMEOUT_SECONDS, **settings: Any) -> tuple[Process, Process]:
+    project.write(f"{REDBEAT}\napp.conf.redbeat_lock_timeout = {timeout}", **settings)
     leader = project.celery("beat")
     leader.wait_for(SENT)
     standby = project.celery("beat")
@@ -154,6 +168,37 @@ def test_redbeat_hands_over_when_stopped(project: Project) -> None:
     assert leader.count("Releasing lock") and not leader.count("Traceback")
 
 
+def test_redbeat_and_eventlet_worker_go_on_after_clean_restart(project: Project) -> None:
+    """The whole pause would outlast PATIENCE. The leader is killed and its lock deleted, so that the
+    test does not depend on whether it meets the outage."""
+    leader, standby = start_beats(project, timeout=10 * LONG_LEASE, reply_timeout=PATIENCE)
+    worker = project.celery(EVENTLET_WORKER)
+    worker.wait_for("ticked")
+    leader.kill()
+    project.restart_server(keeps_data=True)
+    assert project.conn.delete(BEAT_KEY)
+    with Stopwatch() as takeover:
+        standby.wait_for("Acquired lock")
+    print(f"the standby took over in {takeover.seconds:.1f} s")
+    standby.wait_for(SENT)
+    worker.wait_for("ticked", worker.count("ticked") + 3)
+    assert worker.count("ignores a setting") == 1 and not worker.count("MutexConfigError")
+
+
+def test_redbeat_standby_does_not_wait_for_lease_of_kombu(project: Project) -> None:
+    """A worker tries kombu's lock of 300 s whenever it connects."""
+    leader, standby = start_beats(project)
+    worker = project.celery(f"{WORKER} --queues other")
+    eventually(lambda: project.conn.info("clients")["blocked_clients"])
+    leader.kill()
+    project.restart_server(keeps_data=False)
+    with Stopwatch() as takeover:
+        standby.wait_for("Acquired lock")
+    print(f"the standby took over in {takeover.seconds:.1f} s")
+    assert takeover.seconds < 2 * BEAT_TIMEOUT_SECONDS
+    worker.wait_for("Connected to", 2)
+
+
 ONCE_KEY = "qo_report_day-Monday"
 CELERY_ONCE = """
 import celery, celery_once
@@ -170,15 +215,14 @@ def send(day):
     try:
         report.delay(day)
         print(day, "sent")
-    except (celery_once.AlreadyQueued, redismutex.MutexPausedError) as error:
-        print(day, type(error).__name__)
+    except celery_once.AlreadyQueued:
+        print(day, "AlreadyQueued")
 """
 
 
 def test_celery_once_refuses_duplicate_until_task_has_run(project: Project) -> None:
     project.write(CELERY_ONCE)
     assert project.run("send('Monday')") == "Monday sent"
-    assert project.was_granted(ONCE_KEY)
     # The lock has outlived the process that took it.
     assert project.run("send('Monday'); send('Friday')") == "Monday AlreadyQueued\nFriday sent"
     worker = project.celery(WORKER)
@@ -188,25 +232,27 @@ def test_celery_once_refuses_duplicate_until_task_has_run(project: Project) -> N
     assert worker.count("report for Monday") == 2
 
 
-def test_celery_once_blocking_sender_is_locketion(project: Project) -> None:
-    """celery-once releases by `DEL`, which sends no message."""
+def test_celery_once_leaves_no_records(project: Project) -> None:
+    """celery-once ends its locks with `DEL`, which would leave each grant record for an hour."""
     project.write(CELERY_ONCE)
-    sender = project.call("settings['blocking'] = True; send('Monday'); send('Monday')")
-    sender.wait_for("Monday sent")
-    eventually(lambda: queued(project.conn, ONCE_KEY))
-    project.celery(WORKER).wait_for("report for Monday")
-    with Stopwatch() as wait:
-        sender.wait_for("Monday sent", 2)
-    assert wait.seconds < 3
+    worker = project.celery(WORKER)
+    project.run("for day in range(1000): send(day)")
+    for done in range(100, 1001, 100):
+        worker.wait_for("succeeded", done)
+    eventually(lambda: not project.conn.keys("qo_*"))
+    assert len(project.conn.keys("redismutex:*")) == 0
 
 
-def test_celery_once_does_not_take_pause_for_duplicate(project: Project) -> None:
-    project.write(CELERY_ONCE)
-    sender = project.call("send('Monday'); input(); send('Friday')")
+@restarts
+def test_celery_once_sends_at_once_after_restart(project: Project, keeps_data: bool) -> None:
+    project.write(CELERY_ONCE, longest_lease=LONG_LEASE)
+    sender = project.call("send('Monday'); input(); send('Friday'); send('Monday')")
     sender.wait_for("Monday sent")
-    project.restart_server()
+    project.restart_server(keeps_data)
     sender.child.communicate(b"\n", PATIENCE)
-    assert sender.count("Friday MutexPausedError")
+    assert sender.count("Friday sent")
+    assert sender.count("Monday AlreadyQueued") == keeps_data
+    project.celery(WORKER).wait_for("report for Friday")
 
 
 DOGPILE = """
@@ -245,14 +291,23 @@ def test_dogpile_creates_once_and_serves_stale_value_meanwhile(project: Project,
     assert not project.conn.exists("_lockpage")
 
 
-def test_dogpile_serves_stale_value_during_pause(project: Project) -> None:
-    project.write(DOGPILE % 60)
+@restarts
+@pytest.mark.parametrize("settings", [{}, {"longest_lease": LONG_LEASE}], ids=["defaults", "strict"])
+def test_dogpile_does_not_wait_after_restart(project: Project, keeps_data: bool, settings: Any) -> None:
+    """The pause would outlast PATIENCE. The program's own lock begins one beside dogpile.cache."""
+    project.write(DOGPILE % LONG_LEASE, **settings)
+    own = "own.acquire(blocking=False) and own.release()"
+    reader = project.call(
+        f"own = redismutex.Lock(URL, 'own', LONG_LEASE, **{settings}); {own}; get('first'); input()\n"
+        f"{own}; region.delete('page'); get('second')"
+    )
     project.conn.rpush("finish", 1)
-    reader = project.call("get('first'); input(); get('second', expiration_time=0)")
     reader.wait_for("got first")
-    project.restart_server()
+    project.restart_server(keeps_data)
+    project.conn.rpush("finish", 1)
     reader.child.communicate(b"\n", PATIENCE)
-    assert reader.count("got first") == 2
+    assert reader.count("got second") and project.was_granted("_lockpage")
+    assert project.is_paused() == bool(settings or not keeps_data)
 
 
 DJANGO_REDIS = """
@@ -310,37 +365,55 @@ def test_kombu_restores_message_of_killed_consumer(project: Project, prefix: str
         project.run("queue.channel.qos.restore_visible()")
         assert project.conn.hlen(f"{prefix}unacked") == 1
     project.call("consume()").wait_for("got letter")
-    assert project.was_granted(mutex)
+    assert not project.was_granted(mutex)
     eventually(lambda: not project.conn.exists(mutex))
 
 
 CELERY = """
-import celery
+import celery, time
 
 app = celery.Celery("app", broker=URL)
+conn = redis.from_url(URL, socket_timeout=PATIENCE)
 
-@app.task(name="report")
-def report(day):
+@app.task(name="report", bind=True, max_retries=None)
+def report(task, day):
+    lock = conn.lock(f"report:{day}", timeout=LONG_LEASE)
+    if not lock.acquire(blocking=False):
+        raise task.retry(countdown=1)
     print(f"report for {day}")
+    lock.release()
+
+@app.task(name="nap")
+def nap():
+    time.sleep(2)
 """
 
 
-def test_kombu_worker_runs_tasks_during_pause(project: Project) -> None:
-    """A worker tries kombu's lock whenever it connects, and would take an error for an outage."""
+@restarts
+def test_task_that_retries_a_busy_lock_survives_restart(project: Project, keeps_data: bool) -> None:
+    """The short pause only delays the task, and the whole one looks like a busy lock."""
     project.write(CELERY)
     worker = project.celery(WORKER)
-    eventually(lambda: project.was_granted("unacked_mutex") and not project.conn.exists("unacked_mutex"))
+    project.run("report.delay('Monday')")
+    worker.wait_for("succeeded")
     # A worker that does not poll yet would not notice the restart, and so would not connect anew.
     eventually(lambda: project.conn.info("clients")["blocked_clients"])
-    project.restart_server()
-    worker.wait_for("paused for")
-    newcomer = project.celery(f"{WORKER} --queues other --hostname newcomer")
-    project.run("report.delay('Friday'); report.apply_async(['Sunday'], queue='other')")
-    worker.wait_for("report for Friday")
-    newcomer.wait_for("report for Sunday")
-    # The pause outlasts PATIENCE, so the tasks have not waited for its end.
-    with pytest.raises(MutexPausedError):
-        RedisMutex(project.conn).try_acquire("free")
+    project.restart_server(keeps_data)
+    project.run("report.delay('Friday')")
+    eventually(lambda: worker.count("report for Friday") or worker.count("Retry in") or worker.count("raised"))
+    assert not worker.count("raised unexpected")
+    assert bool(worker.count("Retry in")) == project.is_paused() == (not keeps_data)
+
+
+def test_busy_eventlet_worker_works_on_with_reply_timeout(project: Project) -> None:
+    """Under eventlet, locks go through the client, which cannot honour `reply_timeout`. A worker
+    tries kombu's lock while it is too busy to fetch a task."""
+    project.write(CELERY, reply_timeout=10)
+    project.run("for _ in range(3): nap.delay()\nreport.delay('Friday')")
+    worker = project.celery(f"{EVENTLET_WORKER} --concurrency 1 --prefetch-multiplier 1")
+    worker.wait_for("succeeded", 4)
+    assert worker.child.poll() is None and not worker.count("Traceback")
+    assert worker.count("ignores a setting") == 1
 
 
 TASKIQ = """

@@ -9,7 +9,3 @@ def example(page: str, heading: str) -> str:
     """The first block of Python under a heading of a page in docs/."""
     _, section = (ROOT / "docs" / page).read_text().split(f"# {heading}\n")
     return section.split("```python\n")[1].split("```")[0]
-
-
-# This example changes redis-py for a whole process, so it runs only in child processes.
-SWITCH_RECIPE = example("start/packages.md", "Packages that use redis-py's lock")

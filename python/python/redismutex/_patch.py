@@ -1,0 +1,319 @@
+"""`patch_redis_py`, which switches the locks that other packages make with redis-py or valkey-py.
+
+It replaces the constructor of their `Lock`, and not the class. So it reaches the packages that have
+already imported or subclassed that class, and `isinstance` stays true.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
+from fnmatch import fnmatchcase
+from functools import lru_cache, wraps
+from importlib import import_module
+from itertools import product
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Optional, SupportsIndex
+
+from . import _core, _log, aio
+from ._keys import as_bytes
+from ._lock import hooks
+from ._lock.base import BaseLock, OnPause
+from ._lock.plan import options_for, plan_for
+from ._mutex.base import BaseMutex
+from ._redis_py import detection
+from ._settings import DEFAULT_DELAY, NO_FAILOVER, NamedLockOptions, Options, UnsetInt, choice, seconds
+from .errors import MutexConfigError
+from .lock import Lock
+from .mutex import RedisMutex
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+#: What a pattern does to the locks that it matches.
+Treatment = Literal["plain", "no_pause"]
+
+_PATTERNS: dict[str, Optional[Treatment]] = {
+    # kombu only tries its lock, and the lease of 300 s would lengthen the pause for all others.
+    "*unacked_mutex": "plain",
+    # celery-once would take a pause for a duplicate, and its `DEL` leaves the grant record behind.
+    "qo_*": "plain",
+    # dogpile.cache's locks only save work.
+    "_lock*": "no_pause",
+}
+# Such a lock must not lengthen the pause of others either. `after_restart` sees to that on a single
+# server. Elsewhere it takes `longest_lease`, without which the lock would ask for the default.
+_NO_PAUSE = {"after_failover": "grant_at_once", "after_restart": "grant_at_once", "acknowledged_by": None}
+# Packages read, extend and delete their keys themselves, and rely on having one holder.
+_REFUSED = ("prefix", "limit", "permits", "shared", "min_hold")
+
+
+class _Rules(NamedTuple):
+    """The arguments of one call, as one value, so that no thread sees half of a replacement."""
+
+    settings: dict[str, Any]
+    patterns: list[tuple[bytes, Optional[Treatment]]]
+
+
+_rules = _Rules({}, [])
+# The classes of redis-py and valkey-py whose constructor has been replaced.
+_patched: set[type] = set()
+
+
+def patch_redis_py(
+    *,
+    patterns: Optional[Mapping[str, Optional[Treatment]]] = None,
+    on_pause: OnPause = "return_false",
+    **settings: Unpack[NamedLockOptions],
+) -> None:
+    """Makes redis-py and valkey-py create a `Lock` or an `aio.Lock` instead of their own lock.
+
+        redismutex.patch_redis_py(reply_timeout=10)
+
+    This switches the locks that packages make themselves, and your own, in the whole process. Locks
+    that exist already stay as they are, and so does a lock on a pipeline. A second call replaces
+    all arguments of the first. The page docs/start/packages.md says what each package gains.
+
+    An invalid argument raises `TypeError` or `MutexConfigError` here, and changes nothing. If a
+    lock's client cannot honour a setting, the lock works without it, and one warning is logged.
+
+    Args:
+        patterns: The exceptions by a lock's name, as patterns of `fnmatch`. With `"plain"`, a lock
+            stays that of redis-py. With `"no_pause"`, it is switched but ignores failovers, which
+            suits a lock that only saves work. With `None`, it is switched like any other. The first
+            match counts, and your patterns come before the built-in ones: `"*unacked_mutex"` and
+            `"qo_*"` are `"plain"`, for kombu and celery-once, and `"_lock*"` is `"no_pause"`, for
+            dogpile.cache.
+        on_pause: What `acquire` does if a failover pause kept it from the lock. With the default,
+            `"return_false"`, the lock looks busy, which is what packages expect. `"raise"` raises
+            `MutexPausedError`.
+        **settings: These settings of `Lock`, for every switched lock: `expiry`, `max_hold`,
+            `transport`, `label`, `longest_lease`, `after_restart`, `after_failover`,
+            `acknowledged_by`, `fence_retention` and `reply_timeout`. `max_hold` applies only to
+            locks without a `timeout`.
+    """
+    global _rules
+    _check_settings(settings)
+    _rules = _Rules({**settings, "on_pause": choice(OnPause, "on_pause", on_pause)}, _checked_patterns(patterns))
+    for library, (package, ours) in product(("redis", "valkey"), (("", _Lock), (".asyncio", _AsyncLock))):
+        # A library may be missing, and old versions have no asyncio or no cluster.
+        modules = []
+        with suppress(ImportError):
+            for name in ("lock", "client", "cluster"):
+                modules.append(import_module(f"{library}{package}.{name}"))
+        if modules:
+            _patch(modules, ours)
+
+
+def _check_settings(settings: NamedLockOptions) -> None:
+    known = [name for name in NamedLockOptions.__annotations__ if name not in _REFUSED]
+    for name in settings:
+        if name in _REFUSED:
+            raise MutexConfigError(
+                f"{name} would change the keys or the holders of every package's lock: "
+                "remove it, and pass it to a redismutex.Lock of your own"
+            )
+        if name not in known:
+            raise TypeError(f"patch_redis_py has no setting {name!r}; its settings are {', '.join(known)}")
+    options = options_for(DEFAULT_DELAY, True, settings)
+    # The core checks the label only when an acquisition is made. This one is never run.
+    _core.Acquisition("unused", _core.new_token(), plan_for(options, 0, None, None, 0.0).settings, True, None)
+    # A single server accepts the most, so what it refuses can work nowhere.
+    if refusal := _refusal(options, fails_over=False):
+        raise MutexConfigError(refusal)
+
+
+def _checked_patterns(given: object) -> list[tuple[bytes, Optional[Treatment]]]:
+    given = {} if given is None else given
+    if not isinstance(given, Mapping) or not all(isinstance(it, (str, bytes)) for it in given):
+        raise TypeError("patterns is a dict with patterns of names as its keys, such as {'jobs:*': 'plain'}")
+    for pattern, treatment in given.items():
+        if treatment is not None:
+            choice(Treatment, f"patterns[{pattern!r}], unless it is None,", treatment)
+    return [(as_bytes(pattern), treatment) for pattern, treatment in (*given.items(), *_PATTERNS.items())]
+
+
+# --- The classes of redis-py and valkey-py
+
+
+def _patch(modules: list[Any], ours: type) -> None:
+    original = _original_lock(modules[0])
+    if original not in _patched:
+        original.__init__ = _constructor(original, ours)
+        _patched.add(original)
+    for module in modules:
+        found: Any = getattr(module, "Lock", None)
+        if isinstance(found, type) and issubclass(found, BaseLock):
+            module.Lock = original
+            if "__new__" in vars(found):
+                # The class of the recipe that 2.4 had users paste. A package may have imported it.
+                found.__init__ = original.__init__  # type: ignore[method-assign]
+
+
+def _original_lock(module: Any) -> Any:
+    """The class that `module` defined, even if the program has put another in its place."""
+    name = module.__name__
+    for kind in (module.Lock, *object.__subclasses__()):
+        is_lock = getattr(kind, "__name__", "") == "Lock" and kind.__module__ == name
+        if is_lock and kind is not hooks.original_lock(name):
+            return kind
+    # It has been collected.
+    return hooks.original_lock.__wrapped__(name)
+
+
+def _constructor(original: Any, ours: Any) -> Any:
+    plain_init, library = original.__init__, _library(original)
+
+    @wraps(plain_init)
+    def init(self: Any, *args: Any, **kwargs: Any) -> None:
+        given = {**dict(zip((library, "name", "timeout"), args)), **kwargs}
+        kind, refusal = vars(type(self)).get("_unswitched", type(self)), None
+        try:
+            if (settings := _settings_for(given.get(library), given.get("name"), given.get("timeout"))) is not None:
+                self.__class__ = _switched(kind, original, ours)
+                renamed = {"redis" if name == library else name: value for name, value in kwargs.items()}
+                ours.__init__(self, *args, **{**settings, **renamed})
+                return
+        except (TypeError, MutexConfigError) as error:
+            refusal = str(error)
+        self.__class__ = original if issubclass(kind, BaseLock) else kind
+        plain_init(self, *args, **kwargs)
+        if refusal:
+            _log.once(_log.logger, f"patch_redis_py leaves a lock to {library}-py, without protection: {refusal}")
+
+    return init
+
+
+def _settings_for(client: Any, name: Any, timeout: object) -> Optional[dict[str, Any]]:
+    """The settings of a new lock, or `None` if it stays that of redis-py."""
+    # A pipeline only collects commands, so it cannot wait for a grant.
+    if hasattr(client, "execute") and hasattr(client, "__len__"):
+        return None
+    (settings, patterns), key = _rules, as_bytes(name)
+    treatment = next((treatment for pattern, treatment in patterns if fnmatchcase(key, pattern)), None)
+    if treatment == "plain":
+        return None
+    if timeout:
+        # Such a lock is not renewed, and `acquire` would refuse a `timeout` above `max_hold`.
+        settings = {**settings, "max_hold": None}
+    return {**settings, **_NO_PAUSE} if treatment == "no_pause" else settings
+
+
+@lru_cache(maxsize=256)
+def _switched(kind: type, original: type, ours: type) -> type:
+    """A subclass of `kind` with `ours` just before `original` in its method resolution order, so
+    that the overrides in `kind` run, and reach our methods through `super()`."""
+    members = {"_unswitched": kind, "_origin": (original, ours)}
+    if kind is not original:
+        switched = type(kind.__name__, (kind, _switched(original, original, ours)), members)
+        for name in ("lua_release", "lua_extend", "lua_reacquire"):
+            # redis-py caches its own scripts in `kind`, where they would pass for replaced ones.
+            script = getattr(kind, name)
+            if script is None or getattr(script, "script", None) == getattr(kind, f"{name.upper()}_SCRIPT"):
+                setattr(switched, name, vars(BaseLock)[name])
+        return switched
+    # valkey-py calls the client `lock.valkey`.
+    own = {"__init__": vars(original)["__init__"], _library(original): BaseLock.redis}
+    return type(kind.__name__, (ours, original), {**members, **own})
+
+
+def _library(original: type) -> str:
+    return original.__module__.partition(".")[0]
+
+
+def _blank(kind: type, original: type, ours: type) -> object:
+    """Makes the object for a pickle or a copy. The name of this function is in the pickles."""
+    return object.__new__(_switched(kind, original, ours))
+
+
+class _Picklable:
+    _unswitched: type
+    _origin: tuple[type, type]
+
+    def __reduce_ex__(self, protocol: SupportsIndex) -> Any:
+        # `pickle` could not find the result of `_switched` by its name.
+        return _blank, (self._unswitched, *self._origin), *super().__reduce_ex__(2)[2:]
+
+
+# --- Settings that a client cannot honour
+
+_FAILS_OVER = ("+sentinel", "+cluster")
+
+
+class _LenientMutex(BaseMutex):
+    """Drops the settings that its client cannot honour. This is no task of the lock's constructor,
+    because a mutex attaches again if eventlet patches the sockets later."""
+
+    def _attach(self, redis_conn: Any, options: Options) -> None:
+        options, refusals = _falling_back(options), list[str]()
+        try:
+            super()._attach(redis_conn, options)
+        except MutexConfigError as error:
+            super()._attach(redis_conn, _for_client_transport(options))
+            # The client transport makes no pause anyway.
+            failover = {**options.failover, "skips_failover_pause": None, "skips_restart_pause": None}
+            if failover != NO_FAILOVER or options.wanted == "native":
+                refusals = [str(error)]
+        else:
+            if (server := self._binding.server) is not None:
+                accepted, refusals = _for_topology(options, server["url"].partition(":")[0].endswith(_FAILS_OVER))
+                if accepted is not options:
+                    super()._attach(redis_conn, accepted)
+        for refusal in refusals:
+            _log.once(_log.logger, f"patch_redis_py ignores a setting for one of the clients: {refusal}")
+
+
+# These functions are cached, because the caches of a lock compare `Options` by identity.
+@lru_cache(maxsize=256)
+def _falling_back(options: Options) -> Options:
+    return options if options.falls_back else replace(options, falls_back=True)
+
+
+@lru_cache(maxsize=256)
+def _for_client_transport(options: Options) -> Options:
+    return replace(options, failover=NO_FAILOVER, wanted="client")
+
+
+@lru_cache(maxsize=256)
+def _for_topology(options: Options, fails_over: bool) -> tuple[Options, list[str]]:
+    """`options` without the settings that such servers refuse, and the reasons."""
+    if _refusal(options, fails_over) is None:
+        return options, []
+    accepted, refusals = replace(options, failover=NO_FAILOVER), []
+    for name, value in options.failover.items():
+        failover: Any = {**accepted.failover, name: value}
+        if refusal := _refusal(candidate := replace(accepted, failover=failover), fails_over):
+            # `after_failover` skips the pause after a restart too, so the lock misses nothing.
+            if name != "skips_restart_pause" or not options.failover["skips_failover_pause"]:
+                refusals.append(refusal)
+        else:
+            accepted = candidate
+    return accepted, refusals
+
+
+def _refusal(options: Options, fails_over: bool) -> Optional[str]:
+    """Why the core refuses these settings. Its mutex checks them at once, and never connects."""
+    if options.failover != NO_FAILOVER:
+        server = detection._server(f"redis{'+cluster' if fails_over else ''}://unused.invalid")
+        expiry = None if isinstance(options.expiry, UnsetInt) else seconds("expiry", options.expiry)
+        try:
+            _core.Mutex({**server, "failover": options.failover}, expiry)
+        except MutexConfigError as error:
+            return str(error)
+    return None
+
+
+class _Mutex(_LenientMutex, RedisMutex):
+    pass
+
+
+class _AsyncMutex(_LenientMutex, aio.RedisMutex):
+    pass
+
+
+class _Lock(_Picklable, Lock):
+    _mutex_class = _Mutex
+
+
+class _AsyncLock(_Picklable, aio.Lock):
+    _mutex_class = _AsyncMutex
