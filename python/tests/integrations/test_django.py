@@ -14,7 +14,7 @@ import redis
 from redismutex import RedisMutex
 from support.django_project import Project
 from support.host import ROOT
-from support.locks import pause, queued
+from support.locks import pause, queued, requests
 from support.servers import Server
 from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually
 
@@ -296,3 +296,22 @@ def test_command_takes_a_permit(project, conn, key):
     assert project.run(*command, "--permits", "2", key, "check")[0] == 1
     assert project.run(*command, key, "check")[0] == 0
     holder.release()
+
+
+@pytest.mark.parametrize("using", ["dummy", "default"], ids=["LOCK_SERVER", "pool of each thread"])
+@pytest.mark.parametrize("entry", ["cache_lock('key', **settings).release()", "decorated()"])
+def test_locks_of_a_cache_keep_one_connection(quiet_server, quiet_conn, tmp_path, using, entry):
+    """A new connection would not know the server, and so would miss a restart."""
+    script = f"""{LIMITS}
+import gc, threading
+from redismutex.django import cache_lock, with_cache_lock
+settings = dict(using={using!r}, **PATIENT)
+decorated = with_cache_lock("key", **settings)(int)
+for _ in range(30):
+    request = threading.Thread(target=lambda: {entry})
+    request.start(), request.join(), gc.collect()
+"""
+    before = quiet_conn.info()["total_connections_received"]
+    Project(tmp_path, quiet_server.url).script(script)
+    assert requests(quiet_conn) >= 60
+    assert quiet_conn.info()["total_connections_received"] - before == 1

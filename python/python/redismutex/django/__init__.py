@@ -28,7 +28,7 @@ from .._keys import KeyLike, key_name, warn_if_collection
 from .._log import logger
 from .._mutex.aio_guard import Acquisition
 from .._mutex.flight import Ttl
-from .._settings import switch
+from .._settings import remember, switch
 from .._warn import warn_caller
 from ..decorators import Serializer, _Busy, single_flight, with_redismutex
 from ..errors import MutexConfigError, MutexError
@@ -37,6 +37,10 @@ from ..mutex import RedisMutex
 from ._atomic import NOT_ASYNC, AtomicBlock, parse_atomic
 
 __all__ = ["acache_lock", "cache_client", "cache_lock", "cache_single_flight", "with_cache_lock"]
+
+# Keeps the connections of `cache_lock` open, because a new one would not notice a restart. A URL has
+# no pool that could own them, and the pool of Django's own cache ends with its thread.
+_transports: dict[object, object] = {}
 
 
 @overload
@@ -99,6 +103,9 @@ def cache_lock(
         return guard
     except MutexError as error:
         raise without_frames(error) from error.__cause__
+    finally:
+        if mutex._binding.server is not None and (transport := mutex._binding.blocking) is not None:
+            remember(_transports, (using, *mutex._frozen.failover.values()), transport)
 
 
 class _GuardInEventLoop(Guard):
