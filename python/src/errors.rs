@@ -37,8 +37,11 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
             let denied = exception(py, "MutexConfigError", error.to_string(), key.as_ref());
             return with_detail(py, denied, "_code", cause.code());
         }
+        Error::Unavailable { cause, .. } => {
+            let unavailable = exception(py, "_unavailable", error.to_string(), error.key());
+            return with_detail(py, unavailable, "_code", cause.code());
+        }
         Error::Lost { .. } => "LockLost",
-        Error::Unavailable { .. } => "_unavailable",
         _ => "MutexConfigError",
     };
     exception(py, name, error.to_string(), error.key())

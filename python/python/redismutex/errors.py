@@ -101,6 +101,9 @@ class MutexUnavailableError(MutexError, ConnectionError):
 
     It is also a `ConnectionError`."""
 
+    # The first word of the server's error, if the server refused the request.
+    _code: Optional[str] = None
+
 
 class MutexPausedError(MutexUnavailableError):
     """The server is in a failover pause: after a failover or a restart, it grants no free lock for

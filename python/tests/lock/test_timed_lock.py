@@ -17,6 +17,7 @@ from support.host import unix_only
 from support.locks import has_lease, queued, requests
 from support.processes import run_script
 from support.relay import Relay
+from support.runtimes import PATCH
 from support.servers import follows, port_of
 from support.waiting import PATIENCE, done, end_other_tasks, eventually_async
 
@@ -184,13 +185,59 @@ async def test_end_of_the_guard_is_no_loss_and_logs_nothing(server, conn, key, k
 
 
 @unix_only
-async def test_stall_beyond_longest_lease_is_no_loss(quiet_server, quiet_conn, kind, key, caplog):
-    async with block(kind(quiet_server.url, key, HOUR, longest_lease=2)) as lock:
+@pytest.mark.parametrize("timeout", [HOUR, 1.9], ids=["long", "extended"])
+async def test_stall_beyond_longest_lease_is_no_loss_but_warns_once(
+    quiet_server, quiet_conn, kind, key, caplog, timeout
+):
+    async with block(kind(quiet_server.url, key, timeout, longest_lease=2)) as lock:
+        if timeout < HOUR:
+            await done(lock.extend(HOUR))
         quiet_server.signal("SIGSTOP")
-        await asyncio.sleep(2.1)
+        await eventually_async(lambda: key in caplog.text)
         quiet_server.signal("SIGCONT")
-        assert await done(lock.owned()) and await done(lock.reacquire())
-    assert not quiet_conn.exists(key) and key not in caplog.text
+        assert await done(lock.owned()) and await done(lock.extend(HOUR))
+    (warning,) = [line for line in caplog.messages if key in line]
+    assert "no longer restored" in warning and not quiet_conn.exists(key)
+
+
+@unix_only
+def test_log_of_a_block_lets_gevent_end(server, key):
+    script = f"""{PATCH["gevent"]}
+import sys, gevent, redismutex
+for _ in range(2):
+    with redismutex.Lock(*sys.argv[1:], {HOUR}) as lock:
+        pass
+    gevent.wait()
+"""
+    assert run_script(script, server.url, key).returncode == 0
+
+
+async def test_late_heartbeat_warns_once(server, key, kind, caplog):
+    beating, bare = [await held(kind(server.url, key + name, HOUR, longest_lease=2)) for name in ("beat", "bare")]
+    await asyncio.sleep(2.1)
+    assert await done(beating.reacquire()) and await done(beating.extend(1))
+    await done(beating.release())
+    await done(bare.release())
+    (warning,) = [line for line in caplog.messages if key in line]
+    assert "no longer restored" in warning and key + "beat" in warning
+
+
+async def test_block_that_outlasts_its_timeout_does_not_warn_of_the_restoring(server, key, kind, caplog):
+    with pytest.raises(LockNotOwnedError):
+        async with block(kind(server.url, key, HOUR)) as lock:
+            await done(lock.extend(1, replace_ttl=True))
+            await asyncio.sleep(1.5)
+    assert key not in caplog.text
+
+
+async def test_heartbeat_learns_of_a_grant_that_skipped_the_pause(quiet_server, kind):
+    holder, rival = (kind(quiet_server.url, "key", HOUR, after_failover="grant_at_once") for _ in range(2))
+    await held(holder)
+    restart(quiet_server)
+    await held(rival)
+    await done(rival.release())
+    with pytest.raises(LockNotOwnedError):
+        await done(holder.reacquire())
 
 
 async def test_heartbeat_in_an_outage_fails_early_and_restores_later(quiet_server, quiet_conn, kind):

@@ -10,8 +10,8 @@ from .. import _core
 from .._redis_py import detection
 from .._types import NativeSettings, ServerConfig
 
-# The `socket_timeout` of redis-py's `from_url`, whose lock `Lock` replaces.
-_LOCK_REPLY_TIMEOUT_SECONDS = 5.0
+#: The `socket_timeout` of redis-py's `from_url`, whose lock `Lock` replaces.
+LOCK_REPLY_TIMEOUT_SECONDS = 5.0
 
 
 class SharedConnections:
@@ -49,4 +49,4 @@ def with_default_timeout(server: ServerConfig, settings: NativeSettings) -> Serv
         return server
     if any(_core.sets_reply_timeout(url, server["socket_timeout"]) for url in (server["url"], *server["others"])):
         return server
-    return {**server, "failover": {**server["failover"], "reply_timeout": _LOCK_REPLY_TIMEOUT_SECONDS}}
+    return {**server, "failover": {**server["failover"], "reply_timeout": LOCK_REPLY_TIMEOUT_SECONDS}}

@@ -1,0 +1,79 @@
+"""A `Lock` gets through a restart where redis-py's does, and remembers the server from call to call."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+import redis.asyncio
+from redis.backoff import ConstantBackoff
+from redis.retry import Retry
+
+from redismutex import Lock, MutexPausedError, aio
+from support.servers import Server
+from support.waiting import PATIENCE, Stopwatch, done
+
+HOUR = 3600
+# Without a limit of the client, only `reply_timeout` ends the retries.
+ENDLESS = Retry(ConstantBackoff(1), -1)
+both_classes = pytest.mark.parametrize("kind", [Lock, aio.Lock], ids=["threads", "asyncio"])
+
+
+def lock_with(retry: Retry, server: Server, kind: Any, **settings: Any) -> Any:
+    client = (redis if kind is Lock else redis.asyncio).Redis(host="127.0.0.1", port=server.port, retry=retry)
+    return kind(client, "key", HOUR, after_restart="grant_at_once", **{"reply_timeout": PATIENCE, **settings})
+
+
+@both_classes
+@pytest.mark.parametrize(("call", "result"), [("acquire", True), ("try", True), ("locked", False)])
+async def test_call_outlasts_an_outage_if_its_client_would(
+    quiet_server: Server, kind: Any, call: str, result: bool
+) -> None:
+    lock = lock_with(Retry(ConstantBackoff(1), PATIENCE), quiet_server, kind, blocking=call != "try")
+    quiet_server.kill()
+    start = threading.Timer(2.5, quiet_server.start)
+    start.start()
+    try:
+        assert await done(lock.locked() if call == "locked" else lock.acquire()) is result
+    finally:
+        start.join()
+
+
+@pytest.mark.parametrize(
+    ("retry", "settings"), [(Retry(ConstantBackoff(0.5), 2), {}), (ENDLESS, {"reply_timeout": 1})]
+)
+def test_retries_end_with_those_of_the_client_or_the_reply_timeout(
+    quiet_server: Server, retry: Retry, settings: dict[str, Any]
+) -> None:
+    quiet_server.kill()
+    began = time.monotonic()
+    with Stopwatch() as watch, pytest.raises(redis.ConnectionError):
+        lock_with(retry, quiet_server, Lock, **settings).acquire()
+    assert time.monotonic() - began >= 1 and watch.seconds < PATIENCE / 2
+
+
+def test_full_server_is_not_asked_again(own_server: Callable[..., Server]) -> None:
+    server = own_server("--maxmemory", "1")
+    with Stopwatch() as watch, pytest.raises(redis.ConnectionError, match="OOM"):
+        lock_with(ENDLESS, server, Lock).acquire()
+    assert watch.seconds < PATIENCE / 2
+
+
+@both_classes
+async def test_new_lock_of_a_url_notices_an_empty_restart(quiet_server: Server, kind: Any) -> None:
+    async def use() -> None:
+        lock = kind(quiet_server.url, "key", HOUR, blocking=False, on_pause="raise")
+        assert await done(lock.acquire())
+        await done(lock.release())
+
+    await use()
+    gc.collect()
+    await asyncio.to_thread(quiet_server.kill)
+    quiet_server.start()
+    with pytest.raises(MutexPausedError):
+        await use()
