@@ -115,7 +115,8 @@ class Settings:
             block_time: The longest wait for a busy lock, in seconds, after which
                 `BlockTimeExceedError` is raised. The default is 5. With 0 the mutex tries once, and
                 with `None` it waits without limit. A longer wait fails less often, but occupies the
-                caller for longer.
+                caller for longer. The short pause after a restart can add up to 6 s, also with 0 or
+                `blocking=False`.
             delay: The seconds between two attempts of a waiter that the server cannot wake with a
                 message. The default is 0.5, or `block_time` if that is shorter. A shorter delay
                 notices a free lock sooner, but sends more requests. It must not exceed
@@ -145,14 +146,17 @@ class Settings:
             longest_lease: The length of the failover pause, in seconds. After a failover or a
                 restart, a server may have forgotten locks that are still held. So it grants no free
                 lock for this long; see docs/concepts/two-holders.md. The default is 60. If you do not set
-                it, a restarted single server pauses for less: for the longest `expiry` among the
-                clients that reconnect, and 60 at most. A smaller value shortens the pause, but a
-                holder loses its lock if the server does not answer for about this long, even with a
-                longer `expiry`. Give all clients of a key the same value.
+                it, a restarted single server pauses for less: for 3 s as `after_restart` describes,
+                or else for the longest `expiry` among the clients that reconnect, and 60 at most. A
+                smaller value shortens the pause, but a holder loses its lock if the server does not
+                answer for about this long, even with a longer `expiry`. Give all clients of a key
+                the same value.
             after_restart: Whether a single server begins a failover pause when it has restarted.
-                With the default, `"pause"`, it does, for the time that `longest_lease` describes.
-                With `"grant_at_once"` free locks are available immediately, although an earlier
-                holder may still be running. That value is refused with Sentinel, a cluster or
+                With the default, `"pause"`, it does: for 3 s if it has its data and no client
+                misses a write or has set `longest_lease`, and otherwise for the time that
+                `longest_lease` describes. With `"grant_at_once"` free locks are available
+                immediately, although an earlier holder may still be running, and a forgotten lock
+                is not restored. That value is refused with Sentinel, a cluster or
                 `acknowledged_by`.
             acknowledged_by: How many replicas must confirm a lease before it counts. The default is
                 none. This keeps a primary that has been replaced from granting locks, if these
