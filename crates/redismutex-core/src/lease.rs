@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The clocks of client and server may differ in rate by 1%.
 const DRIFT_PARTS: u32 = 100;
 /// Covers rounding: times are sent in whole milliseconds, and keys expire at whole milliseconds.
-const ROUNDING_MARGIN: Duration = Duration::from_millis(2);
+pub(crate) const ROUNDING_MARGIN: Duration = Duration::from_millis(2);
 
 /// The deadline for a TTL of `left`, set or read by a request that was first sent at `sent`.
 pub fn deadline(sent: Instant, left: Duration) -> Instant {

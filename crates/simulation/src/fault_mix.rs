@@ -76,9 +76,10 @@ pub enum FaultMix {
     /// Checked: no two guards valid at once, and nothing is left over.
     Quorum,
     /// A single server restarts with all data, with what was on the disk, or with none, often just
-    /// after a grant; processes die with it, and their successors are new to it.
+    /// after a grant; processes die with it, and their successors are new to it. In half of the
+    /// runs they have no `longest_lease`.
     ///
-    /// Checked: as in failovers.
+    /// Checked: as in failovers, on the condition of `judge/absences.rs`.
     Restarts,
     /// Two primaries of a cluster; the slots of the locks and the home slots move between them,
     /// each primary is replaced by a replica with or without the last grants, frees its backlog,

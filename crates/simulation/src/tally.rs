@@ -52,6 +52,10 @@ pub struct Tally {
     pub(crate) cuts: u64,
     pub(crate) stalls: u64,
     pub restarts: u64,
+    /// Replies of `check_era.lua` that reported a running short pause.
+    pub short_pauses: u64,
+    /// Grants beside a valid guard whose process could not reach the server in a short pause.
+    pub excused_overlaps: u64,
     pub failovers: u64,
     /// The failovers at which a majority had to acknowledge each lease.
     pub(crate) acknowledged: u64,
@@ -100,7 +104,7 @@ impl Tally {
         macro_rules! sum {
             ($($field:ident),*) => { $(self.$field += other.$field;)* };
         }
-        sum!(splits, unconfirmed, late_clients);
+        sum!(splits, unconfirmed, late_clients, short_pauses, excused_overlaps);
         sum!(simulated, events, scripts, requests, external_acquisitions, external_renewals);
         sum!(acquisitions, by_message, given_up, cancelled, renewals, extensions, losses);
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
@@ -158,6 +162,14 @@ impl fmt::Display for Tally {
         }
         if self.late_clients > 0 {
             writeln!(f, "{} clients came over 15 s after a promotion", self.late_clients)?;
+        }
+        if self.short_pauses > 0 {
+            let Self { short_pauses, excused_overlaps, .. } = self;
+            writeln!(
+                f,
+                "{short_pauses} checks met a short pause; {excused_overlaps} grants met a holder \
+                 that was absent in one"
+            )?;
         }
         if self.splits > 0 {
             let Self { splits, unconfirmed, .. } = self;

@@ -34,6 +34,14 @@ fn simulated_restarts_keep_locks_exclusive_and_alive() {
 }
 
 #[test]
+fn simulated_short_pauses_keep_the_locks_of_holders_that_can_return() {
+    let has_defaults = |seed: &u64| Plan::of(*seed).under(FaultMix::Restarts).has_defaults();
+    let all = sound(FaultMix::Restarts, (0..).filter(has_defaults).take(24));
+    assert!(all.short_pauses > 10 && all.acquisitions > 500, "{all:?}");
+    assert!(all.old_scripts[Release::V2_4_0 as usize] > 10, "{all:?}");
+}
+
+#[test]
 fn simulated_slots_keep_locks_exclusive_and_alive_while_they_move() {
     let all = sound(FaultMix::Slots, (0..12).chain([22]));
     assert!(all.moves > 50 && all.failovers > 5 && all.acquisitions > 500, "{all:?}");
@@ -126,7 +134,7 @@ fn five_servers_grant_twice_after_a_proof_with_too_few_replicas() {
 
 #[test]
 fn every_condition_of_failovers_is_necessary() {
-    for condition in Condition::ALL.into_iter().chain(Condition::OF_PROOF) {
+    for condition in Condition::ALL.into_iter().chain(Condition::OF_SCENES) {
         // Another promise may be the first to go.
         let grants_twice = |runs| do_without(condition, runs, MOST_RUNS).broke("P15");
         assert!([1, 3, MOST_RUNS].into_iter().any(grants_twice), "without {condition:?}");

@@ -231,6 +231,9 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
         let proof = if status.is_provable { "; --prove ends it if nothing was lost" } else { "" };
         writeln!(out, "  cause   {}{proof}", cause_name(status.cause))?;
     }
+    if let Some(kind) = pause_kind(primary, status) {
+        writeln!(out, "  kind    {kind}")?;
+    }
     let setter = status.setter.as_deref().map_or("unknown".into(), clean);
     match status.length {
         Some(length) => writeln!(out, "  length  {}, set by {setter}", span(length))?,
@@ -246,6 +249,16 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
         0 => Ok(()),
         more => writeln!(out, "  slot    {more} more do: --json lists all"),
     }
+}
+
+/// Which of its two pauses a single server makes, if this URL accepts the short one.
+fn pause_kind(primary: &Primary, status: &PauseStatus) -> Option<&'static str> {
+    (primary.has_short_pause() && !status.left.is_zero()).then_some(match status.is_short {
+        true => "short: the server has its data, and no client has reported a lost write",
+        false => {
+            "whole: the server may have lost data, or a client has longest_lease or an older version"
+        }
+    })
 }
 
 /// The message for a pause of `length` that has not begun, because the primary lacks replicas.

@@ -36,6 +36,8 @@ pub struct ConnectOptions {
     pub is_repeated: bool,
     /// Whether the handshake has to fill in [`ServerFacts::promotion`].
     pub dates_promotion: bool,
+    /// Whether the handshake has to fill in [`ServerFacts::has_just_loaded`].
+    pub checks_load: bool,
 }
 
 /// The clock, the timer and the connections to one server. Cheap to clone.
@@ -101,6 +103,10 @@ pub struct ServerFacts {
     pub is_loading: bool,
     /// Whether the era record shows a failover pause, or was written before the server's start.
     pub has_unsettled_record: bool,
+    /// How long ago the pause in the era record began.
+    pub pause_age: Option<Duration>,
+    /// Whether the server has no era record, has loaded data, and is younger than a short pause.
+    pub has_just_loaded: bool,
     /// Whether the server has `replica-read-only no`, and so accepts writes after a demotion.
     pub writes_as_replica: bool,
     /// Set if the server has replaced a primary, and the era record has no pause for that yet.

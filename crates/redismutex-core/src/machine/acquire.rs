@@ -40,6 +40,11 @@ const FIRST_ENTRY_BLOCK_TIME: Duration = Duration::from_secs(1);
 const RECHECK_AS_FIRST: Duration = Duration::from_millis(100);
 /// A waiter for a single flight tells the server of a caller that is this much newer than the last.
 const NEWER_CALLER_GAP: Duration = Duration::from_millis(50);
+/// The calls that a restart has held up may all want the same lock. So each gets this much of its
+/// block time for after the short pause.
+const BLOCK_TIME_AFTER_PAUSE: Duration = Duration::from_secs(1);
+/// A new client may wait for holders to return, and then for the short pause that those begin.
+const MOST_PAUSES: u8 = 2;
 /// The bounds of the back-off after faults.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
@@ -72,7 +77,10 @@ pub struct Acquisition {
     /// The longest time for which a holder relies on a grant, however long its lease is.
     reply_validity: Duration,
     delay: Duration,
-    timeout_at: Instant,
+    block_time_end: Instant,
+    /// The later end that a short pause has given the call, and how many pauses have done so.
+    overtime_end: Instant,
+    pauses: u8,
     /// Knows until when faults and a failover pause are waited out.
     timer: CallTimer,
     /// Whether the caller computes without the lock if the server is unavailable.
@@ -136,7 +144,9 @@ impl Acquisition {
             handed_lease,
             reply_validity: LONGEST,
             delay: settings.delay(),
-            timeout_at: now + settings.block_time,
+            block_time_end: now + settings.block_time,
+            overtime_end: Instant(0),
+            pauses: 0,
             timer: CallTimer::new(TimeLimits::default(), now, retries_until),
             fails_fast,
             newest_caller: is_flight.then_some(now),
@@ -291,6 +301,27 @@ impl Acquisition {
         }
     }
 
+    /// Keeps a short pause that ends in `left` from failing the call, even if it is a try. Call
+    /// this after [`on_response`](Self::on_response).
+    pub(crate) fn outwait_pause(&mut self, now: Instant, left: Duration) {
+        let (end, timeout_at) = (now + left + AFTER_EXPIRY, self.timeout_at());
+        let kept = self.block_time().min(BLOCK_TIME_AFTER_PAUSE);
+        // A waiter may meet the same pause again, and then finds about the same end.
+        let pauses = self.pauses + u8::from(end + kept > timeout_at + RECHECK_AS_FIRST);
+        if self.fails_fast || pauses > MOST_PAUSES {
+            return;
+        }
+        self.pauses = pauses;
+        if end + kept > timeout_at {
+            (self.overtime_end, self.send_at) = (end + kept, end);
+        } else if self.last_fault.is_some() || end < self.send_at {
+            self.send_at = end;
+        }
+        (self.paused_until, self.last_fault, self.end) = (Some(now + left), None, None);
+        self.timer.on_reply();
+        self.retry_for_block_time();
+    }
+
     /// Handles the result of the [`Step::Subscribe`] that started at `begun`.
     pub fn subscribed(
         &mut self,
@@ -316,8 +347,7 @@ impl Acquisition {
                 Subscription::Impossible | Subscription::NoQueue => None,
             };
         }
-        let block_time = self.timer.started().until(self.timeout_at);
-        let entry = |reached| self.entry(reached, self.handed_lease, block_time);
+        let entry = |reached| self.entry(reached, self.handed_lease, self.block_time());
         self.queued = match &subscription {
             Subscription::Stands(channel) => WaitMode::Listens(entry(Ok(channel))),
             Subscription::Impossible => WaitMode::Polls(Some(entry(Err(self.window())))),
@@ -393,10 +423,18 @@ impl Acquisition {
         }
     }
 
+    fn block_time(&self) -> Duration {
+        self.timer.started().until(self.block_time_end)
+    }
+
+    fn timeout_at(&self) -> Instant {
+        self.block_time_end.max(self.overtime_end)
+    }
+
     /// Ends the effect of [`Settings::needs_first_reply`].
     fn retry_for_block_time(&mut self) {
         if !self.fails_fast {
-            self.timer.retry_until(self.timeout_at);
+            self.timer.retry_until(self.timeout_at());
         }
     }
 
@@ -409,13 +447,13 @@ impl Acquisition {
         self.paused_until = busy.pause_left.map(|left| now + left);
         if let Some(left) = busy.pause_left.filter(|_| sent >= self.timer.retries_until()) {
             self.end = Some(Err(Failure::Unavailable(failover::fault(left))));
-        } else if sent >= self.timeout_at {
+        } else if sent >= self.timeout_at() {
             self.end = Some(Err(Failure::Busy));
         } else if matches!(self.queued, WaitMode::NotQueued) {
             self.needs_subscription = true;
             self.send_at = now;
         } else {
-            self.send_at = (now + self.sleep(busy.place)).min(self.timeout_at);
+            self.send_at = (now + self.sleep(busy.place)).min(self.timeout_at());
             self.recheck(sent, now, busy.server_us);
         }
     }
@@ -452,7 +490,7 @@ impl Acquisition {
         } else {
             self.last_fault = Some(Box::new(fault));
             let pause = (SHORTEST_PAUSE * 2u32.pow(self.timer.faults().min(8))).min(LONGEST_PAUSE);
-            self.send_at = (now + self.random.shorten(pause)).min(self.timeout_at);
+            self.send_at = (now + self.random.shorten(pause)).min(self.timeout_at());
         }
     }
 
@@ -463,7 +501,10 @@ impl Acquisition {
     /// holder uses another library, its release sends no message, so the first three waiters poll
     /// at growing intervals. A waiter that moves to the front is told so ([`Self::watch_holder`]).
     fn sleep(&mut self, place: Option<QueuePosition>) -> Duration {
-        let polls = self.misses_messages || matches!(self.queued, WaitMode::Polls(_));
+        // In overtime the server may skip this waiter, because its entry has the block time.
+        let polls = self.misses_messages
+            || matches!(self.queued, WaitMode::Polls(_))
+            || self.overtime_end > self.block_time_end;
         let Some(QueuePosition { left, ahead, foreign, .. }) = place else {
             let pause = if polls { self.delay } else { RECHECK_AFTER_ENQUEUE.min(self.delay) };
             // A permit of a rate ends without a message, and only the second reply says when.

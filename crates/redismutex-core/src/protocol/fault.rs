@@ -85,6 +85,7 @@ pub struct FaultDetails {
     /// The rest of a failover pause as a `u32`, or 0. As bytes it fits into the padding of `Fault`,
     /// which keeps the library's `Error` below the limit of `clippy::result_large_err`.
     pause_ms: [u8; 4],
+    is_pause_short: bool,
     rules_out_outage: bool,
     has_new_connection: bool,
 }
@@ -106,6 +107,17 @@ impl Fault {
         let millis = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
         self.details.pause_ms = millis.to_ne_bytes();
         self
+    }
+
+    /// As [`in_pause`](Self::in_pause), for a short pause.
+    pub(crate) fn in_short_pause(mut self, left: Duration) -> Self {
+        self.details.is_pause_short = true;
+        self.in_pause(left)
+    }
+
+    /// The rest of the short pause after a restart, if that caused the fault.
+    pub fn short_pause_left(&self) -> Option<Duration> {
+        self.pause_left().filter(|_| self.details.is_pause_short)
     }
 
     /// The rest of the failover pause, if a pause caused the fault.

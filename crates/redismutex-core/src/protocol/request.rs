@@ -162,6 +162,12 @@ impl Request {
         Self { keys, command: Command::Inspect { most: 0 } }
     }
 
+    /// A request that is never sent. It makes the failover check before it cover a lease of
+    /// `expiry`.
+    pub(crate) fn stand_in_renewal(keys: Arc<LockKeys>, expiry: Duration) -> Self {
+        Self { keys, command: Command::Renew { token: "".into(), expiry } }
+    }
+
     /// Whether the request is about a share, which its owner token says.
     fn is_for_share(&self) -> bool {
         match &self.command {
@@ -321,7 +327,7 @@ impl Request {
         let gated = set(1, &queue_and_gate[..if era.is_some() { 5 } else { 3 }]);
         let count = match script {
             Script::LockOnly | Script::ShareOnly => 1,
-            Script::Renew => set(1, &[grant]),
+            Script::Renew | Script::SkipPause => set(1, &[grant]),
             Script::AcquireFlight(_) | Script::StoreResult | Script::Invalidate => {
                 set(gated, &[keys.result()])
             }

@@ -66,8 +66,8 @@ scripts! {
         /// Returns the result of a single flight, or else takes the lock or joins the queue.
         AcquireFlight: flight::ACQUIRE,
     }
-    // These grant nothing, except `LockOnly` and `ShareOnly`. Those two cannot read the failover
-    // pause, so the engine checks their grants instead.
+    // These grant nothing, except `SkipPause`, `LockOnly` and `ShareOnly`. The last two cannot read
+    // the failover pause, so the engine checks their grants instead.
     without_gate {
         /// Lengthens a lease.
         Renew: mutex::RENEW,
@@ -77,6 +77,8 @@ scripts! {
         LockOnly: mutex::LOCK_ONLY,
         /// Any operation of a share on the lock key alone, while its cluster slot moves.
         ShareOnly: share::SHARE_ONLY,
+        /// Takes a free lock in spite of the failover pause.
+        SkipPause: mutex::SKIP_PAUSE,
         /// Begins the run that is due, unless that run has already begun.
         OnceBegin: once::BEGIN,
         /// Records the result of a run.

@@ -91,7 +91,7 @@ impl Reactor {
         TaskHandle { id, shared: self.0.clone() }
     }
 
-    /// Polls `source` until its `interest` is `None`.
+    /// Polls `source` until its `interest` is `None`. Call it again if that interest has grown.
     pub(crate) fn watch(&self, source: Arc<dyn EventSource>) {
         lock(&self.0.queue).sources.push(source);
         self.0.wake_thread();
@@ -172,7 +172,11 @@ impl EventLoop {
         let spawned = std::mem::take(&mut queue.spawned);
         let mut woken = std::mem::take(&mut queue.woken);
         let cancelled = std::mem::take(&mut queue.cancelled);
-        self.sources.append(&mut queue.sources);
+        for source in queue.sources.drain(..) {
+            if !self.sources.iter().any(|known| Arc::ptr_eq(known, &source)) {
+                self.sources.push(source);
+            }
+        }
         let is_stopped = queue.is_stopped;
         drop(queue);
         for (id, task) in spawned {

@@ -39,6 +39,10 @@ impl Primary {
         self.inner.fails_over()
     }
 
+    pub fn has_short_pause(&self) -> bool {
+        self.inner.has_short_pause()
+    }
+
     pub fn declared(&self) -> Duration {
         self.inner.declared()
     }

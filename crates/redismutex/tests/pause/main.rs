@@ -22,6 +22,7 @@ mod rules;
 mod scripts;
 mod sentinel;
 mod service;
+mod short;
 
 use answered::TryUntilAnswered;
 use redismutex::Error;

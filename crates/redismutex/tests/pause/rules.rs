@@ -296,7 +296,8 @@ fn slot_pauses_with_its_server_unless_it_came_from_one_that_had_not() {
             "2" => EraState::Pristine,
             other => panic!("unknown era state {other}"),
         };
-        EraReport { history, left, longest, since, state, lineage: Lineage::default() }
+        let (whole_left, lineage) = (None, Lineage::default());
+        EraReport { history, left, whole_left, longest, since, state, lineage }
     };
     let [home, used, unused, moved, moved_early, confirmed] = [1, 2, 3, 4, 8, 7];
     let before = ask(&pair.old, home, "", EraScope::Server);

@@ -59,6 +59,7 @@ impl SimEnv {
             takes_messages: false,
             is_repeated: false,
             dates_promotion: false,
+            checks_load: false,
         })
     }
 

@@ -188,7 +188,7 @@ impl SimEnv {
     }
 
     /// Tells the judge that an acquisition has failed, or that its guard is gone.
-    pub(super) fn ends_attempt(&self, key: usize, token: &Arc<str>, is_leaked: bool) {
+    pub(crate) fn ends_attempt(&self, key: usize, token: &Arc<str>, is_leaked: bool) {
         self.judge(|judge, world| match is_leaked {
             true => judge.exempt(token.clone()),
             false => judge.expect_release(world, key, token),

@@ -77,6 +77,11 @@ impl Judge {
             self.tally.joined += u64::from(!valid.is_empty());
         }
         valid.extend(is_valid_now.then(|| guard.token().clone()));
+        if !may_hold_together(valid.iter().map(|token| token.as_bytes())) {
+            let count = valid.len();
+            valid.retain(|token| !self.is_excused(token));
+            self.tally.excused_overlaps += u64::from(valid.len() < count);
+        }
         let tokens = valid.iter().map(|token| token.as_bytes());
         if self.is_exclusive && !is_exempt && !may_hold_together(tokens) {
             let text = format!("{valid:?} are valid at once on key{key}");
@@ -121,15 +126,15 @@ impl Judge {
             self.add_allowance(world, holder.key, holder.acquired_at);
         }
         let is_taken = guard.loss(world.clock(process)) == Some(LossReason::TakenAway);
-        if is_taken && self.keeps_locks_of(world, process) {
+        if is_taken && self.keeps_lock(world, process, guard.token()) {
             let text = format!("{} was reported as lost within its lease", guard.token());
             self.report(world, "P16 (a living holder keeps its lock)", &text);
         }
     }
 
     /// Whether the run promises that this process keeps a lock that the server has forgotten.
-    pub(super) fn keeps_locks_of(&self, world: &World, process: usize) -> bool {
-        self.restores_locks && !world.plan.is_outsider(process)
+    pub(super) fn keeps_lock(&self, world: &World, process: usize, token: &str) -> bool {
+        self.restores_locks && !world.plan.is_outsider(process) && !self.is_excused(token)
     }
 
     /// If guard `number` is valid, checks that the server stores its token under the lock's key.
@@ -245,7 +250,8 @@ impl Judge {
 
         // The `release.lua` of 2.0.0-b does not check the server's role, so a former primary that
         // has loaded its successor's older data answers "not ours".
-        let must_keep = self.keeps_locks_of(world, process) && !world.plan.predates_shares(process);
+        let must_keep =
+            self.keeps_lock(world, process, token) && !world.plan.predates_shares(process);
         match outcome {
             ReleaseOutcome::Lost(_) if in_lease && must_keep => {
                 let text = format!("{token} could not be released within its lease");

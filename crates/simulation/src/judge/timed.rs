@@ -41,7 +41,13 @@ impl Judge {
                 Renew { token, .. } | Extend { token, .. } | Release { token, .. } => find(token),
                 _ => None,
             },
-            // A restore is the only raw command with an owner token.
+            // This script only reads the locks whose tokens it gets.
+            Call::Command(argv)
+                if argv.get(1).is_some_and(|it| it.starts_with(b"-- check_era")) =>
+            {
+                None
+            }
+            // A restore is the only other raw command with an owner token.
             Call::Command(argv) => argv.iter().find_map(|it| find(std::str::from_utf8(it).ok()?)),
             Call::CompareAndDelete { .. } => None,
         };
@@ -63,7 +69,7 @@ impl Judge {
 
     /// A heartbeat was told "not owned" before the deadline of its guard.
     pub(crate) fn on_heartbeat_refused(&mut self, world: &World, process: usize, token: &str) {
-        if self.keeps_data || self.keeps_locks_of(world, process) {
+        if self.keeps_data || self.keeps_lock(world, process, token) {
             let text = format!("{token} could not be extended within its lease");
             self.report(world, "P16 (a living holder keeps its lock)", &text);
         }

@@ -17,7 +17,7 @@ use std::time::Duration;
 pub(super) struct TrackedWait {
     pub(super) process: usize,
     key: usize,
-    token: Arc<str>,
+    pub(super) token: Arc<str>,
     begun: Nanos,
     block_time: Duration,
     expiry: Duration,

@@ -13,6 +13,7 @@ pub(crate) mod matrix;
 mod pause;
 mod scripts;
 mod shares;
+mod short_pause;
 
 use crate::mutant::{InjectedBug, Mutant, world};
 use crate::plan::FaultMix::{External, Failovers, Late, Restarts, Rough};
@@ -40,6 +41,7 @@ pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
         confirmation::MUTANTS,
         flights::MUTANTS,
         fills::MUTANTS,
+        short_pause::MUTANTS,
     ]
     .into_iter()
     .flatten()

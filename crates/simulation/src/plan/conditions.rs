@@ -42,6 +42,9 @@ pub enum Condition {
     /// A promoted server keeps its backlog, and so its previous replication id, until a client has
     /// started the pause or the longest lease is over.
     LastingBacklog,
+    /// If a single server restarts with older data, and clients have no `longest_lease`, a holder
+    /// can reach it during the short pause.
+    HolderReturns,
 }
 
 impl Condition {
@@ -59,14 +62,20 @@ impl Condition {
         Self::NoEviction,
     ];
 
-    /// The conditions under which a failover pause may be skipped. A scene shows the need of each.
-    pub const OF_PROOF: [Self; 4] =
-        [Self::ClocksAgree, Self::PromotedFirst, Self::OneHeir, Self::LastingBacklog];
+    /// The conditions under which a failover pause may be skipped or short. A scene shows the need
+    /// of each.
+    pub const OF_SCENES: [Self; 5] = [
+        Self::ClocksAgree,
+        Self::PromotedFirst,
+        Self::OneHeir,
+        Self::LastingBacklog,
+        Self::HolderReturns,
+    ];
 
-    /// [`Self::ALL`], [`Self::OF_PROOF`], and the two whose removal rarely has an effect.
+    /// [`Self::ALL`], [`Self::OF_SCENES`], and the two whose removal rarely has an effect.
     pub fn every() -> impl Iterator<Item = Self> {
         let rare = [Self::FormerPrimaryHasSynced, Self::PauseOverBeforeMove];
-        Self::ALL.into_iter().chain(Self::OF_PROOF).chain(rare)
+        Self::ALL.into_iter().chain(Self::OF_SCENES).chain(rare)
     }
 
     /// Finds a condition by name, ignoring case.

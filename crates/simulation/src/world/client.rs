@@ -91,7 +91,7 @@ impl World {
             slot.fill(reply, now);
         }
         if before == ConnectionPhase::Open {
-            inbox.closed(Some(ConnectionId(wire as u64)));
+            inbox.closed(Some(ConnectionId(wire as u64)), now);
             if lane == Lane::Callers {
                 // The process is unreachable until it reconnects.
                 self.processes[process].reachable_since = Nanos::MAX;

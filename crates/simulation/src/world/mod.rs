@@ -26,6 +26,7 @@ use crate::time::Nanos;
 use crate::world::event_queue::EventQueue;
 use crate::world::message::{Call, Downstream, Upstream};
 use crate::world::network::TcpConnection;
+use crate::world::peers::Restart;
 use crate::world::process::Process;
 use crate::world::sentinels::SentinelQuery;
 use crate::world::server::Server;
@@ -118,6 +119,7 @@ pub(crate) struct World {
     pub(crate) split: Option<Split>,
     /// The time of the last promotion or restart.
     pub(crate) promoted_at: Nanos,
+    pub(crate) last_restart: Option<Restart>,
     /// The replication ids from which a server has been promoted.
     pub(crate) inherited_histories: HashSet<String>,
     /// The current owner of each slot that has moved.
@@ -164,6 +166,7 @@ impl World {
             is_failing_over: false,
             split: None,
             promoted_at: 0,
+            last_restart: None,
             inherited_histories: HashSet::new(),
             moved_slots: BTreeMap::new(),
             stale_address_until: 0,

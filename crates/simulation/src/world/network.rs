@@ -98,6 +98,19 @@ impl World {
         self.wires[wire].down.dead_from <= self.now
     }
 
+    /// Whether a fault keeps `process` from using the primary right now, or from learning that a
+    /// connection to it has ended.
+    pub(crate) fn is_disturbed(&self, process: usize) -> bool {
+        let is_stuck = |pipe: &Pipe| self.now < pipe.stalled_until || pipe.dead_from <= self.now;
+        let (it, server) = (&self.processes[process], self.server());
+        self.now < it.paused_until.max(it.offline_until).max(server.paused_until)
+            || server.is_cut_off_from(process, self.now).is_some()
+            || self
+                .wires_of(process)
+                .into_iter()
+                .any(|wire| is_stuck(&self.wires[wire].up) || is_stuck(&self.wires[wire].down))
+    }
+
     /// Breaks a connection. Messages in flight may or may not arrive. Each side notices the break
     /// soon, late, or at its next request.
     pub(crate) fn cut(&mut self, wire: usize) {

@@ -25,6 +25,7 @@ impl OldScripts {
             Script::Renew => ("renew.lua", Gate::Off),
             Script::Extend => ("extend.lua", Gate::Off),
             Script::LockOnly => ("lock_only.lua", Gate::Off),
+            Script::SkipPause => unreachable!("no process with old scripts has grant_at_once"),
             Script::OnceBegin => ("once_begin.lua", Gate::Off),
             Script::OnceEnd => ("once_end.lua", Gate::Off),
             Script::AcquireShare(gate) => ("share/acquire.lua", gate),

@@ -3,7 +3,8 @@
 use crate::plan::{Condition, FaultMix, Release};
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::World;
-use redismutex_testkit::Replication;
+use crate::world::message::Downstream;
+use redismutex_testkit::{Replication, SimulatedServer};
 
 /// Whether a key is an era record, which stores the failover state of a server or of a slot.
 pub(crate) fn is_era(key: &[u8]) -> bool {
@@ -19,6 +20,14 @@ pub(crate) enum SurvivingData {
     Nothing,
 }
 
+/// A restart of one of the independent primaries.
+#[derive(Clone, Copy)]
+pub(crate) struct Restart {
+    pub(crate) up_at: Nanos,
+    pub(crate) has_data: bool,
+    pub(crate) is_lossy: bool,
+}
+
 impl World {
     /// Gives each cluster node a replica, if a process needs one to acknowledge its leases.
     pub(crate) fn attach_shard_replicas(&mut self) {
@@ -32,13 +41,21 @@ impl World {
 
     /// Occasionally takes a snapshot, which models a save to disk or a replica's sync.
     pub(crate) fn save_sometimes(&mut self, server: usize) {
-        if self.plan.peers > 0 && self.rng.chance(0.1) {
+        let chance = if self.plan.has_sole_witnesses() { 0.8 } else { 0.1 };
+        if self.plan.peers > 0 && self.rng.chance(chance) {
             let it = &self.servers[server];
             if let Some(disk) = &it.disk {
                 disk.copy_data(&it.machine);
                 disk.set_replication(it.machine.replication());
             }
         }
+    }
+
+    /// A file with the primary's present data.
+    pub(crate) fn snapshot(&self) -> SimulatedServer {
+        let file = SimulatedServer::new();
+        file.copy_data(&self.server().machine);
+        file
     }
 
     /// Injects a fault into a process or a random server. Returns the process that crashed, if any.
@@ -59,7 +76,10 @@ impl World {
             _ => {
                 use SurvivingData::{All, Nothing, OldData};
                 let kept = *self.rng.pick(&[All, OldData, Nothing]);
-                self.restart_peer(kept);
+                match self.plan.has_defaults() && self.rng.chance(0.7) {
+                    true => self.restart_alone(kept),
+                    false => self.restart_peer(kept),
+                }
                 // Sometimes crash the process too, so that a new process connects during the
                 // failover pause.
                 if self.plan.fault_mix == FaultMix::Restarts && self.rng.chance(0.5) {
@@ -122,8 +142,26 @@ impl World {
         self.sync_soon(former);
     }
 
-    /// Restarts the server `World::primary`. In a cluster, old data means a promoted replica.
+    /// Restarts the server `World::primary`, and may pause processes so that they notice it late.
     pub(crate) fn restart_peer(&mut self, kept: SurvivingData) {
+        self.restart_with(kept);
+        if self.rng.chance(0.5) {
+            self.pause_some();
+        }
+    }
+
+    /// Restarts the only server, whose host stays up and so closes every connection.
+    pub(crate) fn restart_alone(&mut self, kept: SurvivingData) {
+        for wire in 0..self.wires.len() {
+            if self.wires[wire].is_served {
+                self.send_down(wire, Downstream::Closed);
+            }
+        }
+        self.restart_with(kept);
+    }
+
+    /// Restarts the server `World::primary`. In a cluster, old data means a promoted replica.
+    pub(crate) fn restart_with(&mut self, kept: SurvivingData) {
         let restart = |world: &mut Self| {
             world.restart();
             let server = world.server();
@@ -156,8 +194,7 @@ impl World {
         let server = self.server_mut();
         server.has_no_era = has_no_era;
         server.keeps_slots_until = if moves_too_early { 0 } else { resumed + SECOND };
-        if self.rng.chance(0.5) {
-            self.pause_some();
-        }
+        let (up_at, has_data) = (server.down_until, server.machine.count_keys_as_loaded());
+        self.last_restart = Some(Restart { up_at, has_data, is_lossy: kept != SurvivingData::All });
     }
 }

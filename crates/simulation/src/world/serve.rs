@@ -9,7 +9,7 @@ use crate::world::slots::is_sharded;
 use crate::world::trace::describe;
 use crate::world::{Event, RequestObserver, World};
 use redismutex_core::protocol::{Gate, Script};
-use redismutex_testkit::PublishedMessage;
+use redismutex_testkit::{PublishedMessage, Reply};
 use std::sync::Arc;
 
 impl World {
@@ -78,7 +78,8 @@ impl World {
                     self.subscribe(wire, channel);
                 }
                 self.wires[wire].client.channels.extend(channels);
-                let facts = self.server_of(wire).facts(now);
+                let mut facts = self.server_of(wire).facts(now);
+                facts.has_just_loaded &= self.plan.release_of(self.wires[wire].process).is_none();
                 self.send_down(wire, Downstream::Opened(ServerInfo { run, facts }));
             }
             Upstream::Subscribe(channel) => match self.moved(wire, channel.as_bytes()) {
@@ -137,6 +138,8 @@ impl World {
             self.servers[number].proved = Some(self.servers[number].machine.replication().history);
         }
         self.tally.scripts += 1;
+        self.tally.short_pauses +=
+            u64::from(matches!(reply.parts(), [_, Reply::Int(1..), _, _, _, _, _]));
         if has_replication_id(&reply) {
             self.servers[number].has_no_era = false;
         }
@@ -216,6 +219,10 @@ impl World {
                 self.primary = server;
                 self.restart_peer(SurvivingData::Nothing);
                 self.pause_some();
+            }
+            FaultMix::Restarts if self.plan.has_sole_witnesses() && self.rng.chance(0.1) => {
+                self.restart_alone(SurvivingData::OldData);
+                self.processes[process].offline_until = self.now + self.random_time(0, 6_000);
             }
             // Process 0 may be the only one that knows the server's replication id, so crash it
             // too.

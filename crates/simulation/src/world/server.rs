@@ -8,6 +8,7 @@ use crate::world::old_scripts::OldScripts;
 use redismutex_core::Instant;
 use redismutex_core::engine::CallMode;
 use redismutex_core::engine::{Promotion, ServerFacts};
+use redismutex_core::protocol::failover::short_pause::{SHORT_PAUSE, has_loaded_data};
 use redismutex_core::protocol::failover::{self, ERA};
 use redismutex_core::protocol::{Batch, BatchScript, Request, Script};
 use redismutex_testkit::{
@@ -226,7 +227,17 @@ impl Server {
         // Only that the promotion can be dated matters: no replica replaces a single server here.
         let promotion = failover::promotion::lacks_pause(&record, &history, &history_before)
             .then_some(Promotion::Before(std::time::Duration::MAX));
-        ServerFacts { has_unsettled_record, promotion, ..ServerFacts::default() }
+        let persistence = self.machine.command(&[b"INFO", b"persistence"]);
+        let has_data = matches!(persistence, Reply::Bulk(it) if has_loaded_data(&String::from_utf8_lossy(&it)));
+        let uptime = std::time::Duration::from_secs(uptime);
+        ServerFacts {
+            uptime: Some(uptime),
+            has_unsettled_record,
+            pause_age: failover::pause_age(&record, now_us),
+            has_just_loaded: record.is_empty() && has_data && uptime < SHORT_PAUSE,
+            promotion,
+            ..ServerFacts::default()
+        }
     }
 
     pub(crate) fn set_run(&mut self, run: String) {

@@ -73,6 +73,9 @@ pub(super) fn run(keys: &mut Keyspace, words: &[&[u8]]) -> Reply {
         (b"INFO", [section]) if section.eq_ignore_ascii_case(b"stats") => {
             Ok(Reply::Bulk(keys.replication.stats().into_bytes()))
         }
+        (b"INFO", [section]) if section.eq_ignore_ascii_case(b"persistence") => {
+            Ok(Reply::Bulk(format!("rdb_last_load_keys_loaded:{}\r\n", keys.loaded_keys).into()))
+        }
         // The simulated server keeps no statistics of commands.
         (b"INFO", [section]) if section.eq_ignore_ascii_case(b"commandstats") => {
             Ok(Reply::Bulk(Vec::new()))

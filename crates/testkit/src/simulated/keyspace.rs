@@ -32,6 +32,8 @@ pub(super) struct Keyspace {
     pub(super) now_us: u64,
     pub(super) started_us: u64,
     pub(super) run_id: String,
+    /// How many keys the server has loaded at its start.
+    pub(super) loaded_keys: usize,
     entries: BTreeMap<Vec<u8>, Entry>,
     pub(super) channels: SubscriberCounts,
     pub(super) shard_channels: SubscriberCounts,

@@ -159,6 +159,13 @@ impl SimulatedServer {
         self.state.borrow_mut().started_us = us;
     }
 
+    /// Makes `INFO` report the present keys as loaded at the start. Returns whether there are any.
+    pub fn count_keys_as_loaded(&self) -> bool {
+        let count = self.keys().len();
+        self.state.borrow_mut().loaded_keys = count;
+        count > 0
+    }
+
     /// Transfers the selected keys to `other`, with their remaining TTLs.
     pub fn give(&self, other: &Self, is_given: impl Fn(&[u8]) -> bool) {
         self.state.borrow_mut().give(&mut other.state.borrow_mut(), is_given);

@@ -12,6 +12,7 @@ use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::UrlSummary;
 use redismutex::unstable::pause::{PauseStatus, Primary, ReplicaSurvey};
 use redismutex_core::protocol::failover::proof::MAX_CLOCK_LEAD;
+use redismutex_core::protocol::failover::short_pause::SHORT_PAUSE;
 use redismutex_core::protocol::failover::{PauseCause, info_field};
 use redismutex_core::{AfterFailover, AfterRestart, Deployment};
 use std::time::Duration;
@@ -86,6 +87,12 @@ fn costs(
              {pause}"
         ),
         (false, true) => format!("after a crash and its failover, free locks wait for {pause}"),
+        (false, false) if primary.has_short_pause() => format!(
+            "after a restart with its data, free locks wait for {}, and a frozen holder may lose its \
+             lock, which longest_lease prevents. If the server is empty or has lost a write, they \
+             wait for {pause}, or longer if a client has a longer expiry",
+            span(SHORT_PAUSE)
+        ),
         (false, false) => format!(
             "after a restart, free locks wait for {pause}, or longer if a client has a longer expiry"
         ),
@@ -163,6 +170,13 @@ pub(super) fn pause(
 ) -> Option<Finding> {
     let (waiting, running): (Vec<_>, Vec<_>) =
         pauses(args, mutex).unwrap_or_default().into_iter().partition(|it| it.waits_for_replicas);
+    if let Some(short) = running.iter().find(|it| it.is_short) {
+        let text = "for the short pause after a restart with its data, which fails no call";
+        return Some(Finding::ok(
+            PAUSE,
+            format!("free locks wait {} more {text}", span(short.left)),
+        ));
+    }
     let left = running.into_iter().map(|it| it.slots.into_values().fold(it.left, Ord::max)).max();
     let text = match left {
         // A pause that waits for replicas counts only if a client has recorded it.

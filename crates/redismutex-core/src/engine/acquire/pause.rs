@@ -1,20 +1,38 @@
 //! Explains and reports a failover pause that an acquire has met.
 
+use crate::Instant;
+use crate::engine::failover::eras::EraTracker;
 use crate::engine::{Connection as _, Env, Event, EventKind, Lane, Node};
-use crate::protocol::failover::{self, EraReport, PauseOrigin};
+use crate::protocol::failover::{self, EraReport, PauseCause, PauseOrigin};
 use crate::protocol::{Fault, Key, LockKeys};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Reports that `node` pauses for `left`, and returns the fault that explains the pause. `keys` is
-/// needed only in a cluster.
-pub(crate) fn met<E: Env>(node: &Node<E>, keys: Option<&LockKeys>, left: Duration) -> Fault {
+/// Reports that `node` pauses for `left`, by its reply to a request of `sent`. Returns the fault
+/// that explains the pause. `keys` is needed only in a cluster.
+pub(crate) fn met<E: Env>(
+    node: &Node<E>,
+    keys: Option<&LockKeys>,
+    sent: Instant,
+    left: Duration,
+) -> Fault {
     let reports = last_reports(node, keys);
     let origin = reports.as_ref().map(|(server, slot)| PauseOrigin::of(server, slot.as_deref()));
     let since = reports.filter(|(server, _)| !server.left.is_zero()).map(|it| it.0.since.clone());
-    let fault =
-        failover::fault_at(&node.env().address(), left, origin.unwrap_or(PauseOrigin::Unknown));
-    report(node.env(), since, fault.clone());
+    let (env, eras) = (node.env(), node.eras());
+    let restart = eras.and_then(|eras| eras.restart.as_ref());
+    let fault = match origin.unwrap_or(PauseOrigin::Unknown) {
+        _ if restart.is_some_and(|it| it.on_pause(sent, left)) => {
+            failover::short_fault_at(&env.address(), left)
+        }
+        PauseOrigin::Server(PauseCause::Restart) | PauseOrigin::Unknown
+            if eras.is_some_and(EraTracker::has_short_pause) =>
+        {
+            failover::fault_at(&env.address(), left, PauseOrigin::DoubtedRestart)
+        }
+        origin => failover::fault_at(&env.address(), left, origin),
+    };
+    report(env, since, fault.clone());
     fault
 }
 

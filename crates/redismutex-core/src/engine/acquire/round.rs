@@ -131,7 +131,8 @@ impl<E: Env> Round<E> {
         let env = servers.env();
         call.is_asking = false;
         let (connection, now) = (response.connection, env.now());
-        // In a moving slot a pause comes as a fault. A quorum reports its pauses itself.
+        // A pause comes as a fault in a moving slot, and to a new client of a restarted server. A
+        // quorum reports its pauses itself.
         if let Err(fault) = &response.reply
             && fault.pause_left().is_some()
             && !servers.is_quorum()
@@ -140,14 +141,18 @@ impl<E: Env> Round<E> {
         }
         self.paused = match response.reply.as_ref().map(AcquireReply::parse) {
             Ok(Ok(AcquireReply::Busy(BusyReply { pause_left: Some(left), .. }))) => {
-                Some(Box::new(pause::met(&servers.node(keys), Some(keys), left)))
+                Some(Box::new(pause::met(&servers.node(keys), Some(keys), response.sent, left)))
             }
+            Err(fault) if fault.short_pause_left().is_some() => Some(Box::new(fault.clone())),
             _ => None,
         };
         if response.reply.is_ok() {
             call.faults.answered();
         }
         self.acquisition.on_response(now, response);
+        if let Some(left) = self.paused.as_ref().and_then(|it| it.short_pause_left()) {
+            self.acquisition.outwait_pause(now, left);
+        }
         if self.acquisition.misses_messages() {
             servers.node(keys).warn_of_polling(&keys.lock);
         }
@@ -194,6 +199,10 @@ impl<E: Env> Round<E> {
         }
         let (token, fence) = (claim.token().clone(), granted.fence);
         let lease = Lease::new(keys.clone(), token, settings.label.clone(), fence, state);
+        // A grant without access to the queue has no grant record either.
+        if let Some(restart) = servers.inbox().restart.get().filter(|_| claim.has_queue) {
+            restart.on_grant(&lease, call.previous_token.as_ref(), call.asked_at);
+        }
         let held = HeldLock::new(claim, mailbox, lease, now);
         let (waited, requests) = (started.until(now), self.acquisition.requests());
         servers.env().report(held.lease().event(EventKind::Acquired { waited, requests, fence }));

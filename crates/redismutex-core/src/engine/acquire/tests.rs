@@ -36,7 +36,7 @@ fn waiter_asks_the_new_primary_as_soon_as_it_is_known() {
     }
     env.set_down(true);
     node.leave("the primary has died");
-    inbox.closed(Some(env.last_connection().id()));
+    inbox.closed(Some(env.last_connection().id()), env.now());
     for _ in 0..200 {
         env.set_time(env.now() + Duration::from_millis(10));
         poll();

@@ -4,6 +4,7 @@ use crate::deployment::DEFAULT_LONGEST_LEASE;
 use crate::engine::failover::acknowledgements::WaitCommands;
 use crate::engine::failover::confirmation::Confirmation;
 use crate::engine::failover::proof_state::ProofState;
+use crate::engine::failover::restart::RestartWatch;
 use crate::engine::failover::server_state::{LongestLease, ServerState, ServerWatch};
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
@@ -43,6 +44,8 @@ pub(crate) struct EraTracker {
     /// Whether the mutex has `after_failover=grant_at_once`.
     pub(crate) grants_at_once: bool,
     pub(crate) proof: ProofState,
+    /// `None` unless the server is standalone.
+    pub(crate) restart: Option<Arc<RestartWatch>>,
     kind: ServerKind,
     histories: ReplicationIds,
     server: ServerWatch,
@@ -109,6 +112,8 @@ pub(crate) struct Era {
     /// Whether the server was granting locks (not in its pause) when it replied.
     was_open: bool,
     pub(crate) paused_until: Instant,
+    /// The end of the whole pause, which a short one may still become.
+    settles_at: Instant,
     asked: Instant,
     answered: Instant,
 }
@@ -116,8 +121,9 @@ pub(crate) struct Era {
 impl Era {
     /// The state before `check_era.lua` has run. A script that needs it to run replies SETTLING.
     fn unknown(now: Instant) -> Self {
-        let (asked, answered, paused_until) = (now, now, now);
-        Self { report: None, is_refused: false, was_open: true, paused_until, asked, answered }
+        let [asked, answered, paused_until, settles_at] = [now; 4];
+        let (report, is_refused, was_open) = (None, false, true);
+        Self { report, is_refused, was_open, paused_until, settles_at, asked, answered }
     }
 
     /// Whether the server refuses INFO inside scripts, or access to the era record.
@@ -155,6 +161,7 @@ impl EraTracker {
             confirmation: confirms.then(Confirmation::default),
             grants_at_once,
             proof: ProofState::default(),
+            restart: None,
             kind,
             histories,
             server: ServerWatch::default(),
@@ -212,9 +219,47 @@ impl EraTracker {
         }
     }
 
+    /// Whether the next handshake has to look for a server that has just loaded data.
+    pub(crate) fn checks_load(&self) -> bool {
+        self.restart.is_some() && !self.grants_at_once && !self.server.knows_run_id()
+    }
+
+    /// Whether `connection` leads to another process of a single server than the last handshake.
+    pub(crate) fn is_other_run(&self, connection: &impl Connection) -> bool {
+        self.restart.is_some() && self.server.is_other(connection.server())
+    }
+
     /// Takes the facts of a new connection. `outage`: the time since the first failed attempt.
-    pub(crate) fn on_handshake(&self, connection: &impl Connection, outage: Option<Duration>) {
+    /// `is_connected`: an earlier connection is still open.
+    pub(crate) fn on_handshake(
+        &self,
+        connection: &impl Connection,
+        outage: Option<Duration>,
+        is_connected: bool,
+    ) {
+        match &self.restart {
+            Some(it) if self.is_other_run(connection) => it.on_restart(connection, is_connected),
+            Some(it) if self.checks_load() && connection.facts().has_just_loaded => {
+                it.on_young_server(connection);
+            }
+            _ => {}
+        }
         self.server.on_handshake(connection.server(), connection.facts(), outage, self.longest);
+    }
+
+    /// How long an acquire has to wait, so that holders can reach a restarted server first.
+    pub(crate) fn yields_for(&self, now: Instant) -> Option<Duration> {
+        self.restart.as_ref()?.yields_for(now, || self.server.suspect())
+    }
+
+    /// Whether this client accepts the short pause.
+    pub(crate) fn has_short_pause(&self) -> bool {
+        self.restart.as_ref().is_some_and(|it| !it.is_strict())
+    }
+
+    /// Whether a `check_era.lua` that was sent at `sent` lacks writes that are to be reported.
+    fn lacks_writes(&self, sent: Instant) -> bool {
+        self.restart.as_ref().is_some_and(|it| it.outdates(sent))
     }
 
     /// Returns true only once, so that the warning of an unknown replication id is not repeated.
@@ -241,8 +286,7 @@ impl EraTracker {
     ) -> bool {
         let known = lock(&self.known);
         let was_read = known.get(lane, connection).is_some_and(|on| on.eras.contains_key(&slot));
-        let pauses =
-            |on: &ConnectionEras| on.eras.get(&slot).is_some_and(|it| now < it.paused_until);
+        let pauses = |on: &ConnectionEras| on.eras.get(&slot).is_some_and(|it| now < it.settles_at);
         was_read && !known.lanes.iter().any(pauses)
     }
 
@@ -293,9 +337,12 @@ impl EraTracker {
             Effect::Releases | Effect::Records | Effect::Reads => return false,
         };
         era.map_or(is_unknown, |era| {
-            let is_old = era.asked + HISTORY_CHECK_INTERVAL <= now || self.is_outdated(era);
-            let is_over =
-                self.kind == ServerKind::Standalone && !era.was_open && era.paused_until <= now;
+            let is_old = era.asked + HISTORY_CHECK_INTERVAL <= now
+                || self.is_outdated(era)
+                || self.lacks_writes(era.asked);
+            let is_over = self.kind == ServerKind::Standalone
+                && era.answered < era.settles_at
+                && era.settles_at <= now;
             era.longest() < self.longest(request) || is_old || is_over || era.is_unconfirmed()
         })
     }
@@ -307,7 +354,7 @@ impl EraTracker {
         lane: Lane,
         connection: &impl Connection,
         slot: u16,
-        command: RawCommand,
+        mut command: RawCommand,
         now: Instant,
     ) -> Option<Arc<SharedReply>> {
         let mut known = lock(&self.known);
@@ -318,8 +365,12 @@ impl EraTracker {
             && *same == args
             && !reply.is_there()
             && !self.proof.outdates(reply.sent)
+            && !self.lacks_writes(reply.sent)
         {
             return Some(reply.clone());
+        }
+        if let Some(restart) = &self.restart {
+            command.extend(restart.args(now, !self.server.writes_as_replica()));
         }
         let reply = SharedReply::new(connection.send(&[command]).pop()?, now);
         pending.insert(slot, (args, reply.clone()));
@@ -396,12 +447,15 @@ impl EraTracker {
         // cause a needless restore, which is harmless.
         let left = report.as_ref().map_or(Duration::ZERO, |report| report.left);
         let (paused_until, was_open) = (now + left, left.is_zero());
+        let settles_at = now + report.as_ref().and_then(|it| it.whole_left).unwrap_or(left);
+        self.restart.iter().for_each(|it| it.on_report(report.as_ref(), asked));
         let is_refused = report.is_none();
         let report = report.map(Arc::new);
         let of_server = report.clone().filter(|report| is_home && !report.history.is_empty());
-        let era = Era { report, is_refused, was_open, paused_until, asked, answered: now };
+        let era =
+            Era { report, is_refused, was_open, paused_until, settles_at, asked, answered: now };
         if is_home {
-            self.server.on_era(!was_open);
+            self.server.on_era(now < settles_at);
         }
         let mut known = lock(&self.known);
         let on = known.on(lane, connection);

@@ -18,5 +18,7 @@ pub(super) mod phase;
 mod proof_state;
 pub(super) mod prover;
 mod replicas;
+pub(super) mod restart;
 pub(super) mod restorable_lease;
 mod server_state;
+mod write_log;

@@ -40,6 +40,8 @@ pub(crate) enum Preflight {
     RestoreInstead(Reply),
     /// `restore.lua`, before the request.
     RestoreFirst(Reply),
+    /// Nothing was sent, and the request ends with this fault.
+    Refused(Fault),
 }
 
 /// The transport's next step after a failover check.

@@ -52,9 +52,18 @@ impl ServerWatch {
         lock(&self.known).1.is_some()
     }
 
+    /// Whether `run` is another `run_id` than that of the last handshake.
+    pub(crate) fn is_other(&self, run: Option<&str>) -> bool {
+        lock(&self.known).1.as_deref().zip(run).is_some_and(|(last, run)| last != run)
+    }
+
+    pub(crate) fn writes_as_replica(&self) -> bool {
+        self.writes_as_replica.load(Ordering::Relaxed)
+    }
+
     /// Whether even a server that no replica replaces needs the scripts' failover check.
     pub(crate) fn needs_gate(&self) -> bool {
-        self.is_suspect.load(Ordering::Relaxed) || self.writes_as_replica.load(Ordering::Relaxed)
+        self.is_suspect.load(Ordering::Relaxed) || self.writes_as_replica()
     }
 
     /// Looks for a restart or a recent promotion. `run` is the `run_id`, unless INFO is refused.
@@ -72,6 +81,9 @@ impl ServerWatch {
             // The failover may be months old, so only a client that opted in pauses for it.
             Promotion::Undated => longest.is_declared,
         });
+        // Other clients may have recorded a shorter pause than this one has declared.
+        let is_in_own_pause =
+            longest.is_declared && facts.pause_age.is_some_and(|age| age <= longest.length);
         let young = outage.map(|outage| outage.min(longest.length.max(DEFAULT_LONGEST_LEASE)));
         let has_started =
             facts.uptime.zip(young).is_some_and(|(uptime, young)| uptime < young + UPTIME_ERROR);
@@ -84,12 +96,18 @@ impl ServerWatch {
                 ServerState::Restarted
             }
             // Without two run ids to compare, trust what other clients have stored.
-            None if facts.has_unsettled_record => ServerState::Suspect,
+            None if facts.has_unsettled_record || is_in_own_pause => ServerState::Suspect,
             _ if is_promotion_recent => ServerState::Suspect,
             _ => ServerState::Intact,
         };
         *last_run = run.map(Arc::from).or(last_run.take());
         self.set(state, shown.max(*state));
+    }
+
+    /// Makes the next request run `check_era.lua`.
+    pub(crate) fn suspect(&self) {
+        let state = &mut lock(&self.known).0;
+        self.set(state, ServerState::Suspect.max(*state));
     }
 
     /// Takes the reply of `check_era.lua` for the whole server. Only a reply makes a server

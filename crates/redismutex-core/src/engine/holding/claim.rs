@@ -24,7 +24,7 @@ pub struct Claim<E: Env> {
     /// Whether the last response is to the only request that was written, once and to one server.
     is_only_response: bool,
     /// Whether the last request could access the lock's queue on the server.
-    has_queue: bool,
+    pub(crate) has_queue: bool,
     /// The request in flight. Boxed to keep guards small.
     ask: Option<Box<Dispatch<E>>>,
     pub(crate) restore: Option<RestorableLease>,

@@ -1,4 +1,5 @@
-//! The watchdog of one mutex: renews its leases, fills missing votes and retries failed releases.
+//! The watchdog of one mutex: renews its leases, fills missing votes, retries failed releases, and
+//! checks a single server that may have restarted.
 //!
 //! It is one future with many requests in flight, so that a slow reply delays no other renewal.
 
@@ -6,7 +7,7 @@ use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::lease::background::Job;
 use crate::engine::quorum::fill::Fill;
 use crate::engine::servers::dispatch::DetachedRequest;
-use crate::engine::{Dispatch, Env, Lane, Lease, Servers};
+use crate::engine::{Dispatch, Env, Exchange, Lane, Lease, Servers};
 use crate::machine::{Extension, ExtensionResult, PendingRelease, Response, RoundTrip};
 use crate::{ConnectionId, Instant};
 use std::collections::VecDeque;
@@ -21,6 +22,8 @@ const MAX_RENEWALS_WITH_SPARE: usize = 10;
 const MAX_IN_FLIGHT: usize = 2000;
 /// Fills have a limit of their own, so that those for a silent server delay no renewal.
 const MAX_FILLS: usize = 500;
+/// A check has to succeed within the short pause, which may begin at any time.
+const RESTART_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Renews leases and sends late releases. Ends when its mutex was dropped and no release is left.
 pub struct Watchdog<E: Env> {
@@ -28,6 +31,8 @@ pub struct Watchdog<E: Env> {
     in_flight: VecDeque<PendingRequest<E>>,
     fills: Vec<Fill<E>>,
     round_trip: RoundTrip,
+    /// When to repeat a `Purpose::RestartCheck` that has failed.
+    restart_check_at: Instant,
     sleep: Option<(Instant, E::Sleep)>,
 }
 
@@ -54,6 +59,8 @@ enum Purpose {
     /// connection: the reply may only be unread because the callers' executor is blocked.
     Spare(u64, Arc<Lease>, Extension),
     Release(u64, PendingRelease),
+    /// Reconnects, and names this client's writes if the server has restarted. It began at this time.
+    RestartCheck(Instant),
     /// A request whose reply is not needed.
     Discard,
 }
@@ -62,7 +69,8 @@ impl<E: Env> Watchdog<E> {
     /// Creates the watchdog for these servers.
     pub fn new(servers: Arc<Servers<E>>) -> Self {
         let (in_flight, round_trip) = (VecDeque::new(), RoundTrip::default());
-        Self { servers, in_flight, fills: Vec::new(), round_trip, sleep: None }
+        let restart_check_at = Instant::NEVER;
+        Self { servers, in_flight, fills: Vec::new(), round_trip, restart_check_at, sleep: None }
     }
 
     /// Starts the due jobs, and takes over requests that no caller awaits. Returns whether any job
@@ -78,6 +86,7 @@ impl<E: Env> Watchdog<E> {
             let timeout = self.timeout_of(&work);
             self.in_flight.push_back(PendingRequest::new(ask, work, now, timeout));
         }
+        self.start_restart_check(now);
         let began = !due.is_empty();
         // Renewals first: a late release harms less than a late renewal.
         due.sort_by_key(|(_, job)| matches!(job, Job::Release(_)));
@@ -87,6 +96,37 @@ impl<E: Env> Watchdog<E> {
             self.start(id, job, now, has_few);
         }
         began
+    }
+
+    /// Leases that nothing renews need this too: without their check, the pause would stay short.
+    fn start_restart_check(&mut self, now: Instant) {
+        let (inbox, route) = (self.servers.inbox(), &self.servers.voters()[0]);
+        let Some(restart) = inbox.restart.get() else { return };
+        if !restart.take_due_check() && now < self.restart_check_at {
+            return;
+        }
+        self.restart_check_at = Instant::NEVER;
+        if !inbox.background.is_finished()
+            && let Some(request) = restart.begin_check(now)
+        {
+            let check = Exchange::new(route, Lane::Background, request, now, Instant::NEVER.into());
+            let (ask, work) = (Dispatch::One(check.only_checks()), Purpose::RestartCheck(now));
+            let timeout = self.timeout_of(&work);
+            self.in_flight.push_back(PendingRequest::new(ask, work, now, timeout));
+        }
+    }
+
+    fn restart_checked(&mut self, now: Instant, began: Instant, response: &Response) {
+        let inbox = self.servers.inbox();
+        match &response.reply {
+            Ok(_) => {
+                inbox.restart.get().into_iter().for_each(|restart| restart.on_checked(began));
+                // The check tolerates a renewed lease that is slightly too short.
+                inbox.background.renew_now(|lease| lease.renewal_fault().is_some());
+            }
+            Err(fault) if fault.may_pass() => self.restart_check_at = now + RESTART_CHECK_INTERVAL,
+            Err(_) => {}
+        }
     }
 
     /// The timeout of a request that is no renewal. `reply_timeout` may only lengthen that of a
@@ -184,7 +224,7 @@ impl<E: Env> Watchdog<E> {
             let response = match polled {
                 Poll::Ready(response) => {
                     // Failed requests are not measured, because they may have waited to connect.
-                    if response.reply.is_ok() {
+                    if response.reply.is_ok() && !matches!(it.work, Purpose::RestartCheck(_)) {
                         let took = response.sent.until(response.read).max(Duration::from_millis(1));
                         self.round_trip.measured(now, took);
                     }
@@ -212,7 +252,7 @@ impl<E: Env> Watchdog<E> {
         self.in_flight.len() < before
     }
 
-    fn on_response(&self, ask: &Dispatch<E>, work: Purpose, response: Response) {
+    fn on_response(&mut self, ask: &Dispatch<E>, work: Purpose, response: Response) {
         let now = self.servers.env().now();
         let is_failed_spare = matches!(work, Purpose::Spare(..)) && response.reply.is_err();
         match work {
@@ -224,6 +264,7 @@ impl<E: Env> Watchdog<E> {
                 }
             }
             Purpose::Release(id, pending) => self.released(now, id, pending, &response),
+            Purpose::RestartCheck(began) => self.restart_checked(now, began, &response),
             Purpose::Discard => {}
         }
     }
@@ -286,7 +327,7 @@ impl<E: Env> Future for Watchdog<E> {
                 return Poll::Ready(());
             }
             let timeouts = this.in_flight.iter().map(|it| it.since + it.timeout);
-            let until = timeouts.min().unwrap_or(Instant::NEVER);
+            let until = timeouts.fold(this.restart_check_at, Ord::min);
             let has_room = this.room() > 0;
             let until = servers.inbox().background.sleep(cx.waker(), until, has_room);
             if this.sleep.as_ref().is_none_or(|(when, _)| *when != until) {

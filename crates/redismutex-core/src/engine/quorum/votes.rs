@@ -101,7 +101,7 @@ impl<E: Env> QuorumRequest<E> {
                         if let Some(left) = self.ballot.pause_left(&response)
                             && let Some((node, _)) = vote.answered_by()
                         {
-                            response.reply = Err(pause::met(&node, None, left));
+                            response.reply = Err(pause::met(&node, None, response.sent, left));
                         }
                         decided = self.ballot.count(response);
                     }

@@ -15,8 +15,8 @@ use crate::engine::transport::route::{Route, SeedDialer};
 use crate::engine::transport::target::RoutedRequest;
 use crate::engine::{CallMode, Connection, Env, Lane, Reply};
 use crate::machine::Response;
-use crate::protocol::plain::RawCommand;
-use crate::protocol::{Effect, Fault, Gate, Request, Value};
+use crate::protocol::plain::{Dialect, RawCommand};
+use crate::protocol::{Effect, Fault, Gate, Request, Script, Value};
 use crate::{ConnectionId, Instant, ReplyDeadline};
 use silence::SilenceTimer;
 use std::future::Future;
@@ -41,6 +41,10 @@ pub struct Exchange<E: Env> {
     may_be_batched: bool,
     /// Whether the request is still to be written. If not, the exchange only opens the connection.
     is_wanted: bool,
+    /// Whether the exchange ends after the failover checks, without writing its request.
+    only_checks: bool,
+    /// Whether the acquire has met a failover pause, and is to take the lock all the same.
+    skips_pause: bool,
     has_reauthenticated: bool,
 }
 
@@ -94,6 +98,8 @@ impl<E: Env> Exchange<E> {
             digest_refused: None,
             may_be_batched: false,
             is_wanted: true,
+            only_checks: false,
+            skips_pause: false,
             has_reauthenticated: false,
         }
     }
@@ -101,6 +107,10 @@ impl<E: Env> Exchange<E> {
     pub(crate) fn of_voter(mut self, index: usize) -> Self {
         self.failover.voter = Some(index);
         self
+    }
+
+    pub(crate) fn only_checks(self) -> Self {
+        Self { only_checks: true, ..self }
     }
 
     /// Records this voter's grant in `votes`, even if it comes after the quorum has decided.
@@ -299,7 +309,9 @@ impl<E: Env> Exchange<E> {
         let id = connection.id();
         let in_full = in_full || self.digest_refused.is_some() || self.target.node.needs_source();
         let phase = match self.failover.preflight(&mut self.target, &connection, in_full) {
+            None if self.only_checks => return Some(self.checked(id)),
             None => self.write_request(connection, in_full),
+            Some(Preflight::Refused(fault)) => return Some(self.fail(fault)),
             Some(Preflight::SlotMap(reply)) => Phase::Mapping(connection, reply, String::new()),
             Some(Preflight::Check(phase)) => Phase::Failover(connection, phase),
             Some(Preflight::RestoreInstead(reply)) => {
@@ -319,6 +331,7 @@ impl<E: Env> Exchange<E> {
         let (target, id) = (&mut self.target, connection.id());
         let is_first = self.written_on.replace(id).is_none();
         self.is_repeated = !is_first;
+        FailoverChecks::on_request_written(target);
         let Some(script) = target.dialect.script(&target.request) else {
             let mut commands = target.dialect.commands(&target.request);
             if target.asking {
@@ -329,6 +342,8 @@ impl<E: Env> Exchange<E> {
             let replies = connection.send(&commands);
             return Phase::Sent(connection, replies, Vec::new());
         };
+        let is_skipping = self.skips_pause && target.dialect == Dialect::LockOnly;
+        let script = if is_skipping { Script::SkipPause } else { script };
         let (gate, effect) = (history::gate(target, id), target.request.effect());
         if effect == Effect::Releases && gate != Gate::Off && !history::is_pause_over(target, id) {
             target.request.refuse_late_restore();

@@ -293,7 +293,7 @@ impl<E: Env> Node<E> {
             wakers.wake();
         }
         // Also wake the waiters that have no connection and sleep between attempts.
-        self.inbox.closed(None);
+        self.inbox.closed(None, self.env.now());
     }
 
     /// Reads pending replies on the callers' connection, unless a caller is reading it.

@@ -4,6 +4,7 @@ pub(crate) mod cluster;
 mod seeds;
 
 use crate::engine::failover::eras::{EraTracker, ReplicationIds, ServerKind};
+use crate::engine::failover::restart::RestartWatch;
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
 use crate::engine::{Env, Inbox, Lane, Node};
@@ -76,10 +77,14 @@ impl<E: Env> Route<E> {
         Self::Server(Node::new(env, inbox))
     }
 
-    /// A standalone server. After a restart, clients that knew the server get no free lock until
-    /// the longest lease has ended.
+    /// A standalone server. After a restart it makes a short pause, or in doubt grants no free
+    /// lock until the longest lease has ended.
     pub fn restarted(env: E, inbox: Arc<Inbox>, deployment: Deployment) -> Self {
-        Self::protected(env, inbox, deployment, ServerKind::Standalone)
+        let is_strict = deployment.longest_lease.is_some();
+        let restart = || Arc::new(RestartWatch::new(is_strict, inbox.background.clone()));
+        let mut eras = EraTracker::new(deployment, ServerKind::Standalone, Arc::default());
+        eras.restart = Some(inbox.restart.get_or_init(restart).clone());
+        Self::Server(Node::with_eras(env, inbox, Some(eras)))
     }
 
     /// A standalone server in a quorum. After a restart it has no vote until the longest lease has

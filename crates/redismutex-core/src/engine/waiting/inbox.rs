@@ -3,12 +3,13 @@
 use super::local_queue::{LocalQueues, ReleaseNotice};
 use super::mailboxes::Mailboxes;
 use crate::engine::JobSchedule;
+use crate::engine::failover::restart::RestartWatch;
 use crate::engine::sync::Wakers;
 use crate::machine::{Message, PendingRelease};
 use crate::protocol::{Key, LockKeys, Push, slot_of};
 use crate::{ConnectionId, Instant};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// Receives the messages and disconnects of all connections of a mutex.
 #[derive(Default)]
@@ -20,6 +21,8 @@ pub struct Inbox {
     pub background: Arc<JobSchedule>,
     /// Wakes the task that proves failovers lossless.
     pub(crate) prover: Arc<Wakers>,
+    /// Set if the mutex has a single server that pauses after a restart.
+    pub(crate) restart: OnceLock<Arc<RestartWatch>>,
     /// Stored here because every node of a mutex shares the inbox, including those found later.
     ignores_pauses: AtomicBool,
 }
@@ -59,7 +62,8 @@ impl Inbox {
 
     /// Handles a closed connection: its waiters retry, and all leases are renewed now to detect a
     /// loss early. `None` wakes the waiters without a connection.
-    pub fn closed(&self, connection: Option<ConnectionId>) {
+    pub fn closed(&self, connection: Option<ConnectionId>, now: Instant) {
+        self.restart.get().into_iter().for_each(|restart| restart.on_close(now));
         self.mailboxes.disconnect(connection, |_| true);
         self.local_queues.closed(connection);
         self.background.renew_now(|_| true);
@@ -111,7 +115,7 @@ mod tests {
         one.relies_on(Some(ConnectionId(7)));
         other.relies_on(Some(ConnectionId(8)));
         inbox.message(Instant(0), ConnectionId(9), push(1, 9));
-        inbox.closed(Some(ConnectionId(7)));
+        inbox.closed(Some(ConnectionId(7)), Instant(0));
         assert!(matches!(poll(&one), Poll::Ready(Mail::Disconnected)));
         assert!(matches!(poll(&one), Poll::Ready(Mail::Message(_))));
         assert!(poll(&one).is_pending());

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 const REMEDY: &str = " (see `redismutex pause`; longest_lease sets the length of a pause, and \
                       after_failover=grant_at_once skips it, at the risk of two holders)";
+const WHOLE_PAUSE: &str = ". This is the whole pause: the server may have lost data, or a client \
+                           has longest_lease or an older version";
 
 /// Where the pause that an acquire has met comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +15,8 @@ pub(crate) enum PauseOrigin {
     Server(PauseCause),
     /// The lock's slot has brought the pause from another node of the cluster.
     SlotMove,
+    /// A single server has restarted, and the short pause was not safe.
+    DoubtedRestart,
     Unknown,
 }
 
@@ -29,7 +33,7 @@ impl PauseOrigin {
     fn text(self) -> &'static str {
         match self {
             Self::Server(PauseCause::Failover) => "a failover",
-            Self::Server(PauseCause::Restart) => "a restart",
+            Self::Server(PauseCause::Restart) | Self::DoubtedRestart => "a restart",
             Self::Server(PauseCause::Flush) => "a loss of data, as by FLUSHALL",
             Self::Server(PauseCause::Eviction) => {
                 "an eviction of keys, which maxmemory-policy noeviction prevents"
@@ -51,11 +55,22 @@ pub(crate) fn fault_at(address: &str, left: Duration, origin: PauseOrigin) -> Fa
     explained(left, origin).at(address)
 }
 
+/// The fault for an acquire during a short pause of the server at `address`.
+pub(crate) fn short_fault_at(address: &str, left: Duration) -> Fault {
+    let message = format!(
+        "paused for {:.1} s more: after a restart with its data, the server makes a short pause, in \
+         which holders can report a lost write. Calls wait for its end",
+        left.as_secs_f64()
+    );
+    Fault::with_code(FaultKind::Refusing, "SETTLING", message).in_short_pause(left).at(address)
+}
+
 fn explained(left: Duration, origin: PauseOrigin) -> Fault {
+    let doubt = if origin == PauseOrigin::DoubtedRestart { WHOLE_PAUSE } else { "" };
     let (seconds, origin) = (left.as_secs_f64(), origin.text());
     let message = format!(
         "paused for {seconds:.1} s more: after {origin}, the server may have forgotten \
-         grants{REMEDY}"
+         grants{doubt}{REMEDY}"
     );
     Fault::with_code(FaultKind::Refusing, "SETTLING", message).in_pause(left)
 }
@@ -113,6 +128,7 @@ mod tests {
         let report = |since: &str, left| EraReport {
             history: "id".into(),
             left: Duration::from_secs(left),
+            whole_left: None,
             longest: Duration::from_secs(60),
             since: since.into(),
             state: EraState::Paused,

@@ -1,5 +1,5 @@
 -- records.lua: reads and writes an era record (see era.lua), and the two records beside it. A pause
--- is a table { since, state }.
+-- is a table { since, state }, with the field `short_end` if it ends early (see short_pause.lua).
 --
 -- A lineage record is "<history> <run> <ancestors> <cause> <former run> <former since> <former
 -- state> <lifted> <longest> <setter>", with "-" for an empty field:
@@ -38,10 +38,10 @@ local function digits(number) return string.format('%.0f', number) end
 -- The key `name` in the slot of the era key `key`.
 local function beside(key, name) return key and string.sub(key, 1, -4) .. name end
 
--- Returns { history, since, longest, state }, which is a pause too, or nil without a record.
+-- Returns { history, over, since, longest, state }, which is a pause too, or nil without a record.
 local function read_era(key)
-  local history, since, longest, state = string.match(get(key), '^(%x+) %d+ (%d+) (%d+) ([012])$')
-  return history and { history = history, since = since, longest = tonumber(longest), state = state }
+  local history, over, since, longest, state = string.match(get(key), '^(%x+) (%d+) (%d+) (%d+) ([012])$')
+  return history and { history = history, over = tonumber(over), since = since, longest = tonumber(longest), state = state }
 end
 
 local function write_era(key, history, pause, longest, kept)
@@ -49,7 +49,7 @@ local function write_era(key, history, pause, longest, kept)
   if pause.state == UNCONFIRMED then
     over = string.rep('9', 16)
   elseif pause.state == PAUSED then
-    over = digits(pause.since + (longest + 1) * 1000)
+    over = pause.short_end or digits(pause.since + (longest + 1) * 1000)
   end
   local record = table.concat({ history, over, pause.since, digits(longest), pause.state }, ' ')
   -- A server at maxmemory accepts SET only from a script that has already written.

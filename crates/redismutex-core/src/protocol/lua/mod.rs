@@ -7,6 +7,7 @@
 //! Scripts run in Lua 5.1 and 5.4, and pass only strings to commands: Redis 7.2.0 to 7.2.4 format
 //! the number 100000000 as `1e+8`, which no command accepts as an integer.
 
+use super::failover::short_pause::SHORT_PAUSE;
 use crate::DEFAULT_FENCE_RETENTION;
 use std::sync::OnceLock;
 
@@ -74,6 +75,7 @@ pub fn assemble(file: &str, gate: Gate) -> String {
         .replace("$QUEUE_ENTRY", QUEUE_ENTRY)
         .replace("$GRANT_RECORD", GRANT_RECORD)
         .replace("$FENCE_RETENTION_MS", &DEFAULT_FENCE_RETENTION.as_millis().to_string())
+        .replace("'$SHORT_PAUSE_US'", &SHORT_PAUSE.as_micros().to_string())
 }
 
 /// `scope` has the visible parts, each with the indentation of its block.
@@ -134,6 +136,7 @@ fn part(name: &str) -> &'static str {
         "marks.lua" => include_str!("../failover/marks.lua"),
         "no_gate.lua" => include_str!("../failover/no_gate.lua"),
         "records.lua" => include_str!("../failover/records.lua"),
+        "short_pause.lua" => include_str!("../failover/short_pause.lua"),
         "stale_entries.lua" => include_str!("../failover/stale_entries.lua"),
         "newest.lua" => include_str!("../kinds/flight/newest.lua"),
         "acquire.lua" => include_str!("../kinds/mutex/acquire.lua"),

@@ -6,6 +6,7 @@ use crate::net::config::{Address, Endpoint, Login};
 use crate::net::connection::Connection;
 use crate::sys::clock;
 use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts};
+use redismutex_core::protocol::failover::short_pause::{SHORT_PAUSE, has_loaded_data};
 use redismutex_core::protocol::failover::{self, ERA, info_field, promotion};
 use redismutex_core::protocol::{Fault, FaultKind, Value};
 use std::net::SocketAddr;
@@ -135,7 +136,14 @@ async fn identify(
         if options.dates_promotion && promotion::lacks_pause(record, history, former) {
             facts.promotion = Some(probe::promotion(connection, login).await?);
         }
-        facts.has_unsettled_record = match (era, number("server_time_usec:").zip(uptime)) {
+        let is_young = facts.uptime.is_some_and(|uptime| uptime < SHORT_PAUSE);
+        if options.checks_load && is_young && record.is_empty() {
+            let persistence = optional_text(connection.command(&["INFO", "persistence"])).await?;
+            facts.has_just_loaded = has_loaded_data(&persistence.unwrap_or_default());
+        }
+        let now_us = number("server_time_usec:");
+        facts.pause_age = now_us.and_then(|now_us| failover::pause_age(record, now_us));
+        facts.has_unsettled_record = match (era, now_us.zip(uptime)) {
             (Some(Value::Bytes(era)), Some((now_us, uptime))) => {
                 failover::may_have_forgotten(&era, now_us, uptime, history)
             }

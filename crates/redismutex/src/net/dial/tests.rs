@@ -24,6 +24,7 @@ fn options() -> ConnectOptions {
         takes_messages: false,
         is_repeated: false,
         dates_promotion: false,
+        checks_load: false,
     }
 }
 

@@ -15,6 +15,7 @@ const END_TOLERANCE: Duration = Duration::from_secs(1);
 struct KnownPause {
     since: Option<String>,
     ends_at: Instant,
+    is_short: bool,
     /// The warning, until [`take_pause_warnings`] takes it.
     unread: Option<String>,
 }
@@ -24,14 +25,15 @@ struct KnownPause {
 static PAUSES: Mutex<BTreeMap<String, KnownPause>> = Mutex::new(BTreeMap::new());
 static HAS_UNREAD: AtomicBool = AtomicBool::new(false);
 
-/// Records a pause, and returns whether it is new.
+/// Records a pause, and returns whether it is new. A short pause that has become whole is.
 pub(super) fn record(server: &str, since: Option<&str>, fault: &Fault) -> bool {
     let Ok(mut pauses) = PAUSES.try_lock() else { return false };
     let now = clock::now();
     let ends_at = now + fault.pause_left().unwrap_or_default() + END_TOLERANCE;
-    let since = since.map(str::to_owned);
+    let (since, is_short) = (since.map(str::to_owned), fault.short_pause_left().is_some());
     if let Some(known) = pauses.get_mut(server)
         && now < known.ends_at
+        && (is_short || !known.is_short)
         && (since.is_none() || known.since.is_none() || since == known.since)
     {
         known.ends_at = known.ends_at.max(ends_at);
@@ -40,7 +42,7 @@ pub(super) fn record(server: &str, since: Option<&str>, fault: &Fault) -> bool {
     }
     pauses.retain(|_, known| now < known.ends_at);
     let unread = Some(fault.message.clone());
-    pauses.insert(server.to_owned(), KnownPause { since, ends_at, unread });
+    pauses.insert(server.to_owned(), KnownPause { since, ends_at, is_short, unread });
     HAS_UNREAD.store(true, Ordering::Relaxed);
     true
 }

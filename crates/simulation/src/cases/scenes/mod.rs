@@ -7,6 +7,7 @@ mod flights;
 pub(crate) mod late_clients;
 mod old_primary;
 mod proofs;
+mod short_pauses;
 pub(crate) mod slow_link;
 mod splits;
 
@@ -81,6 +82,9 @@ pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static st
     let others = others.chain(late_clients::play_all(mutant));
     let others = others.chain(fences::play_all(mutant));
     let others = others.chain(five_servers::play_all(mutant));
+    let of_restarts = mutant.is_none_or(|it| it.fault_mix == FaultMix::Restarts);
+    let others =
+        others.chain(of_restarts.then(|| short_pauses::play_all(mutant)).into_iter().flatten());
     // The scenes of fills are many, so they have a test of their own and meet only their mutants.
     let of_fills = mutant.filter(|it| it.name.starts_with("fill "));
     let others = others.chain(of_fills.into_iter().flat_map(|it| fills::play_fills(Some(it))));

@@ -44,7 +44,7 @@ pub(super) fn play_all(mutant: Option<&'static Mutant>) -> Vec<(&'static str, Ou
     ]
 }
 
-/// Plays the scene that violates `condition`, if it is one of `Condition::OF_PROOF`.
+/// Plays the scene that violates `condition`, if it is one of `Condition::OF_SCENES`.
 pub(crate) fn play_without(condition: Condition) -> Option<Outcome> {
     let plan = Plan { without: Some(condition), ..quiet_plan(FaultMix::Failovers, None) };
     Some(match condition {
@@ -52,6 +52,7 @@ pub(crate) fn play_without(condition: Condition) -> Option<Outcome> {
         Condition::PromotedFirst => play(plan, is_demoted_first_uncounted),
         Condition::OneHeir => play(plan, |it| has_two_heirs(it, false)),
         Condition::LastingBacklog => play(plan, |it| returns(it, World::free_backlog)),
+        Condition::HolderReturns => super::short_pauses::play_frozen_holder(),
         _ => return None,
     })
 }

@@ -5,6 +5,7 @@ fn report(left: Duration) -> EraReport {
     EraReport {
         history,
         left,
+        whole_left: None,
         longest: DEFAULT_LONGEST_LEASE,
         since,
         state: failover::EraState::Paused,

@@ -38,8 +38,8 @@ impl<E: Env> Exchange<E> {
             return self.write(connection, false);
         }
         if verdict == Verdict::Paused && target.grants_at_once() {
-            // This script has no failover check, and hands the lock to no waiter of another mutex.
-            target.dialect = Dialect::LockOnly;
+            // These scripts have no failover check, and hand the lock to no other waiter.
+            (target.dialect, self.skips_pause) = (Dialect::LockOnly, !target.request.is_adoption());
             return self.write(connection, false);
         }
         if verdict == Verdict::Paused
@@ -118,6 +118,10 @@ impl<E: Env> Exchange<E> {
         if &*fault.code == "NOSCRIPT" {
             return self.write(connection, true);
         }
+        // While its slot moves, a lock can be taken only without its grant record.
+        if std::mem::take(&mut self.skips_pause) && matches!(&*fault.code, "TRYAGAIN" | "ASK") {
+            return self.write(connection, false);
+        }
         let target = &mut self.target;
         if self.failover.retries_fault(target, connection.id(), &fault) {
             return self.write(connection, false);
@@ -184,6 +188,13 @@ impl<E: Env> Exchange<E> {
         }
         let reply = connection.send(&[next.probe(request)]).pop()?;
         self.enter(Phase::Probing(connection, reply))
+    }
+
+    /// Ends an exchange that consists of its failover checks.
+    pub(super) fn checked(&self, connection: ConnectionId) -> Response {
+        self.target.node.request_succeeded();
+        let (sent, connection) = (self.target.sent, Some(connection));
+        Response { sent, read: sent, connection, reply: Ok(Value::Nil) }
     }
 
     pub(super) fn unwanted(&self) -> Response {

@@ -125,6 +125,7 @@ impl<E: Env> Node<E> {
             takes_messages: state.takes_messages,
             is_repeated,
             dates_promotion: self.eras.as_ref().is_some_and(|eras| eras.dates_promotion()),
+            checks_load: self.eras.as_ref().is_some_and(|eras| eras.checks_load()),
         };
         state.lane(lane).dial = Some(DialState::Connecting(self.env.dial(options)));
     }
@@ -138,6 +139,7 @@ impl<E: Env> Node<E> {
         outcome: Result<Arc<E::Connection>, Fault>,
     ) -> Option<Arc<E::Connection>> {
         let may_pass = state.has_connected;
+        let is_connected = state.live(Lane::Callers).or(state.live(Lane::Background)).is_some();
         let it = state.lane(lane);
         it.dial = None;
         it.attempts += 1;
@@ -148,7 +150,7 @@ impl<E: Env> Node<E> {
                 it.connection = Some(connection.clone());
                 let outage = state.down_since.take().map(|since| since.until(self.env.now()));
                 if let Some(eras) = &self.eras {
-                    eras.on_handshake(&*connection, outage);
+                    eras.on_handshake(&*connection, outage, is_connected);
                 }
                 state.has_connected = true;
                 state.takes_messages = connection.takes_messages();

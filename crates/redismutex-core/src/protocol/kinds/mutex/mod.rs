@@ -13,6 +13,7 @@ pub(crate) static ADOPT: LuaFile = LuaFile::new(include_str!("adopt.lua"));
 pub(crate) static EXTEND: LuaFile = LuaFile::new(include_str!("extend.lua"));
 pub(crate) static INSPECT: LuaFile = LuaFile::new(include_str!("inspect.lua"));
 pub(crate) static LOCK_ONLY: LuaFile = LuaFile::new(include_str!("lock_only.lua"));
+pub(crate) static SKIP_PAUSE: LuaFile = LuaFile::new(include_str!("skip_pause.lua"));
 pub(crate) static RELEASE: LuaFile = LuaFile::new(include_str!("release.lua"));
 pub(crate) static RENEW: LuaFile = LuaFile::new(include_str!("renew.lua"));
 pub(crate) static RELEASE_BATCH: LuaFile = LuaFile::new(include_str!("release_batch.lua"));

@@ -1,0 +1,204 @@
+//! The client's part in the short pause, with which a single server gets over a restart.
+//!
+//! The server cannot show that it has lost nothing. So it pauses for a few seconds, in which every
+//! client with a running lease reconnects and names its writes. A missing one makes the pause whole.
+
+use super::write_log::WriteLog;
+use crate::Instant;
+use crate::engine::sync::lock;
+use crate::engine::{Connection, JobSchedule, Lease};
+use crate::lease::ROUNDING_MARGIN;
+use crate::protocol::failover::EraReport;
+use crate::protocol::failover::short_pause::{self, AcceptedPause, SHORT_PAUSE};
+use crate::protocol::plain::RawCommand;
+use crate::protocol::{Effect, Request, Verdict};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+/// A connection that closed at most this long after the server's start counts as closed before it.
+/// The uptime is in whole seconds, and a busy process notices a close late.
+const CLOSE_TOLERANCE: Duration = Duration::from_secs(2);
+
+/// What a client of a single server knows about that server's restarts and pauses.
+pub(crate) struct RestartWatch {
+    /// Whether `longest_lease` is set, which asks for the whole pause.
+    is_strict: bool,
+    background: Arc<JobSchedule>,
+    state: Mutex<RestartState>,
+}
+
+#[derive(Default)]
+struct RestartState {
+    writes: WriteLog,
+    last_close: Instant,
+    /// Whether the watchdog has to look for a restart.
+    is_check_due: bool,
+    /// The writes have to go with a `check_era.lua` that is sent at this time or later.
+    reports_from: Option<Instant>,
+    /// Whether a connection outlasted the start of the server's process.
+    is_untold: bool,
+    /// Until when this new client leaves a server that has just loaded data to the holders.
+    yields_until: Option<Instant>,
+    /// The end of the last known pause of the server's process, and whether that pause is short.
+    pause: Option<(Instant, bool)>,
+    /// The end of the last whole pause. It outlives a second crash, which may lose its record.
+    whole_until: Instant,
+}
+
+impl RestartState {
+    /// Takes the rest of a pause from the reply to a request that was sent at `sent`.
+    fn set_pause(&mut self, sent: Instant, left: Duration, is_short: bool) {
+        // The earliest end, so that the pause is known to be over by the time of a grant.
+        self.pause = Some(((sent + left).earlier(ROUNDING_MARGIN), is_short));
+        if !is_short {
+            self.whole_until = sent + left;
+        }
+    }
+}
+
+impl RestartWatch {
+    pub(crate) fn new(is_strict: bool, background: Arc<JobSchedule>) -> Self {
+        Self { is_strict, background, state: Mutex::default() }
+    }
+
+    pub(crate) fn is_strict(&self) -> bool {
+        self.is_strict
+    }
+
+    pub(crate) fn on_close(&self, now: Instant) {
+        let mut state = lock(&self.state);
+        state.last_close = now;
+        self.check_soon(state);
+    }
+
+    fn check_soon(&self, mut state: MutexGuard<'_, RestartState>) {
+        state.is_check_due = true;
+        drop(state);
+        self.background.check_now();
+    }
+
+    /// Logs the outcome of a request that was sent at `sent`. If a connection has closed since, the
+    /// check that followed may have missed this write.
+    fn log(&self, sent: Instant, write: impl FnOnce(&mut WriteLog)) {
+        let mut state = lock(&self.state);
+        write(&mut state.writes);
+        if sent <= state.last_close {
+            self.check_soon(state);
+        }
+    }
+
+    pub(crate) fn take_due_check(&self) -> bool {
+        std::mem::take(&mut lock(&self.state).is_check_due)
+    }
+
+    /// The request for whose lease the watchdog checks the server; `None` if no lease runs.
+    pub(crate) fn begin_check(&self, now: Instant) -> Option<Request> {
+        let mut state = lock(&self.state);
+        let (keys, length) = state.writes.longest_running(now)?;
+        state.reports_from = Some(now);
+        Some(Request::stand_in_renewal(keys, length))
+    }
+
+    /// Notes that a check which began at `asked` is done.
+    pub(crate) fn on_checked(&self, asked: Instant) {
+        lock(&self.state).reports_from.take_if(|from| *from <= asked);
+    }
+
+    /// Whether a `check_era.lua` that was sent at `sent` lacks writes that are to be reported.
+    pub(super) fn outdates(&self, sent: Instant) -> bool {
+        lock(&self.state).reports_from.is_some_and(|from| sent < from)
+    }
+
+    /// Takes a connection to another process than the last. `is_connected`: the former one has not
+    /// closed all of its connections.
+    pub(super) fn on_restart(&self, connection: &impl Connection, is_connected: bool) {
+        let (mut state, read) = (lock(&self.state), connection.last_reply());
+        let closed_for = state.last_close.until(read) + CLOSE_TOLERANCE;
+        state.is_untold |=
+            is_connected || connection.facts().uptime.is_none_or(|up| closed_for < up);
+        (state.reports_from, state.yields_until, state.pause) = (Some(read), None, None);
+    }
+
+    /// Takes a first connection to a server that has just loaded data, and has no era record.
+    pub(super) fn on_young_server(&self, connection: &impl Connection) {
+        let left = SHORT_PAUSE.saturating_sub(connection.facts().uptime.unwrap_or_default());
+        lock(&self.state).yields_until = Some(connection.last_reply() + left);
+    }
+
+    /// How long an acquire still has to leave the server to the holders. When that time is over,
+    /// calls `recheck` once, because a holder may have begun a pause meanwhile.
+    pub(super) fn yields_for(&self, now: Instant, recheck: impl FnOnce()) -> Option<Duration> {
+        let mut state = lock(&self.state);
+        let until = state.yields_until?;
+        if now < until {
+            return Some(now.until(until));
+        }
+        (state.yields_until, state.pause) = (None, state.pause.or(Some((until, true))));
+        recheck();
+        None
+    }
+
+    /// The arguments of `short_pause.lua`. `may_skip_record`: the scripts can do without their
+    /// failover check, and so without an era record.
+    pub(super) fn args(&self, now: Instant, may_skip_record: bool) -> RawCommand {
+        let state = lock(&self.state);
+        let writes = match state.reports_from {
+            _ if self.is_strict || now < state.whole_until => None,
+            Some(_) => state.writes.past_writes(now),
+            None => Some(Vec::new()),
+        };
+        let accepted = match writes {
+            None => AcceptedPause::Whole,
+            Some(_) if state.is_untold => AcceptedPause::ShortIfBegun,
+            Some(_) => AcceptedPause::Short,
+        };
+        let is_pause_over = state.pause.is_some_and(|(until, _)| until <= now);
+        short_pause::args(accepted, is_pause_over && may_skip_record, writes.unwrap_or_default())
+    }
+
+    /// Takes the reply to a `check_era.lua` that was sent at `asked`, unless that was refused.
+    pub(super) fn on_report(&self, report: Option<&EraReport>, asked: Instant) {
+        self.on_checked(asked);
+        let (mut state, Some(report)) = (lock(&self.state), report) else { return };
+        state.is_untold = false;
+        state.set_pause(asked, report.left, report.is_short());
+    }
+
+    /// Takes the rest of a pause that an acquire has met, and returns whether that pause is short.
+    /// Another client may have made it whole since the last report.
+    pub(crate) fn on_pause(&self, sent: Instant, left: Duration) -> bool {
+        let mut state = lock(&self.state);
+        let is_short = left <= SHORT_PAUSE && state.pause.is_some_and(|(_, is_short)| is_short);
+        state.set_pause(sent, left, is_short);
+        is_short
+    }
+
+    /// Logs a grant that was last requested at `sent`. `giver` is the owner token that an adoption
+    /// has replaced.
+    pub(crate) fn on_grant(&self, lease: &Lease, giver: Option<&Arc<str>>, sent: Instant) {
+        self.log(sent, |writes| {
+            giver.into_iter().for_each(|giver| writes.on_end(&lease.keys.lock, giver, sent));
+            writes.on_grant(lease, sent);
+        });
+    }
+
+    pub(super) fn on_written(&self, request: &Request, now: Instant) {
+        if let Some(token) = request.released_token() {
+            lock(&self.state).writes.on_end(&request.keys.lock, token, now);
+        }
+    }
+
+    /// Logs the outcome of a renewal or an extension that was sent at `sent`.
+    pub(super) fn on_verdict(&self, request: &Request, verdict: Verdict, sent: Instant) {
+        let (Effect::Lengthens | Effect::Replaces, Some((token, _))) =
+            (request.effect(), request.lease())
+        else {
+            return;
+        };
+        match verdict {
+            Verdict::Done => self.log(sent, |writes| writes.on_extension(request, sent)),
+            Verdict::NotOurs => lock(&self.state).writes.on_end(&request.keys.lock, token, sent),
+            _ => {}
+        }
+    }
+}
