@@ -222,7 +222,7 @@ impl World {
             }
             FaultMix::Restarts if self.plan.has_sole_witnesses() && self.rng.chance(0.1) => {
                 self.restart_alone(SurvivingData::OldData);
-                self.processes[process].offline_until = self.now + self.random_time(0, 6_000);
+                self.processes[process].offline_until = self.now + self.random_time(500, 8_000);
             }
             // Process 0 may be the only one that knows the server's replication id, so crash it
             // too.
