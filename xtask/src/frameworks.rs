@@ -59,8 +59,10 @@ fn job_queues(venv: &Venv) -> Result {
     })
 }
 
+/// Runs packages on `patch_redis_py`, and a Django site through restarts of its server.
 fn packages(venv: &Venv) -> Result {
-    venv.test_with(PACKAGES, "pytest -q -n 3 python/tests/slow/packages.py")
+    venv.test_with(PACKAGES, "pytest -q -n 3 python/tests/slow/packages.py")?;
+    run::run(&mut venv.command("pytest -q -s python/tests/slow/django_restart.py"))
 }
 
 /// Runs clients under tracing agents, and the lock tests of the newest redis-py and valkey-py.

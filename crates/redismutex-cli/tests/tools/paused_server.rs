@@ -2,7 +2,7 @@
 
 use crate::support::{Logged, call, program_at, told, until};
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::{Sentinels, Server};
+use redismutex_testkit::{LONG_LEASE, Sentinels, Server, patient};
 use std::time::Duration;
 
 /// Lets the servers at `url` forget, which a client notices; then looks. They pause for a minute.
@@ -30,6 +30,30 @@ fn every_command_says_so(url: &str, forget: impl FnOnce()) {
 fn server_that_lost_its_data_is_shown_to_pause() {
     let server = Server::start();
     every_command_says_so(&server.url(), || server.restart_empty());
+}
+
+#[test]
+fn restart_with_data_delays_a_job_and_the_tools_name_each_pause() {
+    let server = Server::start();
+    let url = server.url();
+    let builder = RedisMutex::builder(patient(&url)).expiry(LONG_LEASE);
+    let mutex = builder.connect().unwrap();
+    server.restart_empty();
+    assert!(mutex.try_acquire("free").is_err());
+    drop(mutex);
+    assert!(call(&url, &["pause"]).stdout.contains("kind    whole"));
+    assert_eq!(call(&url, &["pause", "--end", "--yes"]).code, 0);
+
+    server.admin().cmd(&["SAVE"]);
+    server.restart();
+    // No client has begun the pause, so it is still to come, however slow this test is.
+    let shown = call(&url, &["pause"]);
+    assert!(shown.code == 1 && shown.stdout.contains("kind    short"), "{shown:?}");
+    assert!(call(&url, &["pause", "--json"]).stdout.contains(r#""short":true"#));
+    let doctor = call(&url, &["doctor"]);
+    assert!(doctor.code == 0 && doctor.stdout.contains("short pause"), "{doctor:?}");
+    let job = call(&url, &["run", "-n", "job", "true"]);
+    assert!(job.code == 0 && job.stderr.contains("short pause"), "{job:?}");
 }
 
 #[test]
