@@ -225,7 +225,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "wait goes on after the block time",
         Calm,
         "machine/acquire.rs",
-        "sent >= self.timeout_at",
+        "sent >= self.timeout_at()",
         "false",
     ),
     source(
