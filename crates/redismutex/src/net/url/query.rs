@@ -11,11 +11,18 @@ use std::time::Duration;
 
 /// Parameters of other clients that do not affect locking.
 const IGNORED: &[&str] = &[
-    // redis-py
+    // redis-py and valkey-py
+    "cache_allow_list",
+    "cache_deny_list",
+    "cache_enabled",
+    "cache_max_size",
+    "cache_policy",
+    "cache_ttl",
     "client_name",
     "decode_responses",
     "encoding_errors",
     "health_check_interval",
+    "legacy_responses",
     "lib_name",
     "lib_version",
     "max_connections",
@@ -28,6 +35,15 @@ const IGNORED: &[&str] = &[
     "socket_read_size",
     "socket_type",
     "timeout",
+    // their cluster clients
+    "cluster_error_retry_attempts",
+    "connection_error_retry_attempts",
+    "dynamic_startup_nodes",
+    "load_balancing_strategy",
+    "read_from_replicas",
+    "reinitialize_steps",
+    "require_full_coverage",
+    "topology_refresh_min_interval",
     // ioredis
     "allowUsernameInURI",
     "autoResubscribe",
