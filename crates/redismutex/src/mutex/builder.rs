@@ -4,7 +4,7 @@ use super::RedisMutex;
 use crate::Error;
 use crate::mutex::inner::MutexInner;
 use crate::net::config::pem::Pem;
-use crate::net::config::{ClientCertificate, Credentials, Topology};
+use crate::net::config::{AddressRemap, ClientCertificate, Credentials, Topology};
 use crate::runtime::client::Client;
 use crate::runtime::os::ReaderChoice;
 use crate::sys::label::default_label;
@@ -26,6 +26,7 @@ pub(crate) struct BuilderConfig {
     pub(crate) roots: Option<Pem>,
     pub(crate) client: Option<ClientCertificate>,
     pub(crate) credentials: Option<Credentials>,
+    pub(crate) address_remap: Option<AddressRemap>,
     pub(crate) deployment: Deployment,
 }
 
@@ -70,6 +71,7 @@ impl BuilderConfig {
             access.deployment.check_fence_retention(!fails_over && !is_quorum)?;
             access.set_tls(self.roots.clone(), self.client.clone())?;
             access.credentials = self.credentials.clone();
+            access.address_remap = self.address_remap.clone();
             #[cfg(feature = "tls-rustls-no-provider")]
             if let Some(tls) = access.tls_settings().next() {
                 crate::net::tls::config::check(tls)?;

@@ -185,7 +185,8 @@ impl Env for OsEnv {
         // The host `?` (unknown) is kept, so that connecting fails with an explanation.
         let host = if host.is_empty() { here.host.clone() } else { host.to_owned() };
         let endpoint = Endpoint::Tcp(HostPort { host, port: port.parse().unwrap_or(here.port) });
-        let there = Address { endpoint, access: near.access.clone() };
+        let access = AccessConfig { is_announced: true, ..near.access.clone() };
+        let there = Address { endpoint, access };
         self.with_target(DialTarget::Node(Arc::new(there), members.clone()))
     }
 

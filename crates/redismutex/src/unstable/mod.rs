@@ -21,6 +21,16 @@ pub mod local;
 #[cfg(feature = "blocking")]
 pub mod pause;
 
+/// Makes the mutex call `remap` for each new connection to a host and port that a cluster has
+/// announced, and connect to the result. It runs where the callback for credentials does.
+pub fn with_address_remap(
+    mut builder: crate::Builder,
+    remap: impl Fn(&str, u16) -> Result<(String, u16), String> + Send + Sync + 'static,
+) -> crate::Builder {
+    builder.0.address_remap = Some(std::sync::Arc::new(remap));
+    builder
+}
+
 /// Whether the watchdog of `mutex` has releases left, such as those of dropped guards. Each call
 /// makes it look for their replies.
 pub fn is_releasing(mutex: &crate::RedisMutex) -> bool {

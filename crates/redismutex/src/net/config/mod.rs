@@ -77,6 +77,9 @@ pub(crate) struct AccessConfig {
     /// Whether a Sentinel that asks for a login gets this one, as with fred's URLs.
     pub(crate) shares_login: bool,
     pub(crate) credentials: Option<Credentials>,
+    pub(crate) address_remap: Option<AddressRemap>,
+    /// Whether the endpoint comes from a reply of the cluster, and not from the URL.
+    pub(crate) is_announced: bool,
     pub(crate) database: u32,
     pub(crate) deployment: Deployment,
     /// Whether requests may share a script call. `None`: only if there is no proxy in between.
@@ -90,7 +93,17 @@ pub(crate) struct AccessConfig {
 pub(crate) type Credentials =
     Arc<dyn Fn() -> Result<(Option<String>, Option<String>), String> + Send + Sync>;
 
+/// Returns the host and port at which an announced cluster node is reached. Called for each new
+/// connection.
+pub(crate) type AddressRemap =
+    Arc<dyn Fn(&str, u16) -> Result<(String, u16), String> + Send + Sync>;
+
 impl AccessConfig {
+    /// The callback that translates this server's endpoint. A seed is reachable as it is.
+    pub(crate) fn remap(&self) -> Option<&AddressRemap> {
+        self.address_remap.as_ref().filter(|_| self.is_announced)
+    }
+
     /// The login for the next connection. Calls the credentials callback, which may block.
     ///
     /// The callback's password replaces the URL's. If it returns no user, the URL's user applies.

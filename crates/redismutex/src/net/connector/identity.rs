@@ -66,6 +66,9 @@ impl ExpectedServer<'_> {
                 "the Sentinels announce this address; if that server runs, check `sentinel \
                  monitor`, replica-announce-ip and replica-announce-port for NAT or port mapping",
             ),
+            Self::Node(_) if address.access.remap().is_some() => {
+                Some("address_remap returned this address for one that the cluster announces")
+            }
             Self::Node(members) if members.seed_at(address).is_none() => Some(
                 "the cluster announces this address; if that server runs, check \
                  cluster-announce-ip and cluster-announce-port for NAT or port mapping",

@@ -1,4 +1,5 @@
-//! The steps of connecting: credentials, name lookup, socket, TLS, handshake and identity check.
+//! The steps of connecting: address translation, credentials, name lookup, socket, TLS, handshake
+//! and identity check.
 //!
 //! Each step has its own timeout, which the error names. The steps run on the reactor's thread,
 //! except for blocking calls, which get a short-lived thread each.
@@ -167,6 +168,19 @@ impl Connector {
         self.run_blocking(address, "the credentials", move || access.login())
             .await
             .map_err(Fault::without_outage)
+    }
+
+    /// The address at which a cluster node is reached. TLS checks its host too, as in redis-py.
+    pub(super) async fn remap(&self, address: &Arc<Address>) -> Result<Arc<Address>, Fault> {
+        let (Some(remap), Endpoint::Tcp(HostPort { host, port })) =
+            (address.access.remap().cloned(), address.endpoint.clone())
+        else {
+            return Ok(address.clone());
+        };
+        let remapped = self.run_blocking(address, "address_remap", move || remap(&host, port));
+        let (host, port) = remapped.await.map_err(Fault::without_outage)?;
+        let endpoint = Endpoint::Tcp(HostPort { host, port });
+        Ok(Arc::new(Address { endpoint, access: address.access.clone() }))
     }
 
     pub(super) async fn resolve(&self, address: &Address) -> Result<Vec<SockAddr>, Fault> {

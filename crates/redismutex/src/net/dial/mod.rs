@@ -31,6 +31,11 @@ pub(crate) enum DialTarget {
 impl fmt::Display for DialTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            // The engine tells nodes apart by this text, and a seed with the same host and port
+            // may be another server.
+            Self::Node(address, _) if address.access.remap().is_some() => {
+                write!(f, "{address} (before address_remap)")
+            }
             Self::Server(address) | Self::Node(address, _) => address.fmt(f),
             Self::Sentinel(sentinels) => sentinels.fmt(f),
         }
@@ -49,7 +54,9 @@ struct Destination<'a> {
 async fn open(connector: &Connector, target: &DialTarget, options: &ConnectOptions) -> DialResult {
     let (address, identity) = match target {
         DialTarget::Server(address) => (address.clone(), ExpectedServer::Any),
-        DialTarget::Node(address, members) => (address.clone(), ExpectedServer::Node(members)),
+        DialTarget::Node(address, members) => {
+            (connector.remap(address).await?, ExpectedServer::Node(members))
+        }
         DialTarget::Sentinel(sentinels) => {
             let (address, ids) = sentinels.primary(connector, options.lane).await?;
             (Arc::new(address), ExpectedServer::Primary(ids))

@@ -315,6 +315,8 @@ fn access(hosts: &[HostPort], path: &str, mut query: Query) -> Result<AccessConf
         tls: query.encrypted.then_some(query.tls),
         login: query.login,
         credentials: None,
+        address_remap: None,
+        is_announced: false,
         database: merge("databases", database, query.database)?.unwrap_or(0),
         deployment: query.deployment,
         batch: query.batch,
