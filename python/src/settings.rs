@@ -60,6 +60,8 @@ pub(crate) struct ServerSettings {
     password: Option<String>,
     /// Returns the user name and password; called for each new connection.
     credentials: Option<Py<PyAny>>,
+    /// Translates a host and port that a cluster announces; called for each new connection.
+    address_remap: Option<Py<PyAny>>,
     tls_roots: Option<Vec<u8>>,
     /// A certificate chain and its key, as PEM.
     tls_client: Option<(Vec<u8>, Vec<u8>)>,
@@ -79,9 +81,16 @@ impl ServerSettings {
         let mut builder = self.others.into_iter().fold(first, Builder::node);
         let login = (self.username, self.password);
         if let Some(provider) = self.credentials {
-            builder = builder.credentials(move || ask_provider(&provider));
+            builder = builder.credentials(move || {
+                call_on_thread(&provider, ())
+                    .map_err(|error| format!("the credential provider failed: {error}"))
+            });
         } else if login != (None, None) {
             builder = builder.credentials(move || Ok(login.clone()));
+        }
+        if let Some(remap) = self.address_remap {
+            let remap = move |host: &str, port| call_on_thread(&remap, (host, port));
+            builder = unstable::with_address_remap(builder, remap);
         }
         if let Some(roots) = self.tls_roots {
             builder = builder.tls_roots(roots);
@@ -93,30 +102,33 @@ impl ServerSettings {
     }
 }
 
-/// Calls a credential provider on a thread of Python's own. At exit, Python ends the threads that
+/// Calls the user's `function` on a thread of Python's own. At exit, Python ends the threads that
 /// still run its code, which must not happen to a thread of the library.
-fn ask_provider(provider: &Py<PyAny>) -> Result<(Option<String>, Option<String>), String> {
+fn call_on_thread<T: for<'py> FromPyObjectOwned<'py> + Send + 'static>(
+    function: &Py<PyAny>,
+    arguments: impl for<'py> IntoPyObject<'py>,
+) -> Result<T, String> {
     // The exit waits until Python drops `reply` with its thread, because greenlet can crash if
     // that thread ends during finalization.
     let awaited = HelperThread::register();
     let (sender, outcomes) = mpsc::channel();
     let reply = move |outcome: &Bound<'_, PyTuple>, _: Option<&Bound<'_, PyDict>>| {
         let _ = &awaited;
-        let login = outcome.extract().and_then(|(login, error): (Bound<'_, PyAny>, Option<_>)| {
-            error.map_or_else(|| login.extract(), |error| Err(PyErr::from_value(error)))
+        let result = outcome.extract().and_then(|(value, error): (Bound<'_, PyAny>, Option<_>)| {
+            let extract = || value.extract::<T>().map_err(Into::into);
+            error.map_or_else(extract, |error| Err(PyErr::from_value(error)))
         });
-        let _ = sender.send(login.map_err(|error| error.to_string()));
+        let _ = sender.send(result.map_err(|error| error.to_string()));
     };
     let started = Python::try_attach(|py| {
         let start = || {
-            let arguments = (provider, PyCFunction::new_closure(py, None, None, reply)?);
+            let arguments = (function, PyCFunction::new_closure(py, None, None, reply)?, arguments);
             call_method(&py.import("redismutex._runtime.threads")?, "call_on_thread", arguments)
         };
         start().map(drop).map_err(|error| error.to_string())
     });
     (started.unwrap_or_else(|| Err("Python has shut down".to_owned())))
         .and_then(|()| outcomes.recv().map_err(|error| error.to_string())?)
-        .map_err(|error| format!("the credential provider failed: {error}"))
 }
 
 /// Extracts one item of a dictionary.

@@ -16,7 +16,6 @@ from werkzeug.local import LocalProxy
 
 from redismutex import Lock, MutexConfigError, RedisMutex, _log, aio
 from support.processes import run_program
-from support.servers import port_of
 from support.waiting import LONG_LEASE, PATIENT
 
 
@@ -129,12 +128,9 @@ def test_renaming_in_lock_alone_is_warned_of(conn, key, warned):
     assert "acme:" in warning and "prefix=" in warning
 
 
-@pytest.mark.parametrize("kind", ["retrying", "hook", "proxy", "address_remap"])
-def test_fallback_is_warned_of_once(server, warned, kind, request):
+@pytest.mark.parametrize("kind", ["retrying", "hook", "proxy"])
+def test_fallback_is_warned_of_once(server, warned, kind):
     def make():
-        if kind == "address_remap":
-            port = port_of(request.getfixturevalue("cluster"))
-            return redis.RedisCluster("127.0.0.1", port, address_remap=lambda it: it)
         if kind == "hook":
             return server.client(redis_connect_func=lambda it: it.on_connect())
         return Forwarding(server.client) if kind == "proxy" else Retrying(port=server.port)

@@ -133,6 +133,8 @@ def from_quorum(connections: Any) -> ServerConfig:
             raise MutexConfigError(f"{describe(one)} cannot be one of several servers: {server.reason}")
         if getattr(server["names"], "is_tentative", False):
             server["names"] = key_mapper(proxies.unwrap(one), False)
+        if server["address_remap"] is not None:
+            raise MutexConfigError(f"{describe(one)} cannot be one of several servers: it has address_remap")
         shared = ("credentials", "tls_roots", "tls_client", "names", "proxy")
         if any(server[name] is not None for name in shared):  # type: ignore[literal-required]
             raise MutexConfigError(f"{describe(one)} cannot be one of several servers: give its URL instead")
@@ -149,7 +151,7 @@ def from_quorum(connections: Any) -> ServerConfig:
 def from_client(connection: Any, falls_back: bool = False) -> Union[ServerConfig, UnsupportedClient]:
     """The settings of a native connection to the client's server, or why there can be none.
     `falls_back`: whether locks may use the client if only its TLS library accepts the
-    certificates, or if its credential provider may need gevent's hub. The fallback is logged."""
+    certificates, or if a callback of the user may need gevent's hub. The fallback is logged."""
     found = _from_client(connection, falls_back)
     if falls_back and isinstance(found, UnsupportedClient):
         fallback_log.report(connection, found.reason)
@@ -163,9 +165,9 @@ def _from_client(connection: Any, falls_back: bool) -> Union[ServerConfig, Unsup
         return UnsupportedClient(reason)
     found = _from_settings(profile.client)
     if not isinstance(found, UnsupportedClient):
-        if falls_back and found["credentials"] is not None and patches.gevent_has_sockets():
+        if falls_back and (callback := user_callback(found)) and patches.gevent_has_sockets():
             # A native connection calls it on another thread, where the sockets of greenlets fail.
-            return UnsupportedClient("its credential provider may use sockets of gevent's hub")
+            return UnsupportedClient(f"its {callback} may use sockets of gevent's hub")
         if found["url"].startswith("rediss") or "sentinel_ssl=true" in found["url"]:
             refusal = tls_fallback.refusal(profile.client)
             if refusal and falls_back:
@@ -174,6 +176,13 @@ def _from_client(connection: Any, falls_back: bool) -> Union[ServerConfig, Unsup
         found["names"] = profile.names
         found["proxy"] = connection if proxies.depends_on_context(connection) else None
     return found
+
+
+def user_callback(server: ServerConfig) -> Optional[str]:
+    """The name of a callback of the user that a native connection calls, if there is one."""
+    if server["credentials"] is not None:
+        return "credential provider"
+    return None if server["address_remap"] is None else "address_remap"
 
 
 def _from_settings(client: Any) -> Union[ServerConfig, UnsupportedClient]:
@@ -205,7 +214,7 @@ def lock_place(connection: Any, server: Optional[ServerConfig]) -> tuple[object,
 
 
 def _place(server: ServerConfig) -> object:
-    return identity({**server, "failover": NO_FAILOVER, "socket_timeout": None})
+    return identity({**server, "failover": NO_FAILOVER, "socket_timeout": None, "address_remap": None})
 
 
 def has_fallen_back(server: Optional[ServerConfig]) -> bool:
@@ -257,6 +266,7 @@ def _from_endpoint(endpoint: Union[topology.Endpoint, str], module: str) -> Unio
     if _is_awaited(endpoint.settings.get("credential_provider")):
         return UnsupportedClient("its credentials have to be awaited")
     server = _server(("rediss" if endpoint.encrypted else "redis") + endpoint.url)
+    server["address_remap"] = endpoint.address_remap
     timeout = endpoint.settings.get("socket_timeout")
     server["socket_timeout"] = float(timeout) if isinstance(timeout, (int, float)) else None
     try:
@@ -382,6 +392,7 @@ def _server(url: str) -> ServerConfig:
         "username": None,
         "password": None,
         "credentials": None,
+        "address_remap": None,
         "tls_roots": None,
         "tls_client": None,
         "failover": NO_FAILOVER,

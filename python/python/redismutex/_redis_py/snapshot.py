@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Optional
 
 from . import overrides, topology
+from .address_remap import remap_of
 from .detection import NEUTRAL_SETTINGS, trusted_roots
 
 # Settings without an effect on the connection. Some refer to the pool or the client.
@@ -71,6 +72,6 @@ def _read_pool(client: Any) -> tuple[dict[str, Any], Optional[list[object]]]:
 
 def _read_cluster(client: Any) -> tuple[dict[str, Any], Optional[list[object]]]:
     manager, functions = client.nodes_manager, overrides.cluster_functions(client)
-    hooks = getattr(manager, "address_remap", None), getattr(client, "user_on_connect_func", None)
+    hooks = remap_of(client), getattr(client, "user_on_connect_func", None)
     settings = getattr(client, "connection_kwargs", None) or manager.connection_kwargs
     return settings, None if functions is None else [functions, hooks, *manager.startup_nodes]

@@ -25,7 +25,8 @@ _refusals: weakref.WeakKeyDictionary[Any, Optional[str]] = weakref.WeakKeyDictio
 
 
 def _pool(client: Any) -> Any:
-    return getattr(client, "connection_pool", None) or client.nodes_manager
+    """A cluster client stands for its pools, as asyncio's node manager takes no weak reference."""
+    return getattr(client, "connection_pool", None) or client
 
 
 def _new_connection(client: Any) -> Any:

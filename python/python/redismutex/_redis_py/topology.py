@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Optional, Union
 from urllib.parse import quote, urlencode
 
+from .address_remap import RemapCallback, remap_of
 from .login import LoginEncoding
 from .patches import qualified_name
 
@@ -27,6 +28,7 @@ class Endpoint:
     encrypted: bool
     #: The settings of each Sentinel, if they use TLS.
     sentinel_tls: tuple[dict[str, Any], ...] = ()
+    address_remap: Optional[RemapCallback] = None
 
 
 def is_cluster(client: Any) -> bool:
@@ -40,8 +42,6 @@ def switches_databases(client: Any) -> bool:
 def from_cluster(client: Any) -> Union[Endpoint, str]:
     """The cluster's startup nodes, or the reason why the client is unsupported."""
     manager, hook = client.nodes_manager, f"{type(client).__module__.partition('.')[0]}_connect_func"
-    if getattr(manager, "address_remap", None) is not None:
-        return "it has been given address_remap"
     if getattr(client, "user_on_connect_func", None) is not None:
         return f"it has been given {hook}"
     settings = dict(getattr(client, "connection_kwargs", None) or manager.connection_kwargs)
@@ -51,8 +51,9 @@ def from_cluster(client: Any) -> Union[Endpoint, str]:
     encrypted = bool(settings.pop("ssl", False)) or (kind is not None and "SSL" in kind.__name__)
     for name in ("response_callbacks", "host", "port"):
         settings.pop(name, None)
+    # These need no `address_remap`: they are the user's own, or the client has translated them.
     hosts = ",".join(host_port(node.host, node.port) for node in manager.startup_nodes.values())
-    return Endpoint(f"+cluster://{hosts}", settings, encrypted)
+    return Endpoint(f"+cluster://{hosts}", settings, encrypted, address_remap=remap_of(client))
 
 
 def from_sentinels(pool: Any, neutral: set[str]) -> Optional[Union[Endpoint, str]]:

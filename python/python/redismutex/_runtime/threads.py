@@ -74,14 +74,16 @@ def start(work: Callable[[], None], name: str) -> None:
 
 
 def call_on_thread(
-    function: Callable[[], object], reply: Callable[[object, Optional[BaseException]], None]
+    function: Callable[..., object],
+    reply: Callable[[object, Optional[BaseException]], None],
+    arguments: tuple[object, ...] = (),
 ) -> None:
     """Passes the result or the exception of `function` to `reply`, from a real daemon thread. The
-    extension calls credential providers this way."""
+    extension calls credential providers and `address_remap` this way."""
 
     def run() -> None:
         try:
-            result = function()
+            result = function(*arguments)
         except BaseException as error:
             reply(None, error)
         else:

@@ -20,7 +20,7 @@ from .adapters import with_key_mapping
 from .driver import Driver
 from .shared import SharedConnections, with_default_timeout
 
-# How long the connection of a credential provider stays unused before it ends with a closed client.
+# How long a connection with a user's callback stays unused before it ends with a closed client.
 _IDLE_SECONDS = 5.0
 
 
@@ -32,7 +32,7 @@ class LoopConnections(Driver):
         self._shared = SharedConnections()
         # The mutexes that live as long as the loop, by `detection.identity` without the login.
         self._lasting: dict[Any, _core.AsyncMutex] = {}
-        # When a mutex was last made for each owner that has a credential provider.
+        # When a mutex was last made for each owner that has such a callback.
         self._used_at: weakref.WeakKeyDictionary[Any, float] = weakref.WeakKeyDictionary()
         awaited: set[asyncio.Future[None]] = set()
         # Only a callback of the loop holds the pending futures strongly, so closing the loop
@@ -52,7 +52,7 @@ class LoopConnections(Driver):
         mutex = self._shared.get(
             server, owner, lambda: wait_log().watching(_core.AsyncMutex(self._reactor, server, settings["expiry"]))
         )
-        if server["credentials"] is None:
+        if detection.user_callback(server) is None:
             # A URL has no owner, and a program may make a client for each request.
             self._lasting[detection.identity({**server, "username": None, "password": None})] = mutex
         elif owner is not None:

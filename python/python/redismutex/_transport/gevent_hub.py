@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import os
 import weakref
+from functools import partial
 from typing import Any, Callable, Optional
 
 import gevent
@@ -21,7 +22,7 @@ from .._log import logger, now
 from .._runtime.shutdown import at_exit
 from .._runtime.threads import after_fork_in_child
 from .._runtime.wait_log import wait_log
-from .._types import Login, NativeSettings, ServerConfig
+from .._types import NativeSettings, ServerConfig
 from .driver import DrivenGrant, Driver
 
 # The pause in a wait that no watcher ends: for another thread's connection, or at exit.
@@ -157,8 +158,12 @@ class HubMutex:
     """Takes the place of `_core.Mutex`, with a connection for each thread that uses it."""
 
     def __init__(self, server: ServerConfig, expiry: Optional[float]) -> None:
-        provider = server["credentials"]
-        self._server = server if provider is None else {**server, "credentials": lambda: _login(provider)}
+        provider, remap = server["credentials"], server["address_remap"]
+        self._server: ServerConfig = {
+            **server,
+            "credentials": provider and partial(_with_own_hub, provider),
+            "address_remap": remap and partial(_with_own_hub, remap),
+        }
         self._expiry = expiry
         self._thread = _ThreadLocal()
 
@@ -174,10 +179,10 @@ class HubMutex:
         return hub, own.mutex
 
 
-def _login(provider: Callable[[], Login]) -> Login:
+def _with_own_hub(callback: Callable[..., Any], *arguments: object) -> Any:
     """Runs on a short-lived thread, where a patched socket makes a new hub."""
     try:
-        return provider()
+        return callback(*arguments)
     finally:
         # gevent would keep that hub's descriptors open forever.
         gevent.get_hub().destroy(destroy_loop=True)
