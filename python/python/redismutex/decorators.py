@@ -226,7 +226,7 @@ class with_redismutex(Generic[_Busy]):
         @functools.wraps(function)
         async def locked(*args: Any, **kwargs: Any) -> Any:
             holder = None
-            mutex, key = current.locate(args, kwargs)
+            mutex, key = await current.alocate(args, kwargs)
             try:
                 guard = await self._acquire(mutex, key)
             except (MutexLockError, BlockTimeExceedError) as busy:
@@ -464,7 +464,7 @@ class single_flight(with_redismutex):
                 has_run = True
                 return self._dump(function, await function(*args, **kwargs))
 
-            mutex, key = current.locate(args, kwargs)
+            mutex, key = await current.alocate(args, kwargs)
             try:
                 result = await self._get_or_compute(mutex, key, compute)
             except MutexError as error:
@@ -474,7 +474,7 @@ class single_flight(with_redismutex):
                 raise without_frames(error) from error.__cause__
             return self.serializer.loads(result)
 
-        vars(shared)["invalidate"] = current.invalidate
+        vars(shared)["invalidate"] = current.ainvalidate
         return shared
 
     def _dump(self, function: Callable[..., Any], result: Any) -> bytes:

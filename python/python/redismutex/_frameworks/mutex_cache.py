@@ -28,6 +28,19 @@ class MutexCache:
         if hasattr(type(conn), "_locate_locks"):
             # `conn` stands for a Django cache, which prefixes the key and chooses its shard.
             conn, keys = conn._locate_locks(keys)
+        return self._mutex_and_key(conn, keys)
+
+    async def alocate(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Any]:
+        """`locate` for an `async def`, whose key a Django cache may make in another thread."""
+        __traceback_hide__ = True
+        keys = self._decorator._keys_for(args, kwargs)
+        conn = self._decorator.conn
+        if hasattr(type(conn), "_alocate_locks"):
+            conn, keys = await conn._alocate_locks(keys)
+        return self._mutex_and_key(conn, keys)
+
+    def _mutex_and_key(self, conn: Any, keys: list[Any]) -> tuple[Any, Any]:
+        __traceback_hide__ = True
         # Read `_made` only once, because another thread may replace it.
         made = self._made
         if made[0] is not conn or made[1] is None:
@@ -35,6 +48,11 @@ class MutexCache:
         return made[1], keys[0] if self._decorator._lock_keys is None else keys
 
     def invalidate(self, /, *args: Any, **kwargs: Any) -> Any:
-        """Invalidates the result of a call with these arguments. Awaitable for an `async def`."""
+        """Invalidates the result of a call with these arguments."""
         mutex, key = self.locate(args, kwargs)
         return mutex.invalidate(key)
+
+    async def ainvalidate(self, /, *args: Any, **kwargs: Any) -> None:
+        """Invalidates the result of a call of an `async def` with these arguments."""
+        mutex, key = await self.alocate(args, kwargs)
+        await mutex.invalidate(key)

@@ -19,6 +19,7 @@ from functools import cache
 from typing import Any, Callable, Literal, NoReturn, Optional, Union, overload
 
 from django.core.cache import caches
+from django.core.cache.backends.base import BaseCache, default_key_func
 from django.utils.functional import SimpleLazyObject
 
 from .. import aio
@@ -35,6 +36,7 @@ from ..errors import MutexConfigError, MutexError
 from ..guard import Guard
 from ..mutex import RedisMutex
 from ._atomic import NOT_ASYNC, AtomicBlock, parse_atomic
+from ._threads import call_in_sync_thread
 
 __all__ = ["acache_lock", "cache_client", "cache_lock", "cache_single_flight", "with_cache_lock"]
 
@@ -131,13 +133,13 @@ def acache_lock(
         version: The cache version that becomes part of the key. The default is that of the cache.
         **settings: Any setting of `RedisMutex.__init__`.
     """
-    __traceback_hide__ = True
     if settings.pop("atomic", False):
         raise TypeError(NOT_ASYNC)
-    client, (name,) = _CacheLockLocator(using, version)._locate_locks([key])
-    mutex: aio.RedisMutex = connect(aio.RedisMutex, client, settings)
 
     async def acquire() -> aio.Guard:
+        __traceback_hide__ = True
+        client, (name,) = await _CacheLockLocator(using, version)._alocate_locks([key])
+        mutex: aio.RedisMutex = connect(aio.RedisMutex, client, settings)
         try:
             return await mutex.acquire(name)
         except MutexError as error:
@@ -245,12 +247,27 @@ class _CacheLockLocator:
         self._version = version
 
     def _locate_locks(self, keys: list[KeyLike]) -> tuple[Any, list[KeyLike]]:
+        return self._locate_names(self._name_maker(keys)())
+
+    async def _alocate_locks(self, keys: list[KeyLike]) -> tuple[Any, list[KeyLike]]:
+        """Makes the names where `cache.aget` does: a tenant may be known only in that thread."""
+        backend, make = caches[self._using], self._name_maker(keys)
+        is_plain = (
+            getattr(type(backend), "make_key", None) is BaseCache.make_key and backend.key_func is default_key_func
+        )
+        return self._locate_names(make() if is_plain else await call_in_sync_thread(make))
+
+    def _name_maker(self, keys: list[KeyLike]) -> Callable[[], list[KeyLike]]:
+        """Warns in the caller's thread, so that the warning names the caller's line."""
         backend = caches[self._using]
         for key in keys:
             _warn_if_bad_key(key)
-        names = [backend.make_key(key, version=self._version) for key in keys]
+        return lambda: [backend.make_key(key, version=self._version) for key in keys]
+
+    def _locate_names(self, names: list[KeyLike]) -> tuple[Any, list[KeyLike]]:
         if not _is_sharded(self._using):
             return _client(self._using), names
+        backend = caches[self._using]
         if len(set(map(backend.client.get_server_name, names))) != 1:
             raise MutexConfigError(
                 f"the cache {self._using!r} is sharded, and keys= needs keys of one shard: give them the same "
@@ -285,6 +302,11 @@ class _LazyClient(SimpleLazyObject):  # type: ignore[misc]
     def _locate_locks(self, keys: list[KeyLike]) -> tuple[Any, list[KeyLike]]:
         """A sharded cache has no single client, so the key is mapped as in `cache_lock`."""
         return _CacheLockLocator(self._using)._locate_locks(keys) if _is_sharded(self._using) else (self, keys)
+
+    async def _alocate_locks(self, keys: list[KeyLike]) -> tuple[Any, list[KeyLike]]:
+        if _is_sharded(self._using):
+            return await _CacheLockLocator(self._using)._alocate_locks(keys)
+        return self, keys
 
 
 @cache
