@@ -118,8 +118,70 @@ def test_each_rollback_frees_the_lock(outer, end, error):
         with lock() as _guard:
             write()
         end()
-    assert freed("a", "b")
+    assert not client.exists("a", "b")
     assert not committed()
+
+
+@pytest.mark.parametrize("outer", [nullcontext, transaction.atomic], ids=["transaction", "savepoint"])
+def test_lock_is_free_as_soon_as_a_rollback_returns(outer):
+    with outer():
+        for _ in range(40):
+            with pytest.raises(ZeroDivisionError), transaction.atomic():
+                with_cache_lock(keys=["a", "b"], atomic=True, blocking=False, expiry=LONG_LEASE)(write)()
+                fail()
+            assert not client.exists("a", "b")
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_owning_block_outlasts_what_an_orm_cache_adds_to_atomic(monkeypatch, has_failed):
+    """django-cacheops registers a callback in `__enter__`, and django-cachalot works in `__exit__`."""
+    enter, leave, seen = transaction.Atomic.__enter__, transaction.Atomic.__exit__, []
+
+    def note(step):
+        seen.append((step, client.exists("a", "b")))
+
+    def entering(block):
+        enter(block)
+        if not connection.savepoint_ids:
+            transaction.on_commit(lambda: note("cacheops"))
+
+    def leaving(block, *error):
+        leave(block, *error)
+        if not connection.in_atomic_block:
+            note("cachalot")
+            if has_failed:
+                fail()
+
+    monkeypatch.setattr(transaction.Atomic, "__enter__", entering)
+    monkeypatch.setattr(transaction.Atomic, "__exit__", leaving)
+    with pytest.raises(ZeroDivisionError) if has_failed else nullcontext(), lock():
+        transaction.on_commit(fail, robust=True)
+        transaction.on_commit(lambda: note("first"))
+        with lock("b"):
+            transaction.on_commit(lambda: note("second"))
+    assert seen == [("cacheops", 2), ("cachalot", 2), ("first", 0), ("second", 0)]
+
+
+def test_failed_commit_runs_no_callback_then_or_later():
+    with pytest.raises(IntegrityError), lock():
+        transaction.on_commit(fail)
+        break_commit()
+    with lock():
+        pass
+
+
+@pytest.mark.parametrize("package", ["cachalot", "cacheops"])
+def test_only_joining_beside_an_orm_cache_warns_once(package, monkeypatch, tmp_path, caplog):
+    (tmp_path / package).mkdir()
+    (tmp_path / package / "__init__.py").touch()
+    monkeypatch.syspath_prepend(tmp_path)
+    with django.test.override_settings(INSTALLED_APPS=[package]):
+        with lock(), transaction.atomic(), lock("b"):
+            pass
+        assert not caplog.text
+        with transaction.atomic(), lock(), lock("b"):
+            pass
+    assert caplog.text.count(f"django-{package}") == 1
 
 
 def test_savepoint_rollback_ends_only_its_own_acquisitions():
@@ -130,7 +192,7 @@ def test_savepoint_rollback_ends_only_its_own_acquisitions():
             with lock() as _again, lock("b") as _other:
                 write()
             fail()
-        assert freed("b")
+        assert not client.exists("b")
         with pytest.raises(ZeroDivisionError), lock("b"):
             fail()
         assert not client.exists("b")
@@ -294,6 +356,14 @@ def test_call_without_with_warns():
         lock()
     assert warnings[0].filename == __file__
     assert freed("a")
+
+
+def test_remedies_keep_the_database():
+    with pytest.warns(UserWarning, match='atomic="other"'):
+        lock(atomic="other")
+    with pytest.raises(TypeError, match='atomic="other"'):
+        lock("b", atomic="other")(write)
+    assert freed("a", "b")
 
 
 def test_use_as_a_decorator_names_the_remedy():

@@ -75,6 +75,18 @@ def on_commit_first(db: Any, callback: Callable[[], None]) -> None:
     entries.insert(0, entries.pop())
 
 
+def take_commit_callbacks(db: Any, but: list[Any]) -> list[Any]:
+    """Removes the commit callbacks other than `but`, and returns them for `run_commit_callbacks`."""
+    entries, kept = _read(db, "run_on_commit"), set(map(id, but))
+    db.run_on_commit = [entry for entry in entries if id(entry[1]) in kept]
+    return [entry for entry in entries if id(entry[1]) not in kept]
+
+
+def run_commit_callbacks(db: Any, taken: list[Any]) -> None:
+    db.run_on_commit = taken
+    _read(db, "run_and_clear_commit_hooks")()
+
+
 def driver_connection(db: Any) -> Any:
     return _read(db, "connection")
 
