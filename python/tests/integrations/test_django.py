@@ -123,6 +123,29 @@ def test_command_runs_once_at_a_time(project: Project, conn: redis.StrictRedis, 
     assert not conn.exists(f"app:1:{key}")
 
 
+def test_waiting_command_names_the_full_key_and_each_holder(project, conn, key):
+    name = f"app:1:{key}"
+    guard = RedisMutex(conn, label="pod-1 migrate", **PATIENT).acquire(name)
+    with project.begin("with_redismutex", key, "job", "0") as process:
+        try:
+            assert process.stderr.readline().startswith(f"waiting for {name!r}: held by 'pod-1 migrate' since ")
+            conn.set(name, "token of another library")
+            assert process.stderr.readline() == f"waiting for {name!r}: held by another client\n"
+            conn.set(name, guard.value, ex=LONG_LEASE)
+            guard.release()
+            assert process.communicate(timeout=PATIENCE)[0] == "works\n"
+        finally:
+            process.kill()
+
+
+@pytest.mark.timed
+def test_command_is_stopped_after_max_hold(project, key):
+    code, _, err = project.run("with_redismutex", "--max-hold", "1", key, "job", str(LONG_LEASE))
+    assert code == 79
+    assert "without its lock" in err
+    assert project.run("with_redismutex", "--max-hold", "-1", key, "job", "0")[0] == 70
+
+
 def test_command_keeps_the_exit_code_of_what_it_runs(project: Project, conn: redis.StrictRedis, key: str) -> None:
     assert project.run("with_redismutex", key, "job", "0", "--fail")[0] == 7
     assert not conn.exists(f"app:1:{key}")
@@ -218,6 +241,107 @@ except MutexConfigError as error:
 """
     )
     assert "use cache_lock or with_cache_lock" in project.script(script)
+
+
+# Like django-tenants, this keeps the tenant on the database connection of the request's thread.
+TENANTS = """
+import asyncio, threading
+from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
+from django.conf import settings
+from django.core.cache import caches
+from django.core.cache.backends.redis import RedisCache
+from django.db import connection
+from redismutex import with_redismutex
+from redismutex.django import acache_lock, cache_client, cache_lock, cache_single_flight, with_cache_lock
+
+def make_key(key, *_, **__):
+    return f"{getattr(connection, 'tenant', 'public')}:{key}"
+
+class TenantCache(RedisCache):
+    make_key = staticmethod(make_key)
+
+settings.CACHES["subclass"] = {**settings.CACHES["default"], "BACKEND": "__main__.TenantCache"}
+for using in ("default", "other", "shards"):
+    settings.CACHES[using]["KEY_FUNCTION"] = make_key
+
+def enter(tenant):
+    connection.tenant = tenant
+
+def under_wsgi(tenant, view):
+    enter(tenant)
+    return async_to_sync(view)()
+
+def under_asgi(tenant, view):
+    async def request():
+        async with ThreadSensitiveContext():
+            await sync_to_async(enter)(tenant)
+            return await view()
+    return asyncio.run(request())
+
+def in_own_loop(tenant, view):
+    return under_asgi(tenant, sync_to_async(lambda: asyncio.run(view())))
+
+def in_own_loop_behind_middleware(tenant, view):
+    return under_asgi(tenant, sync_to_async(lambda: async_to_sync(sync_to_async(lambda: asyncio.run(view())))()))
+
+def in_loop_of_a_pool(tenant, view):
+    return under_asgi(tenant, sync_to_async(lambda: asyncio.run(view()), thread_sensitive=False))
+"""
+
+
+@pytest.mark.parametrize(
+    "serve", ["under_wsgi", "under_asgi", "in_own_loop", "in_own_loop_behind_middleware", "in_loop_of_a_pool"]
+)
+def test_async_entries_make_the_key_of_the_tenant(project, key, serve):
+    script = f"""
+serve, KEY = {serve}, {key!r}
+
+async def echo(value=True):
+    return value
+
+for using in ("default", "other", "shards", "subclass"):
+    stored = cache_single_flight(KEY + using, using=using, ttl=LONG_LEASE)(echo)
+
+    def result(tenant, value, invalidates=False):
+        async def view():
+            if invalidates:
+                await stored.invalidate()
+            return await stored(value)
+        return serve(tenant, view)
+
+    assert [result("a", 1), result("b", 2), result("b", 3, True), result("a", 4)] == [1, 2, 3, 1], using
+
+    async def name():
+        async with acache_lock(KEY, using=using, **PATIENT) as guard:
+            return guard.key
+
+    assert serve("a", name) == "a:" + KEY
+    skip = dict(expiry=LONG_LEASE, blocking=False, on_busy="skip")
+    decorators = [with_cache_lock(KEY, using=using, **skip), with_cache_lock(keys=[KEY], using=using, **skip)]
+    if using == "shards":
+        decorators.append(with_redismutex(cache_client(using), KEY, **skip))
+    enter("a")
+    with cache_lock(KEY, using=using, **PATIENT):
+        for decorator in decorators:
+            assert [serve(tenant, decorator(echo)) for tenant in "ab"] == [None, True]
+"""
+    project.script(LIMITS + TENANTS + script)
+
+
+def test_cache_without_a_key_function_needs_no_thread(project, key):
+    script = f"""
+import asyncio
+from asgiref.sync import SyncToAsync
+from redismutex.django import acache_lock
+
+async def main():
+    for using in ("default", "other", "shards"):
+        await (await acache_lock({key!r}, using=using)).release()
+
+del SyncToAsync.__call__
+asyncio.run(main())
+"""
+    project.script(script)
 
 
 def test_cache_client_warns_once_that_its_keys_differ(project, key):

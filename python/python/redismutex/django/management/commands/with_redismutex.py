@@ -18,12 +18,16 @@ from django.core.management import ManagementUtility
 from django.core.management.base import BaseCommand, CommandError
 
 from redismutex import BlockTimeExceedError, Guard, LockLost, MutexError, MutexPausedError, MutexUnavailableError
-from redismutex.django import cache_lock
+from redismutex._frameworks.common import connect, holder_name
+from redismutex._settings.label import default_label
+from redismutex.django import _CacheLockLocator, cache_lock
+from redismutex.mutex import RedisMutex
 
 # The defaults and exit codes of the `redismutex` command line.
 _EXPIRY_SECONDS = 30.0
 _KILL_AFTER_SECONDS = 5.0
 _PAUSE_POLL_SECONDS = 0.5
+_HOLDER_POLL_SECONDS = 1.0
 _EXIT_UNAVAILABLE = 69
 _EXIT_ERROR = 70
 _EXIT_LOST = 79
@@ -61,6 +65,12 @@ class Command(BaseCommand):  # type: ignore[misc]
         )
         parser.add_argument("--quiet-busy", action="store_true", help="exit 0 silently if the lock is busy")
         parser.add_argument("--expiry", type=float, default=_EXPIRY_SECONDS, metavar="SECONDS")
+        parser.add_argument(
+            "--max-hold",
+            type=float,
+            metavar="SECONDS",
+            help="give up the lock and stop the command after this time",
+        )
         parser.add_argument("--limit", type=int, metavar="N", help="make the lock a semaphore with N permits")
         parser.add_argument("--permits", type=int, default=1, metavar="N", help="take N of the permits")
         parser.add_argument("--shared", action="store_true", help="take a read lock")
@@ -72,14 +82,18 @@ class Command(BaseCommand):  # type: ignore[misc]
             raise CommandError("which command? usage: manage.py with_redismutex KEY COMMAND [ARGUMENTS]")
         # `None` waits forever.
         block_time = 0.0 if options["nonblock"] else options["wait"]
-        settings = {name: options[name] for name in ("using", "expiry", "limit", "permits", "shared")}
+        settings = {name: options[name] for name in ("using", "expiry", "max_hold", "limit", "permits", "shared")}
         acquire = partial(cache_lock, key, renew=True, **settings)
+        is_quiet = options["quiet_busy"] and block_time is not None
         with _unwind_on_signals():
             try:
-                if options["wait_out_pause"] and block_time is not None:
-                    guard = _acquire_after_pause(acquire, block_time)
-                else:
-                    guard = acquire(block_time=block_time)
+                with (
+                    contextlib.nullcontext() if is_quiet else _report_wait(key, options["using"], self.stderr.write)
+                ):
+                    if options["wait_out_pause"] and block_time is not None:
+                        guard = _acquire_after_pause(acquire, block_time)
+                    else:
+                        guard = acquire(block_time=block_time)
             except BlockTimeExceedError as error:
                 if options["quiet_busy"]:
                     return
@@ -96,6 +110,35 @@ class _SignalExit(SystemExit):
     def __init__(self, number: int) -> None:
         super().__init__(128 + number)
         self.number = number
+
+
+@contextlib.contextmanager
+def _report_wait(key: str, using: str, write: Callable[[str], object]) -> Iterator[None]:
+    """Like `redismutex run`: names the full key and each new holder while the block waits."""
+    # Error trackers leave out this frame: the repr of a client may show its password.
+    __traceback_hide__ = True
+    client, (name,) = _CacheLockLocator(using)._locate_locks([key])
+    mutex, ended = connect(RedisMutex, client, {}), threading.Event()
+
+    def report() -> None:
+        known = None
+        while not ended.wait(_HOLDER_POLL_SECONDS):
+            # The wait itself logs an outage.
+            with contextlib.suppress(MutexError):
+                holder = mutex.holder(name)
+                # The server grants the lock to this process just before the block ends.
+                if holder is None or holder.label == default_label(os.getpid()) or ended.is_set():
+                    continue
+                if holder_name(holder) != known:
+                    known = holder_name(holder)
+                    since = f" since {holder.since.isoformat(timespec='seconds')}" if holder.since else ""
+                    write(f"waiting for {name!r}: held by {known}{since}")
+
+    threading.Thread(target=report, daemon=True).start()
+    try:
+        yield
+    finally:
+        ended.set()
 
 
 def _acquire_after_pause(acquire: Callable[..., Guard], block_time: float) -> Guard:
