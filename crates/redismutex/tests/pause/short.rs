@@ -100,6 +100,29 @@ fn holder_without_a_guard_reports_a_lost_grant_or_extension_by_itself() {
     }
 }
 
+/// A host that has vanished told no holder. One that accepts connections has a server that is only
+/// busy, as with saving its data, and its exit will tell them all.
+#[test]
+fn silence_before_a_restart_makes_the_whole_pause_unless_the_host_accepts_connections() {
+    for is_host_up in [false, true] {
+        let server = Server::start();
+        let rival = builder(server.url()).reply_timeout(Duration::from_secs(1)).build().unwrap();
+        assert!(rival.try_until_answered("free").unwrap().is_some());
+        save(&server);
+        if !is_host_up {
+            server.admin().cmd(&["CONFIG", "SET", "port", "0"]);
+        }
+        let _frozen = server.pause();
+        for _ in 0..3 {
+            rival.try_acquire("free").unwrap_err();
+        }
+        server.restart();
+        let outcome = rival.try_until_answered("other");
+        assert_eq!(outcome.is_ok(), is_host_up, "{outcome:?}");
+        assert_eq!(is_pause_whole(&server), !is_host_up);
+    }
+}
+
 #[test]
 fn lock_that_another_program_has_deleted_is_no_lost_write() {
     let server = Server::start();

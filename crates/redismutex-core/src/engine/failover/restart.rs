@@ -35,7 +35,9 @@ struct RestartState {
     is_check_due: bool,
     /// The writes have to go with a `check_era.lua` that is sent at this time or later.
     reports_from: Option<Instant>,
-    /// Whether a connection outlasted the start of the server's process.
+    /// Whether this client has given up a silent connection, and has had no sign of the host since.
+    is_host_silent: bool,
+    /// Whether the old process has ended without this client, and so the holders, being told.
     is_untold: bool,
     /// Until when this new client leaves a server that has just loaded data to the holders.
     yields_until: Option<Instant>,
@@ -69,6 +71,11 @@ impl RestartWatch {
         let mut state = lock(&self.state);
         state.last_close = now;
         self.check_soon(state);
+    }
+
+    /// A host that has vanished closes no connection, so its holders may not have noticed it.
+    pub(crate) fn set_host_silent(&self, is_silent: bool) {
+        lock(&self.state).is_host_silent = is_silent;
     }
 
     fn check_soon(&self, mut state: MutexGuard<'_, RestartState>) {
@@ -114,8 +121,8 @@ impl RestartWatch {
     pub(super) fn on_restart(&self, connection: &impl Connection, is_connected: bool) {
         let (mut state, read) = (lock(&self.state), connection.last_reply());
         let closed_for = state.last_close.until(read) + CLOSE_TOLERANCE;
-        state.is_untold |=
-            is_connected || connection.facts().uptime.is_none_or(|up| closed_for < up);
+        let closed_late = connection.facts().uptime.is_none_or(|up| closed_for < up);
+        state.is_untold |= is_connected || closed_late || state.is_host_silent;
         (state.reports_from, state.yields_until, state.pause) = (Some(read), None, None);
     }
 

@@ -312,6 +312,7 @@ impl<E: Env> Node<E> {
         }
         let since = self.silent_since(connection.id(), sent, last_reply);
         if since + timeout.min(self.env.limits().for_leases().late_reply()) <= now {
+            self.inbox.set_host_silent(true);
             connection.abort(&format!("no reply for {:?}", since.until(now)));
         }
     }

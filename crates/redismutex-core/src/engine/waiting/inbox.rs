@@ -69,6 +69,12 @@ impl Inbox {
         self.background.renew_now(|_| true);
     }
 
+    /// Notes whether the server's host seems to have vanished. One that accepts a connection has
+    /// not, even if the server is too busy to answer, as while it saves its data before a shutdown.
+    pub fn set_host_silent(&self, is_silent: bool) {
+        self.restart.get().into_iter().for_each(|restart| restart.set_host_silent(is_silent));
+    }
+
     /// Handles an unsubscribe after a slot migration. The slot's waiters retry and its leases are
     /// renewed, so that both get the redirect.
     pub fn unsubscribed(&self, connection: ConnectionId, channel: &[u8]) {

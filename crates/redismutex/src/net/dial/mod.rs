@@ -155,6 +155,10 @@ async fn open_at(
             connection.opened();
             return Ok(connection);
         };
+        // An error of the server, such as LOADING, may come from a host that has come back.
+        if fault.code.is_empty() {
+            options.inbox.set_host_silent(false);
+        }
         // If the previous connection had RESP3, the server supports `Full`, so do not fall back.
         if options.takes_messages {
             return Err(fault.at(address));

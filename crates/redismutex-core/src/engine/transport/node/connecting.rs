@@ -152,6 +152,7 @@ impl<E: Env> Node<E> {
                 if let Some(eras) = &self.eras {
                     eras.on_handshake(&*connection, outage, is_connected);
                 }
+                self.inbox.set_host_silent(false);
                 state.has_connected = true;
                 state.takes_messages = connection.takes_messages();
                 // After a reconnection the server may allow commands that it refused before. Not so
