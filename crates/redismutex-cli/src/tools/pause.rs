@@ -276,11 +276,18 @@ pub(super) fn mixed_settings(primary: &Primary, status: &PauseStatus) -> Vec<Str
         )
     });
     let length = status.length.filter(|length| *length > primary.declared()).map(|length| {
+        let setter = status.setter.as_deref().map_or("another client".into(), clean);
+        // Without longest_lease in this URL, the stored length may be just another client's expiry.
+        if primary.has_short_pause() {
+            return format!(
+                "a whole pause lasts for {}, the longest lease of {setter}",
+                span(length)
+            );
+        }
         format!(
-            "{} has declared a longest_lease of {}, more than this URL's {}, and every client \
-             pauses that long: give that client this setting, then run `redismutex pause \
+            "{setter} has declared a longest_lease of {}, more than this URL's {}, and every \
+             client pauses that long: give that client this setting, then run `redismutex pause \
              --set-length`",
-            status.setter.as_deref().map_or("another client".into(), clean),
             span(length),
             span(primary.declared())
         )

@@ -52,6 +52,10 @@ fn restart_with_data_delays_a_job_and_the_tools_name_each_pause() {
     assert!(call(&url, &["pause", "--json"]).stdout.contains(r#""short":true"#));
     let doctor = call(&url, &["doctor"]);
     assert!(doctor.code == 0 && doctor.stdout.contains("short pause"), "{doctor:?}");
+    assert!(doctor.stdout.contains(" acquire "), "{doctor:?}");
+    // Nobody has set longest_lease, and doing so would end the short pauses.
+    assert!(!shown.stdout.contains("longest_lease"), "{shown:?}");
+    assert!(doctor.stdout.contains("makes every pause whole"), "{doctor:?}");
     let job = call(&url, &["run", "-n", "job", "true"]);
     assert!(job.code == 0 && job.stderr.contains("short pause"), "{job:?}");
 }

@@ -46,7 +46,8 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
     };
     let mut findings = merged(primaries.iter().enumerate().map(examine).collect());
     let majority = acknowledging_majority(&servers).filter(|_| !skips_pause);
-    findings.extend(super::url::recommended(&urls, majority));
+    let has_short_pause = !skips_pause && primaries.iter().any(Primary::has_short_pause);
+    findings.extend(super::url::recommended(&urls, majority, has_short_pause));
     Ok(findings)
 }
 

@@ -98,16 +98,16 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     }
     let pause_left =
         LockFinder::new(mutex.clone(), None).locks().ok().and_then(|seen| seen.pause_left);
-    match failover::pause(&args.server, &mutex, pause_left) {
-        // During the pause after a restart or failover no lock is granted, so none is tried.
-        Some(warning) => findings.push(warning),
-        None => {
-            // An ordinary acquire would store this client's pause length, and might begin a pause.
-            let tester = connect_quietly(&args.server)?;
-            ignore_pauses(&tester);
-            let expiry = allowed(&args.server, lock::EXPIRY);
-            findings.extend(lock::examine(&args.server, &tester, prefix, expiry));
-        }
+    let pause = failover::pause(&args.server, &mutex, pause_left);
+    // During a whole pause no lock is granted, so none is tried. A short one is no warning.
+    let tries_lock = pause.as_ref().is_none_or(|it| it.level == Severity::Ok);
+    findings.extend(pause);
+    if tries_lock {
+        // An ordinary acquire would store this client's pause length, and might begin a pause.
+        let tester = connect_quietly(&args.server)?;
+        ignore_pauses(&tester);
+        let expiry = allowed(&args.server, lock::EXPIRY);
+        findings.extend(lock::examine(&args.server, &tester, prefix, expiry));
     }
     // If the server is gone, every further check would time out.
     match command(&mutex, &[b"PING"]) {

@@ -21,7 +21,11 @@ pub(super) fn has_sentinels(url: &UrlSummary) -> bool {
 
 /// The URL for all clients, without logins. `majority`: the least safe `acknowledged_by`, if that
 /// setting suits the servers and the other settings.
-pub(super) fn recommended(urls: &[UrlSummary], majority: Option<u32>) -> Vec<Finding> {
+pub(super) fn recommended(
+    urls: &[UrlSummary],
+    majority: Option<u32>,
+    has_short_pause: bool,
+) -> Vec<Finding> {
     let acknowledged_by = |url: &UrlSummary| match url.deployment.acknowledged_by {
         Some(0) => Some(0),
         own => own.max(majority),
@@ -59,6 +63,10 @@ pub(super) fn recommended(urls: &[UrlSummary], majority: Option<u32>) -> Vec<Fin
     } else {
         let expiry = expiry.as_secs_f64();
         text += &format!(": set expiry to {expiry} s in programs, and pass `--expiry {expiry}`");
+    }
+    if has_short_pause {
+        text += ". That is safer than your URL, but makes every pause whole, even after a clean \
+                 restart";
     }
     let mut findings = vec![Finding::ok(CHECK, text)];
     if needs_slack && longest <= LONGEST_DEFAULT_EXPIRY {
