@@ -13,6 +13,7 @@ const STEPS: &[(&str, Step)] = &[
     ("packages", packages),
     ("clients", clients),
     ("transactions", transactions),
+    ("neighbours", neighbours),
     ("faults", faults),
 ];
 
@@ -34,6 +35,10 @@ const PACKAGES: &[&str] = &[
     "python-redis-lock==4.0.1",
     "taskiq-redis==1.2.4",
 ];
+
+/// The packages that change how Django makes keys or ends transactions.
+const DJANGO_NEIGHBOURS: &[&str] =
+    &["django==5.2.20", "django-cachalot==2.9.1", "django-cacheops==7.2", "django-tenants==4.0.1"];
 
 /// The tracing agents that are too heavy for the gate.
 const AGENTS: &[&str] = &["ddtrace==4.16.1", "elastic-apm==6.26.3", "newrelic==14.1.0"];
@@ -91,6 +96,12 @@ fn transactions(venv: &Venv) -> Result {
     let venv = Venv::create(&prefix.join("bin/python3"), prefix.join("venv"))?;
     venv.install(Suite::Rest)?;
     NEWER_DJANGO.iter().try_for_each(|version| venv.test_with(&[version], &django))
+}
+
+/// Runs Django sites with tenants, two databases and ORM caches, under gunicorn and uvicorn.
+fn neighbours(venv: &Venv) -> Result {
+    servers::fetch_postgres()?;
+    venv.test_with(DJANGO_NEIGHBOURS, "pytest -q -s python/tests/slow/django_neighbours.py")
 }
 
 /// Runs the fault tests of Celery and APScheduler with 1 000 jobs each, and those of single flight
