@@ -35,6 +35,8 @@ __all__ = ["transaction_lock"]
 
 _Mutex = Union[RedisMutex, aio.RedisMutex]
 _Guard = Union[Guard, aio.Guard]
+# As in SQLAlchemy, which then reports a listener that makes new changes for ever.
+_MOST_FLUSHES = 100
 
 
 class _AcquireOptions(TypedDict, total=False):
@@ -141,9 +143,8 @@ def _acquire(session: Session, mutex: _Mutex, key: KeyLike, options: _AcquireOpt
     if identity not in state.locks:
         if any(map(_is_repeatable_read, state.connections)):
             transactions.warn_of_snapshot("a transaction", "call transaction_lock before the first query")
-        if _confirm not in session.dispatch.before_commit:
-            # A listener of the session runs after those of its class, which may still write.
-            event.listen(session, "before_commit", _confirm)
+        # The transaction may be older than the import of this module.
+        _confirm_last(session)
         guard = _wait_of(mutex)(mutex.acquire(key, **options))
         state.locks[identity] = guard, mutex
         transactions.refuse_self_wait(guard)
@@ -160,12 +161,30 @@ def _confirm(session: Session) -> None:
 
     The connection's `commit` event comes later, but an exception there leaves the transaction
     open, and the pool's next user commits it."""
+    # SQLAlchemy flushes only after this event. But a flush can wait long for a row, and its
+    # listeners can take locks, or commit a savepoint and so come here again.
+    for _ in range(_MOST_FLUSHES):
+        if session._flushing or not (session.new or session.dirty or session.deleted):
+            break
+        session.flush()
     state = _state_of(session)
     if state.locks:
-        # SQLAlchemy flushes only after this event, and a flush can wait long for a row.
-        session.flush()
         transactions.confirm(state.locks.values(), _wait_of)
         state.is_confirmed = True
+
+
+@event.listens_for(Session, "after_transaction_create")
+@event.listens_for(Session, "before_commit")
+def _confirm_last(session: Session, *_: object) -> None:
+    """Makes `_confirm` the last listener of each session, because the others may lock or write.
+
+    A session's own listeners run after those of its class, and cannot change while they run. They
+    run at all only if there was one when the commit began."""
+    listeners = list(session.dispatch.before_commit)
+    if listeners[-1] is not _confirm:
+        if _confirm in listeners:
+            event.remove(session, "before_commit", _confirm)
+        event.listen(session, "before_commit", _confirm)
 
 
 @event.listens_for(Session, "after_begin")

@@ -386,3 +386,47 @@ def test_sqlalchemy_and_greenlet_are_optional():
         "sys.modules['greenlet'] = None; import redismutex.sqlalchemy"
     )
     assert ended.returncode == 0, ended.stderr
+
+
+@pytest.mark.parametrize("name", ["before_flush", "after_flush", "after_flush_postexec"])
+async def test_savepoint_in_a_flush_listener(name, session, mutex, key, database):
+    def audit(own, *_):
+        with own.begin_nested():
+            own.execute(text("INSERT INTO account VALUES (2, 100)"))
+
+    event.listen(getattr(session, "sync_session", session), name, audit, once=True)
+    await done(transaction_lock(session, mutex, key))
+    (await done(session.get(Account, 1))).balance = 5
+    await done(session.commit())
+    assert database.execute("SELECT balance FROM account ORDER BY id") == [(5,), (100,)]
+
+
+@blocking_only
+@pytest.mark.parametrize("is_lost", [False, True])
+@pytest.mark.parametrize("target", ["class", "session", "session that has locked"])
+@pytest.mark.parametrize("name", ["before_commit", "before_flush", "after_flush", "after_flush_postexec"])
+def test_lock_that_a_listener_takes_during_the_commit(name, target, is_lost, session, mutex, key, conn, database):
+    def lock(own, *_):
+        transaction_lock(own, mutex, key)
+        if is_lost:
+            conn.delete(key)
+
+    sessions = sessionmaker(session.bind)
+    with sessions() as own:
+        if target == "session that has locked":
+            transaction_lock(own, mutex, f"{key}:earlier")
+        own.get(Account, 1).balance = 5
+        event.listen(sessions if target == "class" else own, name, lock)
+        with pytest.raises(LockLost) if is_lost else contextlib.nullcontext():
+            own.commit()
+    assert balance(database) == (0 if is_lost else 5) and not conn.exists(key)
+
+
+async def test_loss_during_a_flush_that_a_listener_has_caused(session, mutex, key, conn, database):
+    steps = iter([lambda own: own.add(Account(id=2, balance=100)), lambda _: conn.delete(key)])
+    event.listen(getattr(session, "sync_session", session), "after_flush_postexec", lambda own, _: next(steps)(own))
+    await done(transaction_lock(session, mutex, key))
+    (await done(session.get(Account, 1))).balance = 5
+    with pytest.raises(LockLost):
+        await done(session.commit())
+    assert balance(database) == 0
