@@ -184,7 +184,7 @@ def _constructor(original: Any, ours: Any) -> Any:
     return init
 
 
-def _settings_for(client: Any, name: Any, timeout: object) -> Optional[dict[str, Any]]:
+def _settings_for(client: Any, name: Any, timeout: Any) -> Optional[dict[str, Any]]:
     """The settings of a new lock, or `None` if it stays that of redis-py."""
     # A pipeline only collects commands, so it cannot wait for a grant.
     if hasattr(client, "execute") and hasattr(client, "__len__"):
@@ -193,7 +193,11 @@ def _settings_for(client: Any, name: Any, timeout: object) -> Optional[dict[str,
     treatment = next((treatment for pattern, treatment in patterns if fnmatchcase(key, pattern)), None)
     if treatment == "plain":
         return None
+    # `Lock` refuses these only in `acquire`, where it is too late for redis-py's lock.
+    if not key:
+        raise MutexConfigError("the name of the lock is empty")
     if timeout:
+        seconds("timeout", timeout)
         # Such a lock is not renewed, and `acquire` would refuse a `timeout` above `max_hold`.
         settings = {**settings, "max_hold": None}
     return {**settings, **_NO_PAUSE} if treatment == "no_pause" else settings

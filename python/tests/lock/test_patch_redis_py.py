@@ -363,6 +363,15 @@ assert works(conn.lock(KEY, timeout=10 * LONG_LEASE)) and conn.lock(KEY)._mutex.
     run(script)
 
 
+def test_argument_that_acquire_would_refuse_keeps_the_plain_lock(run):
+    script = """
+patch_redis_py()
+for lock in conn.lock(KEY, timeout=10**9), conn.lock(KEY, timeout=True), conn.lock(""):
+    assert works(lock) and is_plain(lock)
+"""
+    run(script)
+
+
 def test_client_that_our_lock_refuses_keeps_the_plain_one(run):
     script = """
 from unittest.mock import MagicMock
