@@ -63,3 +63,21 @@ def test_weaker_guarantees_are_logged_once(own_server, key, caplog, monkeypatch)
             RedisMutex(client, **PATIENT).acquire(key).release()
     assert caplog.text.count("locks go through the client") == 1
     assert caplog.text.count("get no fence") == 1
+
+
+class AwaitedProvider(redis.CredentialProvider):
+    async def get_credentials_async(self):
+        return "default", "any"
+
+
+@pytest.mark.parametrize(
+    ("settings", "remedy"),
+    [
+        ({"redis_connect_func": lambda connection: connection.on_connect()}, "credential_provider"),
+        ({"credential_provider": AwaitedProvider()}, "get_credentials"),
+    ],
+)
+def test_warning_about_a_login_names_a_remedy_that_can_log_in(server, caplog, monkeypatch, settings, remedy):
+    monkeypatch.setattr("redismutex._log._logged", {})
+    assert RedisMutex(server.client(**settings)).transport == "client"
+    assert remedy in caplog.text.partition("For that protection")[2] and "URL" not in caplog.text

@@ -139,7 +139,8 @@ def test_fallback_is_warned_of_once(server, warned, kind):
     assert not warned()
     assert RedisMutex(make()).transport == RedisMutex(make()).transport == "client"
     (warning,) = warned()
-    assert all(part in warning for part in ("failover", "two holders", "URL", "transport='client'"))
+    remedy = "credential_provider" if "redis_connect_func" in warning else "URL"
+    assert all(part in warning for part in ("failover", "two holders", remedy, "transport='client'"))
 
 
 def test_fallback_in_a_later_context_is_warned_of(conn, key, warned):

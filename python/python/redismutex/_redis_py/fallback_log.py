@@ -25,6 +25,12 @@ def report(connection: Any, reason: str) -> None:
         remedy = "run without that patch"
     elif "accepts the certificates" in reason:
         remedy = "replace the certificate"
+    elif "_connect_func" in reason:
+        remedy = "log in with a credential_provider instead of that hook"
+    elif "have to be awaited" in reason:
+        remedy = "give the credential provider a blocking get_credentials"
+    elif "gevent's hub" in reason:
+        remedy = "keep that callback from using the sockets of greenlets, and pass transport='native'"
     _log.once(
         _log.logger,
         f"{message}. They get no failover pause and are not restored, so a lock can have two holders after a "
