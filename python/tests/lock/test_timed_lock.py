@@ -397,3 +397,11 @@ async def test_failed_adopt_names_the_prefix_once(server, key, mutex_class):
     with pytest.raises(LockLost) as raised:
         await done(mutex_class(server.url, prefix="shop:").adopt(f"shop:{key}", "gone"))
     assert str(raised.value).count("shop:") == 1 and raised.value.key == f"shop:{key}"
+
+
+@pytest.mark.timed
+async def test_block_undoes_persist(quiet_server, quiet_conn, kind):
+    """The manual lists this among the rare differences from redis-py."""
+    async with block(kind(quiet_server.url, "kept", HOUR, longest_lease=6)):
+        assert quiet_conn.persist("kept")
+        await eventually_async(lambda: quiet_conn.ttl("kept") > 0)

@@ -260,3 +260,17 @@ if child:
     )
     ended = run_script(script, server.url, key)
     assert (ended.stdout, ended.returncode) == ("fine\n", 0), ended.stderr
+
+
+def keeps_in_a_global(url: str, key: str) -> None:
+    globals()["kept"] = RedisMutex(url, **PATIENT).acquire(key)
+
+
+def test_guard_in_a_global_of_a_forked_child_is_left_to_expire(
+    server: Server, conn: redis.StrictRedis, key: str
+) -> None:
+    """The Python guide names this exception to the release at exit."""
+    child = multiprocessing.get_context("fork").Process(target=keeps_in_a_global, args=(server.url, key))
+    child.start()
+    child.join()
+    assert child.exitcode == 0 and 0 < conn.ttl(key) <= LONG_LEASE
