@@ -19,12 +19,22 @@ Name = Union[str, bytes]
 # At run time, any object is accepted whose `str()` is equal in every process.
 KeyLike = Union[Key, float, "UUID", "PurePath", "Enum", tuple[Any, ...]]
 
+# As in the messages of the extension.
+_LONGEST_SHOWN_KEY_BYTES = 512
 _SEVERAL_KEYS = "To lock several keys, use acquire_all(keys), or keys= of with_redismutex or with_cache_lock"
 
 
 def as_bytes(key: Key) -> bytes:
     name = key_name(key)
     return name if isinstance(name, bytes) else name.encode(errors="surrogatepass")
+
+
+def quoted(key: object) -> str:
+    """The `repr` of a key for a message, cut if the key is long."""
+    if not isinstance(key, (str, bytes)) or len(name := as_bytes(key)) <= _LONGEST_SHOWN_KEY_BYTES:
+        return repr(key)
+    start = name[:_LONGEST_SHOWN_KEY_BYTES]
+    return f"{start if isinstance(key, bytes) else start.decode(errors='ignore')!r}… ({len(name)} bytes)"
 
 
 def key_name(key: object) -> Name:

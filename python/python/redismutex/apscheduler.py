@@ -38,6 +38,7 @@ from apscheduler.schedulers.blocking import BlockingScheduler
 
 from ._frameworks.checkpoint import JobCheckpoint
 from ._frameworks.common import connect, renewing
+from ._keys import quoted
 from ._redis_py.patches import greenlets
 from ._settings import switch
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError
@@ -224,7 +225,7 @@ class _LeaderElectionThread(threading.Thread):
 
     def _check_lock(self) -> None:
         if self._guard is None or not self._guard.is_valid():
-            raise LockLost(f"this process does not hold {self._key!r}", self._key)
+            raise LockLost(f"this process does not hold {quoted(self._key)}", self._key)
 
     def _drop_fired(self) -> None:
         """Advances the in-memory jobs past the fire times that a leader has already run."""

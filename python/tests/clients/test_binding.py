@@ -164,3 +164,21 @@ def test_property_of_a_subclass_chooses_the_server(conn, key):
 
     with Fixed(None).acquire(key):
         assert conn.exists(key)
+
+
+def test_client_with_a_hook_may_change_or_be_collected(server, key):
+    class Service:
+        def __init__(self):
+            self.client = server.client(redis_connect_func=self.log_in)
+
+        def log_in(self, connection):
+            connection.on_connect()
+
+    client = Service().client
+    assert [use(client, key), use(client, key)] == ["client"] * 2
+    with mock.patch.dict(client.connection_pool.connection_kwargs, redis_connect_func=None):
+        assert RedisMutex(client).transport == Lock(client, key).transport == "native"
+    assert use(client, key) == "client"
+    pool = weakref.ref(client.connection_pool)
+    del client
+    eventually(lambda: gc.collect() is not None and pool() is None)

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
+import weakref
 from typing import Any
 
 import pytest
 import redis
 import redis.asyncio
+from redis.credentials import StreamingCredentialProvider
 
 from redismutex import RedisMutex, aio
 from redismutex._transport import event_loop
 from support.servers import Server
-from support.waiting import PATIENCE, PATIENT, eventually_async
+from support.waiting import PATIENCE, PATIENT, eventually, eventually_async
 
 
 class Provider(redis.CredentialProvider):
@@ -68,3 +71,49 @@ async def test_mutexes_with_different_settings_keep_their_connections(quiet_serv
                 await lock_once(awaited, key, reply_timeout=seconds)
     # Five connections, and perhaps a few more for replies that are late on a busy machine.
     assert provider.calls < 9
+
+
+class StreamingProvider(Provider, StreamingCredentialProvider):
+    """Refers to its client's pool through the callbacks that redis-py gives it."""
+
+    def on_next(self, callback: Any) -> None:
+        self.callback = callback
+
+    def on_error(self, callback: Any) -> None:
+        pass
+
+    def is_streaming(self) -> bool:
+        return True
+
+
+@pytest.mark.parametrize("runtime", ["threads", "one loop", "a loop each"])
+def test_pools_of_streaming_providers_are_collected(server: Server, key: str, runtime: str) -> None:
+    pools: weakref.WeakSet[Any] = weakref.WeakSet()
+
+    async def use(times: int) -> None:
+        for _ in range(times):
+            library = redis if runtime == "threads" else redis.asyncio
+            client = library.Redis(host="127.0.0.1", port=server.port, credential_provider=StreamingProvider())
+            pools.add(client.connection_pool)
+            if runtime == "threads":
+                RedisMutex(client, **PATIENT).acquire(key).release()
+            else:
+                await lock_once(client, key)
+                await client.aclose()
+        del client
+        if runtime == "one loop":
+            await eventually_async(lambda: gc.collect() is not None and not pools)
+
+    for times in [1] * 3 if runtime == "a loop each" else [3]:
+        asyncio.run(use(times))
+    eventually(lambda: gc.collect() is not None and not pools)
+
+
+@pytest.mark.parametrize("keys", [None, ["a", "b"]])
+def test_guard_reconnects_after_its_client_is_dropped(quiet_server: Server, key: str, keys: Any) -> None:
+    mutex = RedisMutex(quiet_server.client(credential_provider=StreamingProvider()), **PATIENT)
+    guard = mutex.acquire_all(keys) if keys else mutex.acquire(key)
+    del mutex
+    gc.collect()
+    quiet_server.client().client_kill_filter(user="default", skipme=True)
+    guard.release()

@@ -115,3 +115,32 @@ def test_free_lock_makes_three_writes(quiet_conn):
         with lock():
             pass
         assert quiet_conn.info()["rdb_changes_since_last_save"] - before == 3
+
+
+def log_in(connection):
+    connection.on_connect()
+
+
+@pytest.mark.parametrize("why", ["hook", "cluster's hook", "asked for"])
+def test_client_transport_does_not_inspect_its_client_again(request, server, key, why):
+    if why == "cluster's hook":
+        port = port_of(request.getfixturevalue("cluster"))
+        client = redis.RedisCluster("127.0.0.1", port, redis_connect_func=log_in)
+    else:
+        client = server.client(redis_connect_func=log_in if why == "hook" else None)
+    for _ in range(2):
+        with python_calls() as calls, Lock(client, key, HOUR, transport="client" if why == "asked for" else "auto"):
+            pass
+    assert {"from_client", "profile", "is_plain", "is_mocked"}.isdisjoint(calls) and len(calls) <= 175, calls
+
+
+async def test_asyncio_client_transport_does_not_inspect_its_client_again(server, key):
+    async def hook(connection):
+        await connection.on_connect()
+
+    async with redis.asyncio.from_url(server.url, redis_connect_func=hook) as client:
+        for _ in range(2):
+            with python_calls() as calls:
+                async with aio.Lock(client, key, HOUR):
+                    pass
+    assert {"from_client", "profile", "is_plain", "is_mocked"}.isdisjoint(calls), calls

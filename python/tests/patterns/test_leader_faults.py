@@ -64,11 +64,12 @@ def test_signal_at_the_start_of_a_wait_does_not_silence_later_waits(key, caplog)
     log = WaitLog()
     with mock.patch.object(Scheduler, "add", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
         log.begin(key)
-    log.set_fault(log, key, "refused")
+    log.set_fault(log, (None, key.encode()), "refused")
     log.begin(key)
     eventually(lambda: logged(caplog, key))
-    log.set_fault(log, key, None)
-    log.end(key, has_failed=True)
+    log.clear_fault(log)
+    log.end(key)
+    log.failed([(None, key.encode())])
 
 
 def test_untrusted_certificate_is_logged(encrypted, key, caplog):
@@ -253,3 +254,42 @@ def test_full_server_is_not_called_silent(quiet_conn, key, transport, caplog):
         assert str(eventually(lambda: mutex.wait_trouble(key))).startswith("OOM")
     (line,) = logged(caplog, "without the lock")
     assert "no answer" not in f"{caught.value} {line.getMessage()}"
+
+
+@pytest.mark.parametrize("ending", ["timeout", "asyncio timeout", "cancellation"])
+async def test_short_wait_that_fails_has_not_recovered(quiet_server, key, transport, ending, caplog):
+    quiet_server.kill()
+    kind, library = (RedisMutex, redis) if ending == "timeout" else (aio.RedisMutex, redis.asyncio)
+    mutex = kind(library.from_url(quiet_server.url), transport=transport, block_time=2)
+
+    async def wait():
+        await (asyncio.to_thread(mutex.acquire, key) if ending == "timeout" else mutex.acquire(key))
+
+    # The wait is short, so it starts again if a stall has hidden its fault.
+    while not logged(caplog, f"{key}' fails"):
+        waiting = asyncio.ensure_future(wait())
+        await eventually_async(lambda waiting=waiting: mutex.wait_trouble(key) or waiting.done())
+        # Another, long wait keeps the log polling like this.
+        wait_log()._poll()
+        if ending == "cancellation":
+            waiting.cancel()
+        with pytest.raises((MutexUnavailableError, asyncio.CancelledError)):
+            await waiting
+    await eventually_async(lambda: mutex.wait_trouble(key) is None)
+    wait_log()._poll()
+    assert not logged(caplog, f"{key}' works again")
+    await end_other_tasks()
+
+
+@pytest.mark.parametrize("wait", WAITS)
+def test_outage_is_shown_only_for_its_own_server(quiet_server, conn, key, transport, wait):
+    quiet_server.kill()
+    failing = RedisMutex(redis.from_url(quiet_server.url), transport=transport)
+    with background(lambda stop: WAITS[wait](failing, key, stop)) as waiting:
+        try:
+            eventually(lambda: failing.wait_trouble(key))
+            assert RedisMutex(conn, transport=transport).wait_trouble(key) is None
+            eventually(lambda: RedisMutex(quiet_server.url).wait_trouble(key))
+        finally:
+            quiet_server.start()
+        waiting.result(PATIENCE)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, Optional, TypeVar, cast
 
 from .. import _core
-from .._keys import Key
+from .._keys import Key, quoted
 from .._settings import Seconds
 from ..errors import MutexUnlockError
 from ..guard import Guard, Holding, Lost
@@ -90,7 +90,7 @@ class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
         """Removes the lock from its stack and returns the guard, for the caller to release."""
         guard = self._current()
         if guard is None:
-            raise MutexUnlockError(f"{self._hold.guard.key!r} was released already", self._hold.guard.key)
+            raise MutexUnlockError(f"{quoted(self._hold.guard.key)} was released already", self._hold.guard.key)
         self._hold.forget()
         return guard
 
@@ -131,7 +131,7 @@ class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
     def __repr__(self) -> str:
         guard = self._hold.guard
         state = "released" if guard._done else f"fence={guard.fence} remaining={guard.remaining():.3f}"
-        return f"<{type(self).__module__}.{type(self).__qualname__} {guard.key!r} {state}>"
+        return f"<{type(self).__module__}.{type(self).__qualname__} {quoted(guard.key)} {state}>"
 
 
 class BlockingLockMixin(CurrentLockMixin[Guard]):

@@ -7,6 +7,7 @@ from collections.abc import Awaitable
 from typing import Optional, TypeVar
 
 from .. import _log
+from .._keys import quoted
 from ..errors import LockLost
 from .aio_guard import Guard
 
@@ -53,7 +54,7 @@ async def run_until_lost(guard: Guard, work: Awaitable[T], expiry: float) -> T:
             _log.logger.error("the leader's work for %r has failed at its shutdown", guard.key, exc_info=failure)
         raise cancellation
     if task.cancelled() and guard.lost.is_set():
-        raise LockLost(f"{guard.key!r} is no longer ours", guard.key)
+        raise LockLost(f"{quoted(guard.key)} is no longer ours", guard.key)
     if task.cancelled():
         # Raised as it is, this would end `lead` as silently as a shutdown.
         raise RuntimeError("the leader's work was cancelled, although `lead` was not")

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import weakref
+from copy import copy
 from typing import TYPE_CHECKING, Any, Callable, Optional, Union
 
 from .. import _core
 from .._calls import AsyncTransport, Transport
-from .._redis_py import detection, key_mapping, patches, tls_fallback
+from .._redis_py import detection, key_mapping, overrides, patches, tls_fallback
 from .._redis_py.snapshot import ClientSnapshot
 from .._settings import NO_FAILOVER, Options, TransportChoice, refuse_through_client, remember
 from .._transport.client.waiters import pool_of
@@ -25,7 +26,8 @@ class Binding:
     """The result of inspecting a client, and the transport that was made from it.
 
     Inspecting takes longer than a request, so the mutexes of one pool share a binding. A shared
-    one refers to neither client nor pool, so that both can be collected.
+    one refers to neither client nor pool, so that both can be collected. The client transport does
+    refer to its client, so there each mutex gets a copy.
     """
 
     def __init__(self, client: Any, options: Options) -> None:
@@ -41,9 +43,17 @@ class Binding:
         self.server: Optional[ServerConfig] = None
         #: `None` unless the binding is shared.
         self.snapshot: Optional[ClientSnapshot] = None
+        #: Set if a binding for the client transport is shared.
+        self.traits: Optional[overrides.ClientTraits] = None
         urls = []
         if isinstance(found, detection.UnsupportedClient):
             refuse_through_client(failover, found.reason)
+            if (
+                snapshot is not None
+                and (profile := overrides.profile(client)).client is client
+                and profile.names is None
+            ):
+                self.snapshot, self.traits = snapshot, overrides.ClientTraits.of(client)
         else:
             self.server, urls = {**found, "failover": failover}, [found["url"], *found["others"]]
             if not _needs_client(found):
@@ -66,13 +76,13 @@ class Binding:
         try:
             known = _bindings[getattr(client, "connection_pool", client)][key]
             if known.patch_state is patches.state() and known.snapshot and known.snapshot.fits(client):
-                return known
+                return known if known.traits is None else copy(known)
         except (KeyError, TypeError):
             pass
         binding = cls(client, options)
         if binding.snapshot is not None:
             remember(_bindings.setdefault(pool_of(client), {}), key, binding)
-        return binding
+        return binding if binding.traits is None else copy(binding)
 
 
 def _needs_client(server: ServerConfig) -> bool:

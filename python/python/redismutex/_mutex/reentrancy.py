@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, NoReturn, Optional, TypeVar
 
 from .. import _core
-from .._keys import Key, key_name
+from .._keys import Key, key_name, quoted
 from .._redis_py import proxies
 from .._runtime.flow import lock_owner
 from .._settings import WHOLE_LOCK
@@ -91,7 +91,7 @@ class CountedGrant:
     def downgrade(self) -> Any:
         if self._lock is not None and len(self._lock.acquisitions) > 1:
             raise MutexLockError(
-                f"{self._key!r} cannot be downgraded while a nested or outer acquisition relies on it: "
+                f"{quoted(self._key)} cannot be downgraded while a nested or outer acquisition relies on it: "
                 "release those first",
                 self._key,
             )
@@ -99,7 +99,7 @@ class CountedGrant:
 
     def _raise_if_lost(self) -> Any:
         if self._grant.is_lost():
-            raise LockLost(f"{self._key!r} is no longer ours", self._key)
+            raise LockLost(f"{quoted(self._key)} is no longer ours", self._key)
 
     def _end(self) -> bool:
         """Ends this acquisition. Returns whether the caller must pass its call on to `_grant`."""
@@ -153,7 +153,7 @@ class _EndedGrant:
         """Does nothing, because the lock belongs to the remaining acquisitions."""
 
     def release(self, *_: object) -> NoReturn:
-        raise MutexUnlockError(f"{self._key!r} was released already", self._key)
+        raise MutexUnlockError(f"{quoted(self._key)} was released already", self._key)
 
     valid_for = remaining
     downgrade = extend = note_end = release
@@ -221,14 +221,17 @@ def _check_nested(key: Key, grant: Any, wanted: ShareOptions) -> None:
     """Raises unless the held `grant` covers an acquisition of the share `wanted`."""
     if not grant.is_valid():
         raise LockLost(
-            f"{key!r} was lost while this thread or task held it: leave or release the outer acquisition first", key
+            f"{quoted(key)} was lost while this thread or task held it: "
+            "leave or release the outer acquisition first",
+            key,
         )
     # The owner token tells the share of an adopted or downgraded lock too.
     held = ShareOptions(*(_core.share_of(grant.value) or WHOLE_LOCK))
     if wanted != held and not (held == WHOLE_LOCK and wanted.shared):
         raise MutexLockError(
-            f"{key!r} is held by this thread or task as {_describe(held)}, so acquiring it as {_describe(wanted)} "
-            "could wait for itself: release it first, or use the same settings in both acquisitions",
+            f"{quoted(key)} is held by this thread or task as {_describe(held)}, so acquiring it as "
+            f"{_describe(wanted)} could wait for itself: release it first, or use the same settings in both "
+            "acquisitions",
             key,
         )
 

@@ -213,6 +213,19 @@ def lock_place(connection: Any, server: Optional[ServerConfig]) -> tuple[object,
     return _places[pool], profile.names
 
 
+def wait_place(connection: Any, server: Optional[ServerConfig]) -> object:
+    """The address whose faults delay a wait. Unlike `lock_place`, it ignores logins and overrides,
+    so it is equal for a client and for the bare one that the client transport makes of it."""
+    if server is None or server["proxy"] is not None:
+        client = overrides.profile(connection).client
+        pool = getattr(client, "connection_pool", None)
+        found = _from_settings(client) if pool is not None or topology.is_cluster(client) else None
+        if not isinstance(found, dict):
+            return id(pool or getattr(client, "nodes_manager", client))
+        server = found
+    return describe([server["url"], *server["others"]])
+
+
 def _place(server: ServerConfig) -> object:
     return identity({**server, "failover": NO_FAILOVER, "socket_timeout": None, "address_remap": None})
 
@@ -301,14 +314,23 @@ def _is_awaited(provider: Any) -> bool:
 
 
 class CredentialsCallback:
-    """Calls the user's credential provider for each new connection."""
+    """Calls the user's credential provider for each new connection.
+
+    redis-py makes a streaming provider refer to the pool, which would then never leave the caches
+    that hold this object. So that reference is weak, and mutexes and guards keep the client alive.
+    """
 
     def __init__(self, provider: Any, encoding: LoginEncoding) -> None:
-        self.provider = provider
+        is_weak = hasattr(provider, "on_next") and hasattr(provider, "__weakref__")
+        self._provider: Callable[[], Any] = weakref.ref(provider) if is_weak else lambda: provider
+        # Python has one plain weak reference for each object, so neither id is reused meanwhile.
+        self._id = id(self._provider if is_weak else provider)
         self._encoding = encoding
 
     def __call__(self) -> Login:
-        provided = self.provider.get_credentials()
+        if (provider := self._provider()) is None:
+            raise ReferenceError("its client no longer exists")
+        provided = provider.get_credentials()
         try:
             found = tuple(map(self._encoding.text, provided))
         except UnicodeError:
@@ -317,7 +339,7 @@ class CredentialsCallback:
 
     def __repr__(self) -> str:
         # `identity` uses this text as a cache key. The id is not reused while a connection lives.
-        return f"CredentialsCallback({id(self.provider)}, {self._encoding.encoding})"
+        return f"CredentialsCallback({self._id}, {self._encoding.encoding})"
 
 
 def _set_tls(server: ServerConfig, kwargs: dict[str, Any]) -> Optional[str]:

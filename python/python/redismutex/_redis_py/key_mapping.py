@@ -12,7 +12,7 @@ from types import CellType, FunctionType, MemberDescriptorType, MethodType
 from typing import Any, Callable, NamedTuple, Optional
 
 from .. import _log
-from .._keys import Name
+from .._keys import Name, quoted
 from ..errors import MutexConfigError
 from . import patches, proxies
 
@@ -41,12 +41,14 @@ class KeyMapper:
             if self.is_tentative:
                 return self._encode(key)
             # Raise the error of the client's own `set`: many prefixing wrappers reject bytes.
-            raise error.__cause__ or MutexConfigError(f"{key!r} cannot be written by this client", key) from None
+            raise error.__cause__ or MutexConfigError(
+                f"{quoted(key)} cannot be written by this client", key
+            ) from None
         written = self._encode(name)
         if written != self._encode(key):
             # Release 2.3 missed these two kinds of renaming, so its workers may hold another key.
             was_missed = intercepts_lookups(self._client) or "execute_command" in _namespace(self._client)
-            message = f"the client renames keys: the lock {key!r} is at {name!r}"
+            message = f"the client renames keys: the lock {quoted(key)} is at {quoted(name)}"
             _log.once(type(self._client), message, logging.WARNING if was_missed else logging.INFO, "renames")
         return written
 

@@ -47,6 +47,22 @@ class ClientProfile:
     reason: Optional[str]
 
 
+@dataclass(frozen=True)
+class ClientTraits:
+    """What the client transport has to know of a client. It does not refer to the client."""
+
+    is_mocked: bool
+    replaced: frozenset[str]
+    is_plain: bool
+    switches_databases: bool
+
+    @classmethod
+    def of(cls, client: Any) -> ClientTraits:
+        has_mock = is_mocked(client)
+        methods = frozenset() if has_mock else replaced(client)
+        return cls(has_mock, methods, is_plain(client), topology.switches_databases(client))
+
+
 def profile(connection: Any) -> ClientProfile:
     """Inspects a client without sending a command."""
     client = proxies.unwrap(connection)

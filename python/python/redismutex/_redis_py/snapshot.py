@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from typing import Any, Optional
 
 from . import overrides, topology
@@ -12,6 +13,7 @@ from .detection import NEUTRAL_SETTINGS, trusted_roots
 _IGNORED = NEUTRAL_SETTINGS - {"socket_timeout", "encoding", "encoding_errors", "parser_class"} | {
     "connection_pool", "redis_connect_func", "valkey_connect_func", "response_callbacks",
 }  # fmt: skip
+_CALLBACKS = ("credential_provider", "redis_connect_func", "valkey_connect_func")
 _UNREADABLE = (AttributeError, OSError, TypeError, ValueError)
 
 
@@ -27,6 +29,9 @@ class ClientSnapshot:
         else:
             is_encrypted = "SSL" in client.connection_pool.connection_class.__name__
             self._names = (*settings.keys() - _IGNORED, "redis_connect_func", "valkey_connect_func")
+        # A hook or a credential provider may refer to the pool, which is the key of this snapshot.
+        self._weak_names = [name for name in self._names if _takes_weak_reference(settings.get(name))]
+        self._names = tuple(name for name in self._names if name not in self._weak_names)
         self._has_roots = is_encrypted and bool(settings.get("ssl_ca_data") or not settings.get("ssl_ca_certs"))
         self._seen = self._read(client)
 
@@ -47,8 +52,12 @@ class ClientSnapshot:
 
     def _read(self, client: Any) -> object:
         settings, servers = self._read_servers(client)
-        values = [*map(settings.get, self._names)]
+        values = [*map(settings.get, self._names), *map(weakref.ref, map(settings.get, self._weak_names))]
         return servers and (servers, [*settings], values, self._has_roots and trusted_roots(settings))
+
+
+def _takes_weak_reference(value: object) -> bool:
+    return type(value).__weakrefoffset__ != 0
 
 
 def _read_pool(client: Any) -> tuple[dict[str, Any], Optional[list[object]]]:
@@ -66,12 +75,16 @@ def _read_pool(client: Any) -> tuple[dict[str, Any], Optional[list[object]]]:
             vars(manager).get("_force_master_ip"),
         )
         for sentinel in manager.sentinels:
-            seen += sentinel.connection_pool.connection_class, {**sentinel.connection_pool.connection_kwargs}
+            settings = {**sentinel.connection_pool.connection_kwargs}
+            for name in filter(settings.get, _CALLBACKS):
+                settings[name] = weakref.ref(settings[name])
+            seen += sentinel.connection_pool.connection_class, settings
     return pool.connection_kwargs, seen
 
 
 def _read_cluster(client: Any) -> tuple[dict[str, Any], Optional[list[object]]]:
     manager, functions = client.nodes_manager, overrides.cluster_functions(client)
-    hooks = remap_of(client), getattr(client, "user_on_connect_func", None)
+    hook = getattr(client, "user_on_connect_func", None)
+    hooks = remap_of(client), hook and weakref.ref(hook)
     settings = getattr(client, "connection_kwargs", None) or manager.connection_kwargs
     return settings, None if functions is None else [functions, hooks, *manager.startup_nodes]

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Callable, Optional
 
 from .._calls import STOP_POLL_SECONDS, Acquire, AcquireAll, Call, Inspect, JoinFlight, Once, Write
-from .._keys import Name
+from .._keys import Name, as_bytes
 from .._log import now
 from .._runtime.wait_log import wait_log
 from .._types import NativeSettings
@@ -49,9 +49,16 @@ class TlsFallback:
     """A blocking transport that probes the native connection before its first request."""
 
     def __init__(
-        self, client: Any, native: Callable[[NativeSettings], Any], through: Callable[[], Any], drive: Any
+        self,
+        client: Any,
+        native: Callable[[NativeSettings], Any],
+        through: Callable[[], Any],
+        drive: Any,
+        place: object,
     ) -> None:
-        """`native` and `through` make the two transports. `drive` runs a generator of actions."""
+        """`native` and `through` make the two transports. `drive` runs a generator of actions.
+        `place` is the result of `detection.wait_place`."""
+        self._place = place
         self._drive = drive
         self._client = client
         self._native = native
@@ -74,7 +81,7 @@ class TlsFallback:
                     break
                 if isinstance(error, MutexConfigError) or now() >= until:
                     raise error
-                wait_log().set_fault(self, _key(call), str(error))
+                wait_log().set_fault(self, (self._place, as_bytes(_key(call))), str(error))
                 again = min(now() + max(settings["delay"], STOP_POLL_SECONDS), until)
                 while (pause := again - now()) > 0:
                     if check_stop := getattr(call, "check_stop", None):
@@ -82,7 +89,7 @@ class TlsFallback:
                     yield min(pause, STOP_POLL_SECONDS)
                 settings = {**settings, "block_time": max(until - now(), settings["delay"])}
         finally:
-            wait_log().set_fault(self, _key(call), None)
+            wait_log().clear_fault(self)
         self._chosen = self._through() if refusal(self._client) else self._native(given)
         return settings
 

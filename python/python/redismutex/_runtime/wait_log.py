@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import weakref
+from collections.abc import Iterable
 from typing import Optional, TypeVar
 
 from .. import _core, _log
-from .._keys import Name, as_bytes
+from .._keys import quoted
 from .scheduler import Scheduler
 from .threads import ProcessLocal
 
 M = TypeVar("M", _core.Mutex, _core.AsyncMutex)
+#: The result of `detection.wait_place`, and a key in Redis.
+LockId = tuple[object, bytes]
 
 #: A shorter wait reports its fault soon enough, by raising it.
 LONG_BLOCK_SECONDS = 10.0
@@ -22,46 +25,47 @@ class WaitLog:
     """The waits of this process. Each change of a container is atomic, so it needs no lock."""
 
     def __init__(self) -> None:
-        # The key and the fault of each waiter that no native connection knows.
-        self._faults: weakref.WeakKeyDictionary[object, tuple[bytes, str]] = weakref.WeakKeyDictionary()
-        self._connections: set[_core.WaitFaults] = set()
+        # The lock and the fault of each waiter that no native connection knows.
+        self._faults: weakref.WeakKeyDictionary[object, tuple[LockId, str]] = weakref.WeakKeyDictionary()
+        self._connections: dict[_core.WaitFaults, object] = {}
         self._waits: set[int] = set()
-        self._warned_at: dict[bytes, float] = {}
-        # The keys of `reported` faults. Their waiters may end without a word, which is no recovery.
-        self._unrecovered: set[bytes] = set()
+        self._warned_at: dict[LockId, float] = {}
+        # The locks of `reported` faults. Their waiters may end without a word, which is no recovery.
+        self._unrecovered: set[LockId] = set()
         self._scheduler, self._is_polling = Scheduler(), False
 
-    def watching(self, mutex: M) -> M:
+    def watching(self, mutex: M, place: object) -> M:
         # This also forgets the connections that have ended.
         self.current()
-        self._connections.add(mutex.wait_faults())
+        self._connections[mutex.wait_faults()] = place
         return mutex
 
-    def set_fault(self, waiter: object, key: Name, fault: Optional[str]) -> None:
-        if fault is not None:
-            self._faults[waiter] = as_bytes(key), fault
-        elif self._faults:
+    def set_fault(self, waiter: object, lock: LockId, fault: str) -> None:
+        self._faults[waiter] = lock, fault
+
+    def clear_fault(self, waiter: object) -> None:
+        if self._faults:
             self._faults.pop(waiter, None)
 
-    def reported(self, waiter: object, key: bytes, fault: str) -> None:
+    def reported(self, waiter: object, lock: LockId, fault: str) -> None:
         """Like `set_fault`, for a waiter that has logged the fault itself."""
-        self.set_fault(waiter, key, fault)
-        self._warned_at[key] = _log.now()
-        self._unrecovered.add(key)
+        self.set_fault(waiter, lock, fault)
+        self._warned_at[lock] = _log.now()
+        self._unrecovered.add(lock)
 
-    def recovered(self, waiter: object, key: bytes) -> None:
+    def recovered(self, waiter: object, lock: LockId) -> None:
         """Ends a fault that was `reported`, because the server has answered."""
-        self._unrecovered.discard(key)
-        self.set_fault(waiter, key, None)
+        self._unrecovered.discard(lock)
+        self.clear_fault(waiter)
 
-    def current(self) -> dict[bytes, str]:
-        """The fault of each key whose wait has one."""
+    def current(self) -> dict[LockId, str]:
+        """The fault of each lock whose wait has one."""
         waiters = filter(None, (reference() for reference in self._faults.keyrefs()))
         found = dict(filter(None, map(self._faults.get, waiters)))
-        for connection in self._connections.copy():
+        for connection, place in self._connections.copy().items():
             if (faults := connection.all()) is None:
-                self._connections.discard(connection)
-            found.update(faults or ())
+                self._connections.pop(connection, None)
+            found.update(((place, key), fault) for key, fault in faults or ())
         return found
 
     def begin(self, call: object) -> None:
@@ -71,20 +75,24 @@ class WaitLog:
             # Set last, because a signal handler may raise in `add`. A second poll is harmless.
             self._is_polling = True
 
-    def end(self, call: object, has_failed: bool) -> None:
+    def end(self, call: object) -> None:
         self._waits.discard(id(call))
-        if has_failed and self._warned_at:
-            # This wait has not recovered.
-            for key in self._warned_at.copy().keys() - self.current().keys():
-                self._warned_at.pop(key, None)
-                self._unrecovered.discard(key)
+
+    def failed(self, locks: Iterable[LockId]) -> None:
+        """Notes that a wait for `locks` has ended without them, so the end of its fault is no
+        recovery. Any wait counts, because a poll logs the faults of short ones too."""
+        if self._warned_at:
+            for lock in set(locks) - self.current().keys():
+                self._warned_at.pop(lock, None)
+                self._unrecovered.discard(lock)
 
     def _poll(self) -> Optional[float]:
         faults, now, warned_at = self.current(), _log.now(), self._warned_at.copy()
-        due = [key for key in faults if key not in warned_at or now > warned_at[key] + _REMINDER_SECONDS]
-        self._warned_at = {key: warned_at[key] for key in faults.keys() & warned_at} | dict.fromkeys(due, now)
-        if due:
-            _log.logger.warning("waiting for %s fails, and is tried again: %s", _named(due), faults[due[0]])
+        due = [lock for lock in faults if lock not in warned_at or now > warned_at[lock] + _REMINDER_SECONDS]
+        self._warned_at = {lock: warned_at[lock] for lock in faults.keys() & warned_at} | dict.fromkeys(due, now)
+        for place in {place for place, _ in due}:
+            locks = [lock for lock in due if lock[0] == place]
+            _log.logger.warning("waiting for %s fails, and is tried again: %s", _named(locks), faults[locks[0]])
         ended = warned_at.keys() - faults.keys()
         if over := [*ended - self._unrecovered]:
             _log.logger.warning("waiting for %s works again", _named(over))
@@ -97,9 +105,9 @@ class WaitLog:
         return _POLL_SECONDS
 
 
-def _named(keys: list[bytes]) -> str:
-    names = ", ".join(repr(key.decode(errors="replace")) for key in keys[:3])
-    return names if len(keys) <= 3 else f"{names} and {len(keys) - 3} more keys"
+def _named(locks: list[LockId]) -> str:
+    names = ", ".join(quoted(key.decode(errors="replace")) for _, key in locks[:3])
+    return names if len(locks) <= 3 else f"{names} and {len(locks) - 3} more keys"
 
 
 wait_log = ProcessLocal(WaitLog)

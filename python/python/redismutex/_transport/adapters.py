@@ -45,8 +45,13 @@ class ProxyTransport:
         return transport.call(call, settings)
 
 
-def through_client(transport: Callable[[Any], Any], client: Any) -> Any:
-    """Builds a client transport that honours the proxies and key mapping of `client`."""
+def through_client(
+    transport: Callable[..., Any], client: Any, traits: Optional[overrides.ClientTraits] = None
+) -> Any:
+    """Builds a client transport that honours the proxies and key mapping of `client`. `traits` are
+    given only for a client that is known to have neither."""
+    if traits is not None:
+        return transport(client, traits)
     if proxies.depends_on_context(client):
         return ProxyTransport(client, lambda one, _: through_client(transport, one))
     found = overrides.profile_for_commands(client)

@@ -14,11 +14,10 @@ from .. import _core
 from .._log import now
 from .._redis_py import detection
 from .._runtime.threads import ProcessLocal
-from .._runtime.wait_log import wait_log
 from .._types import NativeSettings, ServerConfig
 from .adapters import with_key_mapping
 from .driver import Driver
-from .shared import SharedConnections, with_default_timeout
+from .shared import SharedConnections, watched, with_default_timeout
 
 # How long a connection with a user's callback stays unused before it ends with a closed client.
 _IDLE_SECONDS = 5.0
@@ -50,7 +49,7 @@ class LoopConnections(Driver):
         """The shared mutex for `server`. `settings` apply only to a new connection."""
         server = with_default_timeout(server, settings)
         mutex = self._shared.get(
-            server, owner, lambda: wait_log().watching(_core.AsyncMutex(self._reactor, server, settings["expiry"]))
+            server, owner, lambda: watched(_core.AsyncMutex(self._reactor, server, settings["expiry"]), server)
         )
         if detection.user_callback(server) is None:
             # A URL has no owner, and a program may make a client for each request.

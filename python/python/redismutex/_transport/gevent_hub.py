@@ -21,9 +21,9 @@ from .._calls import STOP_POLL_SECONDS, Call, CheckStop
 from .._log import logger, now
 from .._runtime.shutdown import at_exit
 from .._runtime.threads import after_fork_in_child
-from .._runtime.wait_log import wait_log
 from .._types import NativeSettings, ServerConfig
 from .driver import DrivenGrant, Driver
+from .shared import watched
 
 # The pause in a wait that no watcher ends: for another thread's connection, or at exit.
 _POLL_SECONDS = 0.001
@@ -50,7 +50,7 @@ class HubConnections(Driver):
         self._wakeup = self._watchers[wakeup]
 
     def connect(self, server: ServerConfig, expiry: Optional[float]) -> _core.AsyncMutex:
-        mutex = wait_log().watching(_core.AsyncMutex(self._reactor, server, expiry))
+        mutex = watched(_core.AsyncMutex(self._reactor, server, expiry), server)
         _mutexes[id(mutex)] = mutex
         return mutex
 

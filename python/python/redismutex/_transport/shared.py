@@ -8,6 +8,7 @@ from typing import Any, Callable, Optional
 
 from .. import _core
 from .._redis_py import detection
+from .._runtime.wait_log import M, wait_log
 from .._types import NativeSettings, ServerConfig
 
 #: The `socket_timeout` of redis-py's `from_url`, whose lock `Lock` replaces.
@@ -35,6 +36,11 @@ class SharedConnections:
             if owner is not None:
                 self.kept.setdefault(owner, {})[tuple(server["failover"].values())] = mutex
         return mutex
+
+
+def watched(mutex: M, server: ServerConfig) -> M:
+    """Shows the faults of a new connection's waits to the log and to `wait_trouble`."""
+    return wait_log().watching(mutex, detection.wait_place(None, server))
 
 
 def owner_of(client: Any) -> Optional[object]:

@@ -11,6 +11,7 @@ from collections import deque
 from typing import Any, Optional
 
 from ..._keys import Name, as_bytes
+from ..._redis_py import detection
 from ..._runtime.threads import ProcessLocal, Wakeup
 from ..._runtime.wait_log import wait_log
 
@@ -42,7 +43,10 @@ class Waiter:
             self._queues.join(self._lock, self)
 
     def set_fault(self, fault: Optional[str]) -> None:
-        wait_log().set_fault(self, self._key, fault)
+        if fault is None:
+            wait_log().clear_fault(self)
+        else:
+            wait_log().set_fault(self, (detection.wait_place(self._client, None), as_bytes(self._key)), fault)
 
     def leave(self, has_lock: bool) -> None:
         """Leaves the queue. Safe to repeat after a signal handler has interrupted the call."""
