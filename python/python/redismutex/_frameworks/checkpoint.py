@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import Any, Optional
 
 from .. import _log
+from .._keys import quoted
 from .._settings import seconds
 from ..errors import MutexLockError
 from ..mutex import RedisMutex
@@ -76,6 +77,6 @@ class JobCheckpoint:
         self._mutex.release_by_force(slot)
         guard = self._mutex.try_acquire(slot)
         if guard is None:
-            raise MutexLockError(f"{slot!r} is held by someone else", slot)
+            raise MutexLockError(f"{quoted(slot)} is held by someone else", slot)
         guard.leak()
         self._slots[slot] = self.value = value

@@ -19,6 +19,7 @@ from django.core.management.base import BaseCommand, CommandError
 
 from redismutex import BlockTimeExceedError, Guard, LockLost, MutexError, MutexPausedError, MutexUnavailableError
 from redismutex._frameworks.common import connect, holder_name
+from redismutex._keys import quoted
 from redismutex._settings.label import default_label
 from redismutex.django import _CacheLockLocator, cache_lock
 from redismutex.mutex import RedisMutex
@@ -155,7 +156,7 @@ def _acquire_after_pause(acquire: Callable[..., Guard], block_time: float) -> Gu
 
 
 def _run(guard: Guard, words: list[str]) -> None:
-    lost = f"{words[0]} was left without its lock: {guard.key!r} was lost"
+    lost = f"{words[0]} was left without its lock: {quoted(guard.key)} was lost"
     ended = threading.Event()
     # Watch for a loss only on the main thread: otherwise SIGTERM would end the host program.
     if threading.current_thread() is threading.main_thread():
