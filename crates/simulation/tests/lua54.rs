@@ -61,7 +61,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             tries: 2,
             retry_delay: expiry,
         },
-        Command::OnceEnd { token: token(), exit_code: Some(1) },
+        Command::OnceEnd { token: token(), exit_code: Some(1), run: None },
         Command::OnceBegin {
             token: token(),
             label: label(),
@@ -69,7 +69,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             tries: 2,
             retry_delay: Duration::ZERO,
         },
-        Command::OnceEnd { token: token(), exit_code: None },
+        Command::OnceEnd { token: token(), exit_code: None, run: None },
         Command::Inspect { most: 10 },
         Command::Release {
             token: token(),

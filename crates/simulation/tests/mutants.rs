@@ -80,6 +80,10 @@ fn server_that_may_have_forgotten_grants_takes_the_right_steps() {
         "proof has no byte count of the former primary",
         "proof does not end the pause",
         "slot grants at once under an id that its client missed",
+        "end of a run restores no record",
+        "former holder restores a run",
+        "restored run replaces a later one",
+        "restored run replaces a success",
     ];
     for name in seldom_met {
         assert!(!wrong_steps(mutant(name)).is_empty(), "`{name}` shows in no step");

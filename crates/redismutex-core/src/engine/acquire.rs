@@ -11,6 +11,7 @@ use super::waiting::local_queue::ReleaseNotice;
 use super::{Env, Event, EventKind, HeldLock, LocalCaller, Servers};
 use crate::machine::{Failure, Jitter};
 use crate::protocol::{Fault, LockKeys};
+use crate::quorum::SplitWait;
 use crate::{Instant, Settings};
 use fault_reporter::FaultReporter;
 use refused_try::RefusedTry;
@@ -102,6 +103,7 @@ struct AcquireCall<'a, E: Env> {
     requests: u32,
     asked_at: Instant,
     is_asking: bool,
+    split_wait: SplitWait,
     /// For a single flight that acts for the other callers of its process.
     leader: Option<LocalCaller<'a, HeldLock<E>>>,
     faults: FaultReporter<'a, E>,
@@ -123,6 +125,7 @@ impl<'a, E: Env> AcquireCall<'a, E> {
             requests: 0,
             asked_at: started,
             is_asking: false,
+            split_wait: SplitWait::default(),
             leader: None,
             faults,
         }
@@ -212,7 +215,7 @@ async fn acquire_on_quorum<E: Env>(
         match acquire_in_one_round(call, &no_wait, token.clone()).await {
             Err(Failure::Busy) if is_try => {
                 let first = || RefusedTry::new(&token, servers.env().now());
-                if !refused.get_or_insert_with(first).repeats(servers, keys, &token).await {
+                if !refused.get_or_insert_with(first).repeats(call, &token).await {
                     break;
                 }
             }

@@ -156,8 +156,8 @@ impl Once {
                         Err(error) => return Err(error),
                     }
                 }
-                (OnceStep::Run(due), LockState::Held(grant)) => {
-                    let grant = grant.shared();
+                (OnceStep::Run(run), LockState::Held(grant)) => {
+                    let (grant, due) = (grant.shared(), grant.0.run.get_or_init(|| run).due);
                     self.lock = LockState::Returned(grant.shared());
                     return Ok(Step::Done(OnceOutcome::Run { grant, due }));
                 }

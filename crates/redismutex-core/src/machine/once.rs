@@ -2,7 +2,7 @@
 //! lock, and records the start of the run.
 
 use crate::Instant;
-use crate::protocol::{BeginReply, Command, DuePeriod, LastRun, Turn};
+use crate::protocol::{BeginReply, BegunRun, Command, DuePeriod, LastRun, Turn};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub enum OnceStep {
         retries: bool,
     },
     /// Do the run under the lock.
-    Run(DuePeriod),
+    Run(Arc<BegunRun>),
     /// The run was already started, or it is too late to start (in which case `last.tries` is 0).
     Done {
         /// The server's record of the run.
@@ -153,7 +153,12 @@ impl Once {
         let done = |last, is_running| OnceStep::Done { last, is_running, due };
         self.state = match (reply.turn, reply.last, &self.state) {
             (Turn::Other, ..) => return due_at(reply.now_ms).map(|due| self.due = due),
-            (Turn::Run, _, OnceState::Starting(_)) => OnceState::Ended(OnceStep::Run(due)),
+            (Turn::Run, last, OnceState::Starting(_)) => {
+                let (started_ms, tries) =
+                    last.map_or((reply.now_ms, 1), |last| (last.started_ms, last.tries));
+                let run = BegunRun { due, started_ms, tries, label: self.label.clone() };
+                OnceState::Ended(OnceStep::Run(run.into()))
+            }
             (Turn::Done, Some(last), OnceState::Starting(_)) => {
                 OnceState::Releasing(Some(done(last, reply.is_running)))
             }

@@ -23,7 +23,7 @@ pub use kinds::flight;
 pub use kinds::mutex::reply::{
     AcquireReply, BusyReply, Inspection, OwnerReply, PUBLISH_REFUSED, QueuePosition,
 };
-pub use kinds::once::{BeginReply, DuePeriod, LastRun, Turn};
+pub use kinds::once::{BeginReply, BegunRun, DuePeriod, LastRun, Turn};
 pub use kinds::share::holders::{ShareHolder, Shares};
 pub use kinds::share::{Share, ShareSettings};
 pub use lua::{Gate, assemble};

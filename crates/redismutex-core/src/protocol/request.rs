@@ -5,7 +5,7 @@ use super::arg::{Arg, Args};
 use super::effect::{Effect, LockKind, Verdict};
 use super::keys::{ERA, LockKeys};
 use super::kinds::mutex::reply::{AcquireReply, OwnerReply};
-use super::kinds::once::DuePeriod;
+use super::kinds::once::{BegunRun, DuePeriod};
 use super::kinds::share::Share;
 use super::kinds::{flight, mutex, once, share};
 use super::lua::Gate;
@@ -107,6 +107,8 @@ pub enum Command {
         token: Arc<str>,
         /// The exit code; 0 is success. `None` if the run did not start, so another host may do it.
         exit_code: Option<u8>,
+        /// The start of the run, in case the server has lost it.
+        run: Option<Arc<BegunRun>>,
     },
     /// Store the result of a single flight, if the lock is ours.
     StoreResult {
@@ -419,7 +421,16 @@ impl Request {
                 Arg::Owner { token, label },
                 Arg::Number(retry_delay.as_millis() as u64),
             ]),
-            Command::OnceEnd { token, exit_code } => {
+            Command::OnceEnd { token, exit_code: Some(code), run: Some(run) } => Args::new(&[
+                Arg::text(token),
+                Arg::Number((*code).into()),
+                Arg::Number(run.due.since_ms),
+                Arg::Number(run.started_ms),
+                Arg::Number(run.tries.into()),
+                Arg::Millis(run.due.retention()),
+                Arg::Owner { token, label: &run.label },
+            ]),
+            Command::OnceEnd { token, exit_code, .. } => {
                 let code = exit_code.map_or(Arg::text(""), |code| Arg::Number(code.into()));
                 Args::new(&[Arg::text(token), code])
             }

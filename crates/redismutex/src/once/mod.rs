@@ -172,7 +172,8 @@ pub(crate) async fn once<T>(
                 hold.lease().keep_for(Duration::ZERO);
                 driver.machine.acquired(hold.value().into());
                 match driver.advance(Some(&hold)).await? {
-                    OnceStep::Run(due) => {
+                    OnceStep::Run(run) => {
+                        let due = hold.engine_lease().run.get_or_init(|| run).due;
                         mutex.begin_min_hold(&hold);
                         let (due, end) = (at_ms(due.since_ms), driver.machine.period_end());
                         return Ok(Once::Run(new_turn(hold, Period { due, end })));

@@ -143,6 +143,26 @@ fn turn_is_declined_although_its_lock_was_lost() {
     begun(mutex.once("k", AGE)).finish(0).unwrap();
 }
 
+/// The server returns to the record of before the run, as after a failover to a lagging replica.
+#[test]
+fn end_of_a_run_restores_its_lost_record() {
+    for failures in 0..2 {
+        let server = Server::start();
+        let (mutex, schedule) = (mutex(&server), Schedule::from(AGE).retries(2));
+        (0..failures).for_each(|_| begun(mutex.once("k", schedule.clone())).finish(1).unwrap());
+        server.admin().cmd(&["SAVE"]);
+        let turn = begun(mutex.once("k", schedule.clone()));
+        let running = done(mutex.once("k", AGE));
+        server.restart();
+        eventually(|| server.admin().exists("k"));
+        turn.finish(0).unwrap();
+        assert!(server.admin().cmd(&["PTTL", "redismutex:{k}:last"]).int() > Some(0));
+        let last = done(mutex.once("k", schedule));
+        assert_eq!((last.tries, last.exit_code), (failures + 1, Some(0)));
+        assert_eq!((last.started, last.label), (running.started, running.label));
+    }
+}
+
 #[test]
 fn turn_that_is_dropped_counts_as_a_death() {
     let server = Server::start();

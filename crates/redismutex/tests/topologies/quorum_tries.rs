@@ -41,6 +41,18 @@ mod timed {
     }
 
     #[test]
+    fn stray_vote_blocks_nobody_although_a_distant_server_decides() {
+        let (_servers, proxies, mutex) = with_rival(1);
+        proxies[2].delay_all(ms(25));
+        assert!((0..20).any(|_| mutex.try_acquire("key").unwrap().is_some()));
+        proxies[2].delay_all(ms(200));
+        let guard = mutex.acquire("key").unwrap();
+        // The owner token ends with the number of the round, and each round doubles the wait.
+        let round = guard.value().rsplit_once('.').map_or(1, |it| it.1.parse().unwrap());
+        assert!(round <= 12, "{round}");
+    }
+
+    #[test]
     fn try_is_repeated_if_the_refusals_arrive_before_its_grant() {
         let (servers, proxies, mutex) = with_rival(2);
         let admins = [servers[0].admin(), servers[1].admin()];

@@ -222,6 +222,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "true",
     ),
     source(
+        "split vote never waits longer",
+        Quorum,
+        "quorum.rs",
+        "(waited * 2).min(limits.reply_timeout)",
+        "Duration::ZERO",
+    ),
+    source(
         "wait goes on after the block time",
         Calm,
         "machine/acquire.rs",

@@ -5,6 +5,15 @@ use crate::plan::FaultMix::{Calm, Deadly, Failovers, Quorum, Rough, SetBack, Van
 
 pub(super) const MUTANTS: &[Mutant] = &[
     script("release compares no token", Rough, "is_ours = holder == ARGV[1]", "is_ours = holder"),
+    script("end of a run restores no record", Calm, "ARGV[3] and restore() or 0", "0"),
+    script(
+        "former holder restores a run",
+        Calm,
+        "redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end\n  local whole",
+        "false then return 0 end\n  local whole",
+    ),
+    script("restored run replaces a later one", Calm, "due + 0 >= ARGV[3] + 0", "false"),
+    script("restored run replaces a success", Calm, "and not has_succeeded", ""),
     script("release hands the lock to nobody", Calm, "while head[1] do", "while false do"),
     script(
         "acquire overtakes the queue",

@@ -85,7 +85,7 @@ impl World {
     }
 
     pub(crate) fn send_down(&mut self, wire: usize, down: Downstream) {
-        let delay = self.latency();
+        let delay = self.latency() + self.servers[self.wires[wire].server].distance;
         let when = self.wires[wire].down.arrival(self.now, delay);
         self.schedule(when, Event::ToProcess { wire, down, landed: false });
     }

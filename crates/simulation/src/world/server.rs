@@ -82,6 +82,8 @@ pub(crate) struct Server {
     pub(crate) paused_until: Nanos,
     pub(crate) down_until: Nanos,
     pub(crate) refuses: Option<(Refusal, Nanos)>,
+    /// How much longer its messages take than those of other servers.
+    pub(crate) distance: Nanos,
     /// The time from which clients can expect replies again.
     pub(crate) reachable_since: Nanos,
     /// The subscribed connections of each channel.
@@ -162,6 +164,7 @@ impl Server {
             set_back_us: 0,
             run,
             refuses: None,
+            distance: 0,
             paused_until: 0,
             down_until: 0,
             reachable_since: 0,

@@ -4,12 +4,12 @@
 //! votes do not reveal that: a ballot may end before its grants arrive, and every try against a
 //! bare majority wins a vote. So the try reads the lock, after the release of its votes.
 
+use super::AcquireCall;
 use crate::Instant;
-use crate::engine::{Env, Lane, Servers, within};
+use crate::engine::{Env, Lane, within};
 use crate::machine::Jitter;
-use crate::protocol::{Inspection, LockKeys, Request};
+use crate::protocol::{Inspection, Request};
 use crate::quorum::Question;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// A try gives up after this many reads, or this long after its first refusal.
@@ -41,10 +41,10 @@ impl RefusedTry {
     /// the owner token of the last try.
     pub(super) async fn repeats<E: Env>(
         &mut self,
-        servers: &Servers<E>,
-        keys: &Arc<LockKeys>,
+        call: &mut AcquireCall<'_, E>,
         refused: &str,
     ) -> bool {
+        let AcquireCall { servers, keys, .. } = *call;
         let env = servers.env();
         while self.reads < MOST_READS && env.now() < self.until {
             self.reads += 1;
@@ -52,8 +52,12 @@ impl RefusedTry {
             // A request's own deadline closes a silent connection, so `until` is too early for it.
             let deadline = begun + env.limits().reply_timeout;
             let read = servers.ask(Lane::Callers, Request::probe(keys.clone()), deadline);
-            let read = within(env, self.until, read.answering(Question::Agreement));
-            let Some(response) = read.await else { break };
+            let (mut read, split_wait) = (read.answering(Question::Agreement), call.split_wait);
+            read.split_wait().into_iter().for_each(|it| *it = split_wait);
+            let Some(response) = within(env, self.until, &mut read).await else { break };
+            call.split_wait = read.split_wait().map_or(split_wait, |it| *it);
+            // The wait for a silent server is no sign of a slow link.
+            let in_vain = Some(split_wait).filter(|it| *it != call.split_wait).unwrap_or_default();
             let is_free = match response.reply.and_then(|it| Ok(Inspection::parse(&it)?.token)) {
                 Ok(None) => true,
                 // A release that has to be sent again runs after the read.
@@ -62,7 +66,7 @@ impl RefusedTry {
                 Ok(Some(_)) | Err(_) => break,
             };
             let now = env.now();
-            let round_trip = begun.until(now);
+            let round_trip = begun.until(now).saturating_sub(in_vain.get());
             let limit = (round_trip * ROUND_TRIPS_PER_TRY).min(env.limits().slow_call());
             self.until = self.until.max(self.refused_at + limit);
             let doubled = (self.delay * 2).clamp(SHORTEST_DELAY, LONGEST_DELAY);

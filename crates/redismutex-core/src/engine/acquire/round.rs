@@ -118,6 +118,7 @@ impl<E: Env> Round<E> {
         (call.requests, call.asked_at, call.is_asking) = (call.requests + 1, now, true);
         self.claim.arm(self.acquisition.queue_entry(), self.acquisition.longest_lease());
         self.claim.set_first_entry(self.acquisition.first_entry());
+        self.claim.split_wait = call.split_wait;
     }
 
     /// Passes a response to the state machine, and reports its fault or failover pause.
@@ -129,7 +130,7 @@ impl<E: Env> Round<E> {
     ) {
         let AcquireCall { servers, keys, .. } = *call;
         let env = servers.env();
-        call.is_asking = false;
+        (call.is_asking, call.split_wait) = (false, self.claim.split_wait);
         let (connection, now) = (response.connection, env.now());
         // A pause comes as a fault in a moving slot, and to a new client of a restarted server. A
         // quorum reports its pauses itself.

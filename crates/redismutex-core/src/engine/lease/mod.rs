@@ -7,7 +7,7 @@ mod missing_votes;
 use super::{Event, EventKind};
 use crate::engine::sync::{lock, wake};
 use crate::machine::{Extension, ExtensionResult, LeaseState, LossReason, Phase, Response};
-use crate::protocol::{Fault, LockKeys, Request};
+use crate::protocol::{BegunRun, Command, Fault, LockKeys, Request};
 use crate::{ConnectionId, Fence, Instant};
 use grant_votes::GrantVotes;
 use missing_votes::MissingVotes;
@@ -34,6 +34,8 @@ pub struct Lease {
     state: Mutex<ObservedLease>,
     attached: OnceLock<Arc<dyn Any + Send + Sync>>,
     observer: OnceLock<Observer>,
+    /// The run of `once` that has begun under this lock.
+    pub run: OnceLock<Arc<BegunRun>>,
 }
 
 /// Receives the renewals and the loss of one lease. It runs on the threads that keep time, so it
@@ -86,8 +88,24 @@ impl Lease {
     ) -> Self {
         let state =
             Mutex::new(ObservedLease { lease, listeners: Vec::new(), last_id: 0, was_gone: false });
-        let (missing_votes, grant_votes, attached, observer) = Default::default();
-        Self { keys, token, label, fence, missing_votes, grant_votes, state, attached, observer }
+        let (missing_votes, grant_votes, attached, observer, run) = Default::default();
+        Self {
+            keys,
+            token,
+            label,
+            fence,
+            missing_votes,
+            grant_votes,
+            state,
+            attached,
+            observer,
+            run,
+        }
+    }
+
+    /// The command that records the end of [`run`](Self::run). `None`: the run did not start.
+    pub fn end_of_run(&self, exit_code: Option<u8>) -> Command {
+        Command::OnceEnd { token: self.token.clone(), exit_code, run: self.run.get().cloned() }
     }
 
     /// Sends the events of this lease to `observer`, unless it already has one.

@@ -8,11 +8,12 @@ use crate::engine::transport::route::Route;
 use crate::engine::{Env, Lane};
 use crate::machine::Response;
 use crate::protocol::{Effect, Fault, Request};
-use crate::quorum::Ballot;
+use crate::quorum::{Ballot, SplitWait};
 use crate::{Instant, ReplyDeadline};
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 /// One request in flight to every server of a quorum.
 pub struct QuorumRequest<E: Env> {
@@ -26,8 +27,9 @@ pub struct QuorumRequest<E: Env> {
     was_written: bool,
     begun: Instant,
     env: E,
-    /// Ends the wait for the remaining servers after a split vote.
-    split_timeout: Option<E::Sleep>,
+    /// Ends the wait for the remaining servers after a split vote, and the length of that wait.
+    split_timeout: Option<(E::Sleep, Duration)>,
+    pub(crate) split_wait: SplitWait,
 }
 
 impl<E: Env> QuorumRequest<E> {
@@ -51,6 +53,7 @@ impl<E: Env> QuorumRequest<E> {
             begun: now,
             env: voters[0].env().clone(),
             split_timeout: None,
+            split_wait: SplitWait::default(),
         }
     }
 
@@ -112,10 +115,14 @@ impl<E: Env> QuorumRequest<E> {
             }
         }
         if decided.is_none() && self.ballot.is_split() {
-            let until = self.ballot.closes_at(self.env.now(), self.env.limits());
-            let split_timeout =
-                self.split_timeout.get_or_insert_with(|| self.env.sleep_until(until));
-            decided = Pin::new(split_timeout).poll(cx).is_ready().then(|| self.ballot.close());
+            let (now, limits) = (self.env.now(), self.env.limits());
+            let wait = self.ballot.split_timeout(now, limits).max(self.split_wait.get());
+            let (sleep, wait) =
+                self.split_timeout.get_or_insert_with(|| (self.env.sleep_until(now + wait), wait));
+            if Pin::new(sleep).poll(cx).is_ready() {
+                self.split_wait = SplitWait::after(*wait, limits);
+                decided = Some(self.ballot.close());
+            }
         }
         let Some(decided) = decided else { return Poll::Pending };
         // The other requests go on, so that as many servers as possible have the lock.

@@ -7,7 +7,7 @@ use crate::engine::transport::exchange::Exchange;
 use crate::engine::{Env, JobSchedule, Lease};
 use crate::machine::{Doubt, Extension, PendingRelease, Response};
 use crate::protocol::Fault;
-use crate::quorum::Question;
+use crate::quorum::{Question, SplitWait};
 use crate::{ConnectionId, Instant};
 use std::future::Future;
 use std::pin::Pin;
@@ -80,6 +80,12 @@ impl<E: Env> Dispatch<E> {
             votes.ballot.set_question(question);
         }
         self
+    }
+
+    /// How long a quorum's split ballot waits at least and, once it is decided, the next one should.
+    pub(crate) fn split_wait(&mut self) -> Option<&mut SplitWait> {
+        let Self::Votes(votes, _) = self else { return None };
+        Some(&mut votes.split_wait)
     }
 
     /// The connections that may still execute the request.

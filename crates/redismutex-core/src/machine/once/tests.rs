@@ -44,7 +44,8 @@ fn run_begins_under_the_lock() {
     let mut once = holding();
     assert!(sends(&reply(&mut once, Turn::Other), "token"));
     let step = reply(&mut once, Turn::Run);
-    assert!(matches!(step, OnceStep::Run(DuePeriod { since_ms: 1000, next_ms: 2000 })));
+    let due = DuePeriod { since_ms: 1000, next_ms: 2000 };
+    assert!(matches!(step, OnceStep::Run(run) if run.due == due));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::clients::env::{SimEnv, pause};
 use crate::clients::worker::Worker;
 use crate::judge::Guard;
 use crate::mutant::Mutant;
-use crate::plan::{FaultMix, Fleet, Plan};
+use crate::plan::{FaultMix, Fleet, Plan, Release};
 use crate::run::shrink::promise;
 use crate::run::{Outcome, play};
 use crate::time::{Nanos, SECOND, ms, nanos};
@@ -61,6 +61,8 @@ pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static st
     let shortened = play(plan(FaultMix::Slots), meets_a_shorter_pause_in_its_slot);
     let outvoted = play(plan(FaultMix::Quorum), misses_a_vote);
     let rivals = play(plan(FaultMix::Quorum), share_the_last_vote);
+    let fleet = Fleet { old_release: Some(Release::V2_4_0), ..Fleet::default() };
+    let stray = play(Plan { fleet, ..plan(FaultMix::Quorum) }, meets_a_stray_vote);
     let behind_address = Plan { is_behind_address: true, ..plan(FaultMix::Failovers) };
     // The result depends on packet order and on the server's clock drift, so try several seeds.
     let extended = [7, 34, 36].into_iter().map(|seed| Plan { seed, ..behind_address.clone() });
@@ -73,6 +75,7 @@ pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static st
         ("a shorter longest_lease decides for a whole slot", shortened),
         ("a lock of a majority never gets the last vote", outvoted),
         ("waiters that release a vote wake each other", rivals),
+        ("a stray vote blocks a free lock", stray),
         ("a lock is restored for less than its holder relies on", extended),
     ];
     let broken =
@@ -312,6 +315,30 @@ async fn share_the_last_vote([first, second, third]: [Worker; 3]) {
     first.finishes(one).await;
     second.finishes(other).await;
     third.finishes(None).await;
+}
+
+/// A near server has kept a vote, so a distant one decides. The processes come one after the other,
+/// and then all at once.
+async fn meets_a_stray_vote([first, second, third]: [Worker; 3]) {
+    first.with(|world| {
+        world.servers[2].distance = nanos(ms(80));
+        drop(world.servers[0].machine.command(&[b"SET", world.keys[0].lock.as_bytes(), b"stray"]));
+    });
+    let gets = async |worker: &Worker, token, block_time| {
+        let held = worker.acquires(token, block_time).await;
+        if held.is_none() {
+            let (promise, text) = ("P10 (a minority stops no lock)", "a free lock was refused");
+            worker.env.judge(|judge, world| judge.report(world, promise, text));
+        }
+        worker.releases(held).await;
+    };
+    gets(&first, "waiter", ms(5_000)).await;
+    pause(&first.env, ms(500)).await;
+    gets(&first, "try", Duration::ZERO).await;
+    both(gets(&second, "second", ms(10_000)), gets(&third, "third", ms(10_000))).await;
+    for worker in [first, second, third] {
+        worker.finishes(None).await;
+    }
 }
 
 /// A renewal waits for a connection to the new primary, while the old primary extends the lease.

@@ -5,6 +5,7 @@ mod eras;
 mod holders;
 mod marks;
 mod queue;
+mod runs;
 mod shares;
 
 use crate::cases::scenes::failed_scenes;
@@ -66,7 +67,8 @@ pub fn wrong_steps(mutant: Option<&'static Mutant>) -> Vec<(&'static str, String
         .chain(eras::CASES)
         .chain(marks::CASES)
         .chain(holders::CASES)
-        .chain(queue::CASES);
+        .chain(queue::CASES)
+        .chain(runs::CASES);
     let cases =
         cases.chain(shares::CASES.iter().filter(|_| mutant.is_none_or(|it| it.needs_shares)));
     let wrong = cases.filter(|(_, case)| !case(&mut ScriptFixture::new(mutant)));

@@ -4,6 +4,7 @@ use crate::LONGEST;
 use crate::protocol::lua::LuaFile;
 use crate::protocol::value::{nonsense, split_record, text};
 use crate::protocol::{Fault, LockKind, Value, Verdict};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The record of the last run is kept for two periods plus this long.
@@ -44,6 +45,20 @@ impl DuePeriod {
         let period = Duration::from_millis(self.next_ms.saturating_sub(self.since_ms));
         period.min(LONGEST) * 2 + EXTRA_RETENTION
     }
+}
+
+/// What the server has recorded at the start of a run. The run's end writes it again if a failover
+/// or a restart has lost it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BegunRun {
+    /// The period of the run.
+    pub due: DuePeriod,
+    /// When the run began, in milliseconds since 1970 by the server's clock.
+    pub started_ms: u64,
+    /// The number of this attempt.
+    pub tries: u32,
+    /// The label of the host.
+    pub label: Arc<str>,
 }
 
 /// The record of the last run. Times are in milliseconds since 1970 by the server's clock.

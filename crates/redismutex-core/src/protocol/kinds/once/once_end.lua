@@ -1,16 +1,37 @@
 -- once_end.lua: record the end time and exit code of a run, if it is still the last run. A run that
--- never started does not count as an attempt.
+-- never started does not count as an attempt. If a failover or a restart has lost the start, the
+-- holder of the lock writes the whole record, so that the run is not repeated.
 --
 -- KEYS[1] lock, KEYS[2] last (see once_begin.lua)
 -- ARGV[1] token   owner token under which the run began
 -- ARGV[2] code    exit code; 0: success; empty: the run never started
+-- ARGV[3] due, ARGV[4] started, ARGV[5] tries, ARGV[6] kept, ARGV[7] owner
+--                 as once_begin.lua has recorded them; optional, and only with an exit code
 -- returns 1 recorded, 0 another run has begun since
 
 if redis.replicate_commands then redis.replicate_commands() end
 local record = redis.call('GET', KEYS[2])
-local due, started, finished, tries, length, start =
-  string.match(record or '', '^(%d+) (%d+) (%d+) (%d+) %d+ (%d+) ()')
-if not due or string.sub(record, start, start + length - 1) ~= ARGV[1] then return 0 end
+local due, started, finished, tries, last_code, length, start =
+  string.match(record or '', '^(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) ()')
+
+local function now_ms()
+  local time = redis.call('TIME')
+  return string.format('%.0f', time[1] * 1000 + math.floor(time[2] / 1000))
+end
+
+local function restore()
+  local has_succeeded = finished ~= '0' and last_code == '0'
+  local is_earlier_attempt = due == ARGV[3] and tries + 0 < ARGV[5] + 0 and not has_succeeded
+  if due and not is_earlier_attempt and due + 0 >= ARGV[3] + 0 then return 0 end
+  if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
+  local whole = table.concat({ ARGV[3], ARGV[4], now_ms(), ARGV[5], ARGV[2] }, ' ') .. ARGV[7]
+  -- A server at maxmemory accepts SET only from a script that has already written.
+  redis.call('PEXPIRE', KEYS[2], ARGV[6])
+  redis.call('SET', KEYS[2], whole, 'PX', ARGV[6])
+  return 1
+end
+
+if not due or string.sub(record, start, start + length - 1) ~= ARGV[1] then return ARGV[3] and restore() or 0 end
 -- If the end is already recorded, this is a retry after a lost reply.
 if finished ~= '0' then return 1 end
 local code, rest = ARGV[2], string.sub(record, start)
@@ -18,11 +39,10 @@ if code == '' then
   -- Undo the attempt. Remove the token too, so that a repeated request cannot undo another one.
   tries, code, length, rest = string.format('%.0f', tries - 1), '0', '0', string.sub(rest, length + 1)
 else
-  local time = redis.call('TIME')
-  finished = string.format('%.0f', time[1] * 1000 + math.floor(time[2] / 1000))
+  finished = now_ms()
 end
 local head = table.concat({ due, started, finished, tries, code, length }, ' ')
--- A server at maxmemory accepts SET only from a script that has already written.
+-- For maxmemory, as above.
 local left = redis.call('PTTL', KEYS[2])
 if left > 0 then redis.call('PEXPIRE', KEYS[2], string.format('%.0f', left)) end
 redis.call('SET', KEYS[2], head .. ' ' .. rest, 'KEEPTTL')
