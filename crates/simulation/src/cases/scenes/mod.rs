@@ -322,7 +322,9 @@ async fn share_the_last_vote([first, second, third]: [Worker; 3]) {
 async fn meets_a_stray_vote([first, second, third]: [Worker; 3]) {
     first.with(|world| {
         world.servers[2].distance = nanos(ms(80));
-        drop(world.servers[0].machine.command(&[b"SET", world.keys[0].lock.as_bytes(), b"stray"]));
+        let (near, lock) = (&world.servers[0], world.keys[0].lock.as_bytes());
+        near.set_time(world.now);
+        drop(near.machine.command(&[b"SET", lock, b"stray", b"PX", b"20000"]));
     });
     let gets = async |worker: &Worker, token, block_time| {
         let held = worker.acquires(token, block_time).await;
@@ -336,6 +338,7 @@ async fn meets_a_stray_vote([first, second, third]: [Worker; 3]) {
     pause(&first.env, ms(500)).await;
     gets(&first, "try", Duration::ZERO).await;
     both(gets(&second, "second", ms(10_000)), gets(&third, "third", ms(10_000))).await;
+    pause(&first.env, ms(20_000)).await;
     for worker in [first, second, third] {
         worker.finishes(None).await;
     }
