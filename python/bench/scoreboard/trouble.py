@@ -96,7 +96,7 @@ def _try_again_after(testbed: Testbed, url: str, trouble: Callable[[], object]) 
 
 
 def clean_restart(testbed: Testbed) -> Outcome:
-    """A running process gets a free lock at once after a clean restart of the server"""
+    """A try for a free lock succeeds after a clean restart of the server, if need be after seconds"""
 
     def restart() -> None:
         testbed.admin.save()
@@ -159,8 +159,6 @@ REASONS = {
     "[Size the lease](../concepts/leases.md#how-long-an-outage-a-holder-survives) for your longest stall.",
     "deleted_key": "The waiters of `RedisMutex` are silent until a message comes or the lease ends. Release with "
     "`redismutex release --force`, or use `Lock`, whose first waiter polls.",
-    "clean_restart": "A client cannot prove that the dump has every grant, so free locks "
-    "[pause](../operations/failover.md) for one lease. `after_restart=grant_at_once` gives up that protection.",
     "flush_under_sentinel": "The flush has also deleted locks whose holders still work, so free locks "
     "[pause](../operations/failover.md). `after_failover=grant_at_once` gives up that protection.",
 }
