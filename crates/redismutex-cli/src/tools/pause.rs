@@ -9,6 +9,7 @@ use crate::server::{connect, deployment, summaries};
 use crate::text::{clean, span};
 use redismutex::Error;
 use redismutex::unstable::pause::{PauseStatus, Primary};
+use redismutex_core::protocol::failover::PauseCause;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
@@ -228,8 +229,15 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
     };
     writeln!(out, "{address}: {state}")?;
     if !status.left.is_zero() {
-        let proof = if status.is_provable { "; --prove ends it if nothing was lost" } else { "" };
-        writeln!(out, "  cause   {}{proof}", cause_name(status.cause))?;
+        let remark = match status.cause {
+            _ if status.is_provable => "; --prove ends it if nothing was lost",
+            // A slot that arrives brings another replication id too.
+            Some(PauseCause::Restart | PauseCause::Failover) if primary.is_in_cluster() => {
+                ", or a slot move"
+            }
+            _ => "",
+        };
+        writeln!(out, "  cause   {}{remark}", cause_name(status.cause))?;
     }
     if let Some(kind) = pause_kind(primary, status) {
         writeln!(out, "  kind    {kind}")?;

@@ -4,7 +4,7 @@ use crate::support::{CommandOutput, call, keyspace, plant_foreign_era, told, unt
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::era_of;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, PATIENCE, Release, Sentinels, Server};
+use redismutex_testkit::{Cluster, PATIENCE, Release, Sentinels, Server, patient};
 use serde_json::Value;
 
 const ERA: &str = "redismutex:{0}:era";
@@ -193,4 +193,22 @@ fn slots_of_a_cluster_are_shown_ended_and_given_the_length() {
     migration.move_keys();
     migration.end();
     assert!(grants(&url, &key));
+}
+
+#[test]
+fn pause_of_a_new_shard_is_not_blamed_on_a_restart_alone() {
+    let mut cluster = Cluster::start();
+    cluster.add_shard();
+    let (url, key) = (patient(cluster.url()), cluster.key_at(&cluster.servers()[0]));
+    let mutex = RedisMutex::connect(&url).unwrap();
+    mutex.acquire(&key).unwrap().release().unwrap();
+    let migration = cluster.begin_move(cluster.slot(&key), &cluster.servers()[3]);
+    migration.end();
+
+    for mutex in [mutex, RedisMutex::connect(&url).unwrap()] {
+        let error = mutex.try_acquire(&key).unwrap_err().to_string();
+        assert!(error.contains("after a restart or a slot move,"), "{error}");
+    }
+    call(&url, &["pause"]).code(1).stdout_has("cause   restart, or a slot move");
+    assert!(statuses(&url).iter().any(|it| it["cause"] == "restart"));
 }

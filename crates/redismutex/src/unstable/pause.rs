@@ -31,12 +31,21 @@ impl Primary {
         Ok(all.into_iter().map(|inner| Self { _mutex: mutex.clone(), inner }).collect())
     }
 
+    #[must_use]
+    pub fn with_home_slots(self) -> Self {
+        Self { inner: self.inner.with_home_slots(), ..self }
+    }
+
     pub fn address(&self) -> String {
         self.inner.address()
     }
 
     pub fn fails_over(&self) -> bool {
         self.inner.fails_over()
+    }
+
+    pub fn is_in_cluster(&self) -> bool {
+        self.inner.is_in_cluster()
     }
 
     pub fn has_short_pause(&self) -> bool {

@@ -62,6 +62,21 @@ impl Builder {
     }
 }
 
+impl Cluster {
+    /// Adds a primary without slots, and then its replica, to the end of the servers.
+    pub fn add_shard(&mut self) {
+        let shard = [(); 2].map(|()| Server::builder().cluster().start());
+        for node in &shard {
+            self.servers[0].must(&["CLUSTER", "MEET", "127.0.0.1", &node.port().to_string()]);
+        }
+        follow(&shard[1], &shard[0]);
+        shard[1].wait_until_linked(&shard[0]);
+        self.servers.extend(shard);
+        let replicas = self.servers.iter().filter(|server| !server.is_primary()).count();
+        until("the cluster is sound", || self.is_sound(replicas));
+    }
+}
+
 /// Assigns an equal share of the slots to each primary.
 fn spread_slots(primaries: &[Server]) {
     let first = |at: usize| usize::from(SLOTS) * at / primaries.len();

@@ -30,6 +30,9 @@ pub(crate) fn met<E: Env>(
         {
             failover::fault_at(&env.address(), left, PauseOrigin::DoubtedRestart)
         }
+        origin if eras.is_some_and(EraTracker::is_by_slot) => {
+            failover::fault_at(&env.address(), left, origin.in_cluster())
+        }
         origin => failover::fault_at(&env.address(), left, origin),
     };
     report(env, since, fault.clone());

@@ -13,8 +13,12 @@ const WHOLE_PAUSE: &str = ". This is the whole pause: the server may have lost d
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PauseOrigin {
     Server(PauseCause),
-    /// The lock's slot has brought the pause from another node of the cluster.
+    /// The lock's slot has a pause of its own, since it came from another node of the cluster.
     SlotMove,
+    /// A node of a cluster has met another replication id, which a slot that arrives brings too.
+    RestartOrSlotMove,
+    /// The same on a node that was once a replica, however long ago.
+    FailoverOrSlotMove,
     /// A single server has restarted, and the short pause was not safe.
     DoubtedRestart,
     Unknown,
@@ -30,6 +34,15 @@ impl PauseOrigin {
         server.lineage.cause.filter(|_| !server.left.is_zero()).map_or(Self::Unknown, Self::Server)
     }
 
+    /// The origin at a node of a cluster, whose record cannot tell a slot move from these causes.
+    pub(crate) fn in_cluster(self) -> Self {
+        match self {
+            Self::Server(PauseCause::Restart) => Self::RestartOrSlotMove,
+            Self::Server(PauseCause::Failover) => Self::FailoverOrSlotMove,
+            origin => origin,
+        }
+    }
+
     fn text(self) -> &'static str {
         match self {
             Self::Server(PauseCause::Failover) => "a failover",
@@ -39,7 +52,9 @@ impl PauseOrigin {
                 "an eviction of keys, which maxmemory-policy noeviction prevents"
             }
             Self::Server(PauseCause::FirstAcknowledgement) => "the first use of acknowledged_by",
-            Self::SlotMove => "a slot move from a paused server",
+            Self::SlotMove => "a slot move",
+            Self::RestartOrSlotMove => "a restart or a slot move",
+            Self::FailoverOrSlotMove => "a failover or a slot move",
             Self::Unknown => "a failover or a restart",
         }
     }
