@@ -4,7 +4,7 @@ use crate::support::{
     CommandOutput, Logged, call, doctor_without_a_trace, plant_foreign_era, program_at, until,
 };
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::{Cluster, ManualSentinel, PATIENCE, Sentinels, Server};
+use redismutex_testkit::{Cluster, ManualSentinel, PATIENCE, Sentinels, Server, patient};
 use std::time::Duration;
 
 fn row<'a>(output: &'a CommandOutput, check: &str) -> &'a str {
@@ -248,4 +248,71 @@ fn doctor_warns_of_a_priority_that_sentinel_ranks_behind_a_replaced_primary() {
     replica.admin().config_set("replica-priority", "0");
     let output = call(&format!("{}?acknowledged_by=1", primary.url()), &["doctor"]);
     assert!(!output.stdout.contains("priority"), "only Sentinel reads it: {output:?}");
+}
+
+fn quorum() -> ([Server; 3], String) {
+    let servers = [(); 3].map(|()| Server::start());
+    let urls = servers.each_ref().map(|it| patient(it.url())).join(" ");
+    (servers, urls)
+}
+
+fn warns_of(output: &CommandOutput, server: &Server, text: &str) -> bool {
+    let is_it = |line: &str| line.contains(&server.url()) && line.contains(text);
+    output.stdout.lines().any(|line| line.starts_with("warning") && is_it(line))
+}
+
+#[test]
+fn doctor_warns_of_each_server_of_a_quorum_that_grants_no_lock() {
+    let faults: [fn(&Server); 3] = [
+        |server| server.admin().config_set("maxmemory", "1"),
+        |server| server.admin().config_set("min-replicas-to-write", "1"),
+        |server| server.admin().acl_setuser("default", &["-@write"]),
+    ];
+    // The first server also gets the commands that are sent to only one.
+    for (fault, at) in faults.into_iter().zip([0, 2, 0]) {
+        let (servers, urls) = quorum();
+        fault(&servers[at]);
+        let output = doctor_without_a_trace(&urls, &servers);
+        assert!(warns_of(&output, &servers[at], "fails the test lock"), "{output:?}");
+        assert!(!warns_of(&output, &servers[1], "fails the test lock"), "{output:?}");
+        output.stdout_has("2 of 3 servers can vote");
+        fault(&servers[1]);
+        call(&urls, &["doctor"]).code(1).stdout_has("1 of 3 servers can vote");
+    }
+}
+
+#[test]
+fn doctor_names_the_pause_that_restarted_servers_of_a_quorum_will_make() {
+    let (servers, urls) = quorum();
+    // A client of an hour's lease has used all three, and is gone.
+    call(&urls, &["pause", "--set-length", "1h", "--yes"]).code(0);
+    servers[0].admin().cmd(&["SAVE"]);
+    servers[0].restart();
+    let output = doctor_without_a_trace(&urls, &servers);
+    assert!(warns_of(&output, &servers[0], "the next acquire"), "{output:?}");
+    assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
+    output.stdout_has("2 of 3 servers can vote");
+
+    servers[1].admin().cmd(&["SAVE"]);
+    servers[1].restart();
+    let output = doctor_without_a_trace(&urls, &servers);
+    assert!(row(&output, "pause").starts_with("warning"), "{output:?}");
+    output.stdout_has("1 of 3 servers can vote");
+
+    servers[..2].iter().for_each(Server::restart_empty);
+    let output = doctor_without_a_trace(&urls, &servers);
+    assert!(servers[..2].iter().all(|it| warns_of(&output, it, "no era record")), "{output:?}");
+}
+
+#[test]
+fn doctor_finds_the_shard_of_a_cluster_that_grants_no_lock() {
+    let cluster = Cluster::start();
+    // The test key is random, so a check of one shard would pass some of these rounds.
+    for full in cluster.servers().iter().cycle().take(6) {
+        full.admin().config_set("maxmemory", "1");
+        let output = call(&patient(cluster.url()), &["doctor"]).code(1);
+        assert!(row(&output, "acquire").starts_with("remedy"), "{output:?}");
+        assert!(row(&output, "acquire").contains(&full.address().to_string()), "{output:?}");
+        full.admin().config_set("maxmemory", "0");
+    }
 }

@@ -163,7 +163,7 @@ fn partition(survey: &ReplicaSurvey) -> Option<Finding> {
 }
 
 /// The warning for a server that grants no locks after a restart or a failover. `inspected` is the
-/// rest of the pause as the inspection of a lock shows it, which is all that is known of a quorum.
+/// rest of the pause as the inspection of a lock shows it.
 pub(super) fn pause(
     args: &ServerArgs,
     mutex: &RedisMutex,
@@ -188,14 +188,19 @@ pub(super) fn pause(
     Some(Finding::warning(PAUSE, format!("{text}; {remedy}")))
 }
 
-/// The pauses that run or are about to begin, unless the servers are a quorum.
+/// The pauses that run or are about to begin. Of a quorum, the one that a majority waits for.
 fn pauses(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<PauseStatus>, Failure> {
-    if summaries(args)?.len() > 1 {
-        return Ok(Vec::new());
-    }
     let primaries = Primary::all(mutex, deployment(args)?.longest_lease)?;
-    let statuses = primaries.iter().filter_map(|primary| primary.status().ok());
-    Ok(statuses.filter(PauseStatus::pauses).collect())
+    let mut statuses: Vec<_> = primaries.iter().filter_map(|it| it.status().ok()).collect();
+    let voters = summaries(args)?.len();
+    if voters > 1 {
+        statuses.sort_by_key(|status| status.left);
+        // The shards of a cluster that votes do not count one by one.
+        let deciding = statuses.into_iter().nth(voters / 2).filter(|_| primaries.len() == voters);
+        statuses = deciding.into_iter().collect();
+    }
+    statuses.retain(PauseStatus::pauses);
+    Ok(statuses)
 }
 
 /// Checks what the proof of a lossless failover needs. `backlog_ttl` is in seconds.

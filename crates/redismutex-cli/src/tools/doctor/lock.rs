@@ -4,18 +4,22 @@
 use super::Finding;
 use super::command;
 use super::permissions::AclUser;
+use super::server::name_in_cluster;
 use crate::args::ServerArgs;
 use crate::exit::Failure;
 use crate::server::voters;
 use crate::text::clean_key;
-use redismutex::blocking::{Guard, RedisMutex};
+use redismutex::blocking::{Guard, RedisMutex, Server};
 use redismutex::{Error, Value};
-use redismutex_core::protocol::PUBLISH_REFUSED;
+use redismutex_core::protocol::{LockKeys, PUBLISH_REFUSED};
 use std::thread;
 use std::time::{Duration, Instant};
 
 /// The lease of the test lock, which frees the lock if `redismutex doctor` is killed.
 pub(super) const EXPIRY: Duration = Duration::from_secs(10);
+/// How many keys are tried to find one of a shard. With 100 equal shards, one in 30 000 is missed.
+const CANDIDATE_KEYS: usize = 1024;
+const LABEL: &str = "redismutex doctor";
 /// How long the test waiter waits: enough even if it is not notified and polls every half second.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -31,11 +35,12 @@ pub(super) fn examine(
         Err(why) => return vec![Finding::remedy("acquire", why)],
     };
     let key = account.key.as_slice();
-    let mutex = mutex
-        .clone()
-        .with_block_time(WAIT_TIMEOUT)
-        .with_expiry(expiry)
-        .with_label("redismutex doctor");
+    let mutex = mutex.clone().with_block_time(WAIT_TIMEOUT).with_expiry(expiry).with_label(LABEL);
+    let is_cluster =
+        mutex.address().contains("+cluster:") && voters(args).is_ok_and(|it| it.len() == 1);
+    if is_cluster && let Err(why) = try_each_server(&mutex, &account, expiry) {
+        return vec![Finding::remedy("acquire", why)];
+    }
     let mut guard = match mutex.try_acquire(key) {
         Ok(Some(guard)) => guard,
         Ok(None) => {
@@ -58,6 +63,42 @@ pub(super) fn examine(
     findings.push(super::once::examine(&mutex, &account));
     delete_everywhere(args, [&account.grant, &account.last]);
     findings
+}
+
+/// Acquires, extends and releases a test lock at each shard of `mutex`, or at its only server.
+/// `mutex` must ignore pauses, and must not be a quorum, whose other votes would hide a refusal.
+pub(super) fn try_each_server(
+    mutex: &RedisMutex,
+    account: &AclUser,
+    expiry: Duration,
+) -> Result<(), String> {
+    let mutex = mutex.clone().with_expiry(expiry).with_label(LABEL);
+    let servers = mutex.servers().map_err(|error| error.to_string())?;
+    servers.iter().try_for_each(|server| {
+        let key =
+            if servers.len() == 1 { Some(account.key.clone()) } else { key_at(server, account) };
+        let Some(key) = key else { return Ok(()) };
+        let tried = mutex.try_acquire(&key).and_then(|guard| {
+            guard.map(|mut guard| guard.extend(expiry).and(guard.release())).transpose()
+        });
+        // Where this fails, the key expires.
+        let _ = server.command(&[b"DEL", LockKeys::of(&key)?.grant()]);
+        let why = match tried {
+            Ok(Some(())) => return Ok(()),
+            Ok(None) => format!("another client holds {}: try again", clean_key(&key)),
+            Err(error) => refused(&error, account, &mutex),
+        };
+        Err(name_in_cluster(server).map_or(why.clone(), |name| format!("{name}: {why}")))
+    })
+}
+
+/// A test key that `shard` serves. `None` if the prefix has a hash tag of another shard, or if the
+/// shard is down or has hardly a slot.
+fn key_at(shard: &Server, account: &AclUser) -> Option<Vec<u8>> {
+    let key = |n: usize| [&account.key, format!("-{n}").as_bytes()].concat();
+    let keys: Vec<_> = (0..CANDIDATE_KEYS).map(key).collect();
+    let reads: Vec<_> = keys.iter().map(|key| [b"GET", &key[..]]).collect();
+    shard.commands(&reads).ok()?.iter().position(Result::is_ok).map(key)
 }
 
 /// Deletes the test lock's companion keys at each voter and shard. Where that fails, they expire.

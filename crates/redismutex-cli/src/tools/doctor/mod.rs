@@ -115,7 +115,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
             findings.push(Finding::remedy("server", format!("it stopped answering: {error}")));
         }
         _ => {
-            findings.extend(voters::examine(&args.server, &mutex)?);
+            findings.extend(voters::examine(&args.server, &mutex, prefix)?);
             // The last checks would recommend a URL that has just been found wrong.
             if findings.iter().all(|it| it.check != url::CHECK) {
                 findings.extend(failover::examine(&args.server, &mutex)?);

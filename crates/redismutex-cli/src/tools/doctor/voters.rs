@@ -1,17 +1,20 @@
 //! Runs the server checks on a single server, on each node of a cluster, or on a quorum.
 
 use super::failover::skips_pause;
+use super::permissions::AclUser;
 use super::server::{examine as examine_each, name_in_cluster};
-use super::{Finding, url};
+use super::{Finding, lock, url};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
 use crate::report::wait_status::pause_text;
-use crate::server::{acknowledged_by, deployment, shard, voters};
+use crate::server::{acknowledged_by, allowed, deployment, shard, voters};
+use crate::text::span;
 use crate::tools::locks::pause_left;
 use redismutex::Error;
 use redismutex::blocking::{RedisMutex, Server};
-use redismutex::unstable::pause::Primary;
+use redismutex::unstable::pause::{PauseStatus, Primary, ignore_pauses};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 const QUORUM: &str = "quorum";
 
@@ -24,39 +27,84 @@ pub(super) fn answering(args: &ServerArgs, mutex: &RedisMutex) -> Result<Finding
     Ok(Finding::ok("server", text))
 }
 
-pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Finding>, Failure> {
-    let voters = voters(args)?;
-    let (replicas, skips_pause) = (acknowledged_by(args)?, skips_pause(&deployment(args)?));
+/// `prefix` begins the key of the test lock.
+pub(super) fn examine(
+    args: &ServerArgs,
+    mutex: &RedisMutex,
+    prefix: Option<&[u8]>,
+) -> Result<Vec<Finding>, Failure> {
+    let (voters, settings) = (voters(args)?, deployment(args)?);
+    let (replicas, skips_pause) = (acknowledged_by(args)?, skips_pause(&settings));
+    // Only the quorum's own client knows that these servers pause by the rules for voters.
+    let primaries = Primary::all(mutex, settings.longest_lease)?;
     if voters.len() == 1 {
-        let is_one_address = !Primary::all(mutex, None)?.iter().any(Primary::fails_over);
+        let is_one_address = !primaries.iter().any(Primary::fails_over);
         return Ok(examine_each(&named(mutex)?, replicas, is_one_address, skips_pause));
     }
+    let statuses: Vec<_> =
+        primaries.iter().filter_map(|it| Some((it.address(), it.status().ok()?))).collect();
+    let length = statuses.iter().filter_map(|(_, it)| it.length).max().filter(|_| !skips_pause);
     let (mut servers, mut findings, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
+    let mut voting = 0;
     for voter in voters {
         let voter = voter.build()?;
         addresses.push(voter.address().to_owned());
+        let warning = |text: String| Finding::warning(QUORUM, text).of(voter.address());
         match named(&voter) {
             Ok(found) => {
                 servers.extend(found);
-                let fault = shard::fault(&voter).map(|text| Finding::remedy(url::CHECK, text));
-                findings.extend(fault.map(|fault| fault.of(voter.address())));
-                let text =
-                    pause_left(&voter).map(|left| format!("has no vote, {}", pause_text(left)));
-                findings
-                    .extend(text.map(|text| Finding::warning(QUORUM, text).of(voter.address())));
+                if let Some(text) = shard::fault(&voter) {
+                    findings.push(Finding::remedy(url::CHECK, text).of(voter.address()));
+                    continue;
+                }
+                let status = statuses.iter().find(|(it, _)| it == voter.address()).map(|it| &it.1);
+                let pause = pause(&voter, status);
+                // From here on, an inspection shows no pause.
+                ignore_pauses(&voter);
+                let tried = AclUser::of(&voter, prefix).and_then(|user| {
+                    lock::try_each_server(&voter, &user, allowed(args, lock::EXPIRY))
+                });
+                let refusal = tried.err().map(|why| format!("it fails the test lock: {why}"));
+                let reasons: Vec<_> = refusal.into_iter().chain(pause).collect();
+                voting += usize::from(reasons.is_empty());
+                findings.extend(reasons.iter().map(|why| warning(format!("has no vote, {why}"))));
+                if let Some(length) = length
+                    && status.is_some_and(|it| it.length.is_none() && !it.pauses())
+                {
+                    findings.push(warning(unrecorded(length)));
+                }
             }
             Err(Error::Unavailable { cause, .. }) => {
                 let text = format!("one server does not answer: {cause}");
                 findings.push(Finding::warning(QUORUM, text));
             }
-            Err(error) => {
-                findings.push(Finding::warning(QUORUM, error.to_string()).of(voter.address()));
-            }
+            Err(error) => findings.push(warning(error.to_string())),
         }
     }
-    findings.push(quorum(&addresses));
+    findings.push(quorum(&addresses, voting));
     findings.extend(examine_each(&servers, replicas, false, skips_pause));
     Ok(findings)
+}
+
+/// Describes the pause that a voter makes or is about to make. A voter that consists of several
+/// servers has no `status`.
+fn pause(voter: &RedisMutex, status: Option<&PauseStatus>) -> Option<String> {
+    match status.filter(|status| status.is_pending) {
+        Some(status) => Some(format!(
+            "the next acquire meets a pause of up to {}, as after a restart",
+            span(status.left)
+        )),
+        None => pause_left(voter).map(pause_text),
+    }
+}
+
+/// Only the clients that knew a server can tell an empty restart from a new server.
+fn unrecorded(length: Duration) -> String {
+    format!(
+        "has no era record, unlike another server: if it has restarted without its data, a client \
+         from before will begin a pause of up to {}, in which it has no vote",
+        span(length)
+    )
 }
 
 fn named(mutex: &RedisMutex) -> Result<Vec<(String, Server)>, Error> {
@@ -67,10 +115,15 @@ fn named(mutex: &RedisMutex) -> Result<Vec<(String, Server)>, Error> {
     Ok(mutex.servers()?.into_iter().map(name).collect())
 }
 
-/// Reports how many servers of the quorum may fail.
-fn quorum(addresses: &[String]) -> Finding {
+/// Reports how many servers of the quorum may fail. `voting` of them would grant a lock now.
+fn quorum(addresses: &[String], voting: usize) -> Finding {
     let hosts: BTreeSet<&str> = addresses.iter().map(|address| host(address)).collect();
     let (count, spare) = (addresses.len(), (addresses.len() - 1) / 2);
+    if voting < count {
+        let needed = count / 2 + 1;
+        let text = format!("{voting} of {count} servers can vote now, and a lock needs {needed}");
+        return Finding::warning(QUORUM, text);
+    }
     if hosts.len() < count {
         let text = "some of the servers that vote are on one host, and fail together";
         return Finding::warning(QUORUM, text);
@@ -99,7 +152,8 @@ mod tests {
     #[test]
     fn quorum_wants_an_odd_number_on_as_many_hosts() {
         let of = |hosts: &[&str]| {
-            quorum(&hosts.iter().map(|host| format!("redis://{host}:6379/0")).collect::<Vec<_>>())
+            let addresses: Vec<_> = hosts.iter().map(|it| format!("redis://{it}:6379/0")).collect();
+            quorum(&addresses, hosts.len())
         };
         assert_eq!(of(&["a", "b", "c"]), Finding::ok(QUORUM, "3 servers vote, and 1 may fail"));
         assert_eq!(of(&["a", "b"]).level_name(), "warning");
