@@ -16,7 +16,7 @@ const SHEBANG_BYTES: u64 = 256;
 
 /// Resolves `name` through `PATH`, as a shell does.
 pub(crate) fn find(name: &OsStr) -> Result<PathBuf, Failure> {
-    let shown = text::clean(&name.to_string_lossy());
+    let shown = text::echo(&name.to_string_lossy());
     let candidates: Vec<PathBuf> = if name.as_bytes().contains(&b'/') {
         vec![name.into()]
     } else {

@@ -20,7 +20,7 @@ pub(crate) fn command() -> Command {
         if subcommand == Some("hold") && error.use_stderr() {
             hold::fail(exit::USAGE);
         }
-        with_hint(without_passwords(error), subcommand).exit()
+        with_hint(without_echo(error), subcommand).exit()
     });
     let mut command = cli.into_command();
     if has_default_expiry {
@@ -58,16 +58,19 @@ fn with_hint(mut error: clap::Error, subcommand: Option<&str>) -> clap::Error {
     error
 }
 
-/// Hides passwords in clap's error, which quotes the offending argument: maybe a misplaced URL.
-fn without_passwords(mut error: clap::Error) -> clap::Error {
+/// Cleans the argument that clap's error quotes, and hints at `--url` if it is a misplaced URL.
+fn without_echo(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidSubcommand, ContextKind::InvalidArg, ContextKind::InvalidValue]
     {
-        if let Some(ContextValue::String(text)) = error.get(kind)
-            && (text.contains(':') && text.contains('@')
-                || text.to_lowercase().contains("password="))
-        {
-            error.insert(kind, ContextValue::String("(hidden: it may hold a password)".into()));
+        let Some(ContextValue::String(word)) = error.get(kind).cloned() else { continue };
+        let shown = text::echo(&word);
+        if shown != word {
+            // clap's own tip quotes the argument again.
             error.remove(ContextKind::Suggested);
+            error.insert(kind, ContextValue::String(shown));
+        }
+        if hints::is_about_server(&word) {
+            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hints::URL.into()]));
         }
     }
     error

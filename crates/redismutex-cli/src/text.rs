@@ -14,6 +14,25 @@ pub(crate) fn clean(text: &str) -> String {
     fit(&escaped(text), LONGEST_SHOWN_COLUMNS)
 }
 
+/// Like [`clean`] for an argument that was refused, which may be a misplaced URL.
+pub(crate) fn echo(word: &str) -> String {
+    if may_hold_password(word) { "(hidden: it may hold a password)".into() } else { clean(word) }
+}
+
+/// Goes by looks, because a mistyped URL that does not parse still has its password.
+pub(crate) fn may_hold_password(word: &str) -> bool {
+    word.contains(':') && word.contains('@')
+        || word.contains("://") && word.contains('?')
+        || word.to_lowercase().contains("password=")
+}
+
+/// Whether `word` begins like the URL of a server, valid or not.
+pub(crate) fn is_server_url(word: &str) -> bool {
+    let scheme = word.split_once(':').filter(|(_, rest)| rest.starts_with("//"));
+    let names = ["redis", "valkey", "sentinel", "unix"];
+    scheme.is_some_and(|(scheme, _)| names.iter().any(|it| scheme.to_lowercase().contains(it)))
+}
+
 /// Like [`clean`] for a key, which may be any bytes. An ambiguous key is quoted, with escapes:
 /// `"deploy\r"`, `"deploy "`.
 pub(crate) fn clean_key(key: &[u8]) -> String {

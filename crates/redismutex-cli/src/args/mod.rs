@@ -17,7 +17,7 @@ pub(crate) use run::{BusyArgs, OnLost, RunArgs};
 pub(crate) use server::ServerArgs;
 pub(crate) use share::ShareArgs;
 
-use crate::{exit, text};
+use crate::{exit, hints, text};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use redismutex::unstable::UrlSummary;
@@ -176,6 +176,7 @@ pub(crate) struct ReleaseArgs {
 #[derive(Args)]
 pub(crate) struct DoctorArgs {
     /// The pattern of your keys, like 'app:*' [default: from this user's ACL, if readable]
+    #[arg(value_parser = prefix_parser())]
     pub(crate) pattern: Option<OsString>,
     /// One JSON object per line.
     #[arg(long)]
@@ -251,6 +252,7 @@ pub(crate) struct CompletionsArgs {
 #[derive(Args)]
 pub(crate) struct ManArgs {
     /// The command whose page to print.
+    #[arg(value_parser = no_url)]
     pub(crate) command: Option<String>,
     /// Write all pages into this directory instead.
     #[arg(long, value_name = "DIR", conflicts_with = "command")]
@@ -269,7 +271,8 @@ fn warning_of(key: &OsString) -> Option<String> {
     let whole = key.to_string_lossy();
     let trimmed =
         whole.trim_matches(|it: char| it.is_whitespace() || text::is_terminal_control(it));
-    (trimmed != whole).then(|| {
+    // A misplaced URL is no key, and the warning would show its password.
+    (trimmed != whole && !text::is_server_url(trimmed)).then(|| {
         format!(
             "the key {} begins or ends with white space or a control character, so it is not \
                  the same lock as \"{}\". If it comes from a file, check its line endings",
@@ -283,8 +286,21 @@ fn key_parser() -> impl TypedValueParser<Value = OsString> {
     OsStringValueParser::new().try_map(|key| match UrlSummary::parse(&key.to_string_lossy()) {
         _ if key.is_empty() => Err("the key must not be empty"),
         // A URL used as a key would show its password to anyone who runs `redismutex ls`.
-        Ok(url) if url.has_password => Err("this is a server's URL: put it into REDISMUTEX_URL"),
+        Ok(url) if url.has_password => Err("this is a server's URL"),
         _ => Ok(key),
+    })
+}
+
+/// Refuses a misplaced URL here, because a later error would repeat its password.
+fn no_url(word: &str) -> Result<String, &'static str> {
+    if hints::is_about_server(word) { Err("a URL does not belong here") } else { Ok(word.into()) }
+}
+
+/// Like [`no_url`], but a prefix such as `user:a@b:*` may look like a login.
+fn prefix_parser() -> impl TypedValueParser<Value = OsString> {
+    OsStringValueParser::new().try_map(|pattern| match pattern.as_bytes() {
+        [.., b'*'] => Ok(pattern),
+        _ => no_url(&pattern.to_string_lossy()).map(|_| pattern),
     })
 }
 

@@ -1,6 +1,6 @@
 //! The options of `redismutex once`.
 
-use super::{RunArgs, positive_span};
+use super::{RunArgs, no_url, positive_span};
 use crate::exit::{self, Failure};
 use clap::{Arg, Args};
 use redismutex::Schedule;
@@ -30,11 +30,11 @@ pub(crate) struct OnceArgs {
     #[arg(long, value_name = "TIME", value_parser = positive_span, required_unless_present = "cron")]
     every: Option<Duration>,
     /// A period begins at each of these times, written as in a crontab: '5 * * * *', '@daily'.
-    #[arg(long, value_name = "LINE", conflicts_with = "every")]
+    #[arg(long, value_name = "LINE", value_parser = no_url, conflicts_with = "every")]
     cron: Option<String>,
     /// The time zone of --cron, like America/New_York [default: CRON_TZ= at the start of the line,
     /// else the variable CRON_TZ, else UTC]
-    #[arg(long, value_name = "ZONE")]
+    #[arg(long, value_name = "ZONE", value_parser = no_url)]
     tz: Option<String>,
     /// Skip a run that no host has started this long after its time [default: no limit, but
     /// --repeat --cron skips times before its own start]

@@ -3,9 +3,11 @@
 use super::output::Stdout;
 use crate::args::{Cli, ManArgs, examples};
 use crate::exit::{self, Failure, OTHER};
+use crate::text::clean;
 use clap::{Command, CommandFactory as _};
 use clap_mangen::Man;
 use std::io::{self, Write};
+use std::path::Path;
 
 /// The ENVIRONMENT section.
 const VARIABLES: &[(&str, &str)] = &[
@@ -26,12 +28,13 @@ const VARIABLES: &[(&str, &str)] = &[
 pub(crate) fn run(args: &ManArgs) -> Result<u8, Failure> {
     let root = root();
     if let Some(dir) = &args.dir {
-        let failed = |error| Failure::new(OTHER, format!("{}: {error}", dir.display()));
-        std::fs::create_dir_all(dir).map_err(failed)?;
+        let failed = |path: &Path, error| {
+            Failure::new(OTHER, format!("{}: {error}", clean(&path.to_string_lossy())))
+        };
+        std::fs::create_dir_all(dir).map_err(|error| failed(dir, error))?;
         for command in std::iter::once(&root).chain(visible_subcommands(&root)) {
             let file = dir.join(format!("{}.1", name(command)));
-            std::fs::write(&file, page(command)?)
-                .map_err(|error| Failure::new(OTHER, format!("{}: {error}", file.display())))?;
+            std::fs::write(&file, page(command)?).map_err(|error| failed(&file, error))?;
         }
         return Ok(0);
     }
@@ -39,7 +42,7 @@ pub(crate) fn run(args: &ManArgs) -> Result<u8, Failure> {
         None => &root,
         Some(wanted) => visible_subcommands(&root)
             .find(|command| command.get_name() == wanted)
-            .ok_or_else(|| Failure::usage(format!("there is no command `{wanted}`")))?,
+            .ok_or_else(|| Failure::usage(format!("there is no command `{}`", clean(wanted))))?,
     };
     let mut out = Stdout::new();
     out.write_all(&page(command)?)?;

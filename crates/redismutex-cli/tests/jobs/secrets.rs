@@ -83,6 +83,56 @@ fn misplaced_url_is_not_echoed() {
     without_secret(with_url(&server.url(), &["run", url, "true"])).code(2);
 }
 
+/// Command lines that are refused because of `word`.
+fn lines_with(word: &str) -> [Vec<&str>; 8] {
+    [
+        vec!["doctor", word],
+        vec![word],
+        vec!["man", word],
+        vec!["local", word],
+        vec!["ls", "a", word],
+        vec!["run", "-w", word, "k", "true"],
+        vec!["once", "--cron", word, "k", "true"],
+        vec!["once", "--cron", "@daily", "--tz", word, "k", "true"],
+    ]
+}
+
+#[test]
+fn usage_error_for_a_url_hints_at_the_option_and_hides_the_password() {
+    let server = Server::start();
+    for url in [
+        "redis://127.0.0.1:1",
+        "redis://:S3cret@127.0.0.1:1",
+        "redis://:S3cret@127.0.0.1:1\r",
+        "redis://127.0.0.1:1?pass%77ord=S3cret",
+        "redis://:S3cret@127.0.0.1:1 redis://:S3cret@127.0.0.1:2",
+        "127.0.0.1:1,password=S3cret",
+    ] {
+        for words in lines_with(url) {
+            without_secret(with_url(&server.url(), &words)).code(2).stderr_has("--url");
+        }
+    }
+}
+
+#[test]
+fn url_in_place_of_the_command_is_not_echoed() {
+    let server = Server::start();
+    without_secret(with_url(&server.url(), &["run", "k", "redis://:S3cret@127.0.0.1:1"])).code(127);
+}
+
+#[test]
+fn usage_error_repeats_no_control_characters() {
+    let server = Server::start();
+    let word = "a\x1b[2J\r\u{202e}\nb";
+    let (option, dir) = (format!("--{word}"), format!("/dev/null/{word}"));
+    let others = [vec!["ls", &option], vec!["man", "--dir", &dir]];
+    for words in lines_with(word).into_iter().chain(others) {
+        let said = with_url(&server.url(), &words);
+        assert!(said.code != 0 && !said.stderr.contains(['\x1b', '\r', '\u{202e}']), "{said:?}");
+        assert!(!said.stderr.contains("\nb"), "{said:?}");
+    }
+}
+
 #[test]
 fn quotes_around_a_url_are_ignored() {
     let servers = [Server::start(), Server::start()];
