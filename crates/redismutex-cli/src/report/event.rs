@@ -19,6 +19,7 @@ pub(crate) enum Event<'a> {
     Acquired {
         guard: &'a Guard,
         waited: Duration,
+        quiet: bool,
     },
     /// The wait timed out, or `--nonblock` found the lock held.
     Busy {
@@ -99,6 +100,17 @@ pub(crate) enum Event<'a> {
 }
 
 impl Event<'_> {
+    /// Whether the event leaves this process without the lock that it wants.
+    pub(super) fn is_setback(&self) -> bool {
+        matches!(
+            self,
+            Self::Lost { .. }
+                | Self::LostBeforeStart { .. }
+                | Self::LostBeforeExit { .. }
+                | Self::Failed { .. }
+        )
+    }
+
     /// The message printed by default. Routine events have none.
     pub(super) fn sentence(&self) -> Option<String> {
         match self {
@@ -109,7 +121,9 @@ impl Event<'_> {
                 let cause = cause.as_ref().map(|it| format!(". It {it}")).unwrap_or_default();
                 Some(format!("{key} is busy: {obstacle}held by {holder}{cause}"))
             }
-            Self::HadTurn { quiet: false, .. } => self.detail(),
+            Self::Acquired { quiet: false, .. } | Self::HadTurn { quiet: false, .. } => {
+                self.detail()
+            }
             Self::Missed { key, due, next, quiet: false } => Some(format!(
                 "{}: skipped the run due at {}: it is too late to start (see --max-late). The next \
                  is due at {}",
@@ -161,7 +175,7 @@ impl Event<'_> {
     /// The message printed with `--verbose`.
     pub(super) fn detail(&self) -> Option<String> {
         match self {
-            Self::Acquired { guard, waited } => {
+            Self::Acquired { guard, waited, .. } => {
                 let key = text::clean_key(guard.key().as_bytes());
                 let fence = guard.fence().map(|fence| format!(", fence {}", fence.0));
                 let waited = text::span(*waited);
@@ -202,7 +216,7 @@ impl Event<'_> {
 
     fn json_without_key(&self) -> Value {
         match self {
-            Self::Acquired { guard, waited } => json!({
+            Self::Acquired { guard, waited, .. } => json!({
                 "event": "acquired",
                 "fence": guard.fence().map(|fence| fence.0),
                 "waited_ms": millis(*waited),

@@ -19,6 +19,7 @@ use json::escape_controls;
 use redismutex_core::engine::lock;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use wait_status::WaitStatus;
@@ -30,6 +31,15 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const WRITE_TIMEOUT_AT_START: Duration = Duration::from_millis(100);
 /// How long a slow reader may delay the exit. The lock is released by then.
 const WRITE_TIMEOUT_AT_END: Duration = Duration::from_secs(1);
+
+/// Belongs to the process, because each attempt of `lead` has a new [`Reporter`] but the same log.
+static HAS_LOGGED_SETBACK: AtomicBool = AtomicBool::new(false);
+
+/// Whether a wait, a loss or a failure was logged since the last call. An acquisition is then
+/// logged too, or the log would still say that this process has no lock.
+pub(crate) fn take_logged_setback() -> bool {
+    HAS_LOGGED_SETBACK.swap(false, Ordering::Relaxed)
+}
 
 /// Prints a warning straight to standard error, for callers without a [`Reporter`].
 pub(crate) fn warn(message: &str, json: bool) {
@@ -85,6 +95,9 @@ impl Reporter {
         state.emit_json(&event.json());
         if state.json {
             return;
+        }
+        if event.is_setback() {
+            HAS_LOGGED_SETBACK.store(true, Ordering::Relaxed);
         }
         let detail = || event.detail().filter(|_| state.verbose);
         if let Some(sentence) = event.sentence().or_else(detail) {
@@ -150,6 +163,7 @@ impl ReporterState {
             let text = line.text(columns());
             self.errors.emit(format!("\r\x1b[?7l\x1b[2m{text}\x1b[0m\x1b[K\x1b[?7h"));
         } else if is_new && !self.json {
+            HAS_LOGGED_SETBACK.store(true, Ordering::Relaxed);
             self.print_error(&line.text(usize::MAX));
         }
     }

@@ -8,7 +8,7 @@ use super::validate::check_nesting;
 use crate::args::RunArgs;
 use crate::exit::Failure;
 use crate::report::holders::{held_by, obstacle};
-use crate::report::{Event, Reporter, wait_status};
+use crate::report::{Event, Reporter, take_logged_setback, wait_status};
 use crate::signals::Signals;
 use crate::{identity, text};
 use redismutex::blocking::{RedisMutex, interruptible};
@@ -92,8 +92,9 @@ pub(crate) fn acquire(
                 record(args, periods, turn.due(), report);
                 schedule.machine.borrow_mut().run_began(turn.period_end());
             }
+            let quiet = !take_logged_setback() || args.quiet;
             for guard in lock.guards() {
-                report.emit(&Event::Acquired { guard, waited: wait.started.elapsed() });
+                report.emit(&Event::Acquired { guard, waited: wait.started.elapsed(), quiet });
             }
             Ok(AcquireOutcome::Held(lock))
         }

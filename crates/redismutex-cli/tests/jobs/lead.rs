@@ -125,3 +125,30 @@ fn lead_passes_to_the_next_host_when_the_first_dies() {
     second.signal(nix::sys::signal::Signal::SIGTERM);
     second.end().code(143);
 }
+
+#[test]
+fn log_of_a_wait_ends_with_the_takeover() {
+    let bench = Bench::new("takeover");
+    for command in ["lead", "run"] {
+        bench.server.admin().cmd(&["SET", &bench.key, "another"]);
+        let mut standby = Logged::start(bench.program(&[command, &bench.key, "true"]));
+        standby.says("waiting for");
+        bench.server.admin().del(&bench.key);
+        let said = standby.end().code(0);
+        let last = said.stderr.lines().last().unwrap();
+        assert!(last.starts_with(&format!("redismutex: acquired {}", bench.key)), "{said:?}");
+    }
+}
+
+#[test]
+fn lead_logs_that_it_leads_again_after_a_loss() {
+    let bench = Bench::new("again");
+    let up = bench.file("up");
+    let script = format!("[ -e {0} ] && exit; echo > {0}; exec sleep 600", up.display());
+    let words = ["lead", "--expiry", SHORT_LEASE, &bench.key, "-c", &script];
+    let mut lead = Logged::start(bench.program(&words));
+    assert!(eventually(|| up.exists()));
+    bench.server.admin().del(&bench.key);
+    let said = lead.end().code(0).stderr_has("lost");
+    assert!(said.stderr.lines().last().unwrap().contains("acquired"), "{said:?}");
+}
