@@ -68,6 +68,17 @@ pub(crate) struct Snapshot {
     pub(super) is_paced: bool,
 }
 
+impl Snapshot {
+    fn add(&mut self, key: &[u8], mut inspection: Inspection) {
+        let server_time = inspection.server_time;
+        if let Some(last) = inspection.last_run.take() {
+            self.runs.push(RunRecord { key: key.to_vec(), last, server_time });
+        }
+        self.pause_left = self.pause_left.max(inspection.settles);
+        self.locks.extend(LockRow::of(key.to_vec(), inspection));
+    }
+}
+
 /// A source of repeated snapshots. The first is complete. In a large database, later ones have the
 /// present state of the known keys, while a paced scan looks for new keys.
 pub(super) struct LockFinder {
@@ -196,39 +207,17 @@ impl LockFinder {
 }
 
 fn snapshot(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Snapshot, Error> {
-    let all = inspect(mutex, keys)?;
-    let mut snapshot = Snapshot::default();
-    if all.is_empty() {
-        snapshot.pause_left = pause_left(mutex);
-    }
-    for (key, inspection) in all {
-        let server_time = inspection.server_time;
-        if let Some(last) = inspection.last_run.clone() {
-            snapshot.runs.push(RunRecord { key: key.clone(), last, server_time });
-        }
-        snapshot.pause_left = snapshot.pause_left.max(inspection.settles);
-        snapshot.locks.extend(LockRow::of(key, inspection));
-    }
-    Ok(snapshot)
-}
-
-/// How much longer the server grants no locks because of a restart or failover.
-pub(super) fn pause_left(mutex: &RedisMutex) -> Option<Duration> {
-    // An error is ignored, because the ACL may forbid this key.
-    mutex.inspect(PROBE_KEY).ok()?.settles
-}
-
-fn inspect(
-    mutex: &RedisMutex,
-    keys: BTreeSet<Vec<u8>>,
-) -> Result<Vec<(Vec<u8>, Inspection)>, Error> {
-    let keys: Vec<Vec<u8>> = keys.into_iter().collect();
-    let mut all = Vec::with_capacity(keys.len());
-    let mut refused = None;
+    let keys = Vec::from_iter(keys);
+    let mut snapshot = Snapshot { locks: Vec::with_capacity(keys.len()), ..Snapshot::default() };
+    let (mut refused, mut has_inspected) = (None, false);
+    // An inspection is much larger than its row, so only one batch of them is kept at a time.
     for batch in keys.chunks(COMMANDS_PER_BATCH) {
         for (key, inspection) in batch.iter().zip(mutex.inspect_all(batch)?) {
             match inspection {
-                Ok(inspection) => all.push((key.clone(), inspection)),
+                Ok(inspection) => {
+                    snapshot.add(key, inspection);
+                    has_inspected = true;
+                }
                 // A key that now has another type, or that the ACL forbids, must not hide the other
                 // locks.
                 Err(error @ Error::Config { .. }) => refused = Some(error),
@@ -236,9 +225,16 @@ fn inspect(
             }
         }
     }
-    // If every key was refused, an empty list would wrongly suggest that no lock is held.
-    if let (true, Some(error)) = (all.is_empty(), refused) {
-        return Err(error);
+    match refused {
+        _ if has_inspected => Ok(snapshot),
+        // If every key was refused, an empty list would wrongly suggest that no lock is held.
+        Some(error) => Err(error),
+        None => Ok(Snapshot { pause_left: pause_left(mutex), ..snapshot }),
     }
-    Ok(all)
+}
+
+/// How much longer the server grants no locks because of a restart or failover.
+pub(super) fn pause_left(mutex: &RedisMutex) -> Option<Duration> {
+    // An error is ignored, because the ACL may forbid this key.
+    mutex.inspect(PROBE_KEY).ok()?.settles
 }

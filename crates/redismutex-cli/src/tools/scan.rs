@@ -86,7 +86,10 @@ impl KeyScanner {
             Err(failure) if failure.code != UNAVAILABLE => {}
             Ok(true) if scan.cursor.examined() <= SMALL_DATABASE_KEYS => {}
             Ok(true) => {
-                scan.known = [take(&mut scan.cursor).keys, take(&mut scan.known[0])];
+                let (newer, mut older) = (take(&mut scan.cursor).keys, take(&mut scan.known[0]));
+                // Most keys are in both iterations, and are kept only once.
+                older.retain(|key| !newer.contains(key));
+                scan.known = [newer, older];
                 self.paced.push_back(scan);
             }
             // The cursor survives an outage, or an unreliable link would never reach the last keys.

@@ -107,8 +107,33 @@ fn top_shows_a_plain_key_on_which_a_client_waits() {
 fn top_shows_no_negative_rate_for_an_empty_database() {
     let server = Server::start();
     let screen = Screen::open(&server, &["top"]);
-    until("the summary is shown", || screen.shows("redis://"));
+    until("the summary is shown", || screen.shows("found"));
     assert!(screen.shows("0.0") && !screen.shows("-0.0"));
+}
+
+#[test]
+fn top_says_that_it_scans_until_it_knows_the_locks() {
+    let server = Server::start();
+    let _lock = held(&server, "build", "me");
+    let proxy = Proxy::start(server.address());
+    let delay = Action::DelayReply(Duration::from_secs(600));
+    proxy.rule(Rule::when(Matcher::command("SCAN")).then(delay));
+    let screen = Screen::on("xterm", &proxy.url(), &["top"]);
+    until("it is drawn", || screen.shows("Quit"));
+    assert!(screen.shows("scanning") && !screen.shows("found"));
+    until("the reason is shown", || screen.shows("answer"));
+    assert!(!screen.shows("found"));
+}
+
+#[test]
+fn top_opens_a_lock_without_waiting_for_the_next_scan() {
+    let server = Server::start();
+    ran_once(&server, "build", "nightly", 3);
+    let _lock = held(&server, "build", "first");
+    let mut screen = Screen::open(&server, &["top", "--delay", "1h"]);
+    until("the lock is shown", || screen.shows("build"));
+    screen.press("\r");
+    until("the last run is shown", || screen.shows("nightly"));
 }
 
 #[test]

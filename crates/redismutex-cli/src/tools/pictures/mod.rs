@@ -5,7 +5,7 @@
 mod svg;
 
 use super::locks::LockRow;
-use super::top::{TopState, draw};
+use super::top::{LockTracker, TopState, draw};
 use crate::args::PicturesArgs;
 use crate::exit::{Failure, OTHER};
 use crate::report::holders::HolderView;
@@ -67,14 +67,14 @@ const EXAMPLE_LOCKS: [(&str, &str, f64, f64, u64, u64); 8] = [
 
 fn top() -> Result<Buffer, Failure> {
     let mut state = TopState::new("redis://locks.internal:6379/0".into());
-    let begin = Instant::now();
+    let (mut tracker, begin) = (LockTracker::default(), Instant::now());
     // Enough samples to see every hand-off of the busiest lock.
     let samples = 2 * (EXAMPLE_LOCKS.iter().map(|lock| lock.5).max().unwrap_or_default() + 1);
     for sample in 0..=samples {
         let left = samples - sample;
         let rows = EXAMPLE_LOCKS.iter().map(|lock| row(lock, left)).collect();
         let at = begin + Duration::from_secs(10).mul_f64(sample as f64 / samples as f64);
-        state.update(Ok(rows), at);
+        state.update(Ok(tracker.list(rows, at)), at);
     }
     let mut terminal = Terminal::new(TestBackend::new(WIDTH, EXAMPLE_LOCKS.len() as u16 + 5))
         .map_err(|error| Failure::new(OTHER, error.to_string()))?;

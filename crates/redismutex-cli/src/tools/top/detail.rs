@@ -1,7 +1,8 @@
 //! The detail view of one lock: holder, lease, waiters and former holders.
 
-use super::history::LockHistory;
-use super::state::{DetailView, LockView, TopState};
+use super::history::FormerHolder;
+use super::list::LockView;
+use super::state::{DetailView, TopState};
 use super::widgets::bar;
 use crate::report::holders::{share_rows, unlisted, waiter_cells};
 use crate::report::last_run;
@@ -39,7 +40,7 @@ fn holder(detail: &DetailView, shown: Option<&LockView>) -> Vec<Line<'static>> {
         lines.push(line("holder", "nobody".into()));
         return lines;
     };
-    lines.push(line("holder", shown.holder.clone().into()));
+    lines.push(line("holder", shown.holder().into()));
     if let Some(held) = shown.row.holder.age {
         lines.push(line("held", format!("for {}", span(held)).into()));
     }
@@ -62,7 +63,7 @@ fn last(detail: &DetailView) -> Option<Line<'static>> {
 
 /// The holders of a semaphore or a read lock.
 fn share_holders(shown: Option<&LockView>) -> Vec<Line<'static>> {
-    let Some(LockRow { shares: Some(shares), server_time, .. }) = shown.map(|it| &it.row) else {
+    let Some(LockRow { shares: Some(shares), server_time, .. }) = shown.map(|it| &*it.row) else {
         return Vec::new();
     };
     let mut lines = section("holders".to_owned());
@@ -85,11 +86,10 @@ fn waiters(detail: &DetailView) -> Vec<Line<'static>> {
     lines
 }
 
-fn hand_offs(history: Option<&LockHistory>, now: Instant) -> Vec<Line<'static>> {
-    let history = history.map(|history| &history.former_holders).into_iter().flatten();
+fn hand_offs(history: &[FormerHolder], now: Instant) -> Vec<Line<'static>> {
     let mut lines = section("former holders".to_owned());
     let empty = lines.len();
-    lines.extend(history.map(|former| {
+    lines.extend(history.iter().map(|former| {
         let held = former.holder.age.map(|age| format!(" for {}", span(age))).unwrap_or_default();
         let until = span(now.saturating_duration_since(former.until));
         Line::from(format!("      {},{held} until {until} ago", former.holder.name()))

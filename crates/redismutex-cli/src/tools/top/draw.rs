@@ -1,7 +1,8 @@
 //! Draws the screen of `top`. No information is conveyed by colour alone.
 
 use super::detail;
-use super::state::{LockView, SortOrder, TopState};
+use super::list::LockView;
+use super::state::{SortOrder, TopState};
 use super::widgets::{BAR, bar};
 use crate::report::wait_status::pause_text;
 use crate::text::{columns, escaped, fit, fit_start, left, span};
@@ -10,7 +11,7 @@ use ratatui::Frame;
 use ratatui::layout::{Alignment, Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style, Stylize as _};
 use ratatui::text::{Line, Span};
-use ratatui::widgets::{Block, Cell, Clear, HighlightSpacing, Paragraph, Row, Table};
+use ratatui::widgets::{Block, Cell, Clear, HighlightSpacing, Paragraph, Row, Table, TableState};
 
 const NO_LOCK: &str = "found no lock; those of other libraries need a pattern or a waiter";
 const HELP: [(&str, &str); 10] = [
@@ -94,17 +95,18 @@ pub(crate) fn draw(frame: &mut Frame<'_>, state: &mut TopState) {
 
 fn summary(state: &TopState) -> Vec<Line<'static>> {
     let bold = |text: String| Span::styled(text, Style::new().add_modifier(Modifier::BOLD));
-    let waiting: u64 = state.shown.iter().map(|it| it.row.waiting).sum();
+    let waiting: u64 = state.shown().map(|it| it.row.waiting).sum();
     // The `sum` of no floats is -0.0, which would be printed with its sign.
-    let rate = state.shown.iter().fold(0.0, |sum, it| sum + it.hand_offs);
+    let rate = state.shown().fold(0.0, |sum, it| sum + it.hand_offs);
+    let figure = |text: String| bold(if state.has_list() { text } else { "-".into() });
     let mut first = vec![
         bold("redismutex".into()),
         "  locks ".into(),
-        bold(state.shown.len().to_string()),
+        figure(state.shown().len().to_string()),
         "  waiters ".into(),
-        bold(waiting.to_string()),
+        figure(waiting.to_string()),
         "  hand-offs/s ".into(),
-        bold(per_second(rate, state.shown.iter().any(|it| it.is_lower_bound))),
+        figure(per_second(rate, state.shown().any(|it| it.is_lower_bound))),
     ];
     if state.paused {
         first.push("  paused".fg(Color::Yellow));
@@ -131,9 +133,12 @@ fn locks(frame: &mut Frame<'_>, state: &mut TopState, area: Rect) {
     let head = Row::new(kinds.iter().map(title)).style(head);
     let fixed: u16 = kinds.iter().map(|kind| kind.width() + 1).sum();
     let room = area.width.saturating_sub(fixed + columns(MARK) as u16);
-    let (key, holder) = text_widths(&state.shown, room.into(), kinds.contains(&Column::Holder));
+    let (key, holder) = text_widths(state, room.into(), kinds.contains(&Column::Holder));
     let cells = |shown| Row::new(kinds.iter().map(move |kind| cell(*kind, shown, key, holder)));
-    let rows: Vec<Row<'_>> = state.shown.iter().map(cells).collect();
+    // The table gets only the rows that fit below its header, because a row is costly to make.
+    let height = usize::from(area.height.saturating_sub(1)).max(1);
+    let first = scroll(state, height);
+    let rows: Vec<Row<'_>> = state.shown().skip(first).take(height).map(cells).collect();
     let widths = kinds.iter().map(|kind| match kind {
         Column::Key => Constraint::Length(key as u16),
         Column::Holder => Constraint::Length(holder as u16),
@@ -146,23 +151,37 @@ fn locks(frame: &mut Frame<'_>, state: &mut TopState, area: Rect) {
         .highlight_symbol(MARK)
         .highlight_spacing(HighlightSpacing::Always)
         .row_highlight_style(Style::new().fg(Color::Black).bg(Color::Cyan));
-    frame.render_stateful_widget(table, area, &mut state.table);
+    let selected = state.table.selected().map(|place| place - first);
+    frame.render_stateful_widget(table, area, &mut TableState::new().with_selected(selected));
     if empty && area.height > 2 {
-        let text = if state.filter.is_empty() { NO_LOCK } else { "none matches" };
+        let text = match (state.has_list(), &state.error_text) {
+            (false, None) => "scanning",
+            (false, Some(_)) => "",
+            _ if state.filter.is_empty() => NO_LOCK,
+            _ => "none matches",
+        };
         let middle = Rect { y: area.y + area.height / 2, height: 1, ..area };
         frame.render_widget(Paragraph::new(text).alignment(Alignment::Center), middle);
     }
 }
 
+/// Scrolls just enough to show the selection in `height` full rows, and returns the first row.
+fn scroll(state: &mut TopState, height: usize) -> usize {
+    let selected = state.table.selected().unwrap_or_default();
+    let first = state.table.offset().min(state.shown().len().saturating_sub(height));
+    *state.table.offset_mut() = first.clamp(selected.saturating_sub(height - 1), selected);
+    state.table.offset()
+}
+
 /// Splits `room` into the widths of the key and holder columns. If both need more, the holder gets
 /// at most a third.
-fn text_widths(shown: &[LockView], room: usize, with_holder: bool) -> (usize, usize) {
+fn text_widths(state: &TopState, room: usize, with_holder: bool) -> (usize, usize) {
     if !with_holder {
         return (room, 0);
     }
-    let need = |text: fn(&LockView) -> &str| shown.iter().map(|it| columns(text(it))).max();
-    let holder = need(|it| &it.holder).unwrap_or_default().clamp(6, (room / 3).max(6));
-    let key = need(|it| &it.key).unwrap_or_default().max(6).min(room.saturating_sub(holder));
+    let need = |columns: fn(&LockView) -> usize| state.shown().map(columns).max();
+    let holder = need(|it| it.holder_columns).unwrap_or_default().clamp(6, (room / 3).max(6));
+    let key = need(|it| it.key_columns).unwrap_or_default().max(6).min(room.saturating_sub(holder));
     (key, room - key)
 }
 
@@ -170,8 +189,8 @@ fn cell(kind: Column, shown: &LockView, key: usize, holder: usize) -> Cell<'stat
     let right = |text: String| Line::from(text).alignment(Alignment::Right);
     let waiting = shown.row.waiting;
     match kind {
-        Column::Key => Cell::from(fit(&shown.key, key)),
-        Column::Holder => Cell::from(fit_start(&shown.holder, holder)),
+        Column::Key => Cell::from(fit(&shown.key(), key)),
+        Column::Holder => Cell::from(fit_start(&shown.holder(), holder)),
         Column::Lease => Cell::from(bar(shown)),
         Column::Left => Cell::from(left(shown.row.holder.remaining)),
         Column::Waiters => {

@@ -4,6 +4,7 @@ use crate::report::holders::HolderView;
 use crate::tools::locks::LockRow;
 use redismutex::Holder;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Hand-offs are counted over this time.
@@ -15,7 +16,7 @@ const LONGEST_HISTORY: usize = 50;
 /// What `top` has seen of one lock over successive refreshes, to show how it changes hands.
 pub(super) struct LockHistory {
     /// The present holder, as it was last seen.
-    row: LockRow,
+    row: Arc<LockRow>,
     /// The longest remaining lease seen for the present holder, as an estimate of its full lease.
     longest: Duration,
     /// The times at which a new fence, and so a new holder, was seen.
@@ -25,7 +26,7 @@ pub(super) struct LockHistory {
     first: Instant,
     last: Instant,
     /// The earlier holders, most recent first.
-    pub(super) former_holders: VecDeque<FormerHolder>,
+    pub(super) former_holders: Arc<[FormerHolder]>,
 }
 
 #[derive(Clone, Debug)]
@@ -54,13 +55,13 @@ fn departed(before: &LockRow, after: &LockRow) -> Vec<HolderView> {
 }
 
 impl LockHistory {
-    pub(super) fn new(row: LockRow, now: Instant) -> Self {
+    pub(super) fn new(row: Arc<LockRow>, now: Instant) -> Self {
         let (changes, samples, former_holders) = Default::default();
         let longest = Duration::ZERO;
         Self { row, longest, changes, samples, first: now, last: now, former_holders }
     }
 
-    pub(super) fn update(&mut self, row: &LockRow, now: Instant) {
+    pub(super) fn update(&mut self, row: &Arc<LockRow>, now: Instant) {
         self.last = now;
         if self.first < now {
             self.samples.push_back(now);
@@ -69,10 +70,12 @@ impl LockHistory {
             self.longest = Duration::ZERO;
             self.changes.push_back(now);
         }
-        for holder in departed(&self.row, row) {
-            self.former_holders.push_front(FormerHolder { holder, until: now });
+        let gone = departed(&self.row, row);
+        if !gone.is_empty() {
+            let gone = gone.into_iter().rev().map(|holder| FormerHolder { holder, until: now });
+            let all = gone.chain(self.former_holders.iter().cloned());
+            self.former_holders = all.take(LONGEST_HISTORY).collect();
         }
-        self.former_holders.truncate(LONGEST_HISTORY);
         self.row = row.clone();
         self.longest = row.holder.remaining.map_or(self.longest, |left| self.longest.max(left));
         for seen in [&mut self.changes, &mut self.samples] {

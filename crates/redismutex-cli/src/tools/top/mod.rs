@@ -3,28 +3,31 @@
 mod detail;
 mod draw;
 mod history;
+mod list;
 mod shutdown;
 mod state;
 mod widgets;
 
 pub(super) use draw::draw;
+pub(super) use list::LockTracker;
 pub(super) use state::TopState;
 
-use super::locks::{LockFinder, Snapshot};
+use super::locks::LockFinder;
 use super::ls;
 use super::poller::Poller;
 use crate::args::TopArgs;
 use crate::exit::{Failure, of_signal};
 use crate::server::connect;
 use crate::text;
+use list::LockList;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyEventKind};
 use redismutex::Inspection;
-use redismutex_core::engine::lock;
+use redismutex::blocking::RedisMutex;
 use shutdown::ShutdownWatcher;
 use std::io::{self, IsTerminal as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::sync::{Arc, Mutex};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 /// The longest delay before a key press or a new sample is noticed.
@@ -34,11 +37,35 @@ const AGE_REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest refresh interval on a dumb terminal.
 const PLAIN_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The key of the lock in the detail view, shared with the polling thread.
-type OpenedKey = Arc<Mutex<Option<Vec<u8>>>>;
+/// One poll of all locks.
+struct Sample {
+    list: Result<LockList, String>,
+    pause_left: Option<Duration>,
+    is_paced: bool,
+}
 
-/// One poll: all locks, and the inspection for the detail view.
-type PollResult = (Result<Snapshot, String>, Option<(Vec<u8>, Inspection)>);
+/// Polls the lock in the detail view. It has its own thread, so that it never waits for a scan.
+struct DetailPoller {
+    opened: Sender<Option<Vec<u8>>>,
+    poller: Poller<Option<(Vec<u8>, Inspection)>>,
+}
+
+impl DetailPoller {
+    fn start(mutex: RedisMutex, delay: Duration) -> Result<Self, Failure> {
+        type Opened = (Option<Vec<u8>>, Receiver<Option<Vec<u8>>>);
+        let (opened, changes) = channel();
+        let poll = move |(key, _): &mut Opened| {
+            let key = key.clone()?;
+            mutex.inspect(&key).ok().map(|seen| (key, seen))
+        };
+        let idle = |(key, changes): &mut Opened, pause| {
+            if let Ok(changed) = changes.recv_timeout(pause) {
+                *key = changes.try_iter().last().unwrap_or(changed);
+            }
+        };
+        Ok(Self { opened, poller: Poller::with_idle((None, changes), delay, poll, idle)? })
+    }
+}
 
 pub(crate) fn run(args: &TopArgs) -> Result<u8, Failure> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
@@ -51,12 +78,12 @@ pub(crate) fn run(args: &TopArgs) -> Result<u8, Failure> {
         return ls::watch_as_text(finder, args.delay.max(PLAIN_INTERVAL));
     }
     let state = TopState::new(finder.mutex.address().to_owned());
-    let opened = OpenedKey::default();
-    let poller = Poller::with_idle(finder, args.delay, sampler(opened.clone()), LockFinder::idle)?;
+    let details = DetailPoller::start(finder.mutex.clone(), args.delay)?;
+    let poller = Poller::with_idle(finder, args.delay, sampler(), LockFinder::idle)?;
     let shutdown = ShutdownWatcher::watch()?;
     // `try_init` also installs a panic hook that restores the terminal.
     let mut terminal = ratatui::try_init()?;
-    let shown = show(&mut terminal, state, &poller, &opened, &shutdown);
+    let shown = show(&mut terminal, state, &poller, &details, &shutdown);
     ratatui::restore();
     if let Some(signal) = shutdown.signal() {
         return Ok(of_signal(signal));
@@ -65,35 +92,38 @@ pub(crate) fn run(args: &TopArgs) -> Result<u8, Failure> {
     Ok(0)
 }
 
-fn sampler(opened: OpenedKey) -> impl FnMut(&mut LockFinder) -> PollResult + Send + 'static {
+fn sampler() -> impl FnMut(&mut LockFinder) -> Sample + Send + 'static {
+    let mut tracker = LockTracker::default();
     move |finder| {
-        let sample = finder.locks().map_err(|failure| match failure.code {
+        let seen = finder.locks().map_err(|failure| match failure.code {
             crate::exit::UNAVAILABLE => format!("no answer: {}", failure.message),
             _ => failure.message,
         });
-        let key = lock(&opened).clone();
-        let seen = key.and_then(|key| finder.mutex.inspect(&key).ok().map(|seen| (key, seen)));
-        (sample, seen)
+        Sample {
+            pause_left: seen.as_ref().ok().and_then(|seen| seen.pause_left),
+            is_paced: seen.as_ref().is_ok_and(|seen| seen.is_paced),
+            list: seen.map(|seen| tracker.list(seen.locks, Instant::now())),
+        }
     }
 }
 
 fn show(
     terminal: &mut DefaultTerminal,
     mut state: TopState,
-    poller: &Poller<PollResult>,
-    opened: &OpenedKey,
+    poller: &Poller<Sample>,
+    details: &DetailPoller,
     shutdown: &ShutdownWatcher,
 ) -> io::Result<()> {
     let mut drawn = None::<Instant>;
     // A signal ends the loop, so that the terminal is restored.
     while !state.should_quit && shutdown.signal().is_none() {
-        while let Some((seen, detail)) = poller.next_within(Duration::ZERO) {
-            state.pause_left = seen.as_ref().ok().and_then(|seen| seen.pause_left);
-            state.is_paced = seen.as_ref().is_ok_and(|seen| seen.is_paced);
-            state.update(seen.map(|seen| seen.locks), Instant::now());
-            if let Some((key, seen)) = detail {
-                state.update_detail(&key, seen);
-            }
+        while let Some(sample) = poller.next_within(Duration::ZERO) {
+            (state.pause_left, state.is_paced) = (sample.pause_left, sample.is_paced);
+            state.update(sample.list, Instant::now());
+            drawn = None;
+        }
+        if let Some((key, seen)) = details.poller.next_within(Duration::ZERO).flatten() {
+            state.update_detail(&key, seen);
             drawn = None;
         }
         if drawn.is_none_or(|when| when.elapsed() >= AGE_REDRAW_INTERVAL) {
@@ -104,12 +134,14 @@ fn show(
         if !event::poll(EVENT_POLL_INTERVAL)? {
             continue;
         }
+        let was_open = state.detail.is_some();
         match event::read()? {
             Event::Key(key) if key.kind != KeyEventKind::Release => state.key(key),
             _ => {}
         }
-        let key = state.detail.as_ref().map(|detail| detail.key.clone());
-        *lock(opened) = key;
+        if was_open != state.detail.is_some() {
+            let _ = details.opened.send(state.detail.as_ref().map(|detail| detail.key.clone()));
+        }
         // Both a key press and a resize need a redraw.
         drawn = None;
     }

@@ -1,19 +1,15 @@
 //! The state of `top`, updated by samples and key presses. It does no I/O.
 
-use super::history::LockHistory;
-use crate::tools::locks::LockRow;
-use crate::tools::table::key_text;
+use super::history::FormerHolder;
+use super::list::{LockList, LockView};
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::widgets::TableState;
 use redismutex::Inspection;
-use std::collections::HashMap;
+use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 /// Data older than this is marked as stale.
 const STALE_AFTER: Duration = Duration::from_secs(3);
-
-/// The locks of one poll, or its error message.
-pub(crate) type LockListResult = Result<Vec<LockRow>, String>;
 
 /// The sort orders, in the sequence in which `s` cycles through them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,20 +31,6 @@ impl SortOrder {
     }
 }
 
-/// A lock with its display texts and derived figures.
-#[derive(Clone, Debug)]
-pub(super) struct LockView {
-    pub(super) key: String,
-    pub(super) holder: String,
-    pub(super) row: LockRow,
-    /// The remaining fraction of the lease; `None` if the key has no expiry.
-    pub(super) lease: Option<f64>,
-    /// The observed hand-offs per second.
-    pub(super) hand_offs: f64,
-    /// Whether the real rate is probably higher than `hand_offs`.
-    pub(super) is_lower_bound: bool,
-}
-
 pub(super) struct DetailView {
     pub(super) key: Vec<u8>,
     /// The latest inspection of the lock; `None` until the server has answered.
@@ -59,8 +41,8 @@ pub(super) struct DetailView {
 /// Everything that `top` draws: the latest locks, and what the user has chosen with the keyboard.
 pub(crate) struct TopState {
     pub(super) address: String,
-    /// The locks of `all` that match `filter`, sorted.
-    pub(super) shown: Vec<LockView>,
+    /// The places in `list` of the locks that match `filter`, sorted.
+    order: Vec<usize>,
     pub(super) table: TableState,
     pub(super) sort: SortOrder,
     pub(super) filter: String,
@@ -78,15 +60,14 @@ pub(crate) struct TopState {
     /// When the locks were last seen.
     seen: Option<Instant>,
     pub(crate) should_quit: bool,
-    all: Vec<LockView>,
-    history: HashMap<Vec<u8>, LockHistory>,
+    list: LockList,
 }
 
 impl TopState {
     pub(crate) fn new(address: String) -> Self {
         Self {
             address,
-            shown: Vec::new(),
+            order: Vec::new(),
             table: TableState::default(),
             sort: SortOrder::Key,
             filter: String::new(),
@@ -100,27 +81,37 @@ impl TopState {
             now: Instant::now(),
             seen: None,
             should_quit: false,
-            all: Vec::new(),
-            history: HashMap::new(),
+            list: LockList::default(),
         }
     }
 
-    pub(crate) fn update(&mut self, sample: LockListResult, now: Instant) {
-        if self.paused {
+    pub(crate) fn update(&mut self, sample: Result<LockList, String>, now: Instant) {
+        // A pause before the first list would leave "scanning" on the screen.
+        if self.paused && self.has_list() {
             return;
         }
         self.now = now;
         match sample {
-            Ok(rows) => {
+            Ok(list) => {
                 self.error_text = None;
                 self.seen = Some(now);
-                self.all = rows.into_iter().map(|row| self.remember(row, now)).collect();
-                self.history.retain(|_, history| history.is_fresh(now));
+                let selected = self.selected_key();
+                self.list = list;
+                self.arrange(selected);
             }
             // The previous sample stays on the screen, with the error.
             Err(why) => self.error_text = Some(why),
         }
-        self.arrange();
+    }
+
+    /// Whether a scan has succeeded. Until then, an empty list says nothing about the locks.
+    pub(super) fn has_list(&self) -> bool {
+        self.seen.is_some()
+    }
+
+    /// The locks that match the filter, sorted.
+    pub(super) fn shown(&self) -> impl ExactSizeIterator<Item = &LockView> {
+        self.order.iter().map(|place| &self.list.locks[*place])
     }
 
     pub(super) fn update_detail(&mut self, key: &[u8], seen: Inspection) {
@@ -135,58 +126,58 @@ impl TopState {
         (self.error_text.is_some() || age > STALE_AFTER).then_some(age)
     }
 
-    fn remember(&mut self, row: LockRow, now: Instant) -> LockView {
-        let history = self
-            .history
-            .entry(row.key.clone())
-            .or_insert_with(|| LockHistory::new(row.clone(), now));
-        history.update(&row, now);
-        LockView {
-            key: key_text(&row.key),
-            holder: row.holder.cell(row.shares.as_ref()),
-            lease: history.lease(),
-            hand_offs: history.hand_offs(),
-            is_lower_bound: history.is_lower_bound(),
-            row,
-        }
-    }
-
     /// The data for the detail view, if that is open.
-    pub(super) fn opened(&self) -> Option<(&DetailView, Option<&LockView>, Option<&LockHistory>)> {
+    pub(super) fn opened(&self) -> Option<(&DetailView, Option<&LockView>, &[FormerHolder])> {
         let detail = self.detail.as_ref()?;
-        let shown = self.all.iter().find(|shown| shown.row.key == detail.key);
-        Some((detail, shown, self.history.get(&detail.key)))
+        let shown = self.list.locks.iter().find(|shown| shown.row.key == detail.key);
+        let former_holders = self.list.former_holders.get(&detail.key);
+        Some((detail, shown, former_holders.map_or(&[], |it| it)))
     }
 
-    fn arrange(&mut self) {
-        let selected = self.selected().map(|shown| shown.row.key.clone());
+    /// Filters and sorts the locks. The selection follows the key `selected` to its new position.
+    fn arrange(&mut self, selected: Option<Vec<u8>>) {
+        let (locks, order) = (&self.list.locks, &mut self.order);
         let wanted = self.filter.to_lowercase();
-        let has = |text: &str| text.to_lowercase().contains(&wanted);
-        self.shown =
-            self.all.iter().filter(|it| has(&it.key) || has(&it.holder)).cloned().collect();
-        // The sort is stable, so ties stay in key order.
-        self.shown.sort_by(|a, b| match self.sort {
-            SortOrder::Key => a.row.key.cmp(&b.row.key),
-            SortOrder::Waiters => b.row.waiting.cmp(&a.row.waiting),
+        *order = (0..locks.len()).filter(|at| locks[*at].searched.contains(&wanted)).collect();
+        // The sorts are stable, so ties stay in key order.
+        match self.sort {
+            SortOrder::Key => order.sort_by_key(|at| &locks[*at].row.key),
+            SortOrder::Waiters => order.sort_by_key(|at| Reverse(locks[*at].row.waiting)),
             // A lease that never ends comes last.
-            SortOrder::Lease => {
-                let left = |it: &LockView| it.row.holder.remaining.unwrap_or(Duration::MAX);
-                left(a).cmp(&left(b))
+            SortOrder::Lease => order.sort_by_cached_key(|at| {
+                locks[*at].row.holder.remaining.unwrap_or(Duration::MAX).as_millis()
+            }),
+            SortOrder::HandOffs => {
+                order.sort_by(|a, b| locks[*b].hand_offs.total_cmp(&locks[*a].hand_offs));
             }
-            SortOrder::HandOffs => b.hand_offs.total_cmp(&a.hand_offs),
-        });
-        // The selection follows its lock to the new position.
-        let place = selected.and_then(|key| self.shown.iter().position(|it| it.row.key == key));
-        let last = self.shown.len().checked_sub(1);
-        let place = place.or(self.table.selected()).unwrap_or_default();
-        self.table.select(last.map(|last| place.min(last)));
+        }
+        let place = selected.and_then(|key| self.shown().position(|it| it.row.key == key));
+        self.select(place.or(self.table.selected()));
     }
 
-    fn selected(&self) -> Option<&LockView> {
-        self.shown.get(self.table.selected()?)
+    /// Selects the lock that is nearest to `place`.
+    fn select(&mut self, place: Option<usize>) {
+        let last = self.order.len().checked_sub(1);
+        self.table.select(last.map(|last| place.unwrap_or_default().min(last)));
+    }
+
+    fn selected_key(&self) -> Option<Vec<u8>> {
+        let place = self.order.get(self.table.selected()?)?;
+        Some(self.list.locks[*place].row.key.clone())
     }
 
     pub(crate) fn key(&mut self, key: KeyEvent) {
+        let (sort, filter) = (self.sort, self.filter.clone());
+        self.obey(key);
+        // Arranging visits every lock, so a mere move does without it.
+        if sort == self.sort && filter == self.filter {
+            self.select(self.table.selected());
+        } else {
+            self.arrange(self.selected_key());
+        }
+    }
+
+    fn obey(&mut self, key: KeyEvent) {
         if key.modifiers.contains(KeyModifiers::CONTROL) {
             self.should_quit |= key.code == KeyCode::Char('c');
             return;
@@ -203,7 +194,7 @@ impl TopState {
             KeyCode::Char('q') | KeyCode::F(10) => self.should_quit = true,
             KeyCode::Char(' ') => self.paused = !self.paused,
             KeyCode::Char('?' | 'h') | KeyCode::F(1) => self.help = true,
-            code if self.detail.is_some() => return self.read_detail(code),
+            code if self.detail.is_some() => self.read_detail(code),
             KeyCode::Enter | KeyCode::Right => self.open(),
             KeyCode::Esc => self.filter.clear(),
             KeyCode::Down | KeyCode::Char('j') => self.table.select_next(),
@@ -216,11 +207,10 @@ impl TopState {
             KeyCode::Char('/') | KeyCode::F(4) => self.typing = true,
             _ => {}
         }
-        self.arrange();
     }
 
     fn open(&mut self) {
-        let key = self.selected().map(|shown| shown.row.key.clone());
+        let key = self.selected_key();
         self.detail = key.map(|key| DetailView { key, seen: None, scrolled_lines: 0 });
     }
 
@@ -250,7 +240,6 @@ impl TopState {
             KeyCode::Char(character) => self.filter.push(character),
             _ => {}
         }
-        self.arrange();
     }
 }
 

@@ -1,6 +1,6 @@
 //! The bar that shows the remaining lease, in the list and in the detail view.
 
-use super::state::LockView;
+use super::list::LockView;
 use crate::text::span;
 use ratatui::style::{Color, Stylize as _};
 use ratatui::text::Line;

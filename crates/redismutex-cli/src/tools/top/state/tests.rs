@@ -3,6 +3,8 @@
 use super::super::draw::draw;
 use super::*;
 use crate::report::holders::HolderView;
+use crate::tools::locks::LockRow;
+use crate::tools::top::LockTracker;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::style::Color;
@@ -25,8 +27,35 @@ fn row(key: &str, fence: u64, waiting: u64, left_s: u64) -> LockRow {
     }
 }
 
-fn view() -> (TopState, Instant) {
-    let mut state = TopState::new("localhost:6379".into());
+/// The state, fed as the polling thread feeds it.
+struct Top(TopState, LockTracker);
+
+impl Top {
+    fn new(address: String) -> Self {
+        Self(TopState::new(address), LockTracker::default())
+    }
+
+    fn update(&mut self, rows: Result<Vec<LockRow>, String>, now: Instant) {
+        self.0.update(rows.map(|rows| self.1.list(rows, now)), now);
+    }
+}
+
+impl std::ops::Deref for Top {
+    type Target = TopState;
+
+    fn deref(&self) -> &TopState {
+        &self.0
+    }
+}
+
+impl std::ops::DerefMut for Top {
+    fn deref_mut(&mut self) -> &mut TopState {
+        &mut self.0
+    }
+}
+
+fn view() -> (Top, Instant) {
+    let mut state = Top::new("localhost:6379".into());
     let now = Instant::now();
     state.update(Ok(vec![row("build", 1, 0, 30), row("deploy", 2, 3, 30)]), now);
     (state, now)
@@ -38,8 +67,8 @@ fn press(state: &mut TopState, keys: &str) {
     }
 }
 
-fn keys(state: &TopState) -> Vec<&str> {
-    state.shown.iter().map(|shown| &*shown.key).collect()
+fn keys(state: &TopState) -> Vec<String> {
+    state.shown().map(LockView::key).collect()
 }
 
 fn drawn(state: &mut TopState) -> String {
@@ -82,10 +111,10 @@ fn a_changed_fence_is_a_hand_off() {
         let at = now + Duration::from_secs(second);
         state.update(Ok(vec![row("build", fence, 0, 30), row("deploy", 2, 3, 30)]), at);
     }
-    assert_eq!(state.shown[0].hand_offs, 3.0 / 4.0);
-    assert_eq!(state.shown[1].hand_offs, 0.0);
+    assert_eq!(state.shown().next().unwrap().hand_offs, 3.0 / 4.0);
+    assert_eq!(state.shown().last().unwrap().hand_offs, 0.0);
     state.update(Ok(vec![row("build", 12, 0, 30)]), now + Duration::from_secs(60));
-    assert_eq!(state.shown[0].hand_offs, 0.0);
+    assert_eq!(state.shown().next().unwrap().hand_offs, 0.0);
 }
 
 #[test]
@@ -107,11 +136,11 @@ fn s_sorts_and_the_bar_stays_on_its_lock() {
     assert_eq!(keys(&state), ["build", "deploy"]);
     press(&mut state, "s");
     assert_eq!(keys(&state), ["deploy", "build"]);
-    assert_eq!(state.selected().map(|shown| &*shown.key), Some("build"));
+    assert_eq!(state.selected_key().unwrap(), b"build");
     press(&mut state, "k");
-    assert_eq!(state.selected().map(|shown| &*shown.key), Some("deploy"));
+    assert_eq!(state.selected_key().unwrap(), b"deploy");
     press(&mut state, "kjjj");
-    assert_eq!(state.selected().map(|shown| &*shown.key), Some("build"));
+    assert_eq!(state.selected_key().unwrap(), b"build");
 }
 
 #[test]
@@ -171,8 +200,8 @@ fn q_and_ctrl_c_leave_and_question_mark_helps() {
 }
 
 /// Keys and holders as long as they are in earnest.
-fn long_names() -> TopState {
-    let mut state = TopState::new("redis://locks.internal:6379/0".into());
+fn long_names() -> Top {
+    let mut state = Top::new("redis://locks.internal:6379/0".into());
     let keys = ["app:production:tenant-118:invoice:4711", "app:production:tenant-118:invoice:4712"];
     state.update(Ok(keys.map(|key| row(key, 1, 2, 30)).to_vec()), Instant::now());
     state
@@ -235,10 +264,31 @@ fn an_opened_lock_tells_who_had_it_before() {
 
 #[test]
 fn names_of_any_length_are_drawn() {
-    let mut state = TopState::new("localhost".into());
+    let mut state = Top::new("localhost".into());
     state.update(Ok(vec![row(&"k".repeat(70_000), 1, 0, 30)]), Instant::now());
     for width in [20, 80, 200] {
         drawn_at(&mut state, width);
         state.key(KeyEvent::from(KeyCode::Enter));
     }
+}
+
+#[test]
+fn a_long_list_scrolls_with_the_selection() {
+    let (mut state, now) = view();
+    let rows = |count| Ok((0..count).map(|it| row(&format!("k{it:03}"), 1, 0, 30)).collect());
+    state.update(rows(100), now);
+    // The screen has room for ten locks.
+    let shows = |state: &mut Top, keys, first: &str, selected: &str| {
+        press(state, keys);
+        let picture = drawn(state);
+        assert!(picture.lines().nth(3).unwrap().contains(first), "{picture}");
+        assert!(picture.contains(&format!("> {selected}")), "{picture}");
+    };
+    shows(&mut state, "jjjjjjjjj", "k000", "k009");
+    shows(&mut state, "j", "k001", "k010");
+    shows(&mut state, "Gjk", "k089", "k098");
+    shows(&mut state, "k", "k089", "k097");
+    state.update(rows(12), now);
+    shows(&mut state, "", "k002", "k011");
+    shows(&mut state, "g", "k000", "k000");
 }
