@@ -1,6 +1,6 @@
 //! Signals that the caller ignores stay ignored, and `run` ignores no others for its command.
 
-use crate::support::{Bench, eventually, output, start};
+use crate::support::{Bench, eventually, guide, output, start};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -43,4 +43,29 @@ fn the_command_has_no_signal_blocked_or_ignored() {
         let mask = u64::from_str_radix(mask, 16).unwrap() & 0x7fff_ffff;
         assert_eq!(mask, 0, "{line}");
     }
+}
+
+#[test]
+fn manual_names_each_ignored_signal_that_the_command_does_not_ignore() {
+    if !redismutex_testkit::has_procfs("the signal masks of the command") {
+        return;
+    }
+    let bench = Bench::new("exceptions");
+    let signals = Signal::iterator().filter(|it| !matches!(it, Signal::SIGKILL | Signal::SIGSTOP));
+    let signals: Vec<_> = signals.map(|it| (it as i32, &it.as_str()[3..])).collect();
+    let numbers: Vec<_> = signals.iter().map(|(number, _)| number.to_string()).collect();
+    // Not grep, which catches SIGSEGV by itself.
+    let run = bench.run_words(&["k", "sed", "-n", "/^SigIgn/p", "/proc/self/status"]);
+    // dash does not pass an ignored SIGCHLD on.
+    let mut caller = std::process::Command::new("bash");
+    caller.args(["-c", &format!("trap '' {}; exec \"$0\" \"$@\"", numbers.join(" "))]);
+    caller.arg(run.get_program()).args(run.get_args()).env("REDISMUTEX_URL", bench.url());
+    let said = output(caller).code(0);
+    let mask = u64::from_str_radix(said.stdout.split_whitespace().nth(1).unwrap(), 16).unwrap();
+    let reset = signals.iter().filter(|(number, _)| mask >> (number - 1) & 1 == 0);
+    let reset: Vec<_> = reset.map(|(_, name)| *name).collect();
+    assert_eq!(reset, ["PIPE", "CHLD"]);
+    let guide = guide();
+    let promise = guide.split("\n\n").find(|it| it.contains("as `nohup` does")).unwrap();
+    assert!(reset.iter().all(|name| promise.contains(name)), "{promise}");
 }
