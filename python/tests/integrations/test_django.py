@@ -142,7 +142,7 @@ def test_waiting_command_names_the_full_key_and_each_holder(project, conn, key):
 def test_command_is_stopped_after_max_hold(project, key):
     code, _, err = project.run("with_redismutex", "--max-hold", "1", key, "job", str(LONG_LEASE))
     assert code == 79
-    assert "without its lock" in err
+    assert "without its lock" in err and "--max-hold" in err
     assert project.run("with_redismutex", "--max-hold", "-1", key, "job", "0")[0] == 70
 
 

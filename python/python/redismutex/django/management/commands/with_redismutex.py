@@ -102,7 +102,7 @@ class Command(BaseCommand):  # type: ignore[misc]
             except (MutexError, InvalidCacheBackendError) as error:
                 code = _EXIT_UNAVAILABLE if isinstance(error, MutexUnavailableError) else _EXIT_ERROR
                 raise CommandError(f"{words[0]} was not run: {error}", returncode=code) from None
-            _run(guard, words)
+            _run(guard, words, options["max_hold"])
 
 
 class _SignalExit(SystemExit):
@@ -155,8 +155,10 @@ def _acquire_after_pause(acquire: Callable[..., Guard], block_time: float) -> Gu
             time.sleep(min(pause.retry_after, _PAUSE_POLL_SECONDS))
 
 
-def _run(guard: Guard, words: list[str]) -> None:
+def _run(guard: Guard, words: list[str], max_hold: Optional[float]) -> None:
     lost = f"{words[0]} was left without its lock: {quoted(guard.key)} was lost"
+    if max_hold is not None:
+        lost += f", or had reached --max-hold {max_hold:g}"
     ended = threading.Event()
     # Watch for a loss only on the main thread: otherwise SIGTERM would end the host program.
     if threading.current_thread() is threading.main_thread():
