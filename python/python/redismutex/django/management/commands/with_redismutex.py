@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Iterator
 from functools import partial
-from typing import Any, Callable
+from typing import Any, Callable, Optional
 
 from django.core.cache import InvalidCacheBackendError
 from django.core.management import ManagementUtility
