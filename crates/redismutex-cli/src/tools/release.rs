@@ -7,8 +7,12 @@ use crate::args::ReleaseArgs;
 use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE};
 use crate::hold::release::{release_local, release_of};
 use crate::report::holders::held_by;
-use crate::server::connect;
+use crate::server::{connect, summaries, voters};
+use redismutex::blocking::RedisMutex;
+use redismutex::unstable::pause::ignore_pauses;
+use redismutex_core::DEFAULT_REPLY_TIMEOUT;
 use redismutex_core::external::ForcedRelease;
+use redismutex_core::quorum::Question;
 use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -27,6 +31,10 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
     let mutex = connect(&args.server)?;
     if let Some(value) = &args.value {
         return crate::hold::release::release(&mutex, key, value);
+    }
+    let votes = stray_votes(args, &mutex)?;
+    if !votes.is_empty() {
+        return remove_votes(args, votes);
     }
     let name = key_text(key);
     let mut out = Stdout::new();
@@ -51,19 +59,102 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
             writeln!(out, "{name} stays with {owner}")?;
             return Ok(NOT_RELEASED);
         }
-        // An empty value cannot be an owner token.
-        if !holder.value.is_empty() && release_of(&mutex, key, &holder.value)? {
+        if release_token(&mutex, key, &holder.value)? {
             writeln!(out, "released {name}, held by {owner}")?;
             return Ok(0);
-        }
-        // A value that is not UTF-8 was decoded lossily, so it would never match.
-        if holder.value.is_empty() || holder.value.contains(char::REPLACEMENT_CHARACTER) {
-            let message = format!("the value of {name} is not an owner token: delete it with DEL");
-            return Err(Failure::new(OTHER, message));
         }
         refused = Some(holder.value);
     }
     let found = if refused.is_none() { "nobody holds" } else { "by now nobody holds" };
     writeln!(out, "{found} {name}")?;
     Ok(NOT_RELEASED)
+}
+
+/// Releases the lock if it has the value `token`. Returns whether it had.
+fn release_token(mutex: &RedisMutex, key: &[u8], token: &str) -> Result<bool, Failure> {
+    // An empty value cannot be an owner token.
+    let is_released = !token.is_empty() && release_of(mutex, key, token)?;
+    // A value that is not UTF-8 was decoded lossily, so it would never match.
+    if !is_released && (token.is_empty() || token.contains(char::REPLACEMENT_CHARACTER)) {
+        let name = key_text(key);
+        let message = format!("the value of {name} is not an owner token: delete it with DEL");
+        return Err(Failure::new(OTHER, message));
+    }
+    Ok(is_released)
+}
+
+/// The lock as one server of a quorum has it.
+struct Vote {
+    voter: RedisMutex,
+    token: String,
+    owner: String,
+}
+
+impl Vote {
+    /// `None` also if the server does not answer, because a quorum works without a minority.
+    fn read(voter: RedisMutex, key: &[u8]) -> Option<Self> {
+        let inspection = voter.inspect(key).ok()?;
+        let owner = held_by(&inspection)?;
+        Some(Self { voter, token: inspection.holder?.value, owner })
+    }
+}
+
+/// The votes for a lock on whose holder no majority agrees. A release through the quorum would
+/// miss them, because it ends when a majority has denied the token.
+fn stray_votes(args: &ReleaseArgs, mutex: &RedisMutex) -> Result<Vec<Vote>, Failure> {
+    let (key, voters) = (args.key.as_bytes(), voters(&args.server)?);
+    let has_holder =
+        || mutex.inspect_for(key, Question::Agreement).is_ok_and(|seen| seen.holder.is_some());
+    if voters.len() == 1 || has_holder() {
+        return Ok(Vec::new());
+    }
+    // Without a majority, the votes may be those of a holder that cannot be released as a whole.
+    mutex.inspect(key)?;
+    let mut votes = Vec::new();
+    for voter in voters {
+        let voter = voter.build()?;
+        // As the client of a single server, it would record a pause by that server's rules.
+        ignore_pauses(&voter);
+        votes.extend(Vote::read(voter, key));
+    }
+    Ok(votes)
+}
+
+/// Removes those of `votes` that are still there after `reply_timeout`. By then, an acquire that
+/// was under way has been decided, and has taken its votes back if it has lost.
+fn remove_votes(args: &ReleaseArgs, mut votes: Vec<Vote>) -> Result<u8, Failure> {
+    let (key, mut out) = (args.key.as_bytes(), Stdout::new());
+    let name = key_text(key);
+    let urls = summaries(&args.server)?;
+    let timeout = urls.iter().filter_map(|url| url.deployment.reply_timeout).max();
+    std::thread::sleep(timeout.unwrap_or(DEFAULT_REPLY_TIMEOUT));
+    votes.retain(|it| Vote::read(it.voter.clone(), key).is_some_and(|now| now.token == it.token));
+
+    let shown = |vote: &Vote| format!("the vote of {} for {}", vote.voter.address(), vote.owner);
+    if !votes.is_empty() && !args.yes {
+        let all = votes.iter().map(shown).collect::<Vec<_>>().join(", and ");
+        if !confirm(&format!("{name} has {all}, which may still be working"), "Take it away?")? {
+            writeln!(out, "{name} keeps {all}")?;
+            return Ok(NOT_RELEASED);
+        }
+    }
+    // Every server is tried before anything is printed, because a broken pipe exits the process.
+    let results: Vec<_> = votes.iter().map(|it| release_token(&it.voter, key, &it.token)).collect();
+    let (mut code, mut failure) = (NOT_RELEASED, None);
+    for (vote, result) in votes.iter().zip(results) {
+        match result {
+            Ok(true) => {
+                writeln!(out, "released {name}: removed {}", shown(vote))?;
+                code = 0;
+            }
+            Ok(false) => {}
+            Err(Failure { code, message, .. }) => {
+                failure = Some(Failure::new(code, format!("{} stays: {message}", shown(vote))));
+            }
+        }
+    }
+    if code == NOT_RELEASED && failure.is_none() {
+        writeln!(out, "the votes for {name} have changed meanwhile: nothing was released")?;
+    }
+    failure.map_or(Ok(code), Err)
 }

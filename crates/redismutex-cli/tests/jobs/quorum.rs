@@ -34,7 +34,9 @@ fn lock_with_two_votes_is_listed_and_awaited_while_a_majority_answers() {
 
 #[test]
 fn forced_release_ends_if_the_servers_that_have_the_lock_refuse_writes() {
-    let (servers, urls) = quorum();
+    let (servers, _) = quorum();
+    // The command waits for one `reply_timeout`.
+    let urls = servers.each_ref().map(Server::url).join(" ");
     for (server, token) in servers.iter().zip(["one", "another"]) {
         server.admin().cmd(&["SET", "job", token]);
         server.admin().config_set("min-replicas-to-write", "1");

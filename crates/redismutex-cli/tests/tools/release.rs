@@ -1,7 +1,20 @@
 //! `release --force` needs a confirmation, and names the holder that it removed.
 
-use crate::support::{call, held};
-use redismutex_testkit::{Server, patient};
+use crate::support::{call, held, program_at, start, until};
+use redismutex::blocking::RedisMutex;
+use redismutex_testkit::{Proxy, Server, patient};
+use std::time::Duration;
+
+const FORCE: [&str; 4] = ["release", "--force", "--yes", "job"];
+
+/// A quorum whose first server has a vote. The URLs keep the default `reply_timeout`, because the
+/// command waits that long.
+fn quorum_with_a_stray_vote() -> ([Server; 3], String) {
+    let servers = [(); 3].map(|()| Server::start());
+    servers[0].admin().cmd(&["SET", "job", "stray"]);
+    let urls = servers.each_ref().map(Server::url).join(" ");
+    (servers, urls)
+}
 
 #[test]
 fn release_by_force_is_meant_or_does_not_happen() {
@@ -18,4 +31,68 @@ fn release_by_force_is_meant_or_does_not_happen() {
     assert!(!server.admin().exists("build") && lock.release().is_err());
     let nobody = call(&url, &["release", "--force", "--yes", "build"]);
     assert!(nobody.code == 1 && nobody.stdout.contains("nobody"), "{nobody:?}");
+}
+
+#[test]
+fn stray_vote_is_removed_after_confirmation() {
+    let (servers, urls) = quorum_with_a_stray_vote();
+    let [first, second, third] = servers.each_ref().map(|it| patient(it.url()));
+    let mutex = RedisMutex::builder(first).node(second).node(third).connect().unwrap();
+    // The library stops at a majority that shows no holder. It may meet the vote before that.
+    assert!(!mutex.release_by_force("job").unwrap());
+    drop(mutex);
+    servers[0].admin().cmd(&["SET", "job", "other"]);
+
+    call(&urls, &["release", "--force", "job"]).code(2).stderr_has("--yes");
+    assert!(servers[0].admin().exists("job"));
+    call(&urls, &FORCE).code(0).stdout_has(&servers[0].url());
+    assert!(!servers[0].admin().exists("job"));
+    assert!(servers.iter().all(|it| it.admin().keys_matching("*:era").is_empty()));
+    call(&urls, &FORCE).code(1).stdout_has("nobody holds");
+}
+
+#[test]
+fn stray_vote_is_removed_beside_a_far_or_a_dead_server() {
+    let (servers, _) = quorum_with_a_stray_vote();
+    let far = Proxy::start(servers[2].address());
+    far.delay_all(Duration::from_millis(100));
+    let urls = [servers[0].url(), servers[1].url(), far.url()].join(" ");
+    call(&urls, &FORCE).code(0);
+    assert!(!servers[0].admin().exists("job"));
+
+    servers[0].admin().cmd(&["SET", "job", "stray"]);
+    far.refuse();
+    call(&urls, &FORCE).code(0);
+    assert!(!servers[0].admin().exists("job"));
+}
+
+#[test]
+fn vote_that_only_one_read_shows_stays() {
+    let (servers, urls) = quorum_with_a_stray_vote();
+    // Each read finds another token, as when clients keep trying.
+    let (admin, mut round) = (servers[0].admin(), 0);
+    std::thread::scope(|scope| {
+        let forced = scope.spawn(|| start(program_at(&urls, &FORCE)).end());
+        until("the command ends", || {
+            round += 1;
+            admin.cmd(&["SET", "job", &format!("try-{round}")]);
+            forced.is_finished()
+        });
+        forced.join().unwrap().code(1);
+    });
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn vote_that_changes_during_the_confirmation_stays() {
+    let (servers, urls) = quorum_with_a_stray_vote();
+    let command = program_at(&urls, &["release", "--force", "job"]);
+    let mut terminal = crate::support::Terminal::start(&command);
+    terminal.shows("[y/N]");
+    for server in &servers {
+        server.admin().cmd(&["SET", "job", "next"]);
+    }
+    terminal.press(b"y\n");
+    terminal.ends(1);
+    assert!(servers.iter().all(|it| it.admin().exists("job")));
 }
