@@ -21,7 +21,7 @@ from opentelemetry.metrics import Histogram, Meter, MeterProvider, get_meter
 from . import __version__, _log
 from ._calls import NO_GRANT, Adopt
 from ._runtime.scheduler import pending_releases
-from .errors import BlockTimeExceedError, LockLost, MutexUnavailableError
+from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexUnavailableError
 
 __all__ = ["measure"]
 
@@ -103,6 +103,11 @@ class _Instruments:
             raise
         except MutexUnavailableError:
             self.unavailable.add(1, attributes)
+            raise
+        except MutexConfigError as error:
+            # No other metric shows that the server denies this user. Rust counts it here too.
+            if error._code is not None:
+                self.unavailable.add(1, attributes)
             raise
         finally:
             self.waiting.add(-1, attributes)

@@ -15,7 +15,7 @@ from celery import Celery
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
-from redismutex import BlockTimeExceedError, LockLost, RedisMutex, _log, aio, telemetry
+from redismutex import BlockTimeExceedError, LockLost, MutexConfigError, RedisMutex, _log, aio, telemetry
 from redismutex.celery import MutexTask
 from support.processes import run_script
 from support.servers import Server
@@ -207,3 +207,13 @@ def test_celery_task_has_one_series(conn: redis.StrictRedis, points: Read) -> No
         feed.apply(task_id=task_id).get()
     feed()
     assert [(point.attributes, point.count) for point in points("redismutex.hold")] == [({"label": "feed"}, 4)]
+
+
+def test_denied_user_counts_as_unavailable(own_server: Callable[..., Server], transport: str, read: Read) -> None:
+    server = own_server()
+    server.client().execute_command("ACL", "SETUSER", "app", "on", ">secret", "~app:*", "&*", "+@all")
+    client = server.client(username="app", password="secret")
+    mutex = RedisMutex(client, label="import", transport=transport, **PATIENT)  # type: ignore[arg-type]
+    with pytest.raises(MutexConfigError):
+        mutex.acquire("foreign")
+    assert read("redismutex.unavailable") == 1
