@@ -1,6 +1,7 @@
 # Values for Bitnami's chart redis 23.1. No real Kubernetes has run them.
 # Name your image, with redismutex and sentinel-prestop.sh in /usr/local/bin, and give the URL the
-# database and the settings of your clients.
+# database and the settings of your clients. Build the image on Bitnami's, because the chart runs
+# its scripts. The Sentinel keeps the chart's image and tag, unless you set sentinel.image.
 global: {security: {allowInsecureImages: true}} # or the chart refuses an image of your own
 image: {registry: registry.example, repository: redis-with-redismutex, tag: "8"}
 replica:

@@ -22,7 +22,7 @@ from support.waiting import PATIENCE, SHORT_LEASE, eventually
 pytestmark = [pytest.mark.timed, pytest.mark.skipif(sys.platform != "linux", reason="systemd is for Linux")]
 BIN = Path(sys.executable).parent
 PROGRAM = BIN / "redismutex"
-KEY = "leader/scheduler"
+KEY = "leader-scheduler"
 WORK = """
 import os, time
 from pathlib import Path

@@ -277,9 +277,21 @@ fn commands_of_the_units_succeed() {
     let reader = Reader::new();
     for (name, text) in units().iter().filter(|(name, _)| name.ends_with(".service")) {
         let line = text.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect(name);
-        assert!(line.starts_with("/usr/local/bin/redismutex "), "{line}");
+        // systemd searches both /usr/local/bin and /usr/bin, where the Debian package puts it.
+        assert!(line.starts_with("redismutex "), "{line}");
         reader.run(line).code(0);
     }
+}
+
+/// A host that starts the job after `--min-hold` finds the lock free, and runs the job again.
+#[test]
+fn schedules_start_no_job_late() {
+    let [.., (_, timer)] = units();
+    let setting = |name| timer.lines().find_map(|line| line.strip_prefix(name));
+    assert_eq!((setting("Persistent="), setting("AccuracySec=")), (None, Some("1s")));
+    let blocks = blocks(&root().join("docs/integrations/containers.md"));
+    let cron_job = blocks.iter().find(|block| block.text.contains("kind: CronJob")).unwrap();
+    assert!(cron_job.text.contains("startingDeadlineSeconds: 30"), "{}", cron_job.text);
 }
 
 #[test]
@@ -294,7 +306,8 @@ fn systemd_accepts_the_units() {
     let mut verify = Command::new("systemd-analyze");
     verify.arg("verify").env("SYSTEMD_UNIT_PATH", dir.path());
     for (name, text) in units() {
-        let text = text.replace("/usr/local/bin/redismutex", env!("CARGO_BIN_EXE_redismutex"));
+        let text =
+            text.replace("=redismutex ", concat!("=", env!("CARGO_BIN_EXE_redismutex"), " "));
         fs::write(dir.path().join(name), text).unwrap();
         verify.arg(dir.path().join(name));
     }

@@ -113,16 +113,10 @@ fn the_guide_names_no_option_that_is_not_there() {
 
 /// cron looks in /usr/bin and /bin only, and systemd wants a path.
 #[test]
-fn cron_and_systemd_recipes_use_absolute_paths() {
+fn cron_recipe_uses_an_absolute_path() {
     let text = document("integrations/cron.md");
-    let bare = |line: &&str| line.contains(" * * * *  ") || line.starts_with("ExecStart=");
-    let units =
-        ["report", "leader"].map(|it| document(&format!("../deploy/{it}.service"))).concat();
-    let lines: Vec<&str> = text.lines().chain(units.lines()).filter(bare).collect();
-    assert_eq!(lines.len(), 3, "{lines:?}");
-    for line in lines {
-        assert!(line.contains("/usr/local/bin/redismutex "), "{line}");
-    }
+    let line = text.lines().find(|line| line.contains(" * * * *  ")).unwrap();
+    assert!(line.contains("/usr/local/bin/redismutex "), "{line}");
     let install = text.find("(../start/install.md#the-command-line)").unwrap();
     assert!(install < text.find("```cron").unwrap(), "how to get it comes first");
     assert!(text.contains("- run: cargo install"), "a new CI runner does not have it");
