@@ -1,5 +1,11 @@
 # The first group reads `redismutex exporter`, and the second the metrics of your application.
 # Change the times to what your jobs take.
+#
+# An exporter may get a new address, so the rules that look back ignore `instance`. If one job has
+# the exporters of several servers, give each target a label `server` that names its server.
+#
+# A prefix such as leader-outbox marks the key of a leader, whose hold and whose standbys' waits
+# have no end. Give each leader a prefix of its own: leader/a and leader/b would count as one.
 groups:
   - name: redismutex
     rules:
@@ -11,6 +17,28 @@ groups:
         annotations:
           summary: The server of the locks does not answer.
           description: No lock can be taken. Holders lose theirs when their leases end.
+
+      # A failover and its pause take less time. A server that stays down has the alert above.
+      - alert: RedismutexNoLockGranted
+        expr: redismutex_grantable == 0 unless max_over_time(redismutex_up[1m]) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: The server of the locks grants none.
+          description: "It is full, read-only, short of replicas or paused. The exporter's log and `redismutex doctor` say which."
+
+      # The second part is for a target that disappears with its pod, and for another name of the job.
+      - alert: RedismutexExporterDown
+        expr: |
+          max by (job, server) (up{job="redismutex"} == 0)
+          or (max by (job, server) (max_over_time(redismutex_up[7d])) unless on (job, server) redismutex_up)
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: The exporter of {{ $labels.job }} {{ $labels.server }} does not answer.
+          description: No other alert of the exporter can fire until it is back.
 
       # A wait that times out within seconds never becomes a long wait, but another one follows it.
       # The upper limit leaves out standbys of `lead`, which wait without end.
@@ -37,7 +65,7 @@ groups:
           description: "Another library has set the key, and its holder may be dead. `redismutex ls` shows it."
 
       - alert: RedismutexLongWait
-        expr: redismutex_longest_wait_seconds > 900
+        expr: redismutex_longest_wait_seconds{prefix!~"leader([^a-z].*)?"} > 900
         for: 1m
         labels:
           severity: warning
@@ -46,7 +74,7 @@ groups:
           description: "`redismutex top` shows who holds it. A holder that hangs keeps it for as long as it lives."
 
       - alert: RedismutexLongHold
-        expr: redismutex_longest_hold_seconds > 6 * 3600
+        expr: redismutex_longest_hold_seconds{prefix!~"leader([^a-z].*)?"} > 6 * 3600
         for: 1m
         labels:
           severity: warning
@@ -54,11 +82,14 @@ groups:
           summary: A lock of {{ $labels.prefix }} has been held for {{ $value | humanizeDuration }}.
           description: Its holder lives, for it renews the lock, but it may hang. `redismutex run --max-hold` ends such a job.
 
-      # For keys such as leader-outbox, each of which is a prefix of its own.
+      # Only an exporter that sees the locks has redismutex_once_keys_omitted. Without that line, a
+      # dead exporter would look like a dead leader.
       - alert: RedismutexNoLeader
         expr: |
-          max_over_time(redismutex_locks_held{prefix=~"leader.*"}[7d]) > 0
-          unless avg_over_time(redismutex_locks_held[2m]) > 0.5
+          (
+            max by (job, server, prefix) (max_over_time(redismutex_locks_held{prefix=~"leader([^a-z].*)?"}[7d])) > 0
+            unless on (job, server, prefix) avg_over_time(redismutex_locks_held[2m]) > 0.5
+          ) and on (job, server) redismutex_once_keys_omitted
         for: 2m
         labels:
           severity: critical
@@ -79,9 +110,10 @@ groups:
       - alert: RedismutexJobOverdue
         expr: |
           time() - (
-            max_over_time(redismutex_once_last_success_timestamp_seconds[7d])
-            or min_over_time(redismutex_once_last_start_timestamp_seconds[7d])
+            max by (job, server, key) (max_over_time(redismutex_once_last_success_timestamp_seconds[7d]))
+            or min by (job, server, key) (min_over_time(redismutex_once_last_start_timestamp_seconds[7d]))
           ) > 26 * 3600
+          and on (job, server) redismutex_once_keys_omitted
         for: 5m
         labels:
           severity: warning
@@ -104,6 +136,16 @@ groups:
         annotations:
           summary: Waits for a lock time out in {{ $labels.job }} {{ $labels.label }}.
           description: "The error names the key and the holder. `redismutex ls` shows the queues."
+
+      # The exporter has its own login and network, so it cannot see that those of an application fail.
+      - alert: RedismutexUnavailable
+        expr: sum by (job) (increase(redismutex_unavailable_total[2m])) > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: Acquisitions in {{ $labels.job }} keep failing.
+          description: "The application's log says why. Run `redismutex doctor` on its host, with its URL."
 
       # The series appears with the first loss of a process, which `increase` alone would miss.
       - alert: RedismutexLockLost

@@ -76,6 +76,7 @@ Long runs:
     --shares                semaphores and read-write locks instead, with restarts and slot moves
     --seconds N             with --shares: each of the four runs takes that long (default 45)
   partitions              real network cuts, compared with a plain lock (needs root, ip and nft)
+  alerts                  a real Prometheus scrapes real exporters, and raises the right alerts
   frameworks              real Python software on our locks, with kill -9; redis-py's own tests
     --only STEP             one step: queues, packages, clients, transactions, faults
   simulate                every topology of fault in virtual time, every promise checked
@@ -206,6 +207,7 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
                 .collect();
             Box::new(move || slow::simulate(&options, weather, &kinds))
         }
+        "alerts" => Box::new(slow::alerts),
         "partitions" => Box::new(slow::partitions),
         "frameworks" => {
             let only = option::<String>(args, "--only")?;

@@ -1,5 +1,5 @@
-//! The commands that take minutes: `chaos`, `simulate`, `mutants`, `failovers`, `partitions` and
-//! `fuzz`.
+//! The commands that take minutes: `chaos`, `simulate`, `mutants`, `failovers`, `partitions`,
+//! `alerts` and `fuzz`.
 
 use std::process::Command;
 
@@ -135,6 +135,14 @@ pub(crate) fn partitions() -> Result {
                 | longest time without a free lock |\n|---|---|---|---|--:|---|--:|--:|\n";
     let rows = failover_rows("partitions::", 0)?;
     run::publish("project/reliability.md", "partitions", &format!("{head}{rows}"))
+}
+
+/// Checks `deploy/alerts.yml` in a real Prometheus, which scrapes real exporters.
+pub(crate) fn alerts() -> Result {
+    if run::on_path("prometheus").is_none() {
+        crate::servers::unpack("prometheus")?;
+    }
+    run::run(test_binary("tools").args(IGNORED).arg("alerts::"))
 }
 
 /// Runs the ignored failover tests whose names contain `name`, and returns the rows they print.

@@ -32,12 +32,13 @@ const TOOLS: &[(&str, &str)] = &[
     ("setcap", "libcap2-bin"),
 ];
 
-/// The programs whose packages would enable a service. Each has its own package, and the one that
-/// it needs installed.
-const SERVICES: &[(&str, (&str, &str))] = &[
-    ("redis-server", ("redis-server", "redis-tools")),
-    ("nutcracker", ("nutcracker", "libyaml-0-2")),
-    ("systemd-analyze", ("systemd", "libsystemd-shared")),
+/// The programs whose packages would enable a service. Each has its own package, and any that it
+/// needs installed.
+const SERVICES: &[(&str, (&str, Option<&str>))] = &[
+    ("redis-server", ("redis-server", Some("redis-tools"))),
+    ("nutcracker", ("nutcracker", Some("libyaml-0-2"))),
+    ("systemd-analyze", ("systemd", Some("libsystemd-shared"))),
+    ("promtool", ("prometheus", None)),
 ];
 
 /// The packages of the programs that are not on the `PATH`.
@@ -50,6 +51,7 @@ fn missing<T: Copy>(list: &[(&str, T)]) -> impl Iterator<Item = T> {
 pub(crate) fn install_tools() -> Result {
     let tools: Vec<_> = missing(TOOLS).collect();
     let (services, dependencies): (Vec<_>, Vec<_>) = missing(SERVICES).unzip();
+    let dependencies: Vec<_> = dependencies.into_iter().flatten().collect();
     let packages = [&*tools, &*services].concat().join(" ");
     if packages.is_empty() {
         return Ok(());

@@ -12,13 +12,13 @@ use std::net::TcpStream;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-struct Exporter {
+pub(crate) struct Exporter {
     child: Child,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl Exporter {
-    fn start(url: &str) -> Self {
+    pub(crate) fn start(url: &str) -> Self {
         let mut command =
             program_at(url, &["exporter", "--listen", "127.0.0.1:0", "--delay", "0.05"]);
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
@@ -36,7 +36,7 @@ impl Exporter {
         connection
     }
 
-    fn value(&self, series: &str) -> Option<f64> {
+    pub(crate) fn value(&self, series: &str) -> Option<f64> {
         self.get("/metrics").lines().find_map(|it| it.strip_prefix(series)?.trim().parse().ok())
     }
 
@@ -49,7 +49,7 @@ impl Exporter {
         answer
     }
 
-    fn tells(&self, line: &str) -> bool {
+    pub(crate) fn tells(&self, line: &str) -> bool {
         self.get("/metrics").lines().any(|it| it == line)
     }
 }
@@ -225,6 +225,7 @@ fn alerts_and_dashboard_ask_for_what_the_exporter_tells() {
     let success = "redismutex_once_last_success_timestamp_seconds{key=\"backup\"}";
     until("the run is seen", || exporter.value(success).is_some());
     until("it is seen", || exporter.tells("redismutex_locks_held{prefix=\"job\"} 1.0"));
+    until("it has checked", || exporter.tells("redismutex_grantable 1"));
     let told = exporter.get("/metrics");
     let names_told = told.lines().filter_map(|line| line.split(['{', ' ']).next());
     let exported: BTreeSet<&str> = names_told.collect();
@@ -260,7 +261,7 @@ fn alerts_ask_for_the_timeouts_and_losses_that_the_library_counts() {
 
 const OF_THE_LIBRARY: &str = "## In your application";
 
-fn read(file: &str) -> String {
+pub(crate) fn read(file: &str) -> String {
     let file = format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"));
     std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{file}: {error}"))
 }

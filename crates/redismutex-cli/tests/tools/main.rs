@@ -7,11 +7,13 @@
 mod support;
 
 mod acl;
+mod alerts;
 mod cost;
 mod doctor;
 mod doctor_failover;
 mod documents;
 mod exporter;
+mod exporter_grants;
 mod first_mistakes;
 mod help;
 mod inspect;

@@ -54,6 +54,8 @@ pub(super) enum ScanStatus {
 #[derive(Default)]
 pub(super) struct Metrics {
     pub(super) status: ScanStatus,
+    /// Whether a free lock would be granted; `None` while that is unknown.
+    pub(super) is_grantable: Option<bool>,
     runs: RunMetrics,
     /// The times at which a prefix was replaced, within the last `REPLACEMENT_WINDOW`.
     replacements: Vec<Instant>,
@@ -130,6 +132,11 @@ impl Metrics {
         let up = Gauge::<i64>::default();
         up.set((self.status != ScanStatus::Down).into());
         registry.register("up", "Whether the server of the locks answers", up);
+        if let Some(is_grantable) = self.is_grantable {
+            let grantable = Gauge::<i64>::default();
+            grantable.set(is_grantable.into());
+            registry.register("grantable", "Whether a free lock would be granted", grantable);
+        }
         // Unless the last scan succeeded, the gauges are stale and so are omitted.
         if self.status == ScanStatus::Scanned {
             self.gauges(&mut registry);

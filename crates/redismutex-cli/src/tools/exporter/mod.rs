@@ -1,9 +1,10 @@
 //! `redismutex exporter`: metrics of the locks, for Prometheus.
 //!
 //! One thread scans the server all the time, so that hand-offs are counted and a server that hangs
-//! delays no scrape.
+//! delays no scrape. Another checks whether locks are granted, which must not wait for a long scan.
 
 mod gauges;
+mod grants;
 mod http;
 mod metrics;
 mod runs;
@@ -14,6 +15,7 @@ use super::poller::pause_after;
 use crate::args::ExporterArgs;
 use crate::exit::{Failure, OTHER, print_error};
 use crate::server::{inspection_builder, shard};
+use grants::GrantProbe;
 use metrics::{Metrics, ScanStatus};
 use redismutex::blocking::RedisMutex;
 use redismutex_core::engine::lock;
@@ -31,6 +33,7 @@ pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
     let listener = TcpListener::bind(args.listen).map_err(cannot_listen)?;
     // `build` does not connect, so a server that is down is reported as `up 0`, not as an error.
     let mutex = inspection_builder(&args.server)?.build()?;
+    let grants = GrantProbe::new(&args.server)?;
     // As PID 1 of a container, the process would ignore signals without a handler.
     for signal in [SIGINT, SIGTERM] {
         register_conditional_shutdown(signal, 0, Arc::new(AtomicBool::new(true)))?;
@@ -42,6 +45,8 @@ pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
     let (shared, delay) = (metrics.clone(), args.delay);
     let scans = move || scan_forever(LockFinder::new(mutex, pattern), delay, &shared);
     super::spawn("scan", scans)?;
+    let shared = metrics.clone();
+    super::spawn("grants", move || check_forever(&grants, delay, &shared))?;
     let Err(error) = http::serve(listener, move || lock(&metrics).text());
     Err(cannot_listen(error))
 }
@@ -83,6 +88,31 @@ fn scan_forever(mut finder: LockFinder, delay: Duration, metrics: &Mutex<Metrics
     }
 }
 
+fn check_forever(grants: &GrantProbe, delay: Duration, metrics: &Mutex<Metrics>) {
+    loop {
+        let began = Instant::now();
+        let verdict = grants.check();
+        let is_grantable = verdict.as_ref().map(Result::is_ok);
+        let before = std::mem::replace(&mut lock(metrics).is_grantable, is_grantable);
+        match verdict {
+            Some(Err(why)) if before != is_grantable => {
+                print_error(&format!("no lock can be granted: {why}"));
+            }
+            Some(Ok(())) if before == Some(false) => print_error("locks can be granted again"),
+            _ => {}
+        }
+        std::thread::sleep(pause_after(began.elapsed(), delay));
+    }
+}
+
+/// Checks that some voter answers. Whether a majority of a quorum does is left to the scan.
 fn probe(mutex: &RedisMutex) -> Result<(), Failure> {
-    mutex.servers()?.iter().try_for_each(cursor::probe)
+    let mut outcome = Ok(());
+    for servers in mutex.servers_by_voter()?.iter().filter(|servers| !servers.is_empty()) {
+        outcome = servers.iter().try_for_each(cursor::probe);
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    outcome
 }

@@ -1,0 +1,100 @@
+//! Finds out whether a free lock would be granted, without writing anything.
+
+use crate::args::ServerArgs;
+use crate::exit::Failure;
+use crate::server::{acknowledged_by, voters};
+use crate::tools::locks::pause_left;
+use redismutex::Error;
+use redismutex::blocking::{Builder, RedisMutex, Server};
+use redismutex::unstable::pause::Primary;
+
+/// Why a voter is not known to grant locks.
+enum Obstacle {
+    Refusal(String),
+    /// The exporter may not ask, which says nothing about other clients.
+    Unknown,
+}
+
+impl From<Error> for Obstacle {
+    fn from(error: Error) -> Self {
+        match error {
+            // ERR is also what a proxy says to a command that it does not know.
+            Error::Unavailable { cause, .. } if cause.code() != Some("ERR") => {
+                Self::Refusal(cause.to_string())
+            }
+            _ => Self::Unknown,
+        }
+    }
+}
+
+/// A client for each voter. Only a quorum has several.
+pub(super) struct GrantProbe {
+    voters: Vec<RedisMutex>,
+    acknowledged_by: u32,
+}
+
+impl GrantProbe {
+    pub(super) fn new(args: &ServerArgs) -> Result<Self, Failure> {
+        let voters = voters(args)?.into_iter().map(Builder::build).collect::<Result<_, _>>()?;
+        Ok(Self { voters, acknowledged_by: acknowledged_by(args)? })
+    }
+
+    /// Whether a majority of the voters grants locks, or why not. `None` if that is unknown.
+    pub(super) fn check(&self) -> Option<Result<(), String>> {
+        let (mut granting, mut refusals) = (0, Vec::new());
+        for voter in &self.voters {
+            match self.check_voter(voter) {
+                Ok(()) => granting += 1,
+                Err(Obstacle::Refusal(why)) => refusals.push(format!("{}: {why}", voter.address())),
+                Err(Obstacle::Unknown) => {}
+            }
+        }
+        let majority = self.voters.len() / 2 + 1;
+        if self.voters.len() - refusals.len() < majority {
+            return Some(Err(refusals.join("; ")));
+        }
+        (granting >= majority).then_some(Ok(()))
+    }
+
+    fn check_voter(&self, voter: &RedisMutex) -> Result<(), Obstacle> {
+        for server in voter.servers()? {
+            accepts_writes(&server)?;
+            if self.acknowledged_by > 0 && online_replicas(&server)? < self.acknowledged_by {
+                return Err(Obstacle::Refusal("too few replicas for acknowledged_by".into()));
+            }
+        }
+        for primary in Primary::all(voter, None)? {
+            let pauses = match primary.with_home_slots().status().map_err(Obstacle::from) {
+                // A pause that has not begun would be reported for as long as no client comes.
+                Ok(it) => !it.left.is_zero() && !it.is_pending && !it.waits_for_replicas,
+                // A user without INFO can still see the pause that another client has recorded.
+                Err(Obstacle::Unknown) => pause_left(voter).is_some(),
+                Err(refusal) => return Err(refusal),
+            };
+            if pauses {
+                return Err(Obstacle::Refusal("the server is in a failover pause".into()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Sends a command that does nothing, but that the server refuses whenever it would refuse a write.
+fn accepts_writes(server: &Server) -> Result<(), Error> {
+    match server.command(&["EVAL", "#!lua\nreturn", "0"]) {
+        // Redis 6 knows no such first line. It counts all of XGROUP as a write instead.
+        Err(error) if error.to_string().contains("compiling") => {
+            server.command(&["XGROUP", "HELP"])
+        }
+        reply => reply,
+    }
+    .map(drop)
+}
+
+/// Leaves out the replicas that are still loading their copy, because they confirm no write.
+fn online_replicas(server: &Server) -> Result<u32, Error> {
+    let info = server.command(&["INFO", "replication"])?;
+    let count =
+        String::from_utf8_lossy(info.bytes().unwrap_or_default()).matches("=online").count();
+    Ok(count.try_into().unwrap_or(u32::MAX))
+}
