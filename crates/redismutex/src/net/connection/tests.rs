@@ -1,6 +1,7 @@
 use super::*;
 use crate::sys::socket;
-use redismutex_core::protocol::Value;
+use redismutex_core::protocol::{Command, Gate, LockKeys, Value};
+use redismutex_testkit::Rng;
 use std::io::Write;
 use std::pin::pin;
 use std::task::Poll;
@@ -47,5 +48,81 @@ fn reply_reaches_its_request_whichever_thread_reads() {
             panic!("request {number} has no reply");
         };
         assert_eq!(reply.unwrap(), Value::Int(number));
+    }
+}
+
+/// Queues acquires (`+key`) and releases (`-key`) behind a request in flight. Returns the script
+/// calls that the server gets, in the same notation.
+fn script_calls(requests: &[String]) -> Vec<Vec<String>> {
+    let (ours, mut server) = socket::pair().unwrap();
+    let connection = Connection::new(Stream::plain(ours.into()), Arc::default());
+    connection.set_takes_batches(true);
+    let _in_flight = connection.command(&["PING"]);
+    for name in requests {
+        let keys = Arc::new(LockKeys::of(&name.as_bytes()[1..]).unwrap());
+        // Both kinds of script call carry the token, so it names the request.
+        let token = format!("<{name:4}>").into();
+        let (script, command) = match name.starts_with('-') {
+            true => (Script::Release(Gate::Off), release(token)),
+            false => (Script::Acquire(Gate::Off), first_try(token)),
+        };
+        drop(connection.call(script, &Request { keys, command }, CallMode::MayBatch));
+    }
+    let reader = thread::spawn(move || io::read_to_string(&mut server).unwrap());
+    while connection.flush_now() {}
+    drop(connection);
+    let names = |call: &str| {
+        let is_name = |it: &&str| it.starts_with(['+', '-']) && it.as_bytes().get(4) == Some(&b'>');
+        let names = call.split('<').filter(is_name).map(|it| it[..4].trim().to_owned());
+        let mut names = Vec::from_iter(names);
+        // A single acquire has its token twice.
+        names.dedup();
+        names
+    };
+    reader.join().unwrap().split("\r\nEVAL").skip(1).map(names).collect()
+}
+
+fn release(token: Arc<str>) -> Command {
+    Command::Release { token, entry: None, first_entry: None, cuts_record: false, fence: None }
+}
+
+fn first_try(token: Arc<str>) -> Command {
+    Command::Acquire {
+        token,
+        expiry: Duration::from_secs(1),
+        label: "".into(),
+        entry: None,
+        first_entry: None,
+        window: Duration::ZERO,
+        ticket: 0,
+        giver: None,
+        caller_age: None,
+    }
+}
+
+#[test]
+fn interleaved_acquires_and_releases_share_two_calls() {
+    let requests = Vec::from_iter((0..20).flat_map(|key| [format!("+a{key}"), format!("-b{key}")]));
+    assert_eq!(Vec::from_iter(script_calls(&requests).iter().map(Vec::len)), [20, 20]);
+}
+
+/// A release that overtook its acquire would leave the lock taken, and an acquire that overtook a
+/// release would find it busy.
+#[test]
+fn each_key_keeps_the_order_of_its_requests() {
+    let mut rng = Rng::new(1);
+    for keys in [2, 10, 50, 200] {
+        // Each key alternates, and half of them begin with a release.
+        let mut is_held = Vec::from_iter((0..keys).map(|key| key % 2 == 0));
+        let requests = Vec::from_iter((0..300).map(|_| {
+            let key = rng.below(keys);
+            is_held[key] = !is_held[key];
+            format!("{}{key}", if is_held[key] { '+' } else { '-' })
+        }));
+        let by_key = |mut names: Vec<String>| {
+            names.sort_by(|one, other| one[1..].cmp(&other[1..]));
+            names
+        };
+        assert_eq!(by_key(script_calls(&requests).concat()), by_key(requests));
     }
 }
