@@ -4,6 +4,8 @@ use crate::mutex::detached::is_exiting;
 use crate::runtime::client::Client;
 use crate::runtime::os::OsEnv;
 use crate::runtime::telemetry::HoldMetrics;
+use crate::sys::releases::DetachedRelease;
+use crate::sys::thread_end::wait_at_thread_end;
 use crate::{Error, Lease};
 use redismutex_core::Settings;
 use redismutex_core::engine::{
@@ -207,19 +209,24 @@ impl fmt::Debug for GuardInner {
 
 impl Drop for GuardInner {
     fn drop(&mut self) {
-        let Some((held, _)) = self.held.as_deref() else { return };
+        let Some((held, _)) = self.held.as_deref_mut() else { return };
         let (lease, env) = (held.lease(), self.client.env());
         if !env.is_of_this_process() {
             return std::mem::forget(self.held.take());
         }
         // `Lease::lost` may complete before the timer has run. Dropping the lock stops that timer,
         // so record the loss here, for cancellation tokens, other clones of the lease and the log.
-        if let Ok(Some(reason)) = lease.expire(env.now()) {
+        let now = env.now();
+        if let Ok(Some(reason)) = lease.expire(now) {
             let kind = EventKind::Lost { reason, fence: lease.fence };
             let event = Event { key: lease.keys.lock.clone(), label: lease.label.clone(), kind };
             // Release first, so that a slow subscriber cannot delay that.
             self.held = None;
             env.report(event);
+        } else if lease.loss().is_none() && held.mode() == HoldMode::Guard {
+            let watchdog = Arc::downgrade(&self.client.servers.inbox().background);
+            let release = DetachedRelease { unanswered: held.watch_release(), watchdog };
+            wait_at_thread_end(release, env.origin(), now + env.limits().late_reply());
         }
     }
 }

@@ -98,7 +98,8 @@ pub(crate) use guard_getters;
 ///
 /// Dropping a guard sends the release and does not wait for the reply. If the request fails, it is
 /// retried in the background until the lease has ended. Call [`release`](Self::release) to learn
-/// whether the lock was still yours.
+/// whether the lock was still yours. Except on Windows, a thread that ends waits briefly for the
+/// replies to its drops.
 ///
 /// [`run`](Self::run) stops work when the lock is lost. To do that by hand:
 ///

@@ -13,6 +13,7 @@ pub(crate) mod reactor;
 pub(crate) mod releases;
 pub(crate) mod sleep;
 pub(crate) mod socket;
+pub(crate) mod thread_end;
 pub(crate) mod thread_waker;
 pub(crate) mod threads;
 pub(crate) mod timer;

@@ -22,7 +22,7 @@ pub(crate) struct DetachedRelease {
 }
 
 impl DetachedRelease {
-    fn is_pending(&self) -> bool {
+    pub(super) fn is_pending(&self) -> bool {
         self.unanswered.strong_count() > 0
     }
 }

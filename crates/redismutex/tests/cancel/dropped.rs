@@ -2,7 +2,8 @@
 
 use crate::{ms, soon};
 use redismutex::{Guard, RedisMutex};
-use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Server, child};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Server, child, eventually};
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
@@ -103,6 +104,19 @@ fn a_guard_that_outlives_its_mutex_gives_back() {
     drop(server);
 }
 
+/// Takes more locks than a server can release with one read, and waits until it is paused.
+async fn many_guards(url: String) -> Vec<Guard> {
+    let builder = RedisMutex::builder(url).expiry(LONG_LEASE).reply_timeout(PATIENCE);
+    let (mutex, mut guards) = (builder.connect().await.unwrap(), Vec::new());
+    for number in 0..200 {
+        guards.push(mutex.acquire(format!("job:{number:0100}")).await.unwrap());
+    }
+    child::say("holding");
+    let paused = PathBuf::from(std::env::var("PAUSED").unwrap());
+    eventually(|| paused.exists());
+    guards
+}
+
 #[test]
 #[ignore = "runs in a child process"]
 fn worker() {
@@ -151,6 +165,21 @@ fn worker() {
             guards.into_iter().for_each(drop);
             std::process::exit(0);
         }),
+        "many, exits" => runtime.block_on(async {
+            drop(many_guards(url).await);
+            std::process::exit(0);
+        }),
+        // As under `#[tokio::main]`, the mutex is dropped where it may not block.
+        "many, returns" => runtime.block_on(async { drop(many_guards(url).await) }),
+        "many, in a task" => Runtime::new().unwrap().block_on(async {
+            let (holds, is_held) = tokio::sync::oneshot::channel();
+            tokio::spawn(async move {
+                let _guards = many_guards(url).await;
+                holds.send(()).unwrap();
+                std::future::pending::<()>().await;
+            });
+            is_held.await.unwrap();
+        }),
         other => panic!("no such role: {other}"),
     }
 }
@@ -178,4 +207,33 @@ fn a_process_that_ends_while_holding_gives_back() {
             ends_while_holding(role, slowness);
         }
     }
+}
+
+/// A server that fails to write a reply discards the requests that it has not read yet.
+#[test]
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+fn a_process_that_ends_after_many_drops_leaves_no_lock() {
+    let left = ["many, exits", "many, returns", "many, in a task"].map(|role| {
+        let server = Server::start();
+        let file = server.dir().join("paused");
+        let env = [("URL", &*server.url()), ("PAUSED", file.to_str().unwrap())];
+        let holder = child::spawn("dropped::worker", role, &env);
+        assert!(holder.heard("holding", PATIENCE));
+        let paused = server.pause();
+        std::fs::write(&file, "").unwrap();
+        let early_end = holder.wait(ms(500));
+        paused.resume();
+        assert!(early_end.or_else(|| holder.wait(PATIENCE)).unwrap().success(), "{role}");
+        server.admin().keys_matching("job:*").len()
+    });
+    assert_eq!(left, [0; 3]);
+}
+
+#[test]
+fn a_silent_server_does_not_keep_a_thread_from_ending() {
+    let bench = Bench::new();
+    let guard = bench.guard();
+    let (_paused, started) = (bench.server.pause(), std::time::Instant::now());
+    std::thread::spawn(move || drop(guard)).join().unwrap();
+    assert!(started.elapsed() < LONG_LEASE / 2);
 }

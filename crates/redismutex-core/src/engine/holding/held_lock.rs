@@ -78,6 +78,11 @@ impl<E: Env> HeldLock<E> {
     pub fn release_detached(mut self) -> Weak<()> {
         self.claim.leaks = false;
         self.lease().grant_votes.iter().for_each(|votes| votes.set_mode(HoldMode::Guard));
+        self.watch_release()
+    }
+
+    /// Returns a reference that dangles once the release of a drop has been answered or given up.
+    pub fn watch_release(&mut self) -> Weak<()> {
         self.claim.watch_release()
     }
 
