@@ -72,7 +72,7 @@ def patch_redis_py(
 
     This switches the locks that packages make themselves, and your own, in the whole process. Locks
     that exist already stay as they are, and so does a lock on a pipeline. A second call replaces
-    all arguments of the first. The page docs/start/packages.md says what each package gains.
+    all arguments of the first. The page docs/switching/packages.md says what each package gains.
 
     An invalid argument raises `TypeError` or `MutexConfigError` here, and changes nothing. If a
     lock's client cannot honour a setting, the lock works without it, and one warning is logged.

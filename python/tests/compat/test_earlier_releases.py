@@ -138,7 +138,7 @@ def test_key_that_differs_between_processes_is_refused(conn, key):
 
 def test_expiry_below_the_default_block_time_is_accepted_and_documented(conn):
     assert RedisMutex(conn, expiry=4).expiry == 4
-    assert "`RedisMutex(conn, expiry=4)`" in (ROOT / "docs/start/migrating.md").read_text()
+    assert "`RedisMutex(conn, expiry=4)`" in (ROOT / "docs/switching/version-1.md").read_text()
 
 
 async def test_acquire_lock_returns_an_instance_of_the_mutex_class(server, conn, key):

@@ -21,7 +21,7 @@ def load(text, server):
 
 @pytest.fixture
 def recipe(quiet_server):
-    text = example("start/migrating.md", "From your own `SET NX`")
+    text = example("switching/other-libraries.md", "From your own `SET NX`")
     return load(text.replace("expiry=30", f"expiry={SHORT_LEASE}"), quiet_server)
 
 

@@ -447,7 +447,7 @@ def test_taskiq_claims_message_on_pipeline_with_plain_lock(project: Project) -> 
 
 
 def test_waiter_of_python_redis_lock_needs_a_timeout(quiet_conn):
-    """Our release does not wake it, as docs/start/migrating.md says."""
+    """Our release does not wake it, as docs/switching/other-libraries.md says."""
     with ThreadPoolExecutor() as pool:
         patient, timed = (redis_lock.Lock(quiet_conn, "report") for _ in range(2))
         with RedisMutex(quiet_conn, renew=True).acquire("lock:report"):
