@@ -40,9 +40,10 @@ fn documents_name_tests_that_exist() {
     sources(&root().join("crates"), &mut code);
     sources(&root().join("python"), &mut code);
     let pages = [
-        "docs/concepts/guarantees.md",
+        "docs/reference/guarantees.md",
+        "docs/internals/promises.md",
         "docs/project/reliability.md",
-        "docs/operations/topologies.md",
+        "docs/reference/platforms.md",
         "docs/project/faults.md",
     ];
     for page in pages {

@@ -26,13 +26,14 @@ fn every_mutant_of_the_source_compiles() {
 
 #[test]
 fn every_promise_names_a_mutant_that_exists() {
-    let page = include_str!("../../../docs/concepts/guarantees.md");
+    let page = include_str!("../../../docs/reference/guarantees.md");
+    let table = include_str!("../../../docs/internals/promises.md");
     let promises: Vec<_> = page.split("\n**P").skip(1).collect();
     assert!(promises.len() >= 16);
     for promise in promises {
         let title = format!("P{}", promise.split(' ').next().unwrap());
         // | promise | tests | mutants |
-        let row = page.lines().find(|line| line.starts_with(&format!("| {title} |")));
+        let row = table.lines().find(|line| line.starts_with(&format!("| {title} |")));
         let row = row.unwrap_or_else(|| panic!("{title} has no row in the table of tests"));
         let names = row.split('|').nth(3).unwrap_or_default().trim();
         for name in names.split(", ").map(|name| name.trim_matches('*')) {

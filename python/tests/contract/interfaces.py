@@ -155,7 +155,7 @@ async def wait_until_free(caller, key, wait, body=None):
 
 class Interface(NamedTuple):
     hold: Any
-    #: Its column in the table of docs/operations/topologies.md.
+    #: Its column in the table of docs/reference/platforms.md.
     feature: str = "locks"
     #: The flows for which it has no method or option.
     lacks: str = ""

@@ -62,7 +62,7 @@ def tls(start, request):
 
 
 def acl_of_the_manual(start, request):
-    server, page = start(), (ROOT / "docs/operations/permissions.md").read_text()
+    server, page = start(), (ROOT / "docs/reference/connection.md").read_text()
     server.client().execute_command(*re.search("ACL SETUSER app on .*", page)[0].split())
     return at(server.url.replace("//", "//app:PASSWORD@"), ("url", "client transport"))
 
@@ -100,7 +100,7 @@ def without_scripts(start, request):
     return at(server.url, ("url", "client transport"))
 
 
-#: By their names in the table of docs/operations/topologies.md.
+#: By their names in the table of docs/reference/platforms.md.
 SETUPS = {
     "one server": one_server,
     "Sentinel": sentinel,

@@ -185,7 +185,7 @@ def test_manual_says_what_works_where():
         rows.append([name, *("refused" if it in REFUSALS.get(name, [[]])[0] else "yes" for it in FEATURES)])
     head, *lines = (f"| {' | '.join(row)} |\n" for row in rows)
     table = f"{head}{'|---' * len(rows[0])}|\n{''.join(lines)}\n"
-    assert table in (ROOT / "docs/operations/topologies.md").read_text().replace("`", "")
+    assert table in (ROOT / "docs/reference/platforms.md").read_text().replace("`", "")
 
 
 @pytest.mark.timed

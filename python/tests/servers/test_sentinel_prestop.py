@@ -446,7 +446,7 @@ def test_hook_of_a_values_file_hands_over_or_falls_back(start, tmp_path, values)
 
 
 def test_hook_of_the_manual_hands_over(service):
-    blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/integrations/containers.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / "deploy/README.md").read_text(), re.DOTALL)
     (pod,) = [installed(it, service) for it in blocks if SCRIPT.name in it]
     service.env.update({it["name"]: it["value"] for it in pod["containers"][0]["env"]})
     service.url = service.env["REDISMUTEX_URL"]

@@ -1,4 +1,4 @@
-//! The `ACL SETUSER` lines of docs/operations/permissions.md, on each version of the server.
+//! The `ACL SETUSER` lines of docs/reference/connection.md, on each version of the server.
 
 use crate::support::{assert_nothing_was_denied, call, on_each_version, run_documented_lines};
 use redismutex::blocking::RedisMutex;

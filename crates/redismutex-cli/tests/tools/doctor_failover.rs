@@ -18,7 +18,7 @@ fn recommended_for(url: &str) -> String {
 
 /// Checks the recommended parameters against the row of "Settings to copy" for `topology`.
 fn assert_recommends_the_documented_url(output: &CommandOutput, topology: &str) {
-    let page = include_str!("../../../../docs/operations/failover.md");
+    let page = include_str!("../../../../docs/operations/production.md");
     let documented = page.lines().find(|line| line.starts_with(&format!("| {topology}"))).unwrap();
     let query = |text: &str| text.split_once('?')?.1.split([' ', '`']).next().map(str::to_owned);
     assert_eq!(query(row(output, "url")), query(documented), "{output:?}");

@@ -47,7 +47,8 @@ fn documents() -> Vec<PathBuf> {
     let pages = glob::glob(&pattern).unwrap().map(Result::unwrap);
     // python/tests/project/test_tutorial.py types these commands into two terminals.
     let pages = pages.filter(|page| !page.ends_with("start/tutorial.md"));
-    let others = ["README.md", "CONTRIBUTING.md", "python/README.md"].map(|name| root().join(name));
+    let others = ["README.md", "CONTRIBUTING.md", "python/README.md", "deploy/README.md"]
+        .map(|name| root().join(name));
     others.into_iter().chain(pages).collect()
 }
 
@@ -318,7 +319,7 @@ fn systemd_accepts_the_units() {
 
 #[test]
 fn pre_stop_hook_lets_a_primary_stop_without_a_pause() {
-    let blocks = blocks(&root().join("docs/integrations/containers.md"));
+    let blocks = blocks(&root().join("deploy/README.md"));
     let hook =
         blocks.iter().find(|block| block.text.contains("preStop:")).and_then(script).unwrap();
     let (reader, cluster) = (Reader::new(), Cluster::builder().replicas(1).start());

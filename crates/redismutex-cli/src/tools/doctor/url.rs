@@ -1,5 +1,5 @@
-//! Recommends the URL of "Settings to copy" in docs/operations/failover.md. It keeps what the user
-//! has set, except an `acknowledged_by` that is no majority.
+//! Recommends the URL of "Settings to copy" in docs/operations/production.md. It keeps what the
+//! user has set, except an `acknowledged_by` that is no majority.
 
 use super::Finding;
 use redismutex::unstable::UrlSummary;

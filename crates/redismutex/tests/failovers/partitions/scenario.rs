@@ -125,7 +125,7 @@ impl Scenario {
         }
     }
 
-    /// The plain URL, or that of "Settings to copy" in docs/operations/failover.md.
+    /// The plain URL, or that of "Settings to copy" in docs/operations/production.md.
     pub(super) fn url(self) -> String {
         let url = self.topology.url();
         if !self.is_recommended {
