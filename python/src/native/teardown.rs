@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// connection, so all other clones must be dropped first.
 pub(crate) struct ConnectionOwner<M: Send + 'static> {
     mutex: Option<M>,
-    process: OwnerProcess,
+    pub(super) process: OwnerProcess,
 }
 
 impl<M: Send> ConnectionOwner<M> {

@@ -171,7 +171,9 @@ guard_class!(AsyncGuard, Guard, {
 
 impl AsyncGuard {
     fn set_mode(&self, _: Python<'_>, mode: HoldMode) {
-        self.cell.set_mode(mode);
+        if self.context.owner.is_in_this_process() {
+            self.cell.set_mode(mode);
+        }
     }
 }
 
