@@ -91,6 +91,19 @@ def patch_redis_py(
             `transport`, `label`, `longest_lease`, `after_restart`, `after_failover`,
             `acknowledged_by`, `fence_retention` and `reply_timeout`. `max_hold` applies only to
             locks without a `timeout`.
+
+    **Rare conditions.**
+
+    - A switched lock is an instance of both redis-py's class and ours. It has the differences of
+      `Lock`, and the overrides in a subclass still run.
+    - A switched lock does not use what you assign to redis-py's class itself. So a test that mocks
+      `redis.lock.Lock.acquire` must mock `redismutex.Lock.acquire` instead.
+    - A lock with `lock_class=redismutex.Lock` gets neither the settings nor the patterns.
+    - If `Lock` refuses a client or an argument, that lock stays redis-py's, and the log warns once.
+    - With `acknowledged_by`, every server that has a switched lock needs that many replicas. Make
+      the locks of other servers `"plain"`.
+    - If your project has a module that replaces redis-py's class with a subclass of ours, remove
+      it. The function undoes that replacement, but only if it is called afterwards.
     """
     global _rules
     _check_settings(settings)

@@ -76,14 +76,29 @@ def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apschedule
 
     **Jobs in memory.** Before the leader starts any job, it writes the time to one of the keys
     `<key>:fired:0` and `<key>:fired:1`, which takes two requests. Standbys read them every second
-    and drop their fire times up to that time. With `jitter`, a takeover may drop a run that falls
-    within the jitter. A process that could not reach the server for longer than a lease drops the
-    fire times older than a lease, and logs a warning. A server that loses its data may forget the
-    last second's claims. With no process left, nothing is remembered for longer than a lease.
+    and drop their fire times up to that time.
 
     **A shared job store.** Any process may add jobs. The leader looks four times a second, and
-    stores a job's next fire time before it starts the job. A one-off job whose leader is killed at
-    that moment stays in the store, paused.
+    stores a job's next fire time before it starts the job.
+
+    **Rare conditions.**
+
+    - **gevent and eventlet workers** are monkey-patched after gunicorn's `post_fork` hook, which
+      would break the scheduler's threads. So a call from that hook raises `MutexConfigError`. Use
+      `post_worker_init`. Under eventlet, also pass a client instead of the URL.
+    - **With `jitter`**, a takeover may drop a run that falls within the jitter, because the old
+      leader may have drawn an earlier time for it.
+    - **Claims of jobs in memory** are in the keys `<key>:fired:0` and `<key>:fired:1`. A server
+      that loses its data may forget the claims of the last second, and those runs can then be
+      repeated. When no process is left, the claims expire after one lease.
+    - **A one-off job in a shared store** stays there, paused, if its leader is killed at the moment
+      of the claim.
+    - **`limit` and `shared`** are refused, because they would allow several leaders. `blocking` and
+      `block_time` have no effect, because a standby waits for as long as its scheduler runs.
+
+    A process that could not reach the server for longer than a lease cannot know what the others
+    have run meanwhile. So for jobs in memory, it drops the fire times that are older than a lease,
+    and logs a warning.
     """
     if scheduler.running:
         raise SchedulerAlreadyRunningError

@@ -97,20 +97,28 @@ class MutexTask(Task):  # type: ignore[misc]
     another task has sent is the sender. That of a redelivery (`acks_late`, `reject_on_worker_lost`)
     is the killed worker. With `"requeue"`, only a redelivery and a duplicate wait.
 
-    This wait lasts as long as it takes. With a `time_limit` or `soft_time_limit`, the task waits
-    for a tenth of that limit and is then requeued, which counts as no retry. If another task gets
-    the lock first, `mutex_on_busy` applies.
+    This wait lasts as long as it takes, unless the task has a `time_limit` or `soft_time_limit`. If
+    another task gets the lock first, `mutex_on_busy` applies.
 
     **Duplicates.** A broker may deliver a task again while its first delivery is running. The
     duplicate waits, and is ignored if the first delivery finishes. Of two deliveries with the same
     id and attempt that both wait for another task, one is ignored. An ignored duplicate keeps the
     first result, and does not count as a start.
 
-    To show that it was not killed, a task leaves a lock `redismutex-finished:…`, at the cost of one
-    request. That lock lasts for the rest of `min_hold` and less than one lease. A duplicate runs
-    again if it stalls, or stays in the broker after a requeue, for longer than that. With `limit`
-    or `shared`, each task also holds a lock `redismutex-running:…`, so that a duplicate waits even
-    if a permit is free.
+    **Time limits.** A retry, redelivery or duplicate that waits in its worker uses at most a tenth
+    of its time limit for that. Then it is requeued, which counts as no retry. Set the limit on the
+    task or in `task_time_limit`, because `MutexTask` cannot see a worker's `--time-limit`.
+
+    **RabbitMQ's quorum queues.** There `"requeue"` and `"retry"` round their delay up to whole
+    seconds. Use a topic exchange. With a direct one, Celery keeps delayed tasks in the worker,
+    where they hold up the others.
+
+    **Extra keys in `redismutex ls`.** A finished task leaves a lock `redismutex-finished:…`, which
+    tells a waiting duplicate that the task was not killed. It lasts for the rest of `min_hold` and
+    less than one lease, and a duplicate that is delayed for longer runs again. With `limit` or
+    `shared`, a running task also holds `redismutex-running:…`, so that its duplicate waits even if
+    a permit is free. The first of these locks costs one request. A stall, or a stay in the broker
+    after a requeue, counts as a delay.
     """
 
     abstract = True

@@ -111,6 +111,17 @@ class with_redismutex(Generic[_Busy]):
 
     With `"skip"`, type checkers see an optional result. A subclass gets that type by deriving from
     `with_redismutex[Literal["skip"]]`.
+
+    **On a Celery task**, the decorator differs from `MutexTask` in these ways:
+
+    - It has the defaults of a plain mutex. Without `blocking=False` it waits in the worker for 5 s,
+      and without `renew=True` its lock ends after 7 s.
+    - `"retry"` needs `bind=True`, which also makes the task the first argument of a `key` function.
+      It retries in a failover pause, but not while the server is down.
+    - It cannot tell deliveries apart, so it detects no duplicates.
+    - With `"skip"`, a retry or a redelivery waits for one lease before it is skipped, because the
+      holder may be its own earlier attempt. It is requeued if its time limit is too short for that
+      wait. A task that sends itself is skipped while its sender holds the lock.
     """
 
     def __init__(

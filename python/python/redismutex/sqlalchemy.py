@@ -79,6 +79,27 @@ def transaction_lock(session: Any, mutex: _Mutex, key: KeyLike, **options: Unpac
     Raises:
         MutexLockError: The lock is busy, as in `acquire`.
         MutexConfigError: The mutex has `min_hold` or `on_lost="log"`.
+
+    **Rare conditions.**
+
+    - A transaction may ask for the same lock again. `mutex.acquire` of that key fails at once in
+      the same thread or task, unless both are `reentrant`. In another thread or task, it waits.
+    - Keep `block_time` finite, because only that ends a deadlock.
+    - Savepoints end no lock. Committing one checks the locks too.
+    - An event listener may take a lock, also in `before_flush` or `before_commit`. The check comes
+      after all such listeners.
+    - After a failed commit, the session keeps its locks until you roll it back or close it. An
+      abandoned session keeps them until the garbage collector frees it.
+    - If a cancellation, a signal or a broken connection leaves COMMIT without an answer, it may
+      still succeed. The locks are then not released, and their leases run out. Import
+      `redismutex.sqlalchemy` at startup, because it cannot watch a connection that a session took
+      before the import.
+    - Under REPEATABLE READ, a transaction keeps seeing the rows as they were at its first query. A
+      lock that is taken after that query logs a warning, once in each process.
+    - A session that is bound to a connection with an outer transaction releases at its own commit,
+      because SQLAlchemy has no event after a connection's commit. That suits test suites.
+      Elsewhere, put `mutex.acquire` around the outer transaction.
+    - With `isolation_level="AUTOCOMMIT"`, each write commits at once, so a loss rolls nothing back.
     """
     if hasattr(session, "session_factory") and callable(session):
         session = session()

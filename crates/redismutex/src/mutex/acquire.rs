@@ -63,6 +63,9 @@ impl RedisMutex {
     /// After [`with_value`](Self::with_value) every key gets that token, and each takes its own
     /// round trip.
     ///
+    /// A key's `max_hold` counts from when that key was taken, so it includes the wait for later
+    /// keys. `limit` or `shared` applies to every key of the call.
+    ///
     /// # Errors
     /// As for [`acquire`](Self::acquire); the error names the key. [`Error::Config`] if `keys` is
     /// empty. [`Error::Lost`] if one lock is lost during the wait for another.

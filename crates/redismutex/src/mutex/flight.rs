@@ -39,6 +39,10 @@ impl RedisMutex {
     /// # }
     /// ```
     ///
+    /// When the newest waiter takes over a failed computation, it never overtakes a caller that
+    /// waits for the exclusive lock of the same key. While a cluster moves the key's slot key by
+    /// key, the server counts as unavailable.
+    ///
     /// # Errors
     /// Those of [`acquire`](Self::acquire); `block_time` limits the wait for another caller's
     /// result, and is `expiry` plus 5 s unless set. [`Error::Lost`] if the lock is lost: `compute`
@@ -117,6 +121,14 @@ impl RedisMutex {
     ///
     /// So a call that begins after this one has returned gets no result whose computation began
     /// before, provided that the server keeps its data.
+    ///
+    /// A call can still get a value from before an invalidation in these cases:
+    ///
+    /// - The server has lost data. A failover can undo an invalidation that the promoted replica
+    ///   lacks.
+    /// - The computation has taken a day or longer.
+    /// - The call shares a computation without the lock, under `on_unavailable`. Only an
+    ///   invalidation in the same process reaches such a computation.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the server did not answer within `block_time`: call it again.

@@ -42,6 +42,8 @@ impl RedisMutex {
     /// health check ask [`wait_trouble`](Self::wait_trouble), and fail it if `lead` has returned an
     /// error, as it does for a password that was wrong from the start.
     ///
+    /// `max_hold` also applies to a leader. A term that reaches it ends as a loss.
+    ///
     /// # Errors
     /// Only those that waiting does not mend: [`Error::Config`], [`Error::Denied`] and
     /// [`Error::Forked`].

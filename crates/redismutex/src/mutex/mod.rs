@@ -176,6 +176,14 @@ impl RedisMutex {
     /// # }
     /// ```
     ///
+    /// - After a change of the schedule, its first period is skipped if the last run was due at or
+    ///   after that period's start. Going from hourly to daily at noon gives no further run on that
+    ///   day.
+    /// - If the server's clock is set back, there is no run until the clock has passed the last
+    ///   one.
+    /// - A host that waits for the lock notices within a second that `max_late` has passed.
+    ///   `max_late` does not limit the retries of a run that started in time.
+    ///
     /// # Errors
     /// As for [`acquire`](Self::acquire): [`Error::BlockTimeExceeded`] if an earlier run, or
     /// another holder of this lock, goes on for longer. [`Error::Config`] for an invalid schedule,

@@ -89,6 +89,29 @@ def cache_lock(
             block, the block is rolled back and raises `LockLost`. `renew` and `reentrant` are then
             on by default. With the default, `False`, the call returns a `Guard`.
         **settings: Any setting of `RedisMutex.__init__`.
+
+    **What `atomic=` refuses.** It does not go with manual commits, `min_hold` or `on_lost="log"`.
+    Without `with`, it holds nothing and warns. A lock without `atomic=` on a key that your
+    transaction still holds raises `MutexLockError` at once, so pass `atomic=` in both places.
+
+    **Code that does not see the tenant.** django-tenants keeps the tenant in the request's thread.
+    Where Django's cache does not see it, all tenants share one key here too. So in an async view,
+    call a decorated plain function and its `invalidate` through `sync_to_async`. In a sync view,
+    call async code through `async_to_sync`, because `asyncio.run` keeps the tenant only under ASGI.
+    There, a view that waits for `run_coroutine_threadsafe` blocks the thread that must make the
+    key, and so hangs.
+
+    **REPEATABLE READ.** A transaction that has read before the lock does not see the last holder's
+    writes. Let the block begin the transaction, and mark its view with
+    `transaction.non_atomic_requests`. Joining logs one warning if the database's `OPTIONS` set that
+    level.
+
+    **COMMIT gets no answer.** It may still succeed, so the lock stays until its lease ends. If a
+    signal handler's exception interrupts the COMMIT of a transaction that `atomic=` only joined,
+    the lease is renewed until Django closes that connection or ends its next transaction.
+
+    **A sharded cache.** With django-redis's `ShardClient`, a lock is on the shard of its key.
+    Several keys that you lock together must be on one shard.
     """
     # Django's error page leaves out this frame: the repr of a client may show its password.
     __traceback_hide__ = True
