@@ -1,5 +1,5 @@
 //! `cargo xtask bench`: runs the benchmarks of `bench/` and puts their tables into
-//! `docs/project/benchmarks.md`. That crate stores and renders the results, so xtask needs no JSON
+//! `docs/reference/benchmarks.md`. That crate stores and renders the results, so xtask needs no JSON
 //! parser.
 
 use std::fs;
@@ -8,6 +8,7 @@ use std::process::Command;
 
 use crate::python;
 use crate::run::{self, Result, cargo, program, root};
+use crate::servers::{self, Flavor};
 
 /// Runs the benchmarks and writes the page. `quick` measures one round of each. `only_page` writes
 /// the page from `bench/results.json` without measuring.
@@ -15,6 +16,8 @@ pub(crate) fn command(quick: bool, only_page: bool) -> Result {
     if only_page {
         return write_page();
     }
+    // Some rows are measured on Valkey, whichever server the others use.
+    servers::fetch(&Flavor::VALKEY)?;
     let packages = root().join("target/bench");
     install_peers(&packages.join("peers"))?;
     build_package(&packages.join("ours/redismutex"))?;
@@ -48,7 +51,7 @@ fn build_package(place: &Path) -> Result {
 }
 
 fn write_page() -> Result {
-    run::publish("project/benchmarks.md", "bench", &run::quietly(&mut bench("--page"))?)
+    run::publish("reference/benchmarks.md", "bench", &run::quietly(&mut bench("--page"))?)
 }
 
 fn bench(flag: &str) -> Command {

@@ -6,7 +6,7 @@ use crate::BenchRun;
 use redismutex_bench::results::{Language, Role};
 use redismutex_bench::rounds::alternate;
 use redismutex_bench::worker::Worker;
-use redismutex_testkit::{Cluster, Sentinels, random_key};
+use redismutex_testkit::{Cluster, Flavor, Sentinels, Server, random_key};
 use std::process::Command;
 use std::time::Duration;
 
@@ -20,24 +20,33 @@ pub(crate) fn services(run: &BenchRun) {
         run.compared(case, baseline, alternate(if run.quick { 1 } else { ROUNDS }, ours, peer));
     };
     let pairs = |url: &str| format!("pairs {url} {} {ROUND_NS}", random_key());
+    let apart = |url: &str| format!("apart {url} {} 64 {ROUND_NS}", random_key());
+    let many = |url: &str| format!("many {url} {} 1000", random_key());
     let lock = |place: &str, url: &str| {
         let case = format!("conn.lock(), {place}");
         compare(&case, "redis-py", Language::Python, ["Lock", "redis-py"], pairs(url));
     };
+    let [ours, peer] = ["async", "rslock"].map(|name| format!("{THREADED}{name}"));
     let relay = &mut run.field.borrow_mut().relay;
     relay.calibrate();
     for (link, url) in [("loopback", run.server.url()), ("+0.5 ms", relay.url())] {
-        let [ours, peer] = ["async", "rslock"].map(|name| format!("{THREADED}{name}"));
-        for (work, line) in [
-            ("64 tasks", format!("apart {url} {} 64 {ROUND_NS}", random_key())),
-            ("1 000 locks", format!("many {url} {} 1000", random_key())),
-        ] {
+        for (work, line) in [("64 tasks", apart(&url)), ("1 000 locks", many(&url))] {
             let case = format!("threaded tokio, {work}, {link}");
             compare(&case, "rslock", Language::Rust, [&ours, &peer], line);
         }
         lock(link, &url);
         let case = format!("new RedisMutex(conn), {link}");
         compare(&case, "redismutex 1.0.0", Language::Python, ["new mutex"; 2], pairs(&url));
+    }
+    let valkey = Server::builder().flavor(Flavor::Valkey91).start();
+    let url = valkey.url();
+    for (work, names, line) in [
+        ("threaded tokio, 64 tasks", [&*ours, &peer], apart(&url)),
+        ("threaded tokio, 1 000 locks", [&ours, &peer], many(&url)),
+        ("1 000 locks", ["async", "rslock"], many(&url)),
+        ("1 000 dropped guards", ["async, drop", "rslock"], many(&url)),
+    ] {
+        compare(&format!("{work}, Valkey 9.1"), "rslock", Language::Rust, names, line);
     }
     lock("Sentinel", &Sentinels::start().url());
     lock("cluster", &Cluster::start().url());
