@@ -10,7 +10,16 @@ use std::time::Duration;
 /// The output sets REDISMUTEX_KEY, REDISMUTEX_VALUE, REDISMUTEX_FENCE and REDISMUTEX_EXPIRES_AT.
 /// The lock is renewed in the background, and released by `redismutex release KEY` or when the
 /// shell exits. If the lock is lost, the shell gets TERM before the server can grant the lock to
-/// another client.
+/// another client, and KILL after 5 s.
+///
+/// In fish, write `redismutex hold KEY | source; or exit`. If the system has no /proc, as on macOS,
+/// add `--pid $$`, and see docs/reference/platforms.md. If a program reads the output instead of a
+/// shell, add --pid with that program's process id. If the script has `sudo` steps, write `eval
+/// "$(sudo redismutex hold --pid $$ KEY)"`. If the lock must outlive the shell, as between the
+/// steps of a CI job, add `--pid 0`, and end with `release KEY --value TOKEN`.
+///
+/// If redismutex is missing or killed, it prints nothing, and `eval` succeeds without a lock. Where
+/// that can happen, write `lock=$(redismutex hold KEY) || exit; eval "$lock"`.
 ///
 /// With several locks, the variables describe the latest, and `release KEY` finds the right token
 /// and server. The lock belongs to the shell that evaluates the output. Behind `timeout` or a

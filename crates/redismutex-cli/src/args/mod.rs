@@ -1,6 +1,7 @@
 //! The subcommands, their options and their help texts.
 
 mod cli;
+mod doctor;
 pub(crate) mod examples;
 mod hold;
 mod once;
@@ -10,6 +11,7 @@ mod server;
 mod share;
 
 pub(crate) use cli::{Cli, command_line};
+pub(crate) use doctor::DoctorArgs;
 pub(crate) use hold::HoldArgs;
 pub(crate) use once::OnceArgs;
 pub(crate) use pause::PauseArgs;
@@ -36,6 +38,12 @@ pub(crate) enum Command {
     /// Start it on every host. One host runs the command, the others wait in line. If the lock is
     /// lost or the server is unreachable, the command is terminated and the host waits in line
     /// again. `lead` exits when the command exits by itself.
+    ///
+    /// Keep the service in the foreground: a daemon that forks runs on without the lock, and `lead`
+    /// can only warn of that. There is a systemd unit for it in docs/integrations/cron.md.
+    ///
+    /// When `lead` gets the lock after it has logged a wait, a loss or an outage, it logs a line
+    /// such as `acquired scheduler after 2h 10m`. So a standby's log shows when it took over.
     #[command(
         override_usage = "redismutex lead [OPTIONS] KEY [--] CMD [ARGS]...\n       redismutex lead [OPTIONS] KEY -c STR"
     )]
@@ -98,6 +106,15 @@ impl Command {
 }
 
 /// List the locks: holder, time held, time left on the lease, number of waiters.
+///
+/// It lists the last runs of `once` too, and changes nothing. docs/operations/slow-requests.md
+/// explains the output. Keys and labels are escaped, and are cut to 120 columns or to fit the
+/// terminal.
+///
+/// If a server or a shard does not answer, `ls` exits with 69 after 3 to 6 s, but still lists the
+/// locks of the other shards. With --watch it keeps running, and shows how old its data is. A
+/// quorum needs only a majority. It shows no waiters, and one server's fence, which may differ from
+/// the holder's.
 #[derive(Args)]
 pub(crate) struct LsArgs {
     /// List the keys that match this pattern (`*`, `?`, `[a-z]`). Every matching string key counts
@@ -115,6 +132,9 @@ pub(crate) struct LsArgs {
 }
 
 /// Show one lock: its holders and its waiters, in order.
+///
+/// It changes nothing. If the server does not answer, it exits with 69 after 3 to 6 s. What `ls
+/// --help` says of keys, labels and a quorum applies here too.
 #[derive(Args)]
 pub(crate) struct InspectArgs {
     /// The name of the lock.
@@ -128,6 +148,12 @@ pub(crate) struct InspectArgs {
 }
 
 /// Wait until the lock is free, without taking it.
+///
+/// This is for a step that must follow another job but needs no lock itself, such as a service that
+/// starts after a migration. It returns when no holder is left, and does not join the queue.
+///
+/// It goes on waiting while the server restarts. It also waits through a failover pause, because a
+/// lock that looks free in that time may still have a holder.
 #[derive(Args)]
 pub(crate) struct WaitArgs {
     /// The name of the lock.
@@ -148,11 +174,20 @@ pub(crate) struct WaitArgs {
 
 /// Release a lock: your own from `hold`, or in an emergency that of any holder.
 ///
-/// Without options, releases the lock on KEY that `hold` took for this shell.
+/// Without options, releases the lock on KEY that `hold` took for this shell. From another shell,
+/// add --value with the owner token.
 ///
 /// With --force, the holder keeps working until its next renewal. Prefer to terminate the process
 /// that `inspect` shows, which frees the lock at the latest when its lease ends. On a semaphore or
-/// a read lock, --force releases all holders.
+/// a read lock, --force releases all holders. The command asks for confirmation. Without a terminal
+/// it exits with 2, so add --yes in a script.
+///
+/// On a quorum, a server that has missed a release keeps a stray vote until that expires. If no
+/// majority agrees on a holder, --force reads each server twice, one `reply_timeout` apart. After
+/// the confirmation, it removes by owner token the votes that both reads show, and exits with 1 if
+/// there are none. Such a vote may belong to a holder whose other servers are out of reach, and
+/// that holder works on. The libraries' `release_by_force` does not look for stray votes: it
+/// returns false as soon as a majority shows the lock as free.
 #[derive(Args)]
 #[command(group = ArgGroup::new("whose").args(["value", "force"]))]
 pub(crate) struct ReleaseArgs {
@@ -172,21 +207,16 @@ pub(crate) struct ReleaseArgs {
     pub(crate) server: ServerArgs,
 }
 
-/// Check whether locks work here: permissions, Pub/Sub and server settings.
-#[derive(Args)]
-pub(crate) struct DoctorArgs {
-    /// The pattern of your keys, like 'app:*' [default: from this user's ACL, if readable]
-    #[arg(value_parser = prefix_parser())]
-    pub(crate) pattern: Option<OsString>,
-    /// One JSON object per line.
-    #[arg(long)]
-    pub(crate) json: bool,
-    #[command(flatten)]
-    pub(crate) server: ServerArgs,
-}
-
 /// Watch the locks live. Keys: `q` quit, arrows move, `s` sort, `/` filter, `space` pause, `?`
 /// help.
+///
+/// It shows the number of hand-offs from one holder to the next, and sees at most one hand-off of a
+/// lock in each refresh. It says `scanning` until its first scan has ended, and a key press never
+/// waits for a scan.
+///
+/// If a server does not answer, `top` keeps running, and shows how old its data is. With
+/// `TERM=dumb`, it prints a list every 2 s. What `ls --help` says of keys, labels and a quorum
+/// applies here too.
 #[cfg(feature = "top")]
 #[derive(Args)]
 pub(crate) struct TopArgs {
@@ -200,6 +230,8 @@ pub(crate) struct TopArgs {
 }
 
 /// Serve metrics to Prometheus: locks held, waiters and waiting times, by key prefix.
+///
+/// docs/operations/monitoring.md describes the metrics and the alerts.
 #[derive(Args)]
 pub(crate) struct ExporterArgs {
     /// A key pattern, as for `ls`.

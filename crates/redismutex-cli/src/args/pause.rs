@@ -7,17 +7,28 @@ use std::time::Duration;
 
 /// Show or end the pause in which a server grants no free lock after a failover or a restart.
 ///
-/// Without options, shows the pause of each primary and changes nothing. Exits with 1 if a pause
-/// runs, or will begin at the next acquire.
+/// Without options, shows the pause of each primary and changes nothing. Exits with 1 if a server
+/// or a cluster slot is in a failover pause, or may begin one at the next acquire. Exits with 69 or
+/// 70 if it cannot read a server. docs/operations/runbook.md says when to use the options.
+///
+/// The cause is `failover`, `restart`, `flush`, `eviction`, or `acknowledged_by` for the first
+/// client with that setting. It is `unknown` if an older client began the failover pause. At a
+/// single server, `kind` says whether the pause is short or whole. With `longest_lease` in the URL,
+/// the command shows the whole pause that such a client makes.
+///
+/// A node of a cluster cannot tell a restart or a failover from a slot that has arrived. There the
+/// line adds "or a slot move", and `cause` in JSON is `restart` or `failover`.
 #[derive(Args)]
 #[command(group = ArgGroup::new("action").args(["prove", "end", "set_length"]))]
 pub(crate) struct PauseArgs {
     /// After a planned failover, prove that it lost nothing, which ends its pause. Exits with 0 if
-    /// no pause remains: the former primary may then be restarted.
+    /// no pause remains: the former primary may then be restarted. It tries for 5 s on each
+    /// primary, and waits up to 15 s for the Sentinels to name the new one.
     #[arg(long)]
     pub(crate) prove: bool,
     /// End the pause without a proof. A holder whose lock the server has forgotten may still be
-    /// working, and another client can then get the same lock.
+    /// working, and another client can then get the same lock. It asks for confirmation, so add
+    /// --yes in a script.
     #[arg(long)]
     pub(crate) end: bool,
     /// Store the length of future pauses; asks before raising it. Clients with a greater

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 pub(crate) fn guide() -> String {
-    document("reference/cli.md") + &document("reference/cli-json.md")
+    document("guides/command-line.md") + &document("reference/cli-json.md")
 }
 
 pub(crate) fn document(name: &str) -> String {

@@ -24,6 +24,7 @@ mod ls;
 mod one_address;
 mod pause;
 mod paused_server;
+mod reference;
 mod release;
 mod released;
 mod settle_alias;

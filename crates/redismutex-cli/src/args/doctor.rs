@@ -1,0 +1,53 @@
+//! The options of `redismutex doctor`.
+
+use super::{ServerArgs, prefix_parser};
+use clap::Args;
+use std::ffi::OsString;
+
+/// Check whether locks work here: permissions, Pub/Sub and server settings.
+///
+/// `doctor` finds what would break your locks before it happens, such as a server that evicts keys
+/// or a user that lacks a permission. Run it with your clients' URL before the first deployment,
+/// and after you change the servers.
+///
+/// It reads every server's settings, and tries the user's permissions on a test lock. It leaves
+/// nothing behind, and begins no failover pause. Each line of its report says `ok`, `warning` or
+/// `remedy`, and it exits with 1 if anything needs a remedy. A check that the user may not run is a
+/// warning.
+///
+/// The test lock needs a name that the user may write, which `doctor` takes from the user's ACL. If
+/// the ACL is unreadable, give the pattern of your keys.
+///
+/// The last checks are about failovers. `unplanned` says how long the failover pause lasts after a
+/// crash. `mix` appears if the server's records show clients with other settings. `planned` says
+/// whether clients can prove that a planned failover lost nothing, which spares the failover pause.
+/// `url` prints the recommended URL for your servers.
+///
+/// With Sentinel, `partition` warns of a listed replica that is missing, and `priority` of a
+/// `replica-priority` of 0 or above 100. `margin` warns if a default `expiry` would use up the
+/// margin in `longest_lease`.
+///
+/// In a cluster it takes a test lock at each shard, and a shard that refuses it needs a remedy. A
+/// URL that reaches only one shard fails the check `url`, and `doctor` stops there with exit code
+/// 1.
+///
+/// On a quorum it takes a test lock at each server. It warns of each server that has no vote
+/// because it is down, refuses the lock, pauses, or will pause at the next acquire, and says how
+/// many can vote. A minority that refuses the lock leaves the exit code at 0. Only the clients that
+/// knew a server can tell that it has restarted without its data. On a quorum, `doctor` therefore
+/// warns of a server that lacks the record of its pauses while another has one.
+///
+/// During a failover pause, `doctor` cannot take its test lock. It reports the check `pause`
+/// instead, which is named `settling` in JSON. It does the same if the next acquire will begin the
+/// pause. A quorum pauses if no majority of its servers is outside a pause.
+#[derive(Args)]
+pub(crate) struct DoctorArgs {
+    /// The pattern of your keys, like 'app:*' [default: from this user's ACL, if readable]
+    #[arg(value_parser = prefix_parser())]
+    pub(crate) pattern: Option<OsString>,
+    /// One JSON object per line.
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) server: ServerArgs,
+}
