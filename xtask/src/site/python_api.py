@@ -29,7 +29,17 @@ PAGES = {
         ["celery", "django", "sqlalchemy", "apscheduler", "telemetry", "pytest_plugin"],
     ),
 }
-# Names are in the order of their files here, and then in the order of their definitions.
+# What most people need. A page names these first, and describes them before their neighbours.
+MOST_NEEDED = {
+    "RedisMutex": "connects, and has the settings of its locks",
+    "RedisMutex.acquire": "waits for a lock, and returns its guard",
+    "RedisMutex.try_acquire": "takes a lock only if it is free",
+    "Guard": "stands for one held lock",
+    "Guard.release": "gives the lock back",
+    "with_redismutex": "runs a function under a lock",
+    "Lock": "replaces the lock of redis-py",
+}
+# Other names are in the order of their files here, and then in the order of their definitions.
 FIRST_FILES = (
     "mutex turns aio aio_turns guard aio_guard several_keys aio_several_keys held_mutex periods decorators lock"
 )
@@ -43,7 +53,7 @@ EXPLAINED_ELSEWHERE = {
         ["longest_lease", "after_restart", "acknowledged_by", "after_failover"],
         "[Failovers and restarts](settings.md#failovers-and-restarts)",
     ),
-    "What a nested acquisition may ask for": "[Reentrant locks](../guides/python-guide.md#reentrant-locks)",
+    "What a nested acquisition may ask for": "[Reentrant locks](../guides/python.md#reentrant-locks)",
     "Waiting for a predecessor": "[the guide](../integrations/celery.md#retries-redeliveries-and-duplicates)",
     **dict.fromkeys(
         ["Jobs in memory", "A shared job store"], "[the guide](../integrations/apscheduler.md#which-runs-happen)"
@@ -84,6 +94,11 @@ def find(file: Path, name: str) -> tuple[Path, Definition] | None:
     return None
 
 
+def rank(name: str) -> int:
+    """The place of `name` among those that most people need. All others share the last place."""
+    return [*MOST_NEEDED, name].index(name)
+
+
 def exports(file: Path) -> list[tuple[Path, Definition]]:
     names = [node.name for node in parse(file).body if isinstance(node, FUNCTIONS) and node.name[0] != "_"]
     for node in parse(file).body:
@@ -91,7 +106,8 @@ def exports(file: Path) -> list[tuple[Path, Definition]]:
             names = ast.literal_eval(node.value)
     order = FIRST_FILES.split()
     found = [it for name in names if (it := find(file, name))]
-    return sorted(found, key=lambda it: ([*order, it[0].stem].index(it[0].stem), it[0].stem, it[1].lineno))
+    found.sort(key=lambda it: ([*order, it[0].stem].index(it[0].stem), it[0].stem, it[1].lineno))
+    return sorted(found, key=lambda it: rank(it[1].name))
 
 
 def members(file: Path, cls: ast.ClassDef) -> dict[str, Function]:
@@ -185,7 +201,8 @@ class Reference:
             known = [it for it in (self.prefix + target, target.removeprefix("redismutex.")) if it in self.pages]
             return self.link(known[0], target) if known else match[0]
 
-        return re.sub(r"\bdocs/(\w+/([\w-]+\.md))", r"[\2](../\1)", re.sub(r"`(\w+(?:\.\w+)+)`", name, text))
+        text = re.sub(r"`(\w+(?:\.\w+)+)`", name, text)
+        return re.sub(r"\bdocs/(\w+/([\w-]+\.md)(?:#[\w-]+)?)", r"[\2](../\1)", text)
 
     def parameter_list(self, found: list[tuple[str, str]]) -> Iterator[tuple[str, str]]:
         """Merges neighbouring parameters that one other place describes into a link to it."""
@@ -273,6 +290,7 @@ class Reference:
         found = {key: it for key, it in found.items() if key[0] != "_" and key not in HOOKS}
         notes += [f"`{key}` is another name for `{it.name}`." for key, it in found.items() if key != it.name]
         own = [it for key, it in found.items() if key == it.name and it not in self.shown]
+        own.sort(key=lambda it: rank(f"{node.name}.{it.name}"))
         shared = [it for key, it in found.items() if key == it.name and it in self.shown]
         if shared and not is_subclass:
             notes.append(f"It also has {', '.join(self.link(self.shown[it], it.name) for it in shared)}.")
@@ -300,9 +318,15 @@ class Reference:
             links = ", ".join(self.link(self.shown[node], node.name) for _, node in new)
             contents.append(fill(f"- In `{f'redismutex.{module}'.rstrip('.')}`: {links}", "  "))
         others = " and ".join(f"[{it}]({other})" for other, (it, _) in PAGES.items() if other != page)
+        needed = [
+            fill(f"- {self.link(name)} {purpose}.", "  ")
+            for name, here in self.pages.items()
+            if here == page and (purpose := MOST_NEEDED.get(name.removeprefix("aio.")))
+        ]
         head = [
             f"# {title}",
             f"<!-- Do not edit. `{COMMAND}` writes this page from the docstrings. -->",
+            *(["Most programs need only these:", "\n".join(needed)] if needed else []),
             fill(
                 f"This page describes each class, function and parameter. The other parts are {others}. "
                 "A default shown as `...` is explained in the parameter's entry. A member without a "
