@@ -1,4 +1,4 @@
-"""Writes docs/project/scoreboard.md: what lock libraries do when things go wrong.
+"""Writes the scoreboard in docs/start/comparison.md: what lock libraries do when things go wrong.
 
 Run `cargo xtask scoreboard`, or with this package installed `python python/bench/scoreboard [CASE...]`,
 which prints those cases and writes nothing.
@@ -25,7 +25,9 @@ import trouble  # noqa: E402
 import redismutex  # noqa: E402
 
 PEERS = ROOT / "target/peers"
-PAGE = ROOT / "docs/project/scoreboard.md"
+PAGE = ROOT / "docs/start/comparison.md"
+BEGINS = "<!-- written by cargo xtask scoreboard -->\n"
+ENDS = "<!-- end of what cargo xtask scoreboard writes -->\n"
 RSLOCK = Path(os.environ.get("HOLD_RSLOCK", ROOT / "target/debug/examples/hold_rslock"))
 #: How many libraries are tested in parallel; most cases only wait for leases to end.
 AT_ONCE = 4
@@ -96,13 +98,11 @@ def judge(case: cases.Callable[[cases.Testbed], cases.Outcome], library: Library
         testbed.end()
 
 
-def page(server: str, results: dict[str, list[Result]]) -> str:
+def scoreboard(server: str, results: dict[str, list[Result]]) -> str:
     lines = [
-        "# Scoreboard",
-        "",
         *wrapped(
             "How lock libraries behave under faults. Each case uses a library as documented, on a real server. "
-            f"`cargo xtask scoreboard` writes this page; these results are from {server}."
+            f"`cargo xtask scoreboard` writes this section; these results are from {server}."
         ),
         "",
         "A minus marks a missing feature.",
@@ -113,7 +113,7 @@ def page(server: str, results: dict[str, list[Result]]) -> str:
     signs = {True: "yes", False: "**no**", None: "-"}
     for title, row in results.items():
         lines.append(f"| {title} | " + " | ".join(signs[good] for good, _ in row) + " |")
-    lines += ["", "## Where we say no", ""]
+    lines += ["", "### Where we say no", ""]
     for case, (title, row) in zip(CASES, results.items()):
         if any(library.is_ours and good is False for library, (good, _) in zip(LIBRARIES, row)):
             lines += wrapped(f"- **{title}.** {trouble.REASONS[case.__name__]}", "  ")
@@ -125,6 +125,13 @@ def page(server: str, results: dict[str, list[Result]]) -> str:
         "[how each library is called](../../python/bench/scoreboard/holder.py)."
     )
     return "\n".join(lines) + "\n"
+
+
+def publish(text: str) -> None:
+    """Replaces the scoreboard, and keeps the rest of the page."""
+    before, rest = PAGE.read_text(encoding="utf-8").split(BEGINS)
+    _, after = rest.split(ENDS)
+    PAGE.write_text(before + BEGINS + text + ENDS + after, encoding="utf-8")
 
 
 def observations(results: dict[str, list[Result]]) -> str:
@@ -168,7 +175,7 @@ def main() -> None:
             print(f"  {library.title}: {good} ({what})", flush=True)
         results[title] = row
     if not wanted:
-        PAGE.write_text(page(server_name(), results))
+        publish(scoreboard(server_name(), results))
         (ROOT / "target/scoreboard.txt").write_text(observations(results))
 
 

@@ -160,5 +160,5 @@ REASONS = {
     "deleted_key": "The waiters of `RedisMutex` are silent until a message comes or the lease ends. Release with "
     "`redismutex release --force`, or use `Lock`, whose first waiter polls.",
     "flush_under_sentinel": "The flush has also deleted locks whose holders still work, so free locks "
-    "[pause](../operations/failover.md). `after_failover=grant_at_once` gives up that protection.",
+    "[pause](../concepts/two-holders.md). `after_failover=grant_at_once` gives up that protection.",
 }
