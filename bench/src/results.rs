@@ -69,7 +69,7 @@ impl Series {
     }
 }
 
-/// One measured result. Each variant goes into a different table of `docs/project/benchmarks.md`.
+/// One measured result. Each variant goes into a different table of `docs/reference/benchmarks.md`.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Measurement {

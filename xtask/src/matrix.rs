@@ -1,5 +1,5 @@
 //! `cargo xtask test --matrix`: tests every topology on every server version, and writes the
-//! results into `docs/project/reliability.md`.
+//! results into `docs/internals/testing.md`.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ pub(crate) fn command() -> Result {
     if !failures.is_empty() {
         return Err(format!("failed:\n  {}", failures.join("\n  ")));
     }
-    run::publish("project/reliability.md", "test --matrix", &rows)
+    run::publish("internals/testing.md", "test --matrix", &rows)
 }
 
 /// Builds the tests once, so that edits during the run have no effect.

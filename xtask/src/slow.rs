@@ -87,19 +87,19 @@ pub(crate) fn mutants(first: u64) -> Result {
     }
 }
 
-/// Lets real servers fail over, and writes into `docs/project/reliability.md` how often two clients
+/// Lets real servers fail over, and writes into `docs/internals/testing.md` how often two clients
 /// held one lock and how long no lock was granted.
 pub(crate) fn failovers(count: u64) -> Result {
     // The count applies to the cluster and to Sentinel separately, so each gets half.
     let rows = failover_rows("many_failovers", count / 2)?;
-    run::publish("project/reliability.md", "failovers", &failover_table("failovers", &rows))
+    run::publish("internals/testing.md", "failovers", &failover_table("failovers", &rows))
 }
 
 /// Like [`failovers`], for planned maintenance with the default settings.
 pub(crate) fn planned_failovers() -> Result {
     let rows = failover_rows("planned_maintenance", 0)?;
     run::publish(
-        "project/reliability.md",
+        "internals/testing.md",
         "failovers --planned",
         &failover_table("maintenance", &rows),
     )
@@ -119,7 +119,7 @@ pub(crate) fn share_failovers(seconds: u64) -> Result {
     )
 }
 
-/// Cuts the link between network namespaces, and writes into `docs/project/reliability.md` what
+/// Cuts the link between network namespaces, and writes into `docs/internals/testing.md` what
 /// that did to redismutex and to a plain lock. The safety cases that run beside these are only
 /// printed.
 pub(crate) fn partitions() -> Result {
@@ -134,7 +134,7 @@ pub(crate) fn partitions() -> Result {
     let head = "| cut | servers | clients | lock | grants | two holders at once | lost locks \
                 | longest time without a free lock |\n|---|---|---|---|--:|---|--:|--:|\n";
     let rows = failover_rows("partitions::", 0)?;
-    run::publish("project/reliability.md", "partitions", &format!("{head}{rows}"))
+    run::publish("internals/testing.md", "partitions", &format!("{head}{rows}"))
 }
 
 /// Checks `deploy/alerts.yml` in a real Prometheus, which scrapes real exporters.

@@ -42,9 +42,9 @@ fn documents_name_tests_that_exist() {
     let pages = [
         "docs/reference/guarantees.md",
         "docs/internals/promises.md",
-        "docs/project/reliability.md",
+        "docs/internals/testing.md",
         "docs/reference/platforms.md",
-        "docs/project/faults.md",
+        "docs/internals/faults.md",
     ];
     for page in pages {
         let document = fs::read_to_string(root().join(page)).unwrap();

@@ -1,4 +1,4 @@
-"""At run time, the package's imports go only down the layers of docs/project/architecture.md."""
+"""At run time, the package's imports go only down the layers of docs/internals/architecture.md."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 from support.host import ROOT
 
 PACKAGE = ROOT / "python/python/redismutex"
-PAGE = (ROOT / "docs/project/architecture.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/internals/architecture.md").read_text(encoding="utf-8")
 LAYERS = {
     module: int(layer)
     for layer, modules in re.findall(r"^\| (\d+) \| (`.*?`) \|", PAGE, re.MULTILINE)

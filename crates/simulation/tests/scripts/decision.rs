@@ -1,4 +1,4 @@
-//! The failover decision of `check_era.lua`: each row of the table in `docs/project/protocol.md`,
+//! The failover decision of `check_era.lua`: each row of the table in `docs/internals/protocol.md`,
 //! and the same decisions as the script of 2.1.0 in generated states.
 
 use super::{SECOND, START};
@@ -199,7 +199,7 @@ fn each_row_of_the_table_holds() {
         let decided = [3, 4].map(|at| reply.parts()[at].text().unwrap());
         assert_eq!(decided, [ago(age), pause.into()], "row {row}: {state:#?}");
     }
-    let page = include_str!("../../../../docs/project/protocol.md");
+    let page = include_str!("../../../../docs/internals/protocol.md");
     let number = |line: &str| line.strip_prefix("| ")?.split(' ').next()?.parse().ok();
     let listed: BTreeSet<u32> = page.lines().filter_map(number).collect();
     assert_eq!(listed, rows().iter().map(|row| row.0).collect());
