@@ -1,6 +1,6 @@
 //! Maps documents to pages of the site, and rewrites their links.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::links::{anchors, for_readers, map_links, unlink_empty};
@@ -15,7 +15,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("crates/redismutex/README.md", "rust.md"),
     ("crates/redismutex-tower/README.md", "tower.md"),
     (INDEX, "contents.md"),
-    ("compat/README.md", "compat.md"),
+    ("compat/README.md", "internals/compat.md"),
     ("python/README.md", "python.md"),
     ("CHANGELOG.md", "changelog.md"),
     ("CONTRIBUTING.md", "contributing.md"),
@@ -27,12 +27,16 @@ const RENAMED: &[(&str, &str)] = &[
 /// The place of rustdoc's pages in the site.
 pub(super) const RUSTDOC: &str = "rustdoc/";
 
-/// Added below the title of `rust-api.md`. In the repository these links would be dead.
-const TO_RUSTDOC: &str = "\n\nThis site includes the full reference of \
+/// The folders of the site whose pages are reached by links, and not by the menu.
+const OUTSIDE_MENU: &[&str] = &["internals/", "releases/", "examples/"];
+
+/// A page that only the site has, because in the repository its links would be dead.
+const TO_RUSTDOC: &str = "# Rust API\n\nIf you have not taken a lock yet, begin with \
+    [the Rust library](../rust.md).\n\nThis site includes the full reference of \
     [`redismutex`](../rustdoc/redismutex/index.html), \
     [`redismutex_tower`](../rustdoc/redismutex_tower/index.html), \
     [`redismutex_macros`](../rustdoc/redismutex_macros/index.html) and \
-    [`redismutex_core`](../rustdoc/redismutex_core/index.html).\n\n";
+    [`redismutex_core`](../rustdoc/redismutex_core/index.html).\n";
 
 pub(super) struct Page {
     /// The path in the site.
@@ -46,59 +50,82 @@ pub(super) fn all(root: &Path) -> Result<Vec<Page>> {
     let files: Vec<String> =
         tree::files(root).iter().map(|file| file.to_string_lossy().into_owned()).collect();
     let mut documents = BTreeMap::new();
-    let mut pages = Vec::new();
+    let mut pages =
+        vec![Page { place: "reference/rust-api.md".to_owned(), content: TO_RUSTDOC.into() }];
     for file in &files {
         if file.ends_with(".md") {
             documents.insert(file.clone(), run::read_text(&root.join(file))?);
         } else if let Some(place) = place(file) {
-            pages.push(Page { place, content: read(&root.join(file))? });
+            let content = match example(file) {
+                Some(_) => listing(file, &run::read_text(&root.join(file))?).into_bytes(),
+                None => read(&root.join(file))?,
+            };
+            pages.push(Page { place, content });
         }
     }
-    let mut dead = Vec::new();
+    let (mut dead, mut linked) = (Vec::new(), BTreeSet::new());
     for (file, text) in &documents {
-        let mut text = map_links(text, |target| {
+        let text = map_links(text, |target| {
+            if let Some((path, _)) = in_repository(file, target).filter(|(path, _)| path != file) {
+                linked.insert(path);
+            }
             rewrite_link(file, target, &files, &documents).unwrap_or_else(|why| {
                 dead.push(format!("{file}: {target}: {why}"));
                 target.to_owned()
             })
         });
         let Some(place) = place(file) else { continue };
-        if place == "reference/rust-api.md" {
-            text = text.replacen("\n\n", TO_RUSTDOC, 1);
-        }
         pages.push(Page { place, content: for_readers(&unlink_empty(&text)).into_bytes() });
     }
     dead.extend(missing_in_menu(root, &pages)?);
     dead.extend(missing_in_index(&files, &documents[INDEX]));
+    let pages_of_docs = documents.keys().filter(|file| file.starts_with("docs/") && *file != INDEX);
+    let orphans = pages_of_docs.filter(|file| !linked.contains(*file));
+    dead.extend(orphans.map(|file| format!("{file}: no other document links to it")));
     if dead.is_empty() { Ok(pages) } else { Err(format!("dead links:\n{}", dead.join("\n"))) }
 }
 
-/// Lists pages without a menu entry, and entries without a page. Pages in `decisions/` need no
-/// entry.
+/// Lists pages without a menu entry, and entries without a page.
 fn missing_in_menu(root: &Path, pages: &[Page]) -> Result<Vec<String>> {
     let settings = run::read_text(&root.join("docs/zensical.toml"))?;
     let places: Vec<&str> = pages.iter().map(|page| page.place.as_str()).collect();
     let menu: Vec<&str> = settings.split('"').filter(|word| word.ends_with(".md")).collect();
     let gone = menu.iter().filter(|place| !places.contains(place));
     let unlisted = places.iter().filter(|place| {
-        place.ends_with(".md") && !place.starts_with("project/decisions/") && !menu.contains(place)
+        let is_outside = OUTSIDE_MENU.iter().any(|folder| place.starts_with(folder));
+        place.ends_with(".md") && !is_outside && !menu.contains(place)
     });
     let gone = gone.map(|place| format!("docs/zensical.toml: {place}: there is no such page"));
     let unlisted = unlisted.map(|place| format!("docs/zensical.toml: {place} is not in `nav`"));
     Ok(gone.chain(unlisted).collect())
 }
 
-/// Lists the pages of the manual and the published examples to which `index` has no link.
+/// Lists the published examples to which `index` has no link.
 fn missing_in_index(files: &[String], index: &str) -> Vec<String> {
-    let belongs = |file: &&String| match file.split('/').collect::<Vec<_>>()[..] {
-        ["docs", _, page] => page.ends_with(".md"),
-        ["crates", name, "examples", _] => name.starts_with("redismutex"),
-        ["python", "examples", _] => true,
-        _ => false,
-    };
-    let is_missing = |file: &&String| !index.contains(file.trim_start_matches("docs/"));
-    let missing = files.iter().filter(belongs).filter(is_missing);
+    let missing = files.iter().filter(|file| example(file).is_some() && !index.contains(*file));
     missing.map(|file| format!("{INDEX}: {file} is not listed")).collect()
+}
+
+/// The name and the language of `file`, if it is a published example program.
+fn example(file: &str) -> Option<(&str, &'static str)> {
+    match file.split('/').collect::<Vec<_>>()[..] {
+        ["crates", name, "examples", program] if name.starts_with("redismutex") => {
+            Some((program.strip_suffix(".rs")?, "rust"))
+        }
+        ["python", "examples", program] => Some((program.strip_suffix(".py")?, "python")),
+        _ => None,
+    }
+}
+
+/// An example program as a page, because a browser would download its file instead of showing it.
+fn listing(file: &str, source: &str) -> String {
+    let name = file.rsplit('/').next().unwrap_or(file);
+    let language = example(file).map_or("", |(_, language)| language);
+    // Four backticks, because the program's comments may have blocks with three.
+    format!(
+        "# {name}\n\nThis is `{file}`, one of [the examples](../contents.md#examples).\n\n\
+         ````{language}\n{source}````\n"
+    )
 }
 
 /// The path in the site, if the file belongs there.
@@ -106,7 +133,8 @@ fn place(file: &str) -> Option<String> {
     let renamed = RENAMED.iter().find(|(from, _)| *from == file).map(|(_, to)| *to);
     let inside = file.strip_prefix("docs/").filter(|file| *file != "zensical.toml");
     let deployed = Some(file).filter(|file| file.starts_with("deploy/"));
-    renamed.or(inside).or(deployed).map(str::to_owned)
+    let program = example(file).map(|(name, language)| format!("examples/{language}-{name}.md"));
+    renamed.or(inside).or(deployed).map(str::to_owned).or(program)
 }
 
 /// Rewrites the link `target` of `file` so that it works on the site. The result points to a page
@@ -186,6 +214,14 @@ mod tests {
             Some(url) => assert_eq!(code, format!("{url}/blob/main/crates/core")),
             None => assert_eq!(code, ""),
         }
+    }
+
+    #[test]
+    fn links_to_examples_lead_to_their_listings() {
+        let files = ["python/examples/leader.py".to_owned()];
+        let target = "../../python/examples/leader.py";
+        let led = rewrite_link("docs/guides/a.md", target, &files, &BTreeMap::new());
+        assert_eq!(led.unwrap(), "../examples/python-leader.md");
     }
 
     #[test]
