@@ -15,7 +15,8 @@ thread_local! {
 }
 
 /// Whether this thread is the one that Python runs signal handlers on.
-fn is_main_thread(py: Python<'_>, OwnerProcess(process): OwnerProcess) -> PyResult<bool> {
+fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
+    let process = std::process::id();
     let (known_for, is_main) = IS_MAIN.get();
     if known_for == process {
         return Ok(is_main);
@@ -28,25 +29,22 @@ fn is_main_thread(py: Python<'_>, OwnerProcess(process): OwnerProcess) -> PyResu
 }
 
 /// Runs `wait` without the GIL. An exception from a signal handler ends the wait and is raised.
-/// `process` must be this process. The caller has just checked that, which saves a `getpid`.
 pub(crate) fn interruptible<T: Send>(
     py: Python<'_>,
-    process: OwnerProcess,
     wait: impl FnOnce() -> Result<T, Error> + Send,
 ) -> PyResult<T> {
-    interruptible_until(py, process, None, None, wait)
+    interruptible_until(py, None, None, wait)
 }
 
 /// Like [`interruptible`], and also ends when another thread sets `cancelled`, or when the
 /// Python function `check_stop` raises.
 pub(crate) fn interruptible_until<T: Send>(
     py: Python<'_>,
-    process: OwnerProcess,
     cancelled: Option<Arc<AtomicBool>>,
     check_stop: Option<Py<PyAny>>,
     wait: impl FnOnce() -> Result<T, Error> + Send,
 ) -> PyResult<T> {
-    let is_main_thread = is_main_thread(py, process)?;
+    let is_main_thread = is_main_thread(py)?;
     // Shared, so that the last reference is dropped with the GIL.
     let check_stop = check_stop.map(Arc::new);
     let (outcome, interrupt) = py.detach(|| {

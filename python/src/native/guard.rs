@@ -81,7 +81,9 @@ macro_rules! guard_class {
             /// Makes this the guard of a timed `Lock`, which a drop does not release.
             fn set_timed(&self, py: Python<'_>, in_block: bool) {
                 use redismutex_core::engine::HoldMode::{Idle, InBlock};
-                self.set_mode(py, if in_block { InBlock } else { Idle });
+                if self.context.owner.is_in_this_process() {
+                    self.set_mode(py, if in_block { InBlock } else { Idle });
+                }
             }
 
             fn is_valid(&self) -> bool {

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// connection, so all other clones must be dropped first.
 pub(crate) struct ConnectionOwner<M: Send + 'static> {
     mutex: Option<M>,
-    pub(super) process: OwnerProcess,
+    process: OwnerProcess,
 }
 
 impl<M: Send> ConnectionOwner<M> {

@@ -120,8 +120,6 @@ def test_the_child_does_not_wait_for_an_extension_of_the_parent(
         for use in (lambda: guard.extend(LONG_LEASE), guard.release):
             with pytest.raises(LockLost):
                 use()
-        # What a `Lock` does on entering its block.
-        guard._grant.set_timed(True)
         guard.leak()
 
     try:

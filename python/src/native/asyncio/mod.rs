@@ -171,9 +171,7 @@ guard_class!(AsyncGuard, Guard, {
 
 impl AsyncGuard {
     fn set_mode(&self, _: Python<'_>, mode: HoldMode) {
-        if self.context.owner.is_in_this_process() {
-            self.cell.set_mode(mode);
-        }
+        self.cell.set_mode(mode);
     }
 }
 

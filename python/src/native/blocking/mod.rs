@@ -9,7 +9,7 @@ use super::teardown::{ConnectionOwner, release_in_background};
 use crate::convert::Seconds;
 use crate::errors::{already_released, not_held, to_exception};
 use crate::settings::ServerSettings;
-use crate::signals::{OwnerProcess, interruptible, interruptible_until};
+use crate::signals::{interruptible, interruptible_until};
 use guard_cell::{FinishFn, GuardCell};
 use pyo3::prelude::*;
 use redismutex::{Error, blocking, unstable};
@@ -32,21 +32,20 @@ pub(crate) struct Mutex {
 
 macro_rules! run {
     ($py:ident, $context:expr, $call:expr, $convert:expr) => {
-        call($py, $context.owner.process, || $call, $convert, None)
+        call($py, || $call, $convert, None)
     };
     ($py:ident, $context:expr, $call:expr, $convert:expr, $check_stop:ident) => {
-        call($py, $context.owner.process, || $call, $convert, $check_stop)
+        call($py, || $call, $convert, $check_stop)
     };
 }
 
 fn call<T: Send>(
     py: Python<'_>,
-    process: OwnerProcess,
     call: impl FnOnce() -> Result<T, Error> + Send,
     convert: impl FnOnce(Python<'_>, T) -> PyResult<Py<PyAny>>,
     check_stop: Option<Py<PyAny>>,
 ) -> PyResult<Py<PyAny>> {
-    convert(py, interruptible_until(py, process, None, check_stop, call)?)
+    convert(py, interruptible_until(py, None, check_stop, call)?)
 }
 
 mutex_methods!(Mutex, blocking::RedisMutex, run, {
@@ -90,8 +89,7 @@ guard_class!(Guard, blocking::Guard, {
 
     fn release(&self, py: Python<'_>) -> PyResult<()> {
         self.check_ownership(py)?;
-        let process = self.context.owner.process;
-        let was_held = interruptible(py, process, || self.cell.finish(blocking::Guard::release))?;
+        let was_held = interruptible(py, || self.cell.finish(blocking::Guard::release))?;
         if was_held { Ok(()) } else { Err(already_released(py, &self.key)) }
     }
 
@@ -99,7 +97,7 @@ guard_class!(Guard, blocking::Guard, {
     #[staticmethod]
     fn release_all(py: Python<'_>, guards: Vec<Py<Self>>) -> PyResult<Vec<Option<PyErr>>> {
         guards.iter().try_for_each(|guard| guard.get().check_ownership(py))?;
-        let were_held = interruptible(py, OwnerProcess::this(), || release_together(&guards))?;
+        let were_held = interruptible(py, || release_together(&guards))?;
         let failures = guards.into_iter().zip(were_held).map(|(guard, was_held)| match was_held {
             Ok(true) => None,
             Ok(false) => Some(already_released(py, &guard.get().key)),
@@ -132,8 +130,7 @@ impl Guard {
             Ok(())
         };
         // Giving up the GIL is slow beside busy threads, so do it only to wait for the guard.
-        // A forked child could wait forever. Without a wait, the library's own check stops it.
-        if self.cell.if_unused(set).is_none() && self.context.owner.is_in_this_process() {
+        if self.cell.if_unused(set).is_none() {
             let _ = py.detach(|| self.cell.with(set));
         }
     }
@@ -153,8 +150,8 @@ impl Guard {
         work: impl FnOnce(&mut Option<blocking::Guard>) -> Result<(), Error> + Send + 'static,
     ) -> PyResult<()> {
         self.check_ownership(py)?;
-        let (process, cancelled) = (self.context.owner.process, Some(self.cell.finishing()));
-        let was_held = interruptible_until(py, process, cancelled, None, || self.cell.with(work))?;
+        let cancelled = Some(self.cell.finishing());
+        let was_held = interruptible_until(py, cancelled, None, || self.cell.with(work))?;
         if was_held { Ok(()) } else { Err(not_held(py, &self.key)) }
     }
 
