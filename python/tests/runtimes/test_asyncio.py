@@ -8,6 +8,7 @@ import gc
 import time
 from collections.abc import AsyncIterator
 from typing import Any
+from unittest import mock
 
 import pytest
 import redis
@@ -21,6 +22,7 @@ from redismutex import (
     MutexUnlockError,
     with_redismutex,
 )
+from redismutex._transport.event_loop import LoopConnections
 from redismutex.aio import RedisMutex
 from support.locks import leftovers, renewed
 from support.servers import Server
@@ -369,6 +371,23 @@ async def test_a_release_ends_the_wait_for_a_loss(mutex: RedisMutex, key: str) -
     await asyncio.sleep(0.05)
     await guard.release()
     assert await asyncio.wait_for(waiter, PATIENCE) is False
+
+
+async def test_release_does_not_wait_for_the_loop_because_of_a_sleeping_waiter(server: Server, key: str) -> None:
+    mutex = RedisMutex(server.url, **PATIENT)
+
+    async def take_turn() -> None:
+        async with mutex.acquire(key):
+            pass
+
+    guard = await mutex.acquire(key)
+    waiter = asyncio.create_task(take_turn())
+    await asyncio.sleep(0)
+    # Its reply is the input after which the release is the first operation.
+    await guard.extend(LONG_LEASE)
+    with mock.patch.object(LoopConnections, "_turn_soon", side_effect=AssertionError):
+        await guard.release()
+    await waiter
 
 
 async def test_decorated_coroutine(client: redis.asyncio.Redis, conn: redis.StrictRedis, key: str) -> None:
