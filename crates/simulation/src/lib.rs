@@ -6,7 +6,7 @@
 //! that memory, and checks the promises P1 to P16.
 //!
 //! `cargo xtask simulate` runs many seeds, and `--seed N` prints the events of one seed.
-//! `docs/project/reliability.md` describes what the simulation covers.
+//! `docs/internals/testing.md` describes what the simulation covers.
 
 #![allow(missing_docs, reason = "not published: an item has a comment only if its name needs one")]
 #![allow(

@@ -39,7 +39,7 @@ def works(lock):
 """
 IGNORED = "patch_redis_py ignores a setting"
 
-# What docs/start/packages.md of 2.4 had users paste.
+# What docs/switching/packages.md of 2.4 had users paste.
 RECIPE = """
 import re
 

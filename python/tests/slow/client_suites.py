@@ -26,7 +26,7 @@ import {library}.asyncio.lock, {library}.lock, redismutex.aio
 
 
 class Difference(NamedTuple):
-    """Tests that fail by design. docs/project/reliability.md counts them."""
+    """Tests that fail by design. docs/internals/testing.md counts them."""
 
     reason: str
     #: A part of the failing statement, so that a listed test cannot fail for another reason.

@@ -1,4 +1,5 @@
-//! Requests to a server and the meaning of its replies, as specified in `docs/project/protocol.md`.
+//! Requests to a server and the meaning of its replies, as specified in
+//! `docs/internals/protocol.md`.
 
 mod arg;
 mod batch;

@@ -1,7 +1,7 @@
 //! Connections to servers. `redismutex-core` decides what to send and what a reply means.
 //!
 //! The connection is hand-written so that a waiting thread reads the socket itself
-//! (`docs/project/decisions/0001-own-connection.md`). The RESP parser is hand-written because its
+//! (`docs/internals/decisions/0001-own-connection.md`). The RESP parser is hand-written because its
 //! speed affects every hand-off (`0007-own-reader-of-replies.md`).
 
 pub(crate) mod config;

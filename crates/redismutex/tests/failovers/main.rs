@@ -2,7 +2,7 @@
 //! time, with redismutex and with what other libraries do, in the same run.
 //!
 //! `cargo xtask failovers` runs many of them and writes the tables in
-//! `docs/project/reliability.md`.
+//! `docs/internals/testing.md`.
 
 #![cfg(feature = "blocking")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]

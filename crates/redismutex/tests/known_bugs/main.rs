@@ -1,6 +1,6 @@
 //! Regression tests for bugs of other lock libraries that no other suite would catch.
 //!
-//! `docs/project/faults.md` names the bug behind each test.
+//! `docs/internals/faults.md` names the bug behind each test.
 
 #![cfg(all(feature = "blocking", feature = "tokio"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]

@@ -9,7 +9,7 @@ use redismutex_testkit::Reply;
 
 const SLOTS: u16 = 16_384;
 /// The slots in which a node most likely keeps its own failover state (see
-/// `docs/project/protocol.md`).
+/// `docs/internals/protocol.md`).
 const HOME_SLOTS: [u16; 4] = [4337, 8675, 13013, 4104];
 const FIRST_PORT: usize = 7_000;
 

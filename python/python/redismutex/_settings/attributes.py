@@ -161,7 +161,7 @@ class Settings:
             acknowledged_by: How many replicas must confirm a lease before it counts. The default is
                 none. This keeps a primary that has been replaced from granting locks, if these
                 replicas and the primary are a majority of the servers. That is one of several
-                conditions for a single holder across failovers; docs/concepts/guarantees.md has them all.
+                conditions for a single holder across failovers; docs/reference/guarantees.md has them all.
                 Each acquisition and renewal takes one more request, and nothing is granted or
                 renewed while too few replicas are connected. Give all users of a key the same
                 value.

@@ -1,5 +1,5 @@
 -- decide.lua: the failover decision, without I/O. The numbers are the rows of the table in
--- docs/project/protocol.md. The result is a pause, with a `cause` if lineage.lua cannot know it.
+-- docs/internals/protocol.md. The result is a pause, with a `cause` if lineage.lua cannot know it.
 
 --#include inherit.lua
 --#include lineage.lua

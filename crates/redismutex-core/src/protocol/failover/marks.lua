@@ -1,5 +1,5 @@
 -- marks.lua: keeps a client with a lower `acknowledged_by` from ending another client's pause too
--- soon. No I/O. The numbers are the rows of the table in docs/project/protocol.md.
+-- soon. No I/O. The numbers are the rows of the table in docs/internals/protocol.md.
 --
 -- The mark "!<since>=<replicas>;" names the `acknowledged_by` of the client that chose the start of
 -- a pause. The pause is early for a caller that needs more replicas, because those may have gone on
