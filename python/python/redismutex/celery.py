@@ -119,6 +119,12 @@ class MutexTask(Task):  # type: ignore[misc]
     `shared`, a running task also holds `redismutex-running:…`, so that its duplicate waits even if
     a permit is free. The first of these locks costs one request. A stall, or a stay in the broker
     after a requeue, counts as a delay.
+
+    **The wait of a redelivery** occupies a worker process for up to 30 s, even with `"requeue"`. If
+    as many tasks are killed at once as you have processes, their redeliveries hold up all other
+    tasks for that long. A smaller `expiry` shortens the wait, and a queue of their own keeps it
+    away from other tasks. The task does not go back to the broker meanwhile, because the holder may
+    be a living duplicate. Its end could then be missed, and the task would run twice.
     """
 
     abstract = True

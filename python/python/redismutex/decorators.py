@@ -122,6 +122,15 @@ class with_redismutex(Generic[_Busy]):
     - With `"skip"`, a retry or a redelivery waits for one lease before it is skipped, because the
       holder may be its own earlier attempt. It is requeued if its time limit is too short for that
       wait. A task that sends itself is skipped while its sender holds the lock.
+
+    **Braces in a key.** A string such as `"user:{user}"` is never filled in, because Redis Cluster
+    gives braces a meaning of its own. All users would share that one lock, so the decorator warns
+    about such a key.
+
+    **Work that is left for later** is not protected. The decorator raises `TypeError` where it can
+    see that: for a generator or a context manager, and for a function that returns a coroutine, an
+    unfinished task or a streaming response. It cannot see a lazy `QuerySet`, a callback or a
+    thread.
     """
 
     def __init__(

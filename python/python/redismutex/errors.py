@@ -90,7 +90,23 @@ class BlockTimeExceedError(_BusyError, TimeoutError):
     """The lock stayed busy for all of `block_time`. Retry later, or wait longer.
 
     The message tells one long hold from a long queue, if the server knows when it last granted the
-    lock. The error is also a `TimeoutError`."""
+    lock. The error is also a `TimeoutError`.
+
+    **When the message tells less.**
+
+    - To tell a long hold from a long queue, the client asks the server when the holder got the
+      lock. If it cannot find out, the error says only "was still busy". That happens in a quorum,
+      and on a server that forbids scripts. It also happens if the lock was released just after the
+      wait, or if the server did not answer.
+    - "Changed hands" can hide a long hold that ended just before the wait did, because the error
+      looks only at the latest holder.
+    - One holder of a semaphore or a read lock can hang while the others come and go. The error then
+      says "changed hands". It also names the oldest holder, so check how long that one has held it.
+    - A caller can time out although a permit is free, if a client that wants the whole lock is
+      ahead of it in the queue. The error then names a holder, but `inspect` shows that waiter too.
+    - "A computation was running" comes from `get_or_compute`. Another caller's computation is slow,
+      or keeps failing. Mend it, or raise `block_time`.
+    """
 
     # The core's message for a caller that did not wait.
     _without_wait = ""

@@ -53,11 +53,6 @@ EXPLAINED_ELSEWHERE = {
         ["longest_lease", "after_restart", "acknowledged_by", "after_failover"],
         "[Failovers and restarts](settings.md#failovers-and-restarts)",
     ),
-    "What a nested acquisition may ask for": "[Reentrant locks](../guides/python.md#reentrant-locks)",
-    "Waiting for a predecessor": "[the guide](../integrations/celery.md#retries-redeliveries-and-duplicates)",
-    **dict.fromkeys(
-        ["Jobs in memory", "A shared job store"], "[the guide](../integrations/apscheduler.md#which-runs-happen)"
-    ),
 }
 
 Function = Union[ast.FunctionDef, ast.AsyncFunctionDef]
@@ -265,6 +260,13 @@ class Reference:
             yield signature(node.name, node)
         yield from self.described(name, ast.get_docstring(node) or "", "Args", parameters(node))
 
+    def repeats_twin(self, name: str, node: Function) -> bool:
+        """Whether `node` is a coroutine whose docstring has no word that its blocking twin lacks."""
+        twin, words = name.removeprefix("aio."), set((ast.get_docstring(node) or "").split())
+        nodes = [it for it, heading in self.shown.items() if heading == twin and isinstance(it, ast.FunctionDef)]
+        is_alike = isinstance(node, ast.AsyncFunctionDef) and parameters(node) in map(parameters, nodes)
+        return is_alike and bool(words) and words <= set(self.docs[twin].split())
+
     def cls(self, name: str, file: Path, node: ast.ClassDef) -> Iterator[str]:
         self.shown[node] = name
         yield self.heading(2, name)
@@ -294,6 +296,12 @@ class Reference:
         shared = [it for key, it in found.items() if key == it.name and it in self.shown]
         if shared and not is_subclass:
             notes.append(f"It also has {', '.join(self.link(self.shown[it], it.name) for it in shared)}.")
+        needed = [it for it in own if f"{node.name}.{it.name}" in MOST_NEEDED]
+        twins = [it for it in own if self.repeats_twin(f"{name}.{it.name}", it) and it not in needed]
+        own = [it for it in own if it not in twins]
+        if twins:
+            links = (self.link(f"{name}.{it.name}".removeprefix("aio."), it.name) for it in twins)
+            notes.append(f"These methods are coroutines, and otherwise as in the blocking API: {', '.join(links)}.")
         if notes:
             yield fill(" ".join(notes))
         sections = [block for it in own for block in self.function(3, f"{name}.{it.name}", it)]

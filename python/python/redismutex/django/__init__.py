@@ -7,6 +7,27 @@
 
 With `"redismutex.django"` in `INSTALLED_APPS`, `manage.py with_redismutex KEY COMMAND` runs a
 command under a lock.
+
+A process that waits for more than a second prints the full key and its holder. To keep a command
+that hangs from blocking the others for ever, pass `--max-hold SECONDS`, after which it loses the
+lock.
+
+Options go before the key. `--using` names the cache. The command waits without a limit, even for a
+server that is down, unless you pass `--wait SECONDS` or `--nonblock`. These exit codes say that the
+lock was the problem:
+
+- 1: The lock was still busy at the end of `--wait`, or with `--nonblock`. `--quiet-busy` makes
+  this 0.
+- 69: The server was unreachable or in a failover pause at the end of `--wait`, or with
+  `--nonblock`. The command waits for the end of the short pause after a clean restart, and with
+  `--wait-out-pause` for that of any pause.
+- 70: A setting is invalid, the server refused the login, or the cache has neither Redis, Valkey nor
+  a `LOCK_SERVER`.
+- 79: The lock was lost, or `--max-hold` ended. The command gets TERM, and the process ends within
+  5 s.
+
+If you stop the process with TERM or HUP, the command gets a `SystemExit`. The lock is released, and
+then the process ends by that signal.
 """
 
 from __future__ import annotations
@@ -112,6 +133,11 @@ def cache_lock(
 
     **A sharded cache.** With django-redis's `ShardClient`, a lock is on the shard of its key.
     Several keys that you lock together must be on one shard.
+
+    **Caches that `on_commit` invalidates.** A cache that you invalidate from
+    `transaction.on_commit` stays unsafe, because those callbacks run after the release. Under the
+    lock, read such rows from the database. With django-cachalot, do that also in a block that runs
+    in an `on_commit` callback of a plain `transaction.atomic`.
     """
     # Django's error page leaves out this frame: the repr of a client may show its password.
     __traceback_hide__ = True
@@ -258,6 +284,9 @@ def cache_client(using: str = "default", *, raw_keys: bool = False) -> Any:
         using: The name of the cache in Django's `CACHES`. The default is `"default"`.
         raw_keys: Pass `True` to confirm that the keys are meant to differ, which turns the warning
             off. The default is `False`.
+
+    To move a function from `with_redismutex(cache_client(), ...)` to `with_cache_lock`, keep both
+    decorators on it for one deployment, so that old and new processes still exclude each other.
     """
     return _LazyClient(using, switch("raw_keys", raw_keys))
 
