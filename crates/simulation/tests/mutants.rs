@@ -81,6 +81,8 @@ fn server_that_may_have_forgotten_grants_takes_the_right_steps() {
         "proof has no byte count of the former primary",
         "proof does not end the pause",
         "slot grants at once under an id that its client missed",
+        "first entry stays beside its replacement",
+        "waiter that gives up leaves its first entry",
         "end of a run restores no record",
         "former holder restores a run",
         "restored run replaces a later one",
