@@ -20,23 +20,6 @@ use std::time::Duration;
 /// the majority took, and at least this long.
 const MIN_SPLIT_VOTE_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// The least time that the next split [`Ballot`] of an acquisition gives the remaining servers. It
-/// doubles with each ballot that is closed without them, because a stray vote on a near server
-/// leaves the decision to a distant one. In milliseconds, to keep the futures small.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SplitWait(u16);
-
-impl SplitWait {
-    /// The value after a ballot that has waited in vain.
-    pub(crate) fn after(waited: Duration, limits: TimeLimits) -> Self {
-        Self((waited * 2).min(limits.reply_timeout).as_millis().try_into().unwrap_or(u16::MAX))
-    }
-
-    pub(crate) fn get(self) -> Duration {
-        Duration::from_millis(self.0.into())
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Vote {
     Granted,

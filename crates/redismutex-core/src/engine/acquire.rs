@@ -6,12 +6,12 @@ pub(super) mod pause;
 mod refused_try;
 mod round;
 
+use super::quorum::split_wait::SplitWait;
 use super::quorum::waiting::QuorumWaiter;
 use super::waiting::local_queue::ReleaseNotice;
 use super::{Env, Event, EventKind, HeldLock, LocalCaller, Servers};
 use crate::machine::{Failure, Jitter};
 use crate::protocol::{Fault, LockKeys};
-use crate::quorum::SplitWait;
 use crate::{Instant, Settings};
 use fault_reporter::FaultReporter;
 use refused_try::RefusedTry;
@@ -103,7 +103,8 @@ struct AcquireCall<'a, E: Env> {
     requests: u32,
     asked_at: Instant,
     is_asking: bool,
-    split_wait: SplitWait,
+    /// `None` unless the servers are a quorum.
+    split_wait: Option<Arc<SplitWait>>,
     /// For a single flight that acts for the other callers of its process.
     leader: Option<LocalCaller<'a, HeldLock<E>>>,
     faults: FaultReporter<'a, E>,
@@ -125,7 +126,7 @@ impl<'a, E: Env> AcquireCall<'a, E> {
             requests: 0,
             asked_at: started,
             is_asking: false,
-            split_wait: SplitWait::default(),
+            split_wait: servers.is_quorum().then(Arc::default),
             leader: None,
             faults,
         }

@@ -32,7 +32,7 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> ReleaseOutcome {
     let pending = claim.pending();
     let outcome = loop {
         let now = env.now();
-        let asked = claim.ask(pending.request(now), release.reply_deadline(now));
+        let asked = claim.ask(pending.request(now), release.reply_deadline(now), None);
         let response = after_first_poll(asked, || drop(renewal.take())).await;
         if response.reply.as_ref().is_err_and(Fault::may_have_run) {
             // The release may have run and another client may hold the lock, so a retry must not

@@ -6,7 +6,7 @@ mod timed {
     use crate::{builder, ms};
     use redismutex::blocking::RedisMutex;
     use redismutex_core::protocol::{Gate, Script};
-    use redismutex_testkit::proxy::{Action, Matcher, Rule};
+    use redismutex_testkit::proxy::{Action, Direction, Matcher, Rule};
     use redismutex_testkit::{PATIENCE, Proxy, Server, eventually};
     use std::thread;
 
@@ -49,7 +49,24 @@ mod timed {
         let guard = mutex.acquire("key").unwrap();
         // The owner token ends with the number of the round, and each round doubles the wait.
         let round = guard.value().rsplit_once('.').map_or(1, |it| it.1.parse().unwrap());
-        assert!(round <= 12, "{round}");
+        assert!(round <= 20, "{round}");
+    }
+
+    /// A round that waited would block other clients with its vote.
+    #[test]
+    fn split_rounds_wait_no_longer_for_a_dead_or_silent_server() {
+        for is_dead in [true, false] {
+            let (servers, proxies, mutex) = with_rival(1);
+            if is_dead {
+                proxies[2].cut()
+            } else {
+                proxies[2].blackhole(Direction::Both)
+            }
+            let waiter = thread::spawn(move || mutex.with_delay(ms(10)).acquire("key").map(drop));
+            eventually(|| proxies[1].requests() > 100);
+            servers[0].admin().del("key");
+            waiter.join().unwrap().unwrap();
+        }
     }
 
     #[test]

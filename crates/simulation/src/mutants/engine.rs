@@ -224,9 +224,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
     source(
         "split vote never waits longer",
         Quorum,
-        "quorum.rs",
-        "(waited * 2).min(limits.reply_timeout)",
-        "Duration::ZERO",
+        "engine/quorum/split_wait.rs",
+        "last_reply > Some(last_begun)",
+        "false",
     ),
     source(
         "wait goes on after the block time",

@@ -52,12 +52,8 @@ impl RefusedTry {
             // A request's own deadline closes a silent connection, so `until` is too early for it.
             let deadline = begun + env.limits().reply_timeout;
             let read = servers.ask(Lane::Callers, Request::probe(keys.clone()), deadline);
-            let (mut read, split_wait) = (read.answering(Question::Agreement), call.split_wait);
-            read.split_wait().into_iter().for_each(|it| *it = split_wait);
-            let Some(response) = within(env, self.until, &mut read).await else { break };
-            call.split_wait = read.split_wait().map_or(split_wait, |it| *it);
-            // The wait for a silent server is no sign of a slow link.
-            let in_vain = Some(split_wait).filter(|it| *it != call.split_wait).unwrap_or_default();
+            let read = read.answering(Question::Agreement).sharing(call.split_wait.as_ref());
+            let Some(response) = within(env, self.until, read).await else { break };
             let is_free = match response.reply.and_then(|it| Ok(Inspection::parse(&it)?.token)) {
                 Ok(None) => true,
                 // A release that has to be sent again runs after the read.
@@ -66,7 +62,7 @@ impl RefusedTry {
                 Ok(Some(_)) | Err(_) => break,
             };
             let now = env.now();
-            let round_trip = begun.until(now).saturating_sub(in_vain.get());
+            let round_trip = begun.until(now);
             let limit = (round_trip * ROUND_TRIPS_PER_TRY).min(env.limits().slow_call());
             self.until = self.until.max(self.refused_at + limit);
             let doubled = (self.delay * 2).clamp(SHORTEST_DELAY, LONGEST_DELAY);

@@ -20,8 +20,7 @@ pub(super) async fn acquire_in_one_round<E: Env>(
     settings: &Settings,
     token: Arc<str>,
 ) -> Result<HeldLock<E>, Failure> {
-    let AcquireCall { servers, keys, .. } = *call;
-    let env = servers.env();
+    let env = call.servers.env();
     let mut round = Round::new(call, settings, token);
     loop {
         let now = env.now();
@@ -31,7 +30,7 @@ pub(super) async fn acquire_in_one_round<E: Env>(
         match round.acquisition.step(now) {
             Step::Ask(request, until) => {
                 round.before_request(call, now);
-                let response = round.claim.ask(request, until).await;
+                let response = round.claim.ask(request, until, call.split_wait.as_ref()).await;
                 round.on_response(call, settings, response);
             }
             Step::Subscribe(deadline) => {
@@ -40,9 +39,10 @@ pub(super) async fn acquire_in_one_round<E: Env>(
                     // is woken when the primary changes.
                     mailbox.relies_on(None);
                 }
-                let outcome = within(env, deadline.until, Box::pin(servers.subscribe(keys))).await;
+                let subscribe = Box::pin(call.servers.subscribe(call.keys));
+                let outcome = within(env, deadline.until, subscribe).await;
                 let silent = || {
-                    let node = servers.node(keys);
+                    let node = call.servers.node(call.keys);
                     let connection = node.current(Lane::Callers);
                     connection.iter().for_each(|it| node.suspect(it, now, Duration::MAX));
                     Err(Fault::unknown("no reply to SUBSCRIBE in time"))
@@ -57,7 +57,7 @@ pub(super) async fn acquire_in_one_round<E: Env>(
             .await
             {
                 Some(Mail::Message(message)) => {
-                    if !servers.trusts_pushes(keys, message.connection) {
+                    if !call.servers.trusts_pushes(call.keys, message.connection) {
                         round.acquisition.distrust_pushed_grants();
                     }
                     round.acquisition.pushed(env.now(), &message);
@@ -118,7 +118,6 @@ impl<E: Env> Round<E> {
         (call.requests, call.asked_at, call.is_asking) = (call.requests + 1, now, true);
         self.claim.arm(self.acquisition.queue_entry(), self.acquisition.longest_lease());
         self.claim.set_first_entry(self.acquisition.first_entry());
-        self.claim.split_wait = call.split_wait;
     }
 
     /// Passes a response to the state machine, and reports its fault or failover pause.
@@ -130,7 +129,7 @@ impl<E: Env> Round<E> {
     ) {
         let AcquireCall { servers, keys, .. } = *call;
         let env = servers.env();
-        (call.is_asking, call.split_wait) = (false, self.claim.split_wait);
+        call.is_asking = false;
         let (connection, now) = (response.connection, env.now());
         // A pause comes as a fault in a moving slot, and to a new client of a restarted server. A
         // quorum reports its pauses itself.

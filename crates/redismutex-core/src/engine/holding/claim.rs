@@ -2,10 +2,10 @@
 
 use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::lease::grant_votes::GrantVotes;
+use crate::engine::quorum::split_wait::SplitWait;
 use crate::engine::{Dispatch, Env, Lane, Lease, Servers};
 use crate::machine::{AFTER_LEASE, Announcement, Doubt, DroppedGuard, PendingRelease, Response};
 use crate::protocol::{Effect, LockKeys, Request};
-use crate::quorum::SplitWait;
 use crate::{Instant, ReplyDeadline};
 use std::future::{Future, poll_fn};
 use std::sync::{Arc, Weak};
@@ -26,7 +26,6 @@ pub struct Claim<E: Env> {
     is_only_response: bool,
     /// Whether the last request could access the lock's queue on the server.
     pub(crate) has_queue: bool,
-    pub(crate) split_wait: SplitWait,
     /// The request in flight. Boxed to keep guards small.
     ask: Option<Box<Dispatch<E>>>,
     pub(crate) restore: Option<RestorableLease>,
@@ -46,7 +45,6 @@ impl<E: Env> Claim<E> {
             was_written: false,
             is_only_response: false,
             has_queue: false,
-            split_wait: SplitWait::default(),
             ask: None,
             restore: None,
             votes: None,
@@ -136,13 +134,13 @@ impl<E: Env> Claim<E> {
         &mut self,
         request: Request,
         until: ReplyDeadline,
-    ) -> impl Future<Output = Response> {
+        split_wait: Option<&Arc<SplitWait>>,
+    ) -> impl Future<Output = Response> + use<'_, E> {
         // Outside the future, which would otherwise store both arguments.
         let takes = request.effect() == Effect::Takes;
-        let mut ask =
-            self.servers.ask(Lane::Callers, request, until).made_for(self.restore.clone());
+        let ask = self.servers.ask(Lane::Callers, request, until);
+        let mut ask = ask.made_for(self.restore.clone()).sharing(split_wait);
         if takes && let Dispatch::Votes(quorum, _) = &mut ask {
-            quorum.split_wait = self.split_wait;
             let voters = self.servers.voters().len();
             let votes = self.votes.get_or_insert_with(|| Arc::new(GrantVotes::new(voters)));
             quorum.pending.iter_mut().for_each(|vote| vote.record_grant_in(votes.clone()));
@@ -157,7 +155,6 @@ impl<E: Env> Claim<E> {
             && matches!(&**ask, Dispatch::One(exchange) if !exchange.is_repeated());
         self.was_written |= ask.was_written();
         self.has_queue = matches!(&**ask, Dispatch::One(exchange) if exchange.has_queue());
-        self.split_wait = ask.split_wait().map_or(self.split_wait, |it| *it);
         let doubt = ask.doubt();
         match &response.reply {
             Err(fault) if fault.may_have_run() => {

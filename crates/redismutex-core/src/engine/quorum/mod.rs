@@ -2,5 +2,6 @@
 
 pub(super) mod fill;
 pub(super) mod same_server;
+pub(super) mod split_wait;
 pub(super) mod votes;
 pub(super) mod waiting;

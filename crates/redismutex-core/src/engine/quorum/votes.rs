@@ -2,16 +2,18 @@
 
 use crate::engine::acquire::pause;
 use crate::engine::quorum::same_server::find_duplicate;
+use crate::engine::quorum::split_wait::SplitWait;
 use crate::engine::transport::exchange::Exchange;
 use crate::engine::transport::node::NodeConnection;
 use crate::engine::transport::route::Route;
-use crate::engine::{Env, Lane};
+use crate::engine::{Connection as _, Env, Lane};
 use crate::machine::Response;
 use crate::protocol::{Effect, Fault, Request};
-use crate::quorum::{Ballot, SplitWait};
+use crate::quorum::Ballot;
 use crate::{Instant, ReplyDeadline};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -29,7 +31,7 @@ pub struct QuorumRequest<E: Env> {
     env: E,
     /// Ends the wait for the remaining servers after a split vote, and the length of that wait.
     split_timeout: Option<(E::Sleep, Duration)>,
-    pub(crate) split_wait: SplitWait,
+    pub(crate) split_wait: Option<Arc<SplitWait>>,
 }
 
 impl<E: Env> QuorumRequest<E> {
@@ -53,7 +55,7 @@ impl<E: Env> QuorumRequest<E> {
             begun: now,
             env: voters[0].env().clone(),
             split_timeout: None,
-            split_wait: SplitWait::default(),
+            split_wait: None,
         }
     }
 
@@ -81,6 +83,20 @@ impl<E: Env> QuorumRequest<E> {
     /// The requests that may have been written and have no reply.
     pub(crate) fn unanswered(&self) -> impl Iterator<Item = &Exchange<E>> {
         self.pending.iter().chain(&self.in_doubt)
+    }
+
+    fn poll_split_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let (now, limits) = (self.env.now(), self.env.limits());
+        let (sleep, wait) = self.split_timeout.get_or_insert_with(|| {
+            let replies =
+                self.pending.iter().filter_map(|it| Some(it.answered_by()?.1.last_reply()));
+            let least = self.split_wait.as_ref().map(|it| it.least(replies.max()));
+            let wait = self.ballot.split_timeout(now, limits).max(least.unwrap_or_default());
+            (self.env.sleep_until(now + wait), wait)
+        });
+        std::task::ready!(Pin::new(sleep).poll(cx));
+        self.split_wait.iter().for_each(|it| it.on_closed(self.begun, *wait, limits));
+        Poll::Ready(())
     }
 
     /// Polls for the decision. Once it is made, `detach` receives each request that is still in
@@ -115,14 +131,7 @@ impl<E: Env> QuorumRequest<E> {
             }
         }
         if decided.is_none() && self.ballot.is_split() {
-            let (now, limits) = (self.env.now(), self.env.limits());
-            let wait = self.ballot.split_timeout(now, limits).max(self.split_wait.get());
-            let (sleep, wait) =
-                self.split_timeout.get_or_insert_with(|| (self.env.sleep_until(now + wait), wait));
-            if Pin::new(sleep).poll(cx).is_ready() {
-                self.split_wait = SplitWait::after(*wait, limits);
-                decided = Some(self.ballot.close());
-            }
+            decided = self.poll_split_timeout(cx).is_ready().then(|| self.ballot.close());
         }
         let Some(decided) = decided else { return Poll::Pending };
         // The other requests go on, so that as many servers as possible have the lock.

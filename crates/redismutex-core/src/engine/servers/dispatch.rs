@@ -1,13 +1,14 @@
 //! One request to all servers that vote on it.
 
 use crate::engine::failover::restorable_lease::RestorableLease;
+use crate::engine::quorum::split_wait::SplitWait;
 use crate::engine::quorum::votes::QuorumRequest;
 use crate::engine::sync::lock;
 use crate::engine::transport::exchange::Exchange;
 use crate::engine::{Env, JobSchedule, Lease};
 use crate::machine::{Doubt, Extension, PendingRelease, Response};
 use crate::protocol::Fault;
-use crate::quorum::{Question, SplitWait};
+use crate::quorum::Question;
 use crate::{ConnectionId, Instant};
 use std::future::Future;
 use std::pin::Pin;
@@ -82,10 +83,13 @@ impl<E: Env> Dispatch<E> {
         self
     }
 
-    /// How long a quorum's split ballot waits at least and, once it is decided, the next one should.
-    pub(crate) fn split_wait(&mut self) -> Option<&mut SplitWait> {
-        let Self::Votes(votes, _) = self else { return None };
-        Some(&mut votes.split_wait)
+    /// Makes a quorum's ballot one of the acquisition that has `split_wait`.
+    #[must_use]
+    pub(crate) fn sharing(mut self, split_wait: Option<&Arc<SplitWait>>) -> Self {
+        if let Self::Votes(votes, _) = &mut self {
+            votes.split_wait = split_wait.cloned();
+        }
+        self
     }
 
     /// The connections that may still execute the request.
