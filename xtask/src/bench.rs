@@ -1,6 +1,6 @@
 //! `cargo xtask bench`: runs the benchmarks of `bench/` and puts their tables into
-//! `docs/reference/benchmarks.md`. That crate stores and renders the results, so xtask needs no JSON
-//! parser.
+//! `docs/reference/benchmarks.md`. That crate stores and renders the results, so xtask needs no
+//! JSON parser.
 
 use std::fs;
 use std::path::Path;

@@ -39,7 +39,8 @@ use std::ffi::OsString;
 ///
 /// During a failover pause, `doctor` cannot take its test lock. It reports the check `pause`
 /// instead, which is named `settling` in JSON. It does the same if the next acquire will begin the
-/// pause. A quorum pauses if no majority of its servers is outside a pause.
+/// pause, except for the first lock with `acknowledged_by`. A quorum pauses if no majority of its
+/// servers is outside a pause.
 #[derive(Args)]
 pub(crate) struct DoctorArgs {
     /// The pattern of your keys, like 'app:*' [default: from this user's ACL, if readable]

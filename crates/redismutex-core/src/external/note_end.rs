@@ -4,7 +4,7 @@ use super::{Error, Reply, Step};
 use crate::Instant;
 use crate::engine::Lease;
 use crate::machine::ONCE_RETRY_PAUSE;
-use crate::protocol::{OwnerReply, Request};
+use crate::protocol::{Command, OwnerReply, Request};
 use std::sync::Arc;
 
 /// Records the exit code of a run while its lock is held.
@@ -18,7 +18,9 @@ pub struct NoteEnd {
 
 impl NoteEnd {
     pub(super) fn new(lease: Arc<Lease>, exit_code: u8) -> Self {
-        let (keys, command) = (lease.keys.clone(), lease.end_of_run(Some(exit_code)));
+        let (keys, token, run) =
+            (lease.keys.clone(), lease.token.clone(), lease.run.get().cloned());
+        let command = Command::OnceEnd { token, exit_code: Some(exit_code), run };
         Self {
             request: Request { keys, command },
             lease,

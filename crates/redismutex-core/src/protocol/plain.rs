@@ -27,6 +27,11 @@ pub enum Dialect {
 const NOBODY: &str = "redismutex: nobody";
 
 impl Dialect {
+    /// The script that takes a lock during a failover pause, if not the usual one of this dialect.
+    pub(crate) fn script_in_pause(self) -> Option<Script> {
+        (self == Self::LockOnly).then_some(Script::SkipPause)
+    }
+
     /// The dialect to try after this one was refused.
     pub fn next(self) -> Option<Self> {
         match self {

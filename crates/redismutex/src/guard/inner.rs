@@ -13,7 +13,7 @@ use redismutex_core::engine::{
     downgrade, extend, extend_timed, leak, release,
 };
 use redismutex_core::machine::ONCE_RETRY_PAUSE;
-use redismutex_core::protocol::{Key, OwnerReply};
+use redismutex_core::protocol::{Command, Key, OwnerReply};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +101,8 @@ impl GuardInner {
 
     /// Records the end of a `once` run. With `retries`, keeps trying while the lease is valid.
     pub(crate) async fn note_end(&self, exit_code: Option<u8>, retries: bool) -> Result<(), Error> {
-        let command = self.engine_lease().end_of_run(exit_code);
+        let run = self.engine_lease().run.get().cloned();
+        let command = Command::OnceEnd { token: self.value().into(), exit_code, run };
         let env = self.client.env();
         let reply = loop {
             match self.client.ask(&self.engine_lease().keys, command.clone()).await {

@@ -30,7 +30,8 @@ class WaitLog:
         self._connections: dict[_core.WaitFaults, object] = {}
         self._waits: set[int] = set()
         self._warned_at: dict[LockId, float] = {}
-        # The locks of `reported` faults. Their waiters may end without a word, which is no recovery.
+        # The locks of `reported` faults. Their waiters may end without a word, which is
+        # no recovery.
         self._unrecovered: set[LockId] = set()
         self._scheduler, self._is_polling = Scheduler(), False
 

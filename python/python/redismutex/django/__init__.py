@@ -61,8 +61,8 @@ from ._threads import call_in_sync_thread
 
 __all__ = ["acache_lock", "cache_client", "cache_lock", "cache_single_flight", "with_cache_lock"]
 
-# Keeps the connections of `cache_lock` open, because a new one would not notice a restart. A URL has
-# no pool that could own them, and the pool of Django's own cache ends with its thread.
+# Keeps the connections of `cache_lock` open, because a new one would not notice a restart. A URL
+# has no pool that could own them, and the pool of Django's own cache ends with its thread.
 _transports: dict[object, object] = {}
 
 

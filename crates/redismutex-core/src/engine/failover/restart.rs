@@ -1,7 +1,7 @@
 //! The client's part in the short pause, with which a single server gets over a restart.
 //!
 //! The server cannot show that it has lost nothing. So it pauses for a few seconds, in which every
-//! client with a running lease reconnects and names its writes. A missing one makes the pause whole.
+//! client with a running lease reconnects and names its writes. A missing one makes it whole.
 
 use super::write_log::WriteLog;
 use crate::Instant;

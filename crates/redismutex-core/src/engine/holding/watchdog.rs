@@ -59,7 +59,7 @@ enum Purpose {
     /// connection: the reply may only be unread because the callers' executor is blocked.
     Spare(u64, Arc<Lease>, Extension),
     Release(u64, PendingRelease),
-    /// Reconnects, and names this client's writes if the server has restarted. It began at this time.
+    /// Reconnects, and names this client's writes if the server has restarted. It began then.
     RestartCheck(Instant),
     /// A request whose reply is not needed.
     Discard,

@@ -11,8 +11,8 @@ use std::time::Duration;
 pub(crate) struct SplitWait(Mutex<(Duration, Instant)>);
 
 impl SplitWait {
-    /// The least wait for servers that were last heard at `last_reply`. A dead or silent server gets
-    /// none, because the votes that a ballot has won block other clients while it is open.
+    /// The least wait for servers that were last heard at `last_reply`. A dead or silent server
+    /// gets none, because the votes that a ballot has won block other clients while it is open.
     pub(super) fn least(&self, last_reply: Option<Instant>) -> Duration {
         let (wait, last_begun) = *lock(&self.0);
         if last_reply > Some(last_begun) { wait } else { Duration::ZERO }

@@ -15,8 +15,8 @@ use crate::engine::transport::route::{Route, SeedDialer};
 use crate::engine::transport::target::RoutedRequest;
 use crate::engine::{CallMode, Connection, Env, Lane, Reply};
 use crate::machine::Response;
-use crate::protocol::plain::{Dialect, RawCommand};
-use crate::protocol::{Effect, Fault, Gate, Request, Script, Value};
+use crate::protocol::plain::RawCommand;
+use crate::protocol::{Effect, Fault, Gate, Request, Value};
 use crate::{ConnectionId, Instant, ReplyDeadline};
 use silence::SilenceTimer;
 use std::future::Future;
@@ -342,8 +342,8 @@ impl<E: Env> Exchange<E> {
             let replies = connection.send(&commands);
             return Phase::Sent(connection, replies, Vec::new());
         };
-        let is_skipping = self.skips_pause && target.dialect == Dialect::LockOnly;
-        let script = if is_skipping { Script::SkipPause } else { script };
+        let script =
+            target.dialect.script_in_pause().filter(|_| self.skips_pause).unwrap_or(script);
         let (gate, effect) = (history::gate(target, id), target.request.effect());
         if effect == Effect::Releases && gate != Gate::Off && !history::is_pause_over(target, id) {
             target.request.refuse_late_restore();
