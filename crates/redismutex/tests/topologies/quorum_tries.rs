@@ -58,9 +58,9 @@ mod timed {
         for is_dead in [true, false] {
             let (servers, proxies, mutex) = with_rival(1);
             if is_dead {
-                proxies[2].cut()
+                proxies[2].cut();
             } else {
-                proxies[2].blackhole(Direction::Both)
+                proxies[2].blackhole(Direction::Both);
             }
             let waiter = thread::spawn(move || mutex.with_delay(ms(10)).acquire("key").map(drop));
             eventually(|| proxies[1].requests() > 100);
