@@ -45,7 +45,9 @@ def shop(own_server, tmp_path):
     recipe = recipe.replace("localhost:6379/0", f"127.0.0.1:{broker.port}/1")
     recipe = recipe.replace("redis://localhost:6379/1", locks.url)
     names = {"__name__": "tasks"}
-    exec(recipe.replace('"tasks",', '"tasks", set_as_current=False,'), names)
+    # Celery would add a shared task to every later app of this process.
+    private = recipe.replace("base=MutexTask,", "base=MutexTask, shared=False,")
+    exec(private.replace('"tasks",', '"tasks", set_as_current=False,'), names)
     sent, delay = [], names["index"].delay
     names["index"].delay = lambda *args: sent.append(delay(*args))
 
