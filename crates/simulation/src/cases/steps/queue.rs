@@ -54,6 +54,7 @@ fn watches_behind_one_process(fixture: &mut ScriptFixture) -> bool {
 
 /// A waiter queues with a first entry, perhaps replaces it, and gives up.
 fn leaves_with_first_entry(fixture: &mut ScriptFixture, replaces: bool) -> bool {
+    fixture.checks_era("");
     waits(fixture, "holder", 1, 0, CallMode::InFull);
     waits(fixture, "waiter", 1, 0, CallMode::InFull);
     let token = "waiter 1";
