@@ -82,7 +82,7 @@ pub(super) fn try_each_server(
             guard.map(|mut guard| guard.extend(expiry).and(guard.release())).transpose()
         });
         // Where this fails, the key expires.
-        let _ = server.command(&[b"DEL", LockKeys::of(&key)?.grant()]);
+        let _ = server.command(&[b"DEL".as_slice(), LockKeys::of(&key)?.grant()]);
         let why = match tried {
             Ok(Some(())) => return Ok(()),
             Ok(None) => format!("another client holds {}: try again", clean_key(&key)),
