@@ -122,7 +122,10 @@ def shards() -> Iterator[list[Server]]:
 
 
 def client_of(node: Server, remap: Callable[[Address], Any] = plus_1000, kind: Any = redis.RedisCluster) -> Any:
-    return kind(host=HOST, port=node.port, address_remap=remap, socket_timeout=PATIENCE)
+    # A blocking client makes a seed of every node. In some orders, seeds alone reach every key.
+    has_one_seed = isinstance(remap, Breakable) and "asyncio" not in kind.__module__
+    seeds = {"dynamic_startup_nodes": False} if has_one_seed else {}
+    return kind(host=HOST, port=node.port, address_remap=remap, socket_timeout=PATIENCE, **seeds)
 
 
 def mutex_of(client: Any, **settings: Any) -> Any:
