@@ -3,6 +3,7 @@
 use super::connect;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::Server;
+use std::time::Duration;
 
 #[test]
 fn holder_is_named_by_host_process_and_program_unless_it_opts_out() {
@@ -24,12 +25,16 @@ fn label_costs_a_share_in_a_group_one_command() {
         let _others: Vec<_> = (0..others).map(|_| mutex.acquire(key).unwrap()).collect();
         // The first round loads the scripts and forms the group.
         mutex.with(key, |_| ()).unwrap();
+        // A share that begins in the same millisecond as the others does not move the group's end,
+        // which saves five commands.
+        std::thread::sleep(Duration::from_millis(5));
         let before = admin.commands_processed();
         mutex.with(key, |_| ()).unwrap();
         // The first INFO counts too.
         admin.commands_processed() - before - 1
     };
-    let labelled = connect(&server.url()).with_limit(5);
+    // With this lease, no renewal is counted.
+    let labelled = connect(&server.url()).with_limit(5).with_expiry(Duration::from_secs(3600));
     let unlabelled = labelled.clone().with_label("");
     for (others, extra) in [(0, 0), (2, 1)] {
         let (with, without) =
