@@ -17,7 +17,7 @@ const RENAMED: &[(&str, &str)] = &[
     (INDEX, "contents.md"),
     ("compat/README.md", "internals/compat.md"),
     ("python/README.md", "python.md"),
-    ("CHANGELOG.md", "changelog.md"),
+    ("CHANGELOG.md", "changelog/index.md"),
     ("CONTRIBUTING.md", "contributing.md"),
     ("SECURITY.md", "security.md"),
     ("LICENSE-APACHE", "LICENSE-APACHE.txt"),
@@ -28,7 +28,7 @@ const RENAMED: &[(&str, &str)] = &[
 pub(super) const RUSTDOC: &str = "rustdoc/";
 
 /// The folders of the site whose pages are reached by links, and not by the menu.
-const OUTSIDE_MENU: &[&str] = &["internals/", "releases/", "examples/"];
+const OUTSIDE_MENU: &[&str] = &["internals/", "changelog/", "examples/"];
 
 /// A page that only the site has, because in the repository its links would be dead.
 const TO_RUSTDOC: &str = "# Rust API\n\nIf you have not taken a lock yet, begin with \
@@ -132,9 +132,9 @@ fn listing(file: &str, source: &str) -> String {
 fn place(file: &str) -> Option<String> {
     let renamed = RENAMED.iter().find(|(from, _)| *from == file).map(|(_, to)| *to);
     let inside = file.strip_prefix("docs/").filter(|file| *file != "zensical.toml");
-    let deployed = Some(file).filter(|file| file.starts_with("deploy/"));
+    let beside = Some(file).filter(|it| it.starts_with("deploy/") || it.starts_with("changelog/"));
     let program = example(file).map(|(name, language)| format!("examples/{language}-{name}.md"));
-    renamed.or(inside).or(deployed).map(str::to_owned).or(program)
+    renamed.or(inside).or(beside).map(str::to_owned).or(program)
 }
 
 /// Rewrites the link `target` of `file` so that it works on the site. The result points to a page
