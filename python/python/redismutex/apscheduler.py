@@ -76,7 +76,9 @@ def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apschedule
 
     **Jobs in memory.** Before the leader starts any job, it writes the time to one of the keys
     `<key>:fired:0` and `<key>:fired:1`, which takes two requests. Standbys read them every second
-    and drop their fire times up to that time.
+    and drop their fire times up to that time. A server that loses its data may forget these claims
+    for the last second, and those runs can then be repeated. When no process is left, the claims
+    expire after one lease.
 
     **A shared job store.** Any process may add jobs. The leader looks four times a second, and
     stores a job's next fire time before it starts the job.
@@ -88,9 +90,6 @@ def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apschedule
       `post_worker_init`. Under eventlet, also pass a client instead of the URL.
     - **With `jitter`**, a takeover may drop a run that falls within the jitter, because the old
       leader may have drawn an earlier time for it.
-    - **Claims of jobs in memory** are in the keys `<key>:fired:0` and `<key>:fired:1`. A server
-      that loses its data may forget the claims of the last second, and those runs can then be
-      repeated. When no process is left, the claims expire after one lease.
     - **A one-off job in a shared store** stays there, paused, if its leader is killed at the moment
       of the claim.
     - **`limit` and `shared`** are refused, because they would allow several leaders. `blocking` and

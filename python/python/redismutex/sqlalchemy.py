@@ -82,8 +82,8 @@ def transaction_lock(session: Any, mutex: _Mutex, key: KeyLike, **options: Unpac
 
     **Rare conditions.**
 
-    - A transaction may ask for the same lock again. `mutex.acquire` of that key fails at once in
-      the same thread or task, unless both are `reentrant`. In another thread or task, it waits.
+    - `mutex.acquire` of a key that the transaction holds fails at once in the same thread or task,
+      unless both are `reentrant`. In another thread or task, it waits.
     - Keep `block_time` finite, because only that ends a deadlock.
     - Savepoints end no lock. Committing one checks the locks too.
     - An event listener may take a lock, also in `before_flush` or `before_commit`. The check comes

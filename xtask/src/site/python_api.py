@@ -47,6 +47,8 @@ FIRST_FILES = (
 RETURNED = {"Acquisition", "Guard", "HeldMutex", "Lost", "MultiGuard", "Turn", "Turns"}
 # asyncio and Celery call these methods.
 HOOKS = {"close", "on_bound", "send", "throw"}
+# The other parameters of an asyncio method mean the same as in its blocking twin.
+ASYNC_PARAMETERS = {"f", "work"}
 # `help()` needs these parameters and bold paragraphs in full. The manual links to their own pages.
 EXPLAINED_ELSEWHERE = {
     **dict.fromkeys(
@@ -244,9 +246,8 @@ class Reference:
         if section != "Args" or twin == name or twin not in self.docs:
             yield from self.prose(doc)
             return
-        # The asyncio API omits a parameter if the blocking API says as much about it.
         blocking = dict(entries(self.docs[twin], section))
-        same = [it for it in entries(doc, section) if set(it[1].split()) <= set(blocking.get(it[0], "").split())]
+        same = [it for it in entries(doc, section) if it[0] in blocking and it[0] not in ASYNC_PARAMETERS]
         for parameter, text in same:
             doc = doc.replace(f"\n    {parameter}: {text}", "")
         yield from self.prose(re.sub(r"\n\nArgs:(?!\n )", "", doc))
