@@ -1,6 +1,8 @@
 //! The `ACL SETUSER` lines of docs/reference/connection.md, on each version of the server.
 
-use crate::support::{assert_nothing_was_denied, call, on_each_version, run_documented_lines};
+use crate::support::{
+    assert_nothing_was_denied, call, keyspace, on_each_version, run_documented_lines,
+};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
 use redismutex_testkit::{Cluster, LONG_LEASE, ManualSentinel, PATIENCE, Server};
@@ -52,6 +54,36 @@ fn documented_user_of_a_cluster_is_denied_nothing_and_a_clean_failover_needs_no_
         succeeds(&url, &["run"]);
         cluster.servers().iter().for_each(assert_nothing_was_denied);
     });
+}
+
+/// Each of these reads a key that the user is denied.
+#[test]
+fn tools_that_only_read_begin_no_pause_for_the_documented_user() {
+    let primary = [Server::start()];
+    let _replica = Server::builder().replica_of(&primary[0]);
+    let (sentinel, cluster) = (ManualSentinel::start(primary[0].address()), Cluster::start());
+    for (url, servers, lines) in [
+        (as_app(&primary[0].url()) + "&acknowledged_by=1", &primary[..], 1),
+        (as_app(&sentinel.url()), &primary[..], 1),
+        (as_app(&cluster.url()), cluster.servers(), 2),
+    ] {
+        servers.iter().for_each(|server| run_documented_lines(server, lines));
+        call(&url, &["ls"]).code(0);
+        call(&url, &["inspect", "other:1"]).code(70);
+        let report = call(&url, &["doctor", "app:*"]).stdout;
+        assert!(report.contains("this user may run scripts"), "{url}: {report}");
+        assert_eq!(keyspace(servers), [].into(), "{url}");
+    }
+}
+
+#[test]
+fn user_that_is_denied_the_era_record_can_inspect() {
+    let server = Server::start();
+    let sentinel = ManualSentinel::start(server.address());
+    let rules = ["on", ">PASSWORD", "~app:*", "~redismutex:{app:*", "+@all"];
+    server.admin().acl_setuser("app", &rules);
+    server.admin().cmd(&["SET", KEY, "token"]);
+    call(&as_app(&sentinel.url()), &["inspect", KEY]).code(0).stdout_has("another program");
 }
 
 #[test]

@@ -344,7 +344,7 @@ impl<E: Env> Exchange<E> {
         };
         let script =
             target.dialect.script_in_pause().filter(|_| self.skips_pause).unwrap_or(script);
-        let (gate, effect) = (history::gate(target, id), target.request.effect());
+        let (gate, effect) = (self.failover.gate(target, id), target.request.effect());
         if effect == Effect::Releases && gate != Gate::Off && !history::is_pause_over(target, id) {
             target.request.refuse_late_restore();
         }
