@@ -60,6 +60,10 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
             return Ok(NOT_RELEASED);
         }
         if release_token(&mutex, key, &holder.value)? {
+            // A quorum's release ends at a majority, before it has reached a distant server.
+            for vote in votes_of(args)?.iter().filter(|vote| vote.token == holder.value) {
+                let _ = release_of(&vote.voter, key, &vote.token);
+            }
             writeln!(out, "released {name}, held by {owner}")?;
             return Ok(0);
         }
@@ -102,15 +106,24 @@ impl Vote {
 /// The votes for a lock on whose holder no majority agrees. A release through the quorum would
 /// miss them, because it ends when a majority has denied the token.
 fn stray_votes(args: &ReleaseArgs, mutex: &RedisMutex) -> Result<Vec<Vote>, Failure> {
-    let (key, voters) = (args.key.as_bytes(), voters(&args.server)?);
+    let key = args.key.as_bytes();
     let has_holder =
         || mutex.inspect_for(key, Question::Agreement).is_ok_and(|seen| seen.holder.is_some());
-    if voters.len() == 1 || has_holder() {
+    if summaries(&args.server)?.len() == 1 || has_holder() {
         return Ok(Vec::new());
     }
     // Without a majority, the votes may be those of a holder that cannot be released as a whole.
     mutex.inspect(key)?;
+    votes_of(args)
+}
+
+/// The votes for the lock at the servers that answer. Only a quorum has any.
+fn votes_of(args: &ReleaseArgs) -> Result<Vec<Vote>, Failure> {
+    let (key, voters) = (args.key.as_bytes(), voters(&args.server)?);
     let mut votes = Vec::new();
+    if voters.len() == 1 {
+        return Ok(votes);
+    }
     for voter in voters {
         let voter = voter.build()?;
         // As the client of a single server, it would record a pause by that server's rules.

@@ -66,6 +66,20 @@ fn stray_vote_is_removed_beside_a_far_or_a_dead_server() {
     assert!(!servers[0].admin().exists("job"));
 }
 
+/// A majority answers before a new process has connected to the far server.
+#[test]
+fn forced_release_reaches_a_far_server() {
+    let servers = [(); 3].map(|()| Server::start());
+    let far = Proxy::start(servers[2].address());
+    far.delay_all(Duration::from_millis(100));
+    let urls = [servers[0].url(), servers[1].url(), far.url()].map(patient).join(" ");
+    for server in &servers {
+        server.admin().cmd(&["SET", "job", "token", "PX", "3600000"]);
+    }
+    call(&urls, &FORCE).code(0);
+    assert_eq!(servers.each_ref().map(|it| it.admin().get("job")), [None, None, None]);
+}
+
 #[test]
 fn vote_that_only_one_read_shows_stays() {
     let (servers, urls) = quorum_with_a_stray_vote();
