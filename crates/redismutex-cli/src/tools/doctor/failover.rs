@@ -184,7 +184,8 @@ pub(super) fn pause(
         None if !waiting.is_empty() => waits_for_replicas(inspected?),
         _ => pause_text(left.or(inspected)?),
     };
-    let remedy = "`redismutex pause` shows why, and `redismutex pause --end` ends it";
+    let remedy = "`redismutex pause` shows why, and `redismutex pause --end` ends it, at the risk \
+                  of two holders";
     Some(Finding::warning(PAUSE, format!("{text}; {remedy}")))
 }
 

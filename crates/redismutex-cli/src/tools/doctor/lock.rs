@@ -186,7 +186,8 @@ fn channels(
         ),
         (Ok(()), None) => Finding::warning(
             "channels",
-            "a waiter got its turn; whether it was notified or had to poll is unknown",
+            "a waiter got its turn; whether it was notified or had to poll is unknown, because only \
+             a queue shows that. A quorum has none, and there this needs no remedy",
         ),
     }
 }
