@@ -72,6 +72,17 @@ impl ReleasedClient {
         (reply.parts()[0].text().unwrap(), reply.parts()[1].int().unwrap())
     }
 
+    /// As `settle` at a single server with the default settings, for a client without any write.
+    /// Returns the rest of the pause in ms.
+    pub(crate) fn settle_with_defaults(&self, known_id: &str) -> i64 {
+        if self.release < Release::V2_5_0 {
+            return self.settle(known_id).1;
+        }
+        let [lease, _] = lease_and_retention();
+        let args = [&lease, known_id, "-", "released", self.scope, "short", ""];
+        self.eval("check_era.lua", &[ERA.to_owned()], &args).parts()[1].int().unwrap()
+    }
+
     /// As `settle` with `acknowledged_by=1`, when a replica has just connected and confirmed `id`.
     pub(crate) fn settle_with_new_replica(&self, id: &str) -> i64 {
         let [lease, _] = lease_and_retention();

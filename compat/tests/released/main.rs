@@ -12,6 +12,7 @@ mod flight;
 mod marks;
 mod once;
 mod shares;
+mod short_pause;
 
 use client::ReleasedClient;
 use redismutex::Error;

@@ -3,10 +3,11 @@
 //! The assembler shares no code with the core's, so that a change there cannot alter a record.
 
 /// The placeholders in the recorded scripts, and their values.
-const CONSTANTS: [(&str, &str); 3] = [
+const CONSTANTS: [(&str, &str); 4] = [
     ("$FENCE_RETENTION_MS", "600000"),
     ("$QUEUE_ENTRY", "^(%d+) (%d+) (%d+) (%S+) (%d+) "),
     ("$GRANT_RECORD", "^(%d+) (%d+) "),
+    ("'$SHORT_PAUSE_US'", "3000000"),
 ];
 
 /// A released version, or one of the three builds of 2.0.0. The oldest comes first.
@@ -26,10 +27,12 @@ pub enum Release {
     V2_3_0,
     /// The first release in which a quorum's holder sends its fence, and a proof counts replicas.
     V2_4_0,
+    /// The first release with the short pause.
+    V2_5_0,
 }
 
 impl Release {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::V2_0_0A,
         Self::V2_0_0B,
         Self::V2_0_0C,
@@ -37,6 +40,7 @@ impl Release {
         Self::V2_2_0,
         Self::V2_3_0,
         Self::V2_4_0,
+        Self::V2_5_0,
     ];
 
     /// `first` and all later releases. Prints each, so that a failure shows which one it was.
@@ -111,6 +115,7 @@ impl Release {
             Self::V2_2_0 => include_str!("../../../compat/scripts/2.2.0.lua"),
             Self::V2_3_0 => include_str!("../../../compat/scripts/2.3.0.lua"),
             Self::V2_4_0 => include_str!("../../../compat/scripts/2.4.0.lua"),
+            Self::V2_5_0 => include_str!("../../../compat/scripts/2.5.0.lua"),
         }
     }
 }
