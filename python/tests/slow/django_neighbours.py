@@ -70,7 +70,7 @@ def protocol(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def start(protocol: str, postgres: Postgres, quiet_server: Server, tmp_path: Path) -> Iterator[Callable[..., Site]]:
-    def start(neighbour: str) -> Site:
+    def start(neighbour: str, middleware: str = "") -> Site:
         default, shop = postgres.create_database(), postgres.create_database()
         site = Site(free_port(), shop if neighbour == "databases" else default, tmp_path / "log")
         site.database.execute("CREATE SCHEMA a; CREATE SCHEMA b")
@@ -79,6 +79,7 @@ def start(protocol: str, postgres: Postgres, quiet_server: Server, tmp_path: Pat
         variables = {
             "TEST_URL": quiet_server.url,
             "TEST_NEIGHBOUR": neighbour,
+            "TEST_MIDDLEWARE": middleware,
             "TEST_DATABASES": json.dumps([default.django, shop.django]),
             # gunicorn puts its control socket in one of these.
             "HOME": str(tmp_path),
@@ -96,13 +97,22 @@ def start(protocol: str, postgres: Postgres, quiet_server: Server, tmp_path: Pat
         yield start
 
 
-def test_no_result_crosses_tenants(start: Callable[..., Site], protocol: str) -> None:
+def test_no_result_crosses_tenants(start: Callable[..., Site]) -> None:
     site = start("tenants")
-    # Under WSGI, a view's own event loop has no tenant for `cache.aget` or the ORM either.
-    for view in ["flight", "flight_in_own_loop"] if protocol == "asgi" else ["flight"]:
+    for view in ("flight", "flight_in_own_loop", "flight_in_job", "flight_in_async_job"):
         assert [site.get(f"{view}?invalidate&value={tenant}", tenant) for tenant in "ab"] == ["a", "b"]
         assert site.get(f"{view}?invalidate&value=new", "b") == "new"
         assert [site.get(f"{view}?value=unused", tenant) for tenant in "ab"] == ["a", "new"]
+
+
+@pytest.mark.parametrize("protocol", ["asgi"])
+def test_task_that_outlives_its_view_locks_but_shares_no_result(start: Callable[..., Site]) -> None:
+    site = start("tenants", f"{MODULE}.sync_middleware")
+    for tenant in "ab":
+        site.get("leave_task", tenant)
+        answer = site.get("finish_task", tenant)
+        assert answer.startswith("public:") and "contextvars.Context()" in answer
+    assert site.log.read_text().count("has outlived its request") == 1
 
 
 def test_async_and_sync_views_of_a_tenant_exclude_each_other(start: Callable[..., Site]) -> None:

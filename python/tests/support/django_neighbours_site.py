@@ -5,6 +5,7 @@ import asyncio
 import json
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 
 import django
@@ -23,6 +24,7 @@ from support.waiting import LONG_LEASE, PATIENT
 
 URL, NEIGHBOUR = os.environ["TEST_URL"], os.environ["TEST_NEIGHBOUR"]
 DEFAULT, SHOP = json.loads(os.environ["TEST_DATABASES"])
+MIDDLEWARE = os.environ["TEST_MIDDLEWARE"].split()
 CACHE = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": URL}
 # An invalidation or a commit takes this long, so that a lock which ends before it loses updates.
 LATENCY_SECONDS = 0.02
@@ -54,7 +56,7 @@ SETTINGS = {
         "TENANT_APPS": ["support"],
         "TENANT_MODEL": "support.Tenant",
         "TENANT_DOMAIN_MODEL": "support.Domain",
-        "MIDDLEWARE": ["django_tenants.middleware.main.TenantMainMiddleware"],
+        "MIDDLEWARE": ["django_tenants.middleware.main.TenantMainMiddleware", *MIDDLEWARE],
         "DATABASES": {"default": {**DEFAULT, "ENGINE": "django_tenants.postgresql_backend"}},
         "DATABASE_ROUTERS": ["django_tenants.routers.TenantSyncRouter"],
         "CACHES": {"default": {**CACHE, "KEY_FUNCTION": "django_tenants.cache.make_key"}},
@@ -91,6 +93,7 @@ class Order(models.Model):
 
 if NEIGHBOUR == "tenants":
     from django_tenants.models import DomainMixin, TenantMixin
+    from django_tenants.utils import tenant_context
 
     class Tenant(TenantMixin):
         auto_create_schema = False
@@ -160,7 +163,56 @@ def flight_in_own_loop(request):
     return asyncio.run(flight(request))
 
 
-urlpatterns = [
-    path(view.__name__, view) for view in (locked, owning, read, awaited, unlocked, flight, flight_in_own_loop)
-]
+def flight_in_job(request):
+    """Sets the tenant in a thread that asgiref does not know, as a task queue does."""
+
+    def job():
+        with tenant_context(request.tenant):
+            return flight_in_own_loop(request)
+
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(job).result()
+
+
+def flight_in_async_job(request):
+    """Sets the tenant where the async ORM sees it."""
+
+    async def job():
+        await sync_to_async(lambda: connection.set_tenant(request.tenant))()
+        return await flight(request)
+
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(asyncio.run, job()).result()
+
+
+def sync_middleware(get_response):
+    return lambda request: get_response(request)
+
+
+left_running = []
+
+
+async def leave_task(request):
+    """The task goes on when `finish_task` is requested."""
+
+    async def job():
+        await may_go_on.wait()
+        async with acache_lock("order:1", **PATIENT) as guard:
+            (result,) = await asyncio.gather(stored("unused"), return_exceptions=True)
+            return f"{guard.key} {result}"
+
+    may_go_on = asyncio.Event()
+    left_running.append((may_go_on, asyncio.create_task(job())))
+    return HttpResponse()
+
+
+async def finish_task(request):
+    may_go_on, task = left_running.pop()
+    may_go_on.set()
+    return HttpResponse(await task)
+
+
+VIEWS = [locked, owning, read, awaited, unlocked, leave_task, finish_task]
+VIEWS += [flight, flight_in_own_loop, flight_in_job, flight_in_async_job]
+urlpatterns = [path(view.__name__, view) for view in VIEWS]
 wsgi, asgi = get_wsgi_application(), get_asgi_application()
