@@ -7,13 +7,16 @@ import gc
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from traceback import extract_stack
 
 import pytest
 from sqlalchemy import create_engine, event, select, text
 from sqlalchemy.exc import DBAPIError, IntegrityError, InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker, create_async_engine
-from sqlalchemy.orm import Session, scoped_session, sessionmaker
+from sqlalchemy.orm import Session, SessionTransaction, scoped_session, sessionmaker
+from sqlalchemy.util import await_only
 
+import redismutex.sqlalchemy
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -80,6 +83,10 @@ async def session(kind, database):
         yield session
 
 
+def sync_session(session):
+    return getattr(session, "sync_session", session)
+
+
 async def deposit(session, mutex, key):
     guard = await done(transaction_lock(session, mutex, key))
     await done(session.execute(INCREMENT))
@@ -136,7 +143,7 @@ async def test_loss_prevents_each_commit_also_of_the_pools_next_user(session, mu
 async def test_loss_during_the_last_flush(session, mutex, key, conn, database):
     await done(transaction_lock(session, mutex, key))
     (await done(session.get(Account, 1))).balance = 5
-    event.listen(getattr(session, "sync_session", session), "after_flush", lambda *_: conn.delete(key))
+    event.listen(sync_session(session), "after_flush", lambda *_: conn.delete(key))
     with pytest.raises(LockLost):
         await done(session.commit())
     assert balance(database) == 0
@@ -394,39 +401,130 @@ async def test_savepoint_in_a_flush_listener(name, session, mutex, key, database
         with own.begin_nested():
             own.execute(text("INSERT INTO account VALUES (2, 100)"))
 
-    event.listen(getattr(session, "sync_session", session), name, audit, once=True)
+    event.listen(sync_session(session), name, audit, once=True)
     await done(transaction_lock(session, mutex, key))
     (await done(session.get(Account, 1))).balance = 5
     await done(session.commit())
     assert database.execute("SELECT balance FROM account ORDER BY id") == [(5,), (100,)]
 
 
-@blocking_only
 @pytest.mark.parametrize("is_lost", [False, True])
 @pytest.mark.parametrize("target", ["class", "session", "session that has locked"])
 @pytest.mark.parametrize("name", ["before_commit", "before_flush", "after_flush", "after_flush_postexec"])
-def test_lock_that_a_listener_takes_during_the_commit(name, target, is_lost, session, mutex, key, conn, database):
-    def lock(own, *_):
-        transaction_lock(own, mutex, key)
+async def test_lock_that_a_listener_takes_during_the_commit(
+    name, target, is_lost, session, mutex, key, conn, database
+):
+    def lock(*_):
+        locking = transaction_lock(session, mutex, key)
+        if isinstance(session, AsyncSession):
+            await_only(locking)
         if is_lost:
             conn.delete(key)
 
-    sessions = sessionmaker(session.bind)
-    with sessions() as own:
-        if target == "session that has locked":
-            transaction_lock(own, mutex, f"{key}:earlier")
-        own.get(Account, 1).balance = 5
-        event.listen(sessions if target == "class" else own, name, lock)
+    if target == "session that has locked":
+        await done(transaction_lock(session, mutex, f"{key}:earlier"))
+    (await done(session.get(Account, 1))).balance = 5
+    listened = Session if target == "class" else sync_session(session)
+    event.listen(listened, name, lock)
+    try:
         with pytest.raises(LockLost) if is_lost else contextlib.nullcontext():
-            own.commit()
+            await done(session.commit())
+    finally:
+        event.remove(listened, name, lock)
+    await done(session.close())
     assert balance(database) == (0 if is_lost else 5) and not conn.exists(key)
 
 
 async def test_loss_during_a_flush_that_a_listener_has_caused(session, mutex, key, conn, database):
     steps = iter([lambda own: own.add(Account(id=2, balance=100)), lambda _: conn.delete(key)])
-    event.listen(getattr(session, "sync_session", session), "after_flush_postexec", lambda own, _: next(steps)(own))
+    event.listen(sync_session(session), "after_flush_postexec", lambda own, _: next(steps)(own))
     await done(transaction_lock(session, mutex, key))
     (await done(session.get(Account, 1))).balance = 5
     with pytest.raises(LockLost):
         await done(session.commit())
     assert balance(database) == 0
+
+
+@pytest.mark.parametrize("in_savepoint", [False, True])
+@pytest.mark.parametrize("locks", ["never", "earlier", "now"])
+@pytest.mark.parametrize("name", ["before_flush", "after_flush", "after_flush_postexec"])
+async def test_flush_listener_may_add_a_commit_listener(name, locks, in_savepoint, session, mutex, key, database):
+    def add_listener(own, *_):
+        event.listen(own, "before_commit", lambda _: None)
+
+    if locks != "never":
+        await done(transaction_lock(session, mutex, key))
+    if locks == "earlier":
+        await done(session.commit())
+    event.listen(sync_session(session), name, add_listener)
+    savepoint = await done(session.begin_nested()) if in_savepoint else None
+    (await done(session.get(Account, 1))).balance = 5
+    if savepoint is not None:
+        await done(savepoint.commit())
+    await done(session.commit())
+    assert balance(database) == 5
+
+
+@pytest.mark.parametrize("has_locked", [False, True])
+async def test_session_without_a_lock_is_left_alone(has_locked, session, mutex, key):
+    def listener(_):
+        pass
+
+    own = sync_session(session)
+    event.listen(own, "before_commit", listener)
+    attributes, flushers = set(vars(own)), []
+    if has_locked:
+        await deposit(session, mutex, key)
+        await done(session.commit())
+    event.listen(own, "before_flush", lambda *_: flushers.extend(frame.filename for frame in extract_stack()))
+    (await done(session.get(Account, 1))).balance = 5
+    await done(session.commit())
+    assert flushers and redismutex.sqlalchemy.__file__ not in flushers
+    assert len(own.dispatch.before_commit.listeners) == 1
+    assert not any(map(callable, (vars(own)[name] for name in vars(own).keys() - attributes)))
+
+
+@blocking_only
+@pytest.mark.parametrize("name", ["before_commit", "before_flush"])
+def test_lock_of_a_listener_is_checked_when_no_row_is_flushed(name, session, mutex, key, conn, database):
+    def lock(own, *_):
+        transaction_lock(own, mutex, key)
+        conn.delete(key)
+
+    session.execute(INCREMENT)
+    account = session.get(Account, 1)
+    if name == "before_flush":
+        account.balance = account.balance
+    event.listen(session, name, lock)
+    with pytest.raises(LockLost):
+        session.commit()
+    assert balance(database) == 0
+
+
+async def test_loss_prevents_the_commit_of_a_savepoint_but_no_flush(session, mutex, key, conn):
+    await deposit(session, mutex, key)
+    conn.delete(key)
+    await done(session.flush())
+    savepoint = await done(session.begin_nested())
+    with pytest.raises(LockLost):
+        await done(savepoint.commit())
+    await done(session.rollback())
+
+
+@pytest.mark.parametrize("commit", [Session.commit, lambda own: own.begin_nested().commit()], ids=["all", "nested"])
+async def test_loss_prevents_a_commit_in_a_flush_listener(commit, session, mutex, key, conn, database):
+    await deposit(session, mutex, key)
+    conn.delete(key)
+    session.add(Account(id=2, balance=100))
+    event.listen(sync_session(session), "before_flush", lambda own, *_: commit(own))
+    with pytest.raises(LockLost):
+        await done(session.flush())
+    assert balance(database) == 0
+
+
+@blocking_only
+def test_sqlalchemy_whose_commit_cannot_be_checked_is_refused(session, mutex, key, conn, monkeypatch):
+    monkeypatch.delattr(SessionTransaction, "_prepare_impl")
+    with pytest.raises(MutexConfigError, match="upgrade redismutex"):
+        transaction_lock(session, mutex, key)
+    assert not conn.exists(key)
