@@ -2,7 +2,7 @@
 
 use super::RunOutcome;
 use super::acquire::{AcquireOutcome, acquire};
-use super::connect::{builder, connect};
+use super::connect::{KeptMutex, builder, connect};
 use super::guardian::{Guardian, StopPolicy};
 use super::held::HeldLock;
 use super::hooks::Hooks;
@@ -32,12 +32,14 @@ pub(super) struct RunAttempt<'a> {
     pub(super) periods: Option<&'a OnceSchedule<'a>>,
     /// The signal queue of `lead` or `once --repeat`, which outlives an attempt. Otherwise `None`.
     pub(super) caught: Option<&'a Rc<Signals>>,
+    /// The mutex of `lead` or `once --repeat`, which outlives an attempt too.
+    pub(super) kept: Option<&'a KeptMutex>,
     pub(super) report: &'a Reporter,
 }
 
 impl<'a> RunAttempt<'a> {
     pub(super) fn run(&self) -> Result<RunOutcome, Failure> {
-        let Self { args, periods, caught, report } = *self;
+        let Self { args, periods, caught, report, .. } = *self;
         if args.signal_command_only {
             survive_reloads()?;
         }
@@ -110,7 +112,7 @@ impl<'a> RunAttempt<'a> {
 
     /// Starts the guardian and connects in parallel, as both take about equally long.
     fn start_up(&self, program: &Program) -> Result<(Hooks<'a>, Guardian, RedisMutex), Failure> {
-        let Self { args, caught, report, .. } = *self;
+        let Self { args, caught, kept, report, .. } = *self;
         let builder = builder(args, &program.name)?;
         let restarts = caught.is_some();
         let policy = StopPolicy {
@@ -129,7 +131,7 @@ impl<'a> RunAttempt<'a> {
         let (guardian, mutex) = std::thread::scope(|scope| {
             let connecting = std::thread::Builder::new().spawn_scoped(scope, || {
                 block_uncommon();
-                connect(args, &builder, timeout, report)
+                connect(args, &builder, kept, timeout, report)
             });
             let guardian = Guardian::start(program, policy, output);
             (guardian, connecting.map(|thread| thread.join()))

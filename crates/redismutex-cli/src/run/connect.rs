@@ -9,9 +9,14 @@ use crate::{identity, server, text};
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
 use std::ffi::OsStr;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The mutex that all attempts of `lead` or `once --repeat` share. A new one would know neither the
+/// server nor its outage, and so could take a restarted server for a new one, which has no pause.
+pub(super) type KeptMutex = OnceLock<RedisMutex>;
 
 /// The builder for the run's mutex. With `--local`, this also starts the private server.
 pub(super) fn builder(args: &RunArgs, program: &OsStr) -> Result<Builder, Failure> {
@@ -29,20 +34,30 @@ pub(super) fn builder(args: &RunArgs, program: &OsStr) -> Result<Builder, Failur
 pub(super) fn connect(
     args: &RunArgs,
     builder: &Builder,
+    kept: Option<&KeptMutex>,
     timeout: Duration,
     report: &Reporter,
 ) -> Result<RedisMutex, Error> {
     let began = Instant::now();
+    let earlier = kept.and_then(KeptMutex::get);
+    // One mutex makes all tries, so that it begins the pause if it has found the server down.
+    let mutex = earlier.cloned().map_or_else(|| builder.clone().build(), Ok)?;
+    if let Some(kept) = kept {
+        kept.get_or_init(|| mutex.clone());
+    }
     loop {
-        let error = match builder.clone().connect() {
+        let error = match redismutex::unstable::connect(&mutex) {
             Err(error)
                 if is_transient(args, &error) && began.elapsed() + RECONNECT_PAUSE < timeout =>
             {
                 error
             }
-            Ok(mutex) => {
+            Ok(()) => {
                 let left = args.busy.timeout().saturating_sub(began.elapsed());
                 return Ok(args.share.apply(mutex).with_block_time(left));
+            }
+            Err(error) if earlier.is_some() => {
+                return Err(lasting_refusal(args, builder, &error).unwrap_or(error));
             }
             Err(error) => return Err(error),
         };
@@ -52,6 +67,18 @@ pub(super) fn connect(
         }
         std::thread::sleep(RECONNECT_PAUSE);
     }
+}
+
+/// The error that ends the process, if `error` is a refusal that waiting cannot cure.
+///
+/// A mutex that has logged in before takes every refusal for an outage, because the password may be
+/// in rotation. But only `--password-file` can supply a new one. So a new mutex judges the refusal.
+fn lasting_refusal(args: &RunArgs, builder: &Builder, error: &Error) -> Option<Error> {
+    let has_replied = matches!(error, Error::Unavailable { cause, .. } if cause.code().is_some());
+    if !has_replied || args.server.password_file.is_some() {
+        return None;
+    }
+    builder.clone().connect().err()
 }
 
 /// Whether connecting again may help. A refused password is retried only with `--wait` and

@@ -25,6 +25,7 @@ use crate::exit;
 use crate::report::{Event, Reporter};
 use crate::signals::Signals;
 use attempt::RunAttempt;
+use connect::KeptMutex;
 use periods::OnceSchedule;
 use std::rc::Rc;
 use std::time::Duration;
@@ -54,7 +55,7 @@ impl RunOutcome {
 }
 
 pub(crate) fn run(args: &RunArgs) -> u8 {
-    run_once(args, None, None).code()
+    run_once(args, None, None, None).code()
 }
 
 pub(crate) fn once(args: &OnceArgs) -> u8 {
@@ -66,22 +67,24 @@ pub(crate) fn once(args: &OnceArgs) -> u8 {
         Ok(periods) if args.repeat => {
             repeat::repeat(&args.run, &periods).unwrap_or_else(|failure| failure.report())
         }
-        Ok(periods) => run_once(&args.run, Some(&periods), None).code(),
+        Ok(periods) => run_once(&args.run, Some(&periods), None, None).code(),
         Err(failure) => failure.report(),
     }
 }
 
-/// Makes one attempt and reports its outcome. `signals` is set if the caller already catches them.
+/// Makes one attempt and reports its outcome. `signals` is set if the caller already catches them,
+/// and `kept` if it makes further attempts.
 fn run_once(
     args: &RunArgs,
     periods: Option<&OnceSchedule<'_>>,
     signals: Option<&Rc<Signals>>,
+    kept: Option<&KeptMutex>,
 ) -> RunOutcome {
     let report = match Reporter::open(args.json, args.status_fd, args.verbose) {
         Ok(report) => report,
         Err(failure) => return RunOutcome::Exit(failure.report()),
     };
-    let attempt = RunAttempt { args, periods, caught: signals, report: &report };
+    let attempt = RunAttempt { args, periods, caught: signals, kept, report: &report };
     let end = attempt.run().unwrap_or_else(|failure| {
         report.emit(&Event::Failed { message: &failure.message });
         match failure.code {

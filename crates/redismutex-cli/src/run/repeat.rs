@@ -1,5 +1,6 @@
 //! The commands that run more than once: `once --repeat` and `lead`.
 
+use super::connect::KeptMutex;
 use super::interrupt::sleep;
 use super::periods::OnceSchedule;
 use super::{RunOutcome, run_once};
@@ -37,9 +38,10 @@ fn run_repeatedly(
     let mask = SigSet::thread_get_mask();
     let signals = Rc::new(Signals::catch_all()?);
     signals.withholds_term.set(periods.is_some_and(|it| it.args.finish_run));
+    let kept = KeptMutex::new();
     loop {
         let _ = mask.map(|mask| mask.thread_set_mask());
-        let end = run_once(args, periods, Some(&signals));
+        let end = run_once(args, periods, Some(&signals), Some(&kept));
         let outcome = match end {
             _ if is_ended(&signals) => None,
             RunOutcome::Exit(_) => None,

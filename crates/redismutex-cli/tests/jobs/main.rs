@@ -37,6 +37,7 @@ mod once;
 mod password_rotation;
 mod queue;
 mod quorum;
+mod restarts;
 mod schedules;
 mod secrets;
 mod shares;

@@ -108,3 +108,22 @@ fn wrong_password_ends_a_run_that_sets_no_limit() {
     let options = ["--password-file", file.to_str().unwrap()];
     start(change.bench.run(&options, &["true"])).end().code(70);
 }
+
+#[test]
+fn repeat_outlasts_a_password_that_changes_between_two_runs() {
+    let change = Change::begin("between");
+    let Change { bench, .. } = &change;
+    let file = bench.file("password");
+    let words = ["once", "--repeat", "--every", "2s", "--json", "--password-file"];
+    let mut command = bench.program(&words);
+    let script = format!("echo > {}", bench.file("ran").display());
+    command.arg(&file).args([&bench.key, "-c", &script]);
+    let mut repeat = Logged::start(command);
+    repeat.says(r#""done""#);
+    change.on_the_server();
+    repeat.says("WRONGPASS");
+    std::fs::remove_file(bench.file("ran")).unwrap();
+    change.in_the_file();
+    assert!(eventually(|| bench.file("ran").exists()));
+    repeat.terminate();
+}

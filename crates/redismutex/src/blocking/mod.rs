@@ -214,7 +214,10 @@ impl RedisMutex {
         Server::all_of(self)
     }
 
-    fn wait<T>(&self, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    pub(crate) fn wait<T>(
+        &self,
+        future: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
         wait(&self.0.client, future)
     }
 
