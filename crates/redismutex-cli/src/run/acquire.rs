@@ -167,6 +167,7 @@ impl<'a> Wait<'a> {
     }
 
     /// Requests the lock. With `--wait-out-pause`, a request that a pause has ended is repeated.
+    /// With `--wait`, so is a `once` that finds the server loading, where the library's gives up.
     fn request_through_pauses(
         &self,
         schedule: Option<&Schedule>,
@@ -182,8 +183,16 @@ impl<'a> Wait<'a> {
             interruptible(move || on_tick(), || request(&own, args, schedule))
         };
         let mut outcome = attempt(mutex.clone(), self.token.clone());
-        while let (Err(error), true) = (&outcome, args.busy.wait_out_pause) {
-            outcome = match self.budget.retry(error, on_tick.as_ref()) {
+        let waits_for_load = schedule.is_some() && args.busy.wait.is_some();
+        while let Err(error) = &outcome {
+            let retry = if waits_for_load && is_loading(error) {
+                self.budget.retry_in_load(on_tick.as_ref())
+            } else if args.busy.wait_out_pause {
+                self.budget.retry(error, on_tick.as_ref())
+            } else {
+                break;
+            };
+            outcome = match retry {
                 // A new owner token: the last try may still be cleaning up under the old one.
                 Ok(Some(left)) => attempt(mutex.clone().with_block_time(left), identity::token()),
                 Ok(None) => break,
@@ -192,6 +201,10 @@ impl<'a> Wait<'a> {
         }
         outcome
     }
+}
+
+fn is_loading(error: &Error) -> bool {
+    matches!(error, Error::Unavailable { cause, .. } if cause.code() == Some("LOADING"))
 }
 
 /// Reports that this period's run has already started, or was missed.

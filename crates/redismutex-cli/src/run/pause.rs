@@ -1,5 +1,7 @@
-//! `--wait-out-pause`: a wait whose timeout does not run during a failover pause.
+//! The time that a wait has left for further requests. With `--wait-out-pause`, its timeout does
+//! not run during a failover pause.
 
+use super::connect::RECONNECT_PAUSE;
 use redismutex::Error;
 use redismutex_core::SHORTEST_DELAY;
 use std::cell::Cell;
@@ -27,6 +29,23 @@ impl WaitBudget {
         if !is_paused {
             self.left.set(self.left.get().saturating_sub(spent));
         }
+    }
+
+    /// The block time of another try at a server that is loading, or `None` if the wait is over.
+    /// This sleeps first.
+    ///
+    /// # Errors
+    /// [`Error::Interrupted`] if `is_interrupted` returns `true` after the sleep.
+    pub(super) fn retry_in_load(
+        &self,
+        is_interrupted: impl Fn() -> bool,
+    ) -> Result<Option<Duration>, Error> {
+        std::thread::sleep(RECONNECT_PAUSE.min(self.left.get()));
+        if is_interrupted() {
+            return Err(Error::Interrupted);
+        }
+        self.update(false);
+        Ok(Some(self.left.get()).filter(|left| *left >= SHORTEST_DELAY))
     }
 
     /// The block time of another try after `error`, or `None` if the wait is over. In a pause, this
