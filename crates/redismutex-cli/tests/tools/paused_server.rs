@@ -61,6 +61,34 @@ fn restart_with_data_delays_a_job_and_the_tools_name_each_pause() {
 }
 
 #[test]
+fn doctor_says_when_snapshots_alone_make_a_clean_restart_whole() {
+    const REMEDY: &str = "`appendonly yes` prevents both";
+    let doctor = |url: &str| call(url, &["doctor"]).code(0).stdout;
+    let server = Server::start();
+    let said = doctor(&server.url());
+    let facts = ["redis-cli --rdb", "idle for ten minutes", REMEDY];
+    assert!(facts.iter().all(|fact| said.contains(fact)), "{said}");
+    // With `longest_lease`, every pause is whole anyway.
+    assert!(!doctor(&format!("{}?longest_lease=15", server.url())).contains(REMEDY));
+    assert!(!doctor(&Server::builder().persist(true).start().url()).contains(REMEDY));
+}
+
+#[test]
+fn replica_makes_a_restart_whole_only_without_an_append_only_file() {
+    for has_aof in [false, true] {
+        let server = Server::builder().persist(has_aof).start();
+        let mutex = RedisMutex::builder(patient(server.url())).expiry(LONG_LEASE).build().unwrap();
+        mutex.acquire("before").unwrap().release().unwrap();
+        drop(Server::replica_of(&server));
+        server.admin().cmd(&["SAVE"]);
+        server.restart();
+        // A try waits for the end of the short pause, and fails in the whole one.
+        let tried = mutex.try_acquire("after");
+        assert_eq!(tried.is_ok(), has_aof, "{tried:?}");
+    }
+}
+
+#[test]
 fn doctor_tells_how_to_end_a_long_pause() {
     let server = Server::start();
     let url = server.url();
