@@ -68,6 +68,8 @@ pub struct AcquireAll {
     order: Vec<usize>,
     started: Instant,
     block_time: Duration,
+    /// The part of the call that a short pause has taken, which does not count as block time.
+    paused_for: Duration,
     expiry: Duration,
     renew: bool,
     /// Whether the earlier leases have aged so much that they are extended at the end.
@@ -94,7 +96,16 @@ impl AcquireAll {
         let (block_time, expiry, renew) =
             (settings.block_time, settings.first_lease(), settings.renew);
         let state = if order.len() > 1 { State::Starting } else { State::Acquiring(None) };
-        Ok(Self { order, started: now, block_time, expiry, renew, has_aged: false, state })
+        Ok(Self {
+            order,
+            started: now,
+            block_time,
+            paused_for: Duration::ZERO,
+            expiry,
+            renew,
+            has_aged: false,
+            state,
+        })
     }
 
     /// Leaves out [`AcquireAllStep::TryAll`]. A chosen owner token needs this, because the release
@@ -112,6 +123,11 @@ impl AcquireAll {
     /// How long the call has taken.
     pub fn waited(&self, now: Instant) -> Duration {
         self.started.until(now)
+    }
+
+    /// Sets how much of the call a short pause has taken.
+    pub fn set_paused_for(&mut self, paused_for: Duration) {
+        self.paused_for = paused_for;
     }
 
     /// Returns the next action, after the last one has ended. `held` is the number of locks.
@@ -144,7 +160,9 @@ impl AcquireAll {
         self.state = State::Acquiring(Some(now));
         AcquireAllStep::Acquire {
             index: self.order[held],
-            block_time: self.block_time.saturating_sub(self.waited(now)),
+            block_time: self
+                .block_time
+                .saturating_sub(self.waited(now).saturating_sub(self.paused_for)),
             renew: self.renew || (self.renews_meanwhile() && held + 1 < self.order.len()),
             watch_at: now + REAL_WAIT,
         }

@@ -35,7 +35,13 @@ pub async fn join_flight<E: Env>(
     let env = servers.env();
     let started = env.now();
     let caller = servers.flights.join(&keys.lock, started, settings);
-    let leader = match within(env, started + settings.block_time, caller.role()).await {
+    let timeout_at = || started + settings.block_time + servers.short_pause_since(started);
+    let mut role = within(env, started + settings.block_time, caller.role()).await;
+    // The leader may have met a short pause meanwhile.
+    while role.is_none() && !settings.block_time.is_zero() && env.now() < timeout_at() {
+        role = within(env, timeout_at(), caller.role()).await;
+    }
+    let leader = match role {
         Some(Role::Served(result)) => return Ok(Flight::Ready(result)),
         Some(Role::Computing(held)) => return Ok(Flight::Compute(held)),
         Some(Role::Leader) => Some(caller),

@@ -108,7 +108,7 @@ impl<L> LocalCaller<'_, L> {
         change(lock(&self.flights.0).get_mut(self.key).expect("a flight outlives its callers"))
     }
 
-    /// Waits until this caller has a role. Call it once.
+    /// Waits until this caller has a role. It returns that only once.
     pub async fn role(&self) -> Role<L> {
         poll_fn(|cx| {
             self.with_flight(|flight| {

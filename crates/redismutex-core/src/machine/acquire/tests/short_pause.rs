@@ -7,6 +7,7 @@ use crate::protocol::failover::short_pause::SHORT_PAUSE;
 fn meet_pause(acquisition: &mut Acquisition, now: Instant) {
     assert!(matches!(acquisition.step(now), Step::Ask(..)));
     let values = [1_000_000, 3000, 0, 0, 3000];
+    acquisition.set_paused_for(SHORT_PAUSE);
     answer(acquisition, now, now, Ok(Value::List(values.map(Value::Int).into())));
     acquisition.outwait_pause(now, SHORT_PAUSE);
 }
@@ -41,10 +42,17 @@ fn third_pause_fails_a_try() {
 }
 
 #[test]
-fn short_wait_keeps_a_second_for_after_the_pause_and_a_long_one_gains_nothing() {
-    for (block_ms, timeout_ms) in [(400, 3402), (2000, 4002), (10_000, 10_000)] {
+fn wait_gets_the_rest_of_its_block_time_after_the_pause() {
+    for (block_ms, timeout_ms) in [(400, 3402), (2000, 5000), (10_000, 13_000)] {
         let mut acquisition = with_block_time(ms(block_ms));
         meet_pause(&mut acquisition, START);
         assert_eq!(acquisition.timeout_at(), START + ms(timeout_ms), "{block_ms}");
     }
+}
+
+#[test]
+fn wait_that_an_outage_has_used_up_gets_a_second_after_the_pause() {
+    let mut acquisition = with_block_time(ms(4000));
+    meet_pause(&mut acquisition, START + ms(3900));
+    assert_eq!(acquisition.timeout_at(), START + ms(7902));
 }
