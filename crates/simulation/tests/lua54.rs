@@ -53,7 +53,13 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             caller_age: None,
         },
         Command::Renew { token: token(), expiry },
-        Command::Extend { token: token(), expiry: expiry / 2, seen_end: None, fence: None },
+        Command::Extend {
+            token: token(),
+            expiry: expiry / 2,
+            seen_end: None,
+            fence: None,
+            reports_time: false,
+        },
         Command::OnceBegin {
             token: token(),
             label: label(),
@@ -122,7 +128,13 @@ fn requests_of_shares_get_the_same_replies_as_in_lua_5_1() {
         (renew, Some(Script::ShareOnly)),
         (release.clone(), Some(Script::ShareOnly)),
         (
-            Command::Extend { token: token("a"), expiry: expiry / 2, seen_end: None, fence: None },
+            Command::Extend {
+                token: token("a"),
+                expiry: expiry / 2,
+                seen_end: None,
+                fence: None,
+                reports_time: false,
+            },
             None,
         ),
         (Command::Inspect { most: 10 }, None),

@@ -99,7 +99,8 @@ impl RetriedWrite {
         expiry: Duration,
         fence: Option<Fence>,
     ) -> Self {
-        let command = Command::Extend { token, expiry, seen_end: Some(0), fence };
+        let command =
+            Command::Extend { token, expiry, seen_end: Some(0), fence, reports_time: false };
         Self::new(Request { keys, command }, Instant::NEVER)
     }
 

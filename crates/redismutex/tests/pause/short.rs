@@ -3,11 +3,14 @@
 use crate::TryUntilAnswered;
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::{AfterFailover, Error};
+use redismutex_core::DEFAULT_REPLY_TIMEOUT;
 use redismutex_core::protocol::failover::ERA;
+use redismutex_core::protocol::failover::short_pause::SHORT_PAUSE;
+use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::server::available;
 use redismutex_testkit::{BEYOND_PATIENCE, LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A mutex without failover settings, whose whole pause outlasts every wait of a test.
 fn builder(url: String) -> Builder {
@@ -121,6 +124,72 @@ fn silence_before_a_restart_makes_the_whole_pause_unless_the_host_accepts_connec
         assert_eq!(outcome.is_ok(), is_host_up, "{outcome:?}");
         assert_eq!(is_pause_whole(&server), !is_host_up);
     }
+}
+
+#[test]
+fn holder_connects_again_beside_an_attempt_that_a_proxy_never_answers() {
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    save(&server);
+    let holder = builder(proxy.url()).connect().unwrap();
+    holder.acquire("key").unwrap().leak();
+    // The first command of the next connection is lost, and so is all that follows it there.
+    let lost = proxy.rule(Rule::when(Matcher::command("HELLO")).first(1).then(Action::DropRequest));
+    server.restart();
+    assert!(lost.wait_fired(PATIENCE));
+    let hung_at = Instant::now();
+    eventually(|| is_pause_whole(&server));
+    assert!(hung_at.elapsed() < DEFAULT_REPLY_TIMEOUT, "the attempt had to time out first");
+}
+
+#[test]
+fn slow_check_makes_the_pause_whole_only_if_an_extension_is_lost() {
+    let lease = Duration::from_secs(20);
+    for (limit, is_lost) in [(None, false), (None, true), (Some(2), false), (Some(2), true)] {
+        let server = Server::start();
+        let proxy = Proxy::start(server.address());
+        let holder = builder(proxy.url()).connect().unwrap().with_expiry(lease);
+        let holder = limit.map_or(holder.clone(), |limit| holder.clone().with_limit(limit));
+        let mut guard = holder.acquire("key").unwrap();
+        save(&server);
+        thread::sleep(Duration::from_millis(500));
+        guard.extend(lease).unwrap();
+        guard.leak();
+        if !is_lost {
+            save(&server);
+        }
+        let is_check =
+            |words: &[Vec<u8>]| words[0] == b"EVAL" && words[1].starts_with(b"-- check_era");
+        let delay = Action::DelayRequest(Duration::from_millis(400));
+        proxy.rule(Rule::when(Matcher::test(is_check)).then(delay));
+        server.restart();
+        eventually(|| server.admin().exists(str::from_utf8(ERA).unwrap()));
+        assert_eq!(is_pause_whole(&server), is_lost, "{limit:?}");
+    }
+}
+
+#[test]
+fn short_pause_does_not_count_as_waiting() {
+    let block_time = Duration::from_secs(4);
+    let server = Server::builder().persist(true).start();
+    server.admin().cmd(&["SET", "held", "by another program"]);
+    let waits: [fn(RedisMutex) -> Result<(), Error>; 3] = [
+        |it| it.acquire("held").map(drop),
+        |it| it.with_limit(2).acquire("held").map(drop),
+        |it| it.acquire_all(["free", "held"]).map(drop),
+    ];
+    let waiters = waits.map(|wait| (wait, connect(&server).with_block_time(block_time)));
+    server.restart();
+    let began = Instant::now();
+    thread::scope(|scope| {
+        for (number, (wait, mutex)) in waiters.into_iter().enumerate() {
+            scope.spawn(move || {
+                let error = wait(mutex).unwrap_err();
+                assert!(matches!(error, Error::BlockTimeExceeded { .. }), "{number}: {error}");
+                assert!(began.elapsed() > block_time + SHORT_PAUSE / 2, "{number}");
+            });
+        }
+    });
 }
 
 #[test]

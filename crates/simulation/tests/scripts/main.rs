@@ -218,7 +218,13 @@ fn demoted_server_tells_nobody_that_the_lock_is_theirs() {
     for command in [
         acquire(expiry),
         Command::Renew { token: token.clone(), expiry },
-        Command::Extend { token: token.clone(), expiry, seen_end: None, fence: None },
+        Command::Extend {
+            token: token.clone(),
+            expiry,
+            seen_end: None,
+            fence: None,
+            reports_time: false,
+        },
         Command::Release {
             token: token.clone(),
             entry: None,
@@ -262,7 +268,13 @@ fn demoted_server_tells_nobody_that_a_share_is_theirs() {
             acquire(None),
             acquire(Some(token.clone())),
             Command::Renew { token: token.clone(), expiry },
-            Command::Extend { token: token.clone(), expiry, seen_end: None, fence: None },
+            Command::Extend {
+                token: token.clone(),
+                expiry,
+                seen_end: None,
+                fence: None,
+                reports_time: false,
+            },
             Command::Release {
                 token: token.clone(),
                 entry: None,

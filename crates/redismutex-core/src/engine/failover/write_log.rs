@@ -32,6 +32,8 @@ struct LoggedLease {
     /// Until when an extension has kept the lock. A grant alone is judged by its record, because
     /// other programs delete such locks.
     extended_to: Instant,
+    /// `extended_to` in ms of the server's time, if the extension has reported that time.
+    server_end_ms: Option<u64>,
     /// The position of its last write among all writes.
     number: u64,
 }
@@ -50,24 +52,43 @@ impl WriteLog {
     pub(super) fn on_grant(&mut self, lease: &Lease, now: Instant) {
         let (keys, fence, end) = (lease.keys.clone(), lease.fence, lease.ends_at());
         let (id, length) = ((keys.lock.clone(), lease.token.clone()), lease.expiry());
-        let logged = LoggedLease { keys, fence, length, end, extended_to: Instant(0), number: 0 };
+        let logged = LoggedLease {
+            keys,
+            fence,
+            length,
+            end,
+            extended_to: Instant(0),
+            server_end_ms: None,
+            number: 0,
+        };
         self.last_grant = Some((id.clone(), logged.clone()));
         self.insert(id, logged, now);
     }
 
-    /// Logs a renewal or an extension that was sent at `sent`, and has succeeded.
-    pub(super) fn on_extension(&mut self, request: &Request, sent: Instant) {
+    /// Logs a renewal or an extension that was sent at `sent`, and has succeeded at the server's
+    /// time `server_ms`, if that is known.
+    pub(super) fn on_extension(
+        &mut self,
+        request: &Request,
+        sent: Instant,
+        server_ms: Option<u64>,
+    ) {
         let Some((token, length)) = request.lease() else { return };
         let (keys, end) = (request.keys.clone(), lease::deadline(sent, length));
         let id = (keys.lock.clone(), token.clone());
         let before = self.leases.remove(&id);
         let fence = before.as_ref().and_then(|it| it.fence);
-        let mut logged = LoggedLease { keys, fence, length, end, extended_to: end, number: 0 };
+        let server_end_ms = server_ms.map(|it| it + sent.until(end).as_millis() as u64);
+        let mut logged =
+            LoggedLease { keys, fence, length, end, extended_to: end, server_end_ms, number: 0 };
         if request.effect() == Effect::Lengthens {
             logged.extended_to = end.earlier(RENEWAL_TOLERANCE);
             if let Some(before) = before {
                 logged.end = end.max(before.end);
-                logged.extended_to = logged.extended_to.max(before.extended_to);
+                if before.extended_to > logged.extended_to {
+                    logged.extended_to = before.extended_to;
+                    logged.server_end_ms = before.server_end_ms;
+                }
             }
         }
         if let Some((_, last)) = self.last_grant.as_mut().filter(|(last, _)| *last == id) {
@@ -120,6 +141,7 @@ impl WriteLog {
             // The next holder may give the record the short retention.
             has_record: now < it.end + it.keys.fence_retention.min(SHORT_RETENTION) * 9 / 10,
             left: now.until(it.extended_to),
+            server_end_ms: it.server_end_ms,
         };
         Some(running.into_iter().chain(last_grant).map(write).collect())
     }

@@ -29,7 +29,9 @@ impl Extension {
     pub fn command(&self, token: &Arc<str>) -> Command {
         let (token, expiry) = (token.clone(), self.length);
         match self.replaces {
-            true => Command::Extend { token, expiry, seen_end: None, fence: None },
+            true => {
+                Command::Extend { token, expiry, seen_end: None, fence: None, reports_time: false }
+            }
             false => Command::Renew { token, expiry },
         }
     }

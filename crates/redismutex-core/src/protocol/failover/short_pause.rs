@@ -30,6 +30,8 @@ pub(crate) struct PastWrite {
     pub(crate) has_record: bool,
     /// The least time that an extension has left the lock; zero without one.
     pub(crate) left: Duration,
+    /// The same moment in ms of the server's time, if the extension has reported that time.
+    pub(crate) server_end_ms: Option<u64>,
 }
 
 /// The arguments that follow those of [`check_era`](super::check_era). With `needs_record`, a
@@ -46,8 +48,12 @@ pub(crate) fn args(
     };
     let mut args = vec![accepted.into(), if needs_record { "recorded" } else { "" }.into()];
     writes.sort_by_key(|write| Reverse(write.fence));
-    for PastWrite { keys, token, fence, has_record, left } in writes {
-        let (fence, left) = (fence.map_or(0, |it| it.0).to_string(), left.as_millis().to_string());
+    for PastWrite { keys, token, fence, has_record, left, server_end_ms } in writes {
+        let fence = fence.map_or(0, |it| it.0).to_string();
+        let left = match server_end_ms {
+            Some(end) => format!("{}@{end}", left.as_millis()),
+            None => left.as_millis().to_string(),
+        };
         let ([shares, _], has_record) = (keys.of_group(), if has_record { "1" } else { "" });
         args.extend(words(&[keys.grant(), fence.as_bytes(), has_record.as_bytes()]));
         args.extend(words(&[keys.lock.as_bytes(), shares, token.as_bytes(), left.as_bytes()]));
