@@ -18,6 +18,7 @@ jobs:
         command:
           - simulate --from "$FIRST_SEED"
           - simulate --from "$FIRST_SEED" --failovers 100000
+          - simulate --arrivals
           - mutants --from "$FIRST_SEED"
           - fuzz
           - failovers

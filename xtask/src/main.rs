@@ -82,6 +82,8 @@ Long runs:
   simulate                every topology of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)
     --failovers N           only runs with failovers, until there were that many
+    --arrivals              the table of arrivals, with single events and with pairs
+    --cell TEXT             only its cells that contain the text; a single one with a trace
     --weather NAME          only runs in that weather (crates/simulation/src/fault_mix.rs)
     --shares                every run has semaphores and read locks (default: one in three)
     --flights               every run has single flights (default: one in four)
@@ -198,14 +200,15 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
         "simulate" => {
             let (seed, seeds) = (option(args, "--seed")?, option(args, "--seeds")?);
             let (from, failovers) = (option(args, "--from")?, option(args, "--failovers")?);
-            let weather = option(args, "--weather")?;
+            let texts =
+                [("weather", option(args, "--weather")?), ("cell", option(args, "--cell")?)];
             let options =
                 [("seed", seed), ("seeds", seeds), ("from", from), ("failovers", failovers)];
-            let kinds: Vec<_> = ["--shares", "--flights", "--timed"]
+            let kinds: Vec<_> = ["--shares", "--flights", "--timed", "--arrivals"]
                 .into_iter()
                 .filter(|kind| args.contains(*kind))
                 .collect();
-            Box::new(move || slow::simulate(&options, weather, &kinds))
+            Box::new(move || slow::simulate(&options, &texts, &kinds))
         }
         "alerts" => Box::new(slow::alerts),
         "partitions" => Box::new(slow::partitions),

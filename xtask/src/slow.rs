@@ -53,11 +53,13 @@ fn for_seconds<'a>(test: &'a mut Command, name: &str, seconds: u64) -> &'a mut C
 /// Runs seeds of the simulation, or replays one seed with a trace.
 pub(crate) fn simulate(
     options: &[(&str, Option<u64>)],
-    weather: Option<String>,
+    texts: &[(&str, Option<String>)],
     kinds: &[&str],
 ) -> Result {
     let mut simulation = simulation();
-    simulation.args(weather.iter().flat_map(|name| ["--weather", name]));
+    for (name, text) in texts {
+        simulation.args(text.iter().flat_map(|text| [format!("--{name}"), text.clone()]));
+    }
     simulation.args(kinds);
     for (name, value) in options {
         if let Some(value) = value {

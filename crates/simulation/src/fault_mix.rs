@@ -79,7 +79,7 @@ pub enum FaultMix {
     /// after a grant; processes die with it, and their successors are new to it. In half of the
     /// runs they have no `longest_lease`.
     ///
-    /// Checked: as in failovers, on the condition of `judge/absences.rs`.
+    /// Checked: as in failovers, on the conditions of `judge/excuses.rs`.
     Restarts,
     /// Two primaries of a cluster; the slots of the locks and the home slots move between them,
     /// each primary is replaced by a replica with or without the last grants, frees its backlog,

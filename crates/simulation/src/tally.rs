@@ -52,9 +52,13 @@ pub struct Tally {
     pub(crate) cuts: u64,
     pub(crate) stalls: u64,
     pub restarts: u64,
+    /// The restarts after which the server answered LOADING for a while.
+    pub loads: u64,
+    /// Restarts without an era record that a new client reached first.
+    pub new_clients_first: u64,
     /// Replies of `check_era.lua` that reported a running short pause.
     pub short_pauses: u64,
-    /// Grants beside a valid guard whose process could not reach the server in a short pause.
+    /// Grants beside a valid guard that the manual excuses (see `judge/excuses.rs`).
     pub excused_overlaps: u64,
     pub failovers: u64,
     /// The failovers at which a majority had to acknowledge each lease.
@@ -105,6 +109,7 @@ impl Tally {
             ($($field:ident),*) => { $(self.$field += other.$field;)* };
         }
         sum!(splits, unconfirmed, late_clients, short_pauses, excused_overlaps);
+        sum!(loads, new_clients_first);
         sum!(simulated, events, scripts, requests, external_acquisitions, external_renewals);
         sum!(acquisitions, by_message, given_up, cancelled, renewals, extensions, losses);
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
@@ -163,12 +168,13 @@ impl fmt::Display for Tally {
         if self.late_clients > 0 {
             writeln!(f, "{} clients came over 15 s after a promotion", self.late_clients)?;
         }
-        if self.short_pauses > 0 {
-            let Self { short_pauses, excused_overlaps, .. } = self;
+        if self.loads > 0 {
+            let Self { loads, short_pauses, new_clients_first, excused_overlaps, .. } = self;
             writeln!(
                 f,
-                "{short_pauses} checks met a short pause; {excused_overlaps} grants met a holder \
-                 that was absent in one"
+                "{loads} restarts had a load, and {new_clients_first} a new client first and no \
+                 era record; {short_pauses} checks met a short pause; {excused_overlaps} grants \
+                 met a holder that the manual excuses"
             )?;
         }
         if self.splits > 0 {

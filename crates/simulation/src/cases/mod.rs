@@ -1,4 +1,5 @@
 //! Fixed orders of events that random runs rarely produce.
 
+pub(crate) mod arrivals;
 pub(crate) mod scenes;
 pub(crate) mod steps;

@@ -2,7 +2,8 @@
 
 use crate::sim::Sim;
 use crate::world::client::{ClientEnd, ConnectionPhase};
-use crate::world::message::{Call, ServerInfo, Upstream};
+use crate::world::message::{Call, Upstream};
+use redismutex_core::engine::handshake::ServerIdentity;
 use redismutex_core::engine::{CallMode, Connection, Reply, ServerFacts};
 use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use redismutex_core::protocol::plain::RawCommand;
@@ -13,7 +14,8 @@ use redismutex_core::{ConnectionId, Instant};
 pub(crate) struct SimConnection {
     pub(crate) sim: Sim,
     pub(crate) wire: usize,
-    pub(crate) server: ServerInfo,
+    /// `None` during the handshake.
+    pub(crate) identity: Option<ServerIdentity>,
     /// Whether Sentinels named the server.
     pub(crate) is_watched: bool,
 }
@@ -41,11 +43,11 @@ impl Connection for SimConnection {
     }
 
     fn server(&self) -> Option<&str> {
-        Some(&self.server.run)
+        self.identity.as_ref()?.run_id.as_deref()
     }
 
     fn facts(&self) -> ServerFacts {
-        self.server.facts
+        self.identity.as_ref().map(|it| it.facts).unwrap_or_default()
     }
 
     fn sentinel_readings(&self) -> Option<Vec<SentinelReading>> {

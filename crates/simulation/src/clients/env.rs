@@ -1,24 +1,19 @@
 //! The engine's `Env` for a process of the simulated world.
 
 use crate::clients::connection::SimConnection;
+use crate::clients::dial::Dial;
 use crate::judge::Judge;
 use crate::mutant::InjectedBug;
 use crate::sim::Sim;
-use crate::world::client::{ClientEnd, ConnectionPhase};
-use crate::world::message::Upstream;
 use crate::world::slots::{address_of, member_at};
 use crate::world::{TimerAction, World};
 use redismutex_core::Instant;
 use redismutex_core::engine::{ConnectOptions, Env, Event, EventKind, Lane, Lease, Node};
-use redismutex_core::protocol::Fault;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
-
-/// The timeout for connecting and the handshake together.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The clock, timers and connections of one process.
 #[derive(Clone)]
@@ -84,27 +79,11 @@ impl Env for SimEnv {
     }
 
     fn dial(&self, options: ConnectOptions) -> Dial {
-        let ConnectOptions { lane, channels, inbox, .. } = options;
-        self.sim.judge(|judge, world| judge.on_connect(world, self.process, &inbox));
-        let wire = self.sim.with(|world| {
-            let client = ClientEnd::new(lane, inbox, world.clock(self.process));
-            let server = match self.endpoint {
-                Endpoint::Address => world.resolve_address(),
-                Endpoint::Sentinels => world.resolve_by_sentinels(self.process, lane),
-                Endpoint::Voter(number) | Endpoint::Member(number) | Endpoint::Replica(number) => {
-                    number
-                }
-            };
-            let wire = world.new_wire(self.process, server, client);
-            // The TCP handshake takes one round trip.
-            let lag = world.latency() * 2;
-            let loads_scripts = lane == Lane::Callers;
-            let accepts_replica = matches!(self.endpoint, Endpoint::Replica(_));
-            world.send_up(wire, Upstream::Open { channels, loads_scripts, accepts_replica }, lag);
-            wire
-        });
-        let limit = self.sleep_until(self.now() + HANDSHAKE_TIMEOUT);
-        Dial { env: self.clone(), wire, limit }
+        Dial::begin(self, options)
+    }
+
+    fn last_reply(dial: &Dial) -> Option<Instant> {
+        dial.last_reply()
     }
 
     fn watch(&self, lease: &Arc<Lease>) -> TimerHandle {
@@ -183,48 +162,6 @@ impl Future for Sleep {
             self.timer = Some(self.env.timer(self.when, wake()));
         }
         Poll::Pending
-    }
-}
-
-/// A connection attempt. Dropping it early closes the connection.
-pub(crate) struct Dial {
-    env: SimEnv,
-    wire: usize,
-    limit: Sleep,
-}
-
-impl Future for Dial {
-    type Output = Result<Arc<SimConnection>, Fault>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let (sim, wire) = (self.env.sim.clone(), self.wire);
-        let handshake = sim.with(|world| {
-            let client = &mut world.wires[wire].client;
-            client.dialler = Some(cx.waker().clone());
-            client.handshake.take()
-        });
-        match handshake {
-            Some(Ok(server)) => {
-                let skips = sim.with(|world| world.processes[self.env.process].skips_confirmation);
-                let is_watched = self.env.endpoint == Endpoint::Sentinels && !skips;
-                Poll::Ready(Ok(Arc::new(SimConnection { sim, wire, server, is_watched })))
-            }
-            Some(Err(fault)) => Poll::Ready(Err(fault)),
-            None => Pin::new(&mut self.limit).poll(cx).map(|()| {
-                sim.with(|world| world.close(wire, "the handshake timed out"));
-                Err(Fault::not_sent("the handshake timed out"))
-            }),
-        }
-    }
-}
-
-impl Drop for Dial {
-    fn drop(&mut self) {
-        self.env.sim.with(|world| {
-            if world.wires[self.wire].client.phase == ConnectionPhase::Handshake {
-                world.close(self.wire, "the attempt was dropped");
-            }
-        });
     }
 }
 

@@ -1,6 +1,7 @@
 //! The code that runs inside simulated processes.
 
 mod connection;
+mod dial;
 pub(crate) mod env;
 pub(crate) mod executor;
 pub(crate) mod external;

@@ -40,7 +40,9 @@ impl Judge {
 
     pub(super) fn check_request_count(&mut self, world: &World) {
         // With each INFO, a prover sends TIME and, in a cluster, CLUSTER SLOTS.
-        let proofs = world.tally.failovers * world.processes.len() as u64;
+        // A primary with replicas that restarts with its data looks as if it had been promoted.
+        let restarts = if world.plan.replicas > 0 { world.tally.restarts } else { 0 };
+        let proofs = (world.tally.failovers + restarts) * world.processes.len() as u64;
         let of_provers = 3 * world.tally.status_reads.min(proofs * STATUS_READS);
         let (sent, allowed) = (world.tally.requests, self.cost.allowed + of_provers);
         self.tally.most_requests = sent * 100 / allowed.max(1);

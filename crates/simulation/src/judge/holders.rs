@@ -250,8 +250,9 @@ impl Judge {
 
         // The `release.lua` of 2.0.0-b does not check the server's role, so a former primary that
         // has loaded its successor's older data answers "not ours".
-        let must_keep =
-            self.keeps_lock(world, process, token) && !world.plan.predates_shares(process);
+        let must_keep = self.keeps_lock(world, process, token)
+            && !world.plan.predates_shares(process)
+            && !Self::is_release_excused(world, token);
         match outcome {
             ReleaseOutcome::Lost(_) if in_lease && must_keep => {
                 let text = format!("{token} could not be released within its lease");

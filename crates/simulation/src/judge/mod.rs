@@ -37,9 +37,9 @@
 //!   finished, no mailbox, job, task or entry of the living is left; after the last expiry the
 //!   keyspace is empty.
 
-mod absences;
 mod confirmations;
 mod cost;
+mod excuses;
 mod flights;
 mod grants;
 mod guard;
@@ -89,8 +89,8 @@ pub(crate) enum ScheduledCheck {
     Audit { holder: u64 },
     /// Checks that a finished acquisition has released its lock.
     Orphan { key: usize, token: Arc<str>, from: Nanos },
-    /// Makes the judge look for absent holders, even if nothing else happens in a short pause.
-    Absences,
+    /// Makes the judge look for absent holders, even if nothing else happens after a restart.
+    Excuses,
 }
 
 /// Watches a run and records the first promise that it breaks.
@@ -120,7 +120,7 @@ pub(crate) struct Judge {
     is_unordered: bool,
     /// Whether the run promises that a live holder restores a lock that the server has forgotten.
     restores_locks: bool,
-    absences: absences::Absences,
+    excuses: excuses::Excuses,
     cost: RequestBudget,
     flights: Flights,
     /// The last state of each timed lock, by its owner token.
@@ -183,7 +183,7 @@ impl Judge {
             ScheduledCheck::Orphan { key, token, from } => {
                 self.check_orphan(world, key, &token, from);
             }
-            ScheduledCheck::Absences => self.note_absences(world),
+            ScheduledCheck::Excuses => self.update_excuses(world),
         }
     }
 
@@ -192,7 +192,7 @@ impl Judge {
             self.holders.retain(|_, holder| world.processes[holder.process].is_alive);
             self.waits.retain(|_, wait| world.processes[wait.process].is_alive);
         }
-        self.note_absences(world);
+        self.update_excuses(world);
         if world.plan.fault_mix == FaultMix::Calm && world.tally.losses > 0 {
             self.report(world, "P3 (a renewed lease lasts)", "a lock was lost without any fault");
         }

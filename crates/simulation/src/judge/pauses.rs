@@ -32,7 +32,7 @@ fn latest_end_us(record: &[u8], declared_ms: u64) -> Option<u64> {
     let numbers: Vec<u64> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
     let [over, since, longest_ms, state] = numbers[..] else { return None };
     Some(match state {
-        2 => since + 2_000 * (longest_ms + 1),
+        2 => since + 2_000 * (longest_ms.max(declared_ms) + 1),
         _ if longest_ms < declared_ms => over.max(since + 1_000 * (declared_ms + 1)),
         _ => over,
     })

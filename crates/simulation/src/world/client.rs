@@ -1,16 +1,14 @@
 //! The client's end of a connection, and the handling of incoming messages.
 
 use crate::mutant::InjectedBug;
-use crate::plan::FaultMix;
 use crate::time::{Nanos, SECOND};
-use crate::world::message::{Downstream, ServerInfo, Upstream, has_replication_id, value};
+use crate::world::message::{Downstream, Upstream, value};
 use crate::world::{Event, World};
 use redismutex_core::engine::{Inbox, Lane, ReplySlot};
 use redismutex_core::protocol::{Fault, Push, Value};
 use redismutex_core::{ConnectionId, Instant};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::task::Waker;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionPhase {
@@ -24,8 +22,6 @@ pub(crate) struct ClientEnd {
     pub(crate) lane: Lane,
     inbox: Arc<Inbox>,
     pub(crate) phase: ConnectionPhase,
-    pub(crate) handshake: Option<Result<ServerInfo, Fault>>,
-    pub(crate) dialler: Option<Waker>,
     /// Where each outstanding reply goes, in the order of the requests.
     expected: VecDeque<ReplySlot>,
     pub(crate) channels: Vec<Arc<str>>,
@@ -38,8 +34,6 @@ impl ClientEnd {
             lane,
             inbox,
             phase: ConnectionPhase::Handshake,
-            handshake: None,
-            dialler: None,
             expected: VecDeque::new(),
             channels: Vec::new(),
             last_reply: now,
@@ -58,8 +52,10 @@ impl World {
             return slot
                 .fill(Err(Fault::not_sent("the connection is closed")), self.clock(process));
         }
-        self.wires[wire].client.expected.push_back(slot);
-        if Arc::ptr_eq(&self.wires[wire].client.inbox, &self.processes[process].inbox) {
+        let client = &mut self.wires[wire].client;
+        client.expected.push_back(slot);
+        let is_of_engine = Arc::ptr_eq(&client.inbox, &self.processes[process].inbox);
+        if is_of_engine && client.phase == ConnectionPhase::Open {
             self.tally.requests += 1;
             let is_status = matches!(&up, Upstream::Request(call) if call.is_plain_info());
             self.tally.status_reads += u64::from(is_status);
@@ -83,7 +79,7 @@ impl World {
         let now = self.clock(process);
         for slot in expected {
             let broke = format!("the connection broke: {why}");
-            let reply = match self.plan.injected_bug() {
+            let reply = match self.plan.injected_bug().filter(|_| before == ConnectionPhase::Open) {
                 Some(InjectedBug::SilenceIsSuccess) => Ok(Value::Int(1)),
                 Some(InjectedBug::SilenceIsNotSent) => Err(Fault::not_sent(broke)),
                 _ => Err(Fault::unknown(broke)),
@@ -111,19 +107,15 @@ impl World {
         if self.now < until {
             return self.defer(until, Event::ToProcess { wire, down, landed: true });
         }
-        let (now, server) = (self.clock(process), self.wires[wire].server);
+        let now = self.clock(process);
         let client = &mut self.wires[wire].client;
         if !matches!(down, Downstream::Message(_) | Downstream::Unsubscribed(_)) {
             client.last_reply = now;
         }
         match down {
-            Downstream::Opened(server) => self.handshake(wire, Ok(server)),
-            Downstream::Refused(why) if why.is_empty() => {
-                self.handshake(wire, Err(Fault::not_sent("no connection: refused")));
-            }
-            Downstream::Refused(why) => self.handshake(wire, Err(Fault::of_server(&why))),
-            Downstream::Closed if client.phase == ConnectionPhase::Handshake => {
-                self.handshake(wire, Err(Fault::not_sent("the server closed the connection")));
+            Downstream::Refused => {
+                self.note_found_down(wire);
+                self.close(wire, "the server refused it");
             }
             Downstream::Closed => self.close(wire, "the server closed it"),
             Downstream::Subscribed(channel) => {
@@ -137,9 +129,6 @@ impl World {
                 client.inbox.unsubscribed(ConnectionId(wire as u64), channel.as_bytes());
             }
             Downstream::Reply(reply) => {
-                if has_replication_id(&reply) {
-                    self.processes[process].known_servers.insert(server);
-                }
                 if let Some(slot) = client.expected.pop_front() {
                     slot.fill(value(reply), now);
                 }
@@ -152,22 +141,18 @@ impl World {
         }
     }
 
-    fn handshake(&mut self, wire: usize, outcome: Result<ServerInfo, Fault>) {
+    /// Ends the handshake, unless the connection has closed meanwhile.
+    pub(crate) fn open(&mut self, wire: usize, run: Option<&str>) {
+        let (process, server) = (self.wires[wire].process, self.wires[wire].server);
         let client = &mut self.wires[wire].client;
         if client.phase != ConnectionPhase::Handshake {
             return;
         }
-        client.phase =
-            if outcome.is_ok() { ConnectionPhase::Open } else { ConnectionPhase::Closed };
-        let is_new = outcome.is_ok() && client.lane == Lane::Callers;
-        client.handshake = Some(outcome);
-        client.dialler.take().into_iter().for_each(Waker::wake);
-        if is_new {
-            if self.plan.fault_mix == FaultMix::Restarts {
-                let server = self.wires[wire].server;
-                self.processes[self.wires[wire].process].known_servers.insert(server);
-            }
-            let it = &mut self.processes[self.wires[wire].process];
+        client.phase = ConnectionPhase::Open;
+        let it = &mut self.processes[process];
+        it.known_servers.insert(server);
+        it.known_run = run.map(str::to_owned);
+        if client.lane == Lane::Callers {
             // Allow one second, the longest backoff, for every waiter to retry.
             let before = if it.reachable_since == Nanos::MAX { 0 } else { it.reachable_since };
             it.reachable_since = before.max(self.now + SECOND);

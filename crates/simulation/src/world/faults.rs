@@ -3,6 +3,7 @@
 use crate::plan::{Condition, FaultMix};
 use crate::time::{Nanos, SECOND, ms, nanos};
 use crate::world::client::ConnectionPhase;
+use crate::world::restarts::SurvivingData;
 use crate::world::server::Refusal;
 use crate::world::{Event, World};
 use redismutex_core::engine::Lane;
@@ -109,8 +110,7 @@ impl World {
     fn lose_data_while_paused(&mut self) {
         self.end_connections(self.primary);
         self.begin_run(self.primary);
-        let now = self.server().us(self.now);
-        self.server_mut().set_started(now);
+        self.server().set_started(self.now.max(self.server().down_until));
         self.begin_without_data();
         self.pause_some();
         if self.plan.lacks(Condition::SomebodyRemembers) {
@@ -157,15 +157,19 @@ impl World {
     fn restart_with_less(&mut self) {
         self.restart();
         let old = (self.primary + 1) % self.servers.len();
-        match self.rng.below(4) {
-            0 => {}
+        let kept = match self.rng.below(4) {
+            0 => SurvivingData::All,
             1 => return self.lose_data_while_paused(),
             // Do not copy from a former primary: this server never had its unreplicated grants.
-            2 if self.servers[old].has_diverged => {}
-            2 => self.server().load_snapshot(&self.servers[old].machine),
+            2 if self.servers[old].has_diverged => SurvivingData::All,
+            2 => {
+                self.server().load_snapshot(&self.servers[old].machine);
+                SurvivingData::OldData
+            }
             _ => return self.begin_without_data(),
-        }
+        };
         self.begin_history();
+        self.record_restart(kept);
     }
 
     /// The open connections of a process.
@@ -263,24 +267,6 @@ impl World {
         let server = self.server_mut();
         server.paused_until = server.paused_until.max(until);
         server.reachable_since = server.reachable_since.max(until + SILENCE);
-    }
-
-    /// Restarts the server with its data.
-    pub(crate) fn restart(&mut self) {
-        self.tally.restarts += 1;
-        // If restarts lose data, keep outages short, so that leases are still valid afterwards.
-        let longest = if self.plan.fault_mix.forgets_grants() { 500 } else { 5_000 };
-        let until = self.now + self.random_time(50, longest);
-        self.note(|_| format!("** the server is down until {until}"));
-        self.end_connections(self.primary);
-        self.begin_run(self.primary);
-        let server = self.server_mut();
-        server.down_until = until;
-        server.set_started(server.us(until));
-        server.reachable_since = server.reachable_since.max(until + SILENCE);
-        for process in &mut self.processes {
-            process.reachable_since = Nanos::MAX;
-        }
     }
 
     fn refuse(&mut self) {

@@ -1,16 +1,19 @@
 //! The messages that travel over a connection.
 
 use redismutex_core::engine::CallMode;
-use redismutex_core::engine::ServerFacts;
 use redismutex_core::protocol::plain::RawCommand;
-use redismutex_core::protocol::{Fault, Request, Script, Value};
+use redismutex_core::protocol::{Effect, Fault, Request, Script, Value};
 use redismutex_testkit::Reply;
 use std::sync::Arc;
 
 /// A message from a process to a server.
 #[derive(Clone, Debug)]
 pub(crate) enum Upstream {
-    Open { channels: Vec<Arc<str>>, loads_scripts: bool, accepts_replica: bool },
+    /// Opens the connection. The commands of the handshake follow as requests.
+    Open {
+        channels: Vec<Arc<str>>,
+        loads_scripts: bool,
+    },
     Subscribe(Arc<str>),
     Request(Call),
     Closed,
@@ -41,6 +44,27 @@ impl Call {
         matches!(self, Self::Command(argv) if argv[0] == b"CLIENT")
     }
 
+    /// Whether this reads the server's own state, which has no slot and needs no loaded data.
+    pub(crate) fn is_about_server(&self) -> bool {
+        let names: [&[u8]; 4] = [b"INFO", b"CLIENT", b"CONFIG", b"ROLE"];
+        matches!(self, Self::Command(argv) if names.contains(&&*argv[0]))
+    }
+
+    pub(crate) fn is_get(&self) -> bool {
+        matches!(self, Self::Command(argv) if argv[0] == b"GET")
+    }
+
+    /// Whether this is a request for a lock or a longer lease, or the check that precedes one.
+    pub(crate) fn asks_for_lease(&self) -> bool {
+        match self {
+            Self::Script { request, .. } => {
+                matches!(request.effect(), Effect::Takes | Effect::Lengthens | Effect::Replaces)
+            }
+            Self::Command(argv) => argv.get(1).is_some_and(|it| it.starts_with(b"-- check_era")),
+            Self::CompareAndDelete { .. } => false,
+        }
+    }
+
     /// Whether this is a plain INFO, which only the proof of a failover sends.
     pub(crate) fn is_plain_info(&self) -> bool {
         matches!(self, Self::Command(argv) if *argv == [b"INFO"])
@@ -56,27 +80,14 @@ impl Call {
 /// A message from a server to a process.
 #[derive(Clone, Debug)]
 pub(crate) enum Downstream {
-    Opened(ServerInfo),
-    /// The handshake failed with this error. An empty error means that the server is down.
-    Refused(String),
+    /// The server is down.
+    Refused,
     Subscribed(Arc<str>),
     /// The server has ended the subscription, because the channel's slot has moved.
     Unsubscribed(Arc<str>),
     Reply(Reply),
     Message(Vec<u8>),
     Closed,
-}
-
-/// The server's reply to the handshake.
-#[derive(Clone, Debug)]
-pub(crate) struct ServerInfo {
-    pub(crate) run: String,
-    pub(crate) facts: ServerFacts,
-}
-
-/// Whether a reply begins with a replication id.
-pub(crate) fn has_replication_id(reply: &Reply) -> bool {
-    reply.parts().first().and_then(Reply::text).is_some_and(|it| it.len() == 40)
 }
 
 /// Converts a reply to the engine's types.

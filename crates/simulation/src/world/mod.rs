@@ -11,6 +11,7 @@ pub(crate) mod peers;
 pub(crate) mod planned;
 pub(crate) mod process;
 pub(crate) mod replicas;
+pub(crate) mod restarts;
 pub(crate) mod sentinels;
 pub(crate) mod serve;
 pub(crate) mod server;
@@ -26,8 +27,8 @@ use crate::time::Nanos;
 use crate::world::event_queue::EventQueue;
 use crate::world::message::{Call, Downstream, Upstream};
 use crate::world::network::TcpConnection;
-use crate::world::peers::Restart;
 use crate::world::process::Process;
+use crate::world::restarts::Restart;
 use crate::world::sentinels::SentinelQuery;
 use crate::world::server::Server;
 use crate::world::splits::Split;
@@ -119,7 +120,12 @@ pub(crate) struct World {
     pub(crate) split: Option<Split>,
     /// The time of the last promotion or restart.
     pub(crate) promoted_at: Nanos,
-    pub(crate) last_restart: Option<Restart>,
+    /// The restarts of primaries that may have lost grants, oldest first.
+    pub(crate) restarts: Vec<Restart>,
+    /// Counts the promotions of a server that a client behind an address still takes for the same.
+    pub(crate) unnoticed_failbacks: u64,
+    /// The owner tokens whose release a replica has answered without the failover check.
+    pub(crate) released_at_replica: HashSet<Arc<str>>,
     /// The replication ids from which a server has been promoted.
     pub(crate) inherited_histories: HashSet<String>,
     /// The current owner of each slot that has moved.
@@ -166,7 +172,9 @@ impl World {
             is_failing_over: false,
             split: None,
             promoted_at: 0,
-            last_restart: None,
+            restarts: Vec::new(),
+            unnoticed_failbacks: 0,
+            released_at_replica: HashSet::new(),
             inherited_histories: HashSet::new(),
             moved_slots: BTreeMap::new(),
             stale_address_until: 0,

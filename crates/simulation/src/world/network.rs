@@ -74,12 +74,16 @@ impl World {
         }
         self.stall(wire, true, true, self.processes[process].offline_until);
         self.stall_across_split(wire);
+        if self.processes[process].hangs.contains(&self.now) {
+            self.lose_all(wire);
+            self.close_at_server(wire);
+        }
         wire
     }
 
     /// Sends a message to the server, after a local delay of `lag`.
     pub(crate) fn send_up(&mut self, wire: usize, up: Upstream, lag: Nanos) {
-        let delay = self.latency() + lag;
+        let delay = self.latency() + lag + self.processes[self.wires[wire].process].request_delay;
         let when = self.wires[wire].up.arrival(self.now, delay);
         self.schedule(when, Event::ToServer { wire, up, landed: false });
     }

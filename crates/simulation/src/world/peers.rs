@@ -3,7 +3,7 @@
 use crate::plan::{Condition, FaultMix, Release};
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::World;
-use crate::world::message::Downstream;
+use crate::world::restarts::{Downtime, SurvivingData};
 use redismutex_testkit::{Replication, SimulatedServer};
 
 /// Whether a key is an era record, which stores the failover state of a server or of a slot.
@@ -11,27 +11,10 @@ pub(crate) fn is_era(key: &[u8]) -> bool {
     key.starts_with(b"redismutex:{") && key.ends_with(b"}:era")
 }
 
-/// The data that survives a restart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SurvivingData {
-    All,
-    /// The last snapshot.
-    OldData,
-    Nothing,
-}
-
-/// A restart of one of the independent primaries.
-#[derive(Clone, Copy)]
-pub(crate) struct Restart {
-    pub(crate) up_at: Nanos,
-    pub(crate) has_data: bool,
-    pub(crate) is_lossy: bool,
-}
-
 impl World {
     /// Gives each cluster node a replica, if a process needs one to acknowledge its leases.
     pub(crate) fn attach_shard_replicas(&mut self) {
-        if self.plan.mixes_replicas() {
+        if self.plan.acknowledged_by > 0 || self.plan.mixes_replicas() {
             for node in (0..self.plan.peers).rev() {
                 self.primary = node;
                 self.follow_primary(node + self.plan.peers);
@@ -53,9 +36,7 @@ impl World {
 
     /// A file with the primary's present data.
     pub(crate) fn snapshot(&self) -> SimulatedServer {
-        let file = SimulatedServer::new();
-        file.copy_data(&self.server().machine);
-        file
+        self.server().machine.copy()
     }
 
     /// Injects a fault into a process or a random server. Returns the process that crashed, if any.
@@ -124,7 +105,7 @@ impl World {
     /// Replaces the process of the cluster node `World::primary` by a promoted replica, which
     /// `replace` creates. The node keeps its address, and the old process goes on as its replica
     /// at another one.
-    fn fail_shard_over(&mut self, replace: impl FnOnce(&mut Self)) {
+    pub(crate) fn fail_shard_over(&mut self, replace: impl FnOnce(&mut Self)) {
         self.tally.failovers += 1;
         self.note(|world| format!("** a replica takes over at server {}", world.primary + 1));
         let (primary, former) = (self.primary, self.primary + self.plan.peers);
@@ -152,49 +133,56 @@ impl World {
 
     /// Restarts the only server, whose host stays up and so closes every connection.
     pub(crate) fn restart_alone(&mut self, kept: SurvivingData) {
-        for wire in 0..self.wires.len() {
-            if self.wires[wire].is_served {
-                self.send_down(wire, Downstream::Closed);
-            }
-        }
+        self.close_connections(self.primary);
         self.restart_with(kept);
     }
 
-    /// Restarts the server `World::primary`. In a cluster, old data means a promoted replica.
+    /// Restarts the server `World::primary`. In a cluster, old data usually means a promoted
+    /// replica.
     pub(crate) fn restart_with(&mut self, kept: SurvivingData) {
-        let restart = |world: &mut Self| {
-            world.restart();
-            let server = world.server();
-            match (kept, &server.disk) {
-                (SurvivingData::All, _) => {}
-                (SurvivingData::OldData, Some(disk)) => server.load_snapshot(disk),
-                _ => server.machine.lose_data(),
-            }
-        };
-        if self.plan.fault_mix == FaultMix::Slots && kept == SurvivingData::OldData {
-            self.fail_shard_over(restart);
+        let downtime = self.random_downtime();
+        let may_fail_over =
+            self.plan.fault_mix == FaultMix::Slots && kept == SurvivingData::OldData;
+        if may_fail_over && self.rng.chance(0.8) {
+            self.fail_shard_over(|world| world.start_from_disk(kept, downtime));
+            self.keep_slots();
         } else {
-            restart(self);
-            let now = Replication { history: self.new_id(), ..Replication::default() };
-            self.server().machine.set_replication(now);
-            // The old `settle.lua` misses a node's pause if a first replica changes the replication
-            // id between its runs for the node and for a slot. So no replica returns here.
-            if self.plan.fleet.old_release == Some(Release::V2_0_0B) {
-                let primary = Some(self.primary);
-                for replica in self.servers.iter_mut().filter(|it| it.follows == primary) {
-                    replica.follows = None;
-                }
+            self.restart_in_place(kept, downtime);
+        }
+    }
+
+    /// Restarts the server `World::primary` as a primary with a new replication id.
+    pub(crate) fn restart_in_place(&mut self, kept: SurvivingData, downtime: Downtime) {
+        self.start_from_disk(kept, downtime);
+        let now = Replication { history: self.new_id(), ..Replication::default() };
+        self.server().machine.set_replication(now);
+        // The old `settle.lua` misses a node's pause if a first replica changes the replication
+        // id between its runs for the node and for a slot. So no replica returns here.
+        if self.plan.fleet.old_release == Some(Release::V2_0_0B) {
+            let primary = Some(self.primary);
+            for replica in self.servers.iter_mut().filter(|it| it.follows == primary) {
+                replica.follows = None;
             }
         }
+        self.keep_slots();
+        self.record_restart(kept);
+    }
+
+    pub(crate) fn start_from_disk(&mut self, kept: SurvivingData, downtime: Downtime) {
+        self.restart_after(downtime);
         let server = self.server();
-        let has_no_era = !server.machine.keys().iter().any(|key| is_era(key));
+        match (kept, &server.disk) {
+            (SurvivingData::All, _) => {}
+            (SurvivingData::OldData, Some(disk)) => server.load_snapshot(disk),
+            _ => server.machine.lose_data(),
+        }
+    }
+
+    /// Keeps the slots of a node that may have forgotten grants (`Condition::PauseOverBeforeMove`).
+    fn keep_slots(&mut self) {
         let pause = self.plan.longest_lease().unwrap_or_default();
-        let resumed = self.server().down_until + nanos(pause) * 102 / 100;
-        let moves_too_early = self.plan.without == Some(Condition::PauseOverBeforeMove);
-        let server = self.server_mut();
-        server.has_no_era = has_no_era;
-        server.keeps_slots_until = if moves_too_early { 0 } else { resumed + SECOND };
-        let (up_at, has_data) = (server.down_until, server.machine.count_keys_as_loaded());
-        self.last_restart = Some(Restart { up_at, has_data, is_lossy: kept != SurvivingData::All });
+        let resumed = self.server().ready_at() + nanos(pause) * 102 / 100;
+        let moves_too_early = self.plan.lacks(Condition::PauseOverBeforeMove);
+        self.server_mut().keeps_slots_until = if moves_too_early { 0 } else { resumed + SECOND };
     }
 }

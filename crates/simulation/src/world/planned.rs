@@ -21,9 +21,9 @@ impl World {
         }
     }
 
-    /// Whether a server is neither paused nor down.
+    /// Whether a server is neither paused, down nor loading.
     pub(crate) fn is_up(&self, server: usize) -> bool {
-        self.servers[server].paused_until.max(self.servers[server].down_until) <= self.now
+        self.servers[server].paused_until.max(self.servers[server].ready_at()) <= self.now
     }
 
     /// Pauses the primary before a planned failover, as `FAILOVER` does.

@@ -6,6 +6,7 @@ use redismutex_core::Instant;
 use redismutex_core::engine::{Inbox, Lane};
 use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -20,6 +21,10 @@ pub(crate) struct Process {
     pub(crate) paused_until: Nanos,
     /// New connections stall until this time.
     pub(crate) offline_until: Nanos,
+    /// In this time, a proxy accepts new connections and never answers them.
+    pub(crate) hangs: Range<Nanos>,
+    /// How much longer its requests take than its replies, as when they queue at a busy server.
+    pub(crate) request_delay: Nanos,
     /// The total time spent paused.
     pub(crate) paused: Nanos,
     /// The time from which the process can expect replies again.
@@ -28,8 +33,10 @@ pub(crate) struct Process {
     pub(crate) known: SentinelView,
     /// Whether the process relies on a primary without confirming it, as releases before 2.1 do.
     pub(crate) skips_confirmation: bool,
-    /// The servers whose replication id the process has seen.
+    /// The servers with which the process has completed a handshake.
     pub(crate) known_servers: BTreeSet<usize>,
+    /// The `run_id` of the server in its last handshake.
+    pub(crate) known_run: Option<String>,
 }
 
 /// What the Sentinels have told a process about the primary.

@@ -42,7 +42,7 @@ impl World {
     pub(crate) fn list_replicas(&mut self, server: usize, call: &Call) -> Reply {
         let primary = &self.servers[server];
         let seconds = |time: Nanos| primary.us(time.min(self.now)) / 1_000_000;
-        let age = |it: &Server| seconds(self.now) - seconds(it.linked_at.max(primary.down_until));
+        let age = |it: &Server| seconds(self.now) - seconds(it.linked_at.max(primary.ready_at()));
         let replicas = self.servers.iter().filter(|it| self.lists(server, it.number));
         let ages: Vec<_> = replicas.map(age).collect();
         let is_late = ages.iter().min().is_some_and(|age| age * SECOND > MARGIN);

@@ -14,6 +14,11 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
+    /// A trace that keeps the last `lines` lines.
+    pub(crate) fn of_last(lines: usize) -> Self {
+        Self { limit: Some(lines), ..Self::default() }
+    }
+
     pub(crate) fn line(&mut self, now: Nanos, text: &str) {
         if Some(self.lines.len()) == self.limit {
             self.lines.pop_front();

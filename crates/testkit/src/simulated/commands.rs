@@ -83,6 +83,11 @@ pub(super) fn run(keys: &mut Keyspace, words: &[&[u8]]) -> Reply {
         (b"CLIENT", [b"LIST", b"TYPE", b"replica"]) => {
             Ok(Reply::Bulk(keys.replication.client_list().into_bytes()))
         }
+        (b"CONFIG", [b"GET", name @ b"slave-read-only"]) => {
+            Ok(Reply::Array(vec![Reply::Bulk(name.to_vec()), Reply::Bulk(b"yes".into())]))
+        }
+        // Clients read only the first element.
+        (b"ROLE", []) => Ok(Reply::Array(vec![Reply::Bulk(keys.replication.role().into())])),
         (b"INFO", []) => {
             let sections = [server_info(keys), keys.replication.stats(), keys.replication.info()];
             Ok(Reply::Bulk(sections.join("\r\n").into_bytes()))
@@ -134,7 +139,11 @@ fn time(keys: &Keyspace) -> Reply {
 /// Redis subtracts two times in whole seconds, so the uptime may be a second too high.
 fn server_info(keys: &Keyspace) -> String {
     let seconds = (keys.now_us / 1_000_000).saturating_sub(keys.started_us / 1_000_000);
-    format!("# Server\r\nrun_id:{}\r\nuptime_in_seconds:{seconds}\r\n", keys.run_id)
+    let Keyspace { run_id, now_us, .. } = keys;
+    format!(
+        "# Server\r\nrun_id:{run_id}\r\nserver_time_usec:{now_us}\r\n\
+         uptime_in_seconds:{seconds}\r\n"
+    )
 }
 
 fn get(keys: &mut Keyspace, key: &[u8]) -> CommandResult {

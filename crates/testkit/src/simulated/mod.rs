@@ -153,6 +153,15 @@ impl SimulatedServer {
         }
     }
 
+    /// Another server with this one's data and replication state, like a snapshot file.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        let copy = Self::new();
+        copy.copy_data(self);
+        copy.set_replication(self.replication());
+        copy
+    }
+
     /// Sets the time at which the server started, in microseconds. `INFO` computes the uptime from
     /// it.
     pub fn set_started(&self, us: u64) {

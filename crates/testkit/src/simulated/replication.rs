@@ -88,6 +88,10 @@ impl Replication {
         self.second_offset = Some(self.offset + 1);
     }
 
+    pub(super) fn role(&self) -> &'static str {
+        if self.is_primary { "master" } else { "slave" }
+    }
+
     /// The fields that clients look for in `CLIENT LIST TYPE replica`.
     pub(super) fn client_list(&self) -> String {
         let line = |(id, age)| format!("id={id} name= age={age} idle=0 flags=S cmd=replconf\n");
@@ -102,7 +106,7 @@ impl Replication {
 
     /// The fields that clients look for, as `INFO replication` writes them.
     pub(super) fn info(&self) -> String {
-        let role = if self.is_primary { "master" } else { "slave" };
+        let role = self.role();
         let Self { history, history_before, replicas, has_backlog, offset, .. } = self;
         let mut info = String::with_capacity(512);
         let count = replicas.len();

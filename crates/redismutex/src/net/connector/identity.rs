@@ -3,10 +3,10 @@
 //! Addresses are reused, for example by pods, and mean different hosts on the two sides of a NAT.
 //! The hosts of the URL define which deployment is meant.
 
-use super::replies::{optional_text, sent, text, unless_refused};
 use super::warnings::Warnings;
 use crate::net::config::{Address, Endpoint, HostPort};
 use crate::net::connection::Connection;
+use redismutex_core::engine::handshake::replies::{optional_text, sent, text, unless_refused};
 use redismutex_core::engine::{Connection as _, Reply, lock};
 use redismutex_core::protocol::Fault;
 use std::collections::BTreeSet;

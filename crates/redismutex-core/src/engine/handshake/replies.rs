@@ -1,21 +1,25 @@
 //! Awaits and reads the replies to the commands that set up a connection.
 
-use redismutex_core::engine::Reply;
-use redismutex_core::protocol::{Fault, FaultKind, Value};
+use crate::engine::Reply;
+use crate::protocol::{Fault, FaultKind, Value};
 
 /// Looks up `name` in a map reply, such as the reply to `HELLO`.
-pub(crate) fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a Value> {
+pub fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a Value> {
     let mut pairs = reply.list()?.chunks_exact(2);
     pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
 }
 
-pub(crate) fn text(value: &Value) -> Option<String> {
+/// A string reply as text.
+pub fn text(value: &Value) -> Option<String> {
     Some(String::from_utf8_lossy(value.bytes()?).into_owned())
 }
 
 /// Awaits a reply. A lost reply is reported as `NotSent`, because a handshake command never needs
 /// to be undone.
-pub(crate) async fn sent(reply: Reply) -> Result<Value, Fault> {
+///
+/// # Errors
+/// The server's error, or the lost connection.
+pub async fn sent(reply: Reply) -> Result<Value, Fault> {
     reply.await.0.map_err(|fault| match fault.kind {
         FaultKind::Unknown => Fault { kind: FaultKind::NotSent, ..fault },
         _ => fault,
@@ -26,11 +30,15 @@ pub(crate) async fn sent(reply: Reply) -> Result<Value, Fault> {
 ///
 /// # Errors
 /// A transient failure, after which the handshake has to be repeated.
-pub(crate) async fn optional(reply: Reply) -> Result<Option<Value>, Fault> {
+pub async fn optional(reply: Reply) -> Result<Option<Value>, Fault> {
     unless_refused(sent(reply).await)
 }
 
-pub(super) fn unless_refused(reply: Result<Value, Fault>) -> Result<Option<Value>, Fault> {
+/// As [`optional`], for a reply that has arrived.
+///
+/// # Errors
+/// As [`optional`].
+pub fn unless_refused(reply: Result<Value, Fault>) -> Result<Option<Value>, Fault> {
     let Err(fault) = reply else { return Ok(reply.ok()) };
     let is_about_the_key = matches!(&*fault.code, "WRONGTYPE" | "MOVED" | "ASK" | "CLUSTERDOWN");
     match fault.kind {
@@ -40,6 +48,10 @@ pub(super) fn unless_refused(reply: Result<Value, Fault>) -> Result<Option<Value
     }
 }
 
-pub(crate) async fn optional_text(reply: Reply) -> Result<Option<String>, Fault> {
+/// As [`optional`], for a string reply.
+///
+/// # Errors
+/// As [`optional`].
+pub async fn optional_text(reply: Reply) -> Result<Option<String>, Fault> {
     Ok(optional(reply).await?.as_ref().and_then(text))
 }

@@ -1,0 +1,109 @@
+//! A connection attempt over the simulated network. The core's handshake judges the server.
+
+use crate::clients::connection::SimConnection;
+use crate::clients::env::{Endpoint, SimEnv, Sleep};
+use crate::plan::Release;
+use crate::world::World;
+use crate::world::client::{ClientEnd, ConnectionPhase};
+use crate::world::message::Upstream;
+use redismutex_core::engine::handshake::{ExpectedRole, ServerQuery, User};
+use redismutex_core::engine::{ConnectOptions, Connection as _, Env as _, Lane};
+use redismutex_core::protocol::Fault;
+use redismutex_core::{DEFAULT_REPLY_TIMEOUT, Instant};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+type Handshake = Pin<Box<dyn Future<Output = Result<SimConnection, Fault>>>>;
+
+/// A connection attempt. Dropping it early closes the connection.
+pub(crate) struct Dial {
+    env: SimEnv,
+    wire: usize,
+    begun: Instant,
+    handshake: Handshake,
+    limit: Sleep,
+}
+
+impl Dial {
+    pub(super) fn begin(env: &SimEnv, mut options: ConnectOptions) -> Self {
+        let process = env.process;
+        env.judge(|judge, world| judge.on_connect(world, process, &options.inbox));
+        let wire = env.sim.with(|world| open_wire(world, env, &options));
+        let (is_old, skips_confirmation) = env.sim.with(|world| {
+            let is_old = world.plan.predates(process, Release::V2_5_0);
+            (is_old, world.processes[process].skips_confirmation)
+        });
+        // An earlier release does not yield to the holders of a server that has just started.
+        options.checks_load &= !is_old;
+        let is_watched = env.endpoint == Endpoint::Sentinels && !skips_confirmation;
+        let connection = SimConnection { sim: env.sim.clone(), wire, identity: None, is_watched };
+        let expected = match env.endpoint {
+            Endpoint::Replica(_) => ExpectedRole::Any,
+            _ => ExpectedRole::Primary,
+        };
+        let query = ServerQuery::send(&connection, User::Anonymous, None, expected);
+        let handshake = Box::pin(async move {
+            let identity = Some(query.judge(&connection, &options).await?);
+            Ok(SimConnection { identity, ..connection })
+        });
+        let begun = env.now();
+        let limit = env.sleep_until(begun + DEFAULT_REPLY_TIMEOUT);
+        Self { env: env.clone(), wire, begun, handshake, limit }
+    }
+
+    /// When a command of the handshake was last answered.
+    pub(super) fn last_reply(&self) -> Option<Instant> {
+        let read = self.env.sim.with(|world| world.wires[self.wire].client.last_reply);
+        (read > self.begun).then_some(read)
+    }
+
+    fn close(&self, why: &str) {
+        self.env.sim.with(|world| {
+            if world.wires[self.wire].client.phase == ConnectionPhase::Handshake {
+                world.close(self.wire, why);
+            }
+        });
+    }
+}
+
+fn open_wire(world: &mut World, env: &SimEnv, options: &ConnectOptions) -> usize {
+    let (process, lane) = (env.process, options.lane);
+    let client = ClientEnd::new(lane, options.inbox.clone(), world.clock(process));
+    let server = match env.endpoint {
+        Endpoint::Address => world.resolve_address(),
+        Endpoint::Sentinels => world.resolve_by_sentinels(process, lane),
+        Endpoint::Voter(number) | Endpoint::Member(number) | Endpoint::Replica(number) => number,
+    };
+    let wire = world.new_wire(process, server, client);
+    // The TCP handshake takes one round trip.
+    let lag = world.latency() * 2;
+    let (channels, loads_scripts) = (options.channels.clone(), lane == Lane::Callers);
+    world.send_up(wire, Upstream::Open { channels, loads_scripts }, lag);
+    wire
+}
+
+impl Future for Dial {
+    type Output = Result<Arc<SimConnection>, Fault>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let outcome = match self.handshake.as_mut().poll(cx) {
+            Poll::Ready(outcome) => outcome,
+            Poll::Pending => {
+                std::task::ready!(Pin::new(&mut self.limit).poll(cx));
+                Err(Fault::not_sent("the handshake timed out"))
+            }
+        };
+        match &outcome {
+            Ok(it) => self.env.sim.with(|world| world.open(self.wire, it.server())),
+            Err(_) => self.close("the handshake failed"),
+        }
+        Poll::Ready(outcome.map(Arc::new))
+    }
+}
+
+impl Drop for Dial {
+    fn drop(&mut self) {
+        self.close("the attempt was dropped");
+    }
+}

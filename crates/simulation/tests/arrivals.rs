@@ -1,0 +1,61 @@
+//! The table of arrivals with single events. `cargo xtask simulate --arrivals` adds the pairs.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+use redismutex_simulation::{Cell, Ruling, play_cells};
+use std::collections::BTreeSet;
+use std::fs;
+
+const OUTCOMES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/arrivals.txt");
+const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs");
+
+#[test]
+fn promised_cells_have_one_holder_and_the_others_their_recorded_outcome() {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let played = play_cells(&Cell::singles(), threads);
+    let failures: Vec<_> =
+        played.iter().filter(|it| it.is_failure()).map(|it| it.to_string()).collect();
+    assert!(
+        failures.is_empty(),
+        "{} cells contradict the manual. To see the events of one, run \
+         `cargo xtask simulate --arrivals --cell 'CELL'`.\n{}",
+        failures.len(),
+        failures.join("\n")
+    );
+
+    let others = played.iter().filter(|it| !matches!(it.ruling, Ruling::Promised(_)));
+    let outcomes: String = others.map(|it| format!("{it}\n")).collect();
+    if std::env::var_os("UPDATE").is_some() {
+        fs::write(OUTCOMES, &outcomes).unwrap();
+    }
+    let recorded = fs::read_to_string(OUTCOMES).unwrap();
+    let [now, before] = [&outcomes, &recorded].map(|it| it.lines().collect::<BTreeSet<_>>());
+    let added = now.difference(&before).map(|line| format!("+ {line}\n"));
+    let changes: String =
+        before.difference(&now).map(|line| format!("- {line}\n")).chain(added).collect();
+    assert!(
+        changes.is_empty(),
+        "These outcomes differ from arrivals.txt. A cell that has gained TWO HOLDERS is less safe \
+         than it was: mend that, or say so in the upgrade notes. Then run this test with \
+         UPDATE=1.\n{changes}"
+    );
+}
+
+#[test]
+fn every_ruling_quotes_the_manual() {
+    let cells = [Cell::singles(), Cell::pairs()].concat();
+    let quotes: BTreeSet<_> = cells.iter().map(|cell| cell.ruling().quote()).collect();
+    for quote in quotes {
+        let page = plain_text(&fs::read_to_string(format!("{DOCS}/{}", quote.page)).unwrap());
+        assert!(page.contains(quote.text), "{} no longer says: {}", quote.page, quote.text);
+    }
+}
+
+/// Markdown on one line, without emphasis and the targets of links.
+fn plain_text(markdown: &str) -> String {
+    let mut parts = markdown.split("](");
+    let first = parts.next().unwrap_or_default();
+    let others = parts.map(|part| part.split_once(')').map_or(part, |(_, rest)| rest));
+    let text: String = [first].into_iter().chain(others).collect();
+    text.replace(['[', '*'], "").split_whitespace().collect::<Vec<_>>().join(" ")
+}
