@@ -2,7 +2,11 @@
 //! and the same decisions as the script of 2.1.0 in generated states.
 
 use super::{SECOND, START};
-use redismutex_core::protocol::failover::{EraScope, ReplicaConfirmation, check_era};
+use redismutex_core::Fence;
+use redismutex_core::protocol::LockKeys;
+use redismutex_core::protocol::failover::{
+    EraScope, Grant, ReplicaConfirmation, Vote, check_era, restore,
+};
 use redismutex_testkit::{LoadedScript, Release, Replication, Reply, Rng, SimulatedServer};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -216,6 +220,44 @@ fn record_of_an_old_promotion_would_hide_a_later_switch() {
     assert!(pause(returning()) > 0);
     assert_eq!(pause(returning().record(THIS, 900, PRISTINE)), 0);
     assert_eq!(pause(returning().record(THIS, 900, PAUSED)), 0);
+}
+
+/// A URL with `redis://` may lead to a cluster node, whose client asks for the short pause.
+#[test]
+fn cluster_node_makes_no_short_pause() {
+    let mut machine = SimulatedServer::new();
+    let script = machine.load(&current_source());
+    let pause = |mode: &str| {
+        let state = State { uptime: 0, ..State::of("server") };
+        let state = state.knew(UNRELATED).more_args(&["short", ""]).key("server", mode);
+        let state = state.key("persistence", "rdb_last_load_keys_loaded:1");
+        state.run(&machine, script).0.parts()[1].int().unwrap()
+    };
+    assert_eq!(pause("redis_mode:standalone"), 3_000);
+    assert_eq!(pause("redis_mode:cluster"), 60_001);
+    assert_eq!(pause("server_mode:cluster"), 60_001);
+}
+
+/// A restore takes the place of a renewal, which a replica must not confirm.
+#[test]
+fn writable_replica_restores_no_lock() {
+    let keys = LockKeys::of(b"key").unwrap();
+    let grant = Grant { keys: &keys, token: "token", label: "", fence: Fence(1) };
+    let command = restore(ERA.as_bytes(), grant, Duration::from_secs(9), THIS, Vote::Sole, true);
+    let [_, source, count, rest @ ..] = &command[..] else { panic!("{command:?}") };
+    let (keys, args) = rest.split_at(std::str::from_utf8(count).unwrap().parse().unwrap());
+    for (role, is_refused) in [("role:master", false), ("role:slave", true)] {
+        let mut machine = SimulatedServer::new();
+        let script = machine.load(&(MORE_INFO.to_owned() + std::str::from_utf8(source).unwrap()));
+        machine.set_time(START);
+        machine.set_replication(State::of("server").replication);
+        for (key, value) in [("replication", role), (ERA, &era(THIS, 5, PAUSED))] {
+            drop(machine.command(&[b"SET", key.as_bytes(), value.as_bytes()]));
+        }
+        let reply = machine.run(script, keys, args);
+        assert_eq!(reply.is_error(), is_refused, "{reply:?}");
+        assert_eq!(machine.peek(b"key").is_none(), is_refused);
+    }
 }
 
 fn generate(rng: &mut Rng) -> State {

@@ -13,6 +13,7 @@ pub(super) const CASES: &[(&str, Case)] = &[
     ("an early pause keeps its start", moves_the_pause),
     ("a proof may bring back an early pause", refuses_the_proof),
     ("a slot keeps an early pause", moves_the_pause_of_a_slot),
+    ("an early pause of a slot counts while its node waits", waits_for_replicas_in_a_slot),
 ];
 
 impl ScriptFixture {
@@ -58,4 +59,12 @@ fn moves_the_pause_of_a_slot(fixture: &mut ScriptFixture) -> bool {
     let node = fixture.checks_strictly(ERA, true, EraScope::Service);
     fixture.checks_strictly(&era_of(fixture.keys.slot()), false, EraScope::Slot(&node));
     fixture.acquires_by(Script::Acquire(Gate::Slot), None, "next").is_none()
+}
+
+fn waits_for_replicas_in_a_slot(fixture: &mut ScriptFixture) -> bool {
+    fixture.outsider_waits_out_the_pause();
+    let node = fixture.checks_strictly(ERA, false, EraScope::Service);
+    let slot = era_of(fixture.keys.slot());
+    fixture.checks_strictly(&slot, false, EraScope::Slot(&node)).is_unconfirmed()
+        && fixture.acquires_by(Script::Acquire(Gate::Slot), None, "outsider").is_some()
 }
