@@ -52,7 +52,7 @@ impl FromStr for Fence {
     }
 }
 
-/// A plain number. Fences stay below 2^53 until the year 2255, so JavaScript reads them exactly.
+/// A bare number. Fences stay below 2^53 until the year 2255, so JavaScript reads them exactly.
 #[cfg(feature = "serde")]
 impl serde::Serialize for Fence {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -119,7 +119,8 @@ impl Ballot {
         }
         self.votes.push((self.vote(&answered), answered));
         let quorum = majority(self.voters);
-        let (granted, refused) = (self.tally(Vote::Granted), self.tally(Vote::Refused));
+        let granted = self.tally(Vote::Granted);
+        let refused = self.tally(Vote::Refused);
         let missing = self.voters - self.votes.len();
         // With an even number of servers, half of them refusing already rules out a majority.
         let can_refuse = self.voters - quorum + 1;
@@ -265,7 +266,8 @@ pub(crate) fn too_few<'a>(
     let mut says: Vec<_> = faults.map(|fault| &*fault.message).collect();
     // Sorted, so that the message does not depend on the order of the failures.
     says.sort_unstable();
-    let (needed, says) = (majority(voters), says.join("; "));
+    let needed = majority(voters);
+    let says = says.join("; ");
     format!("{count} of {voters} servers {did}, {needed} are needed: {says}")
 }
 

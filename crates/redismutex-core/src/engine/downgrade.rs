@@ -67,8 +67,10 @@ impl Lease {
 /// # Cancel safety
 /// Dropping the future releases the lock, whichever of the two it is by then.
 pub async fn downgrade<E: Env>(writer: HeldLock<E>) -> Result<HeldLock<E>, DowngradeFailure<E>> {
-    let (servers, lease) = (writer.claim.servers().clone(), writer.lease().clone());
-    let (env, keys) = (servers.env(), lease.keys.clone());
+    let servers = writer.claim.servers().clone();
+    let lease = writer.lease().clone();
+    let env = servers.env();
+    let keys = lease.keys.clone();
     let token = if servers.is_quorum() {
         Err(IN_QUORUM)
     } else if servers.node(&keys).dialect(&keys.lock) != Dialect::Scripts {

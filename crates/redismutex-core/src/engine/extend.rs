@@ -31,7 +31,8 @@ pub async fn extend<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> ExtendO
     let env = servers.env();
     let lease = held.lease().clone();
     loop {
-        let (now, before) = (env.now(), lease.deadline());
+        let now = env.now();
+        let before = lease.deadline();
         let Some(extension) = lease.extend(now, expiry) else {
             return ExtendOutcome::Lost;
         };

@@ -28,7 +28,8 @@ pub(crate) struct SharedReply {
 
 impl SharedReply {
     pub(crate) fn new(reply: Reply, sent: Instant) -> Arc<Self> {
-        let (state, wakers) = (Mutex::new(ReplyState::Missing(reply)), Arc::default());
+        let state = Mutex::new(ReplyState::Missing(reply));
+        let wakers = Arc::default();
         Arc::new(Self { sent, state, wakers, was_used: AtomicBool::new(false) })
     }
 

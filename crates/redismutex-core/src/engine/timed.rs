@@ -28,14 +28,16 @@ pub enum HoldMode {
 /// # Errors
 /// Those of [`RetriedWrite::step`]. Only the server says that the lock is lost, never the deadline.
 pub async fn extend_timed<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> Result<(), Error> {
-    let (servers, lease) = (held.claim.servers().clone(), held.lease().clone());
+    let servers = held.claim.servers().clone();
+    let lease = held.lease().clone();
     let env = servers.env();
     let expiry = expiry.max(env.now().until(lease.kept_until()));
     let fence = servers.carried_fence(lease.fence);
     let mut write = RetriedWrite::extend(lease.keys.clone(), lease.token.clone(), expiry, fence);
     held.claim.arm(None, expiry);
     loop {
-        let (now, before) = (env.now(), lease.deadline());
+        let now = env.now();
+        let before = lease.deadline();
         match write.step(now)? {
             Step::Ask(request) => {
                 let extension = lease.extend(now, expiry);
@@ -58,7 +60,7 @@ pub async fn extend_timed<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> R
                 }
                 in_flight.finish(response);
             }
-            Step::Wait(pause) => env.sleep_until(now + pause).await,
+            Step::Wait(sleep) => env.sleep_until(now + sleep).await,
             Step::Done(()) => {
                 held.renewal.reschedule();
                 return Ok(());

@@ -50,7 +50,7 @@ pub async fn write<E: Env>(
                 released.inspect(|token| servers.released_by_token(token));
                 write.answered(env.now(), response.reply);
             }
-            Step::Wait(pause) => env.sleep_until(env.now() + pause).await,
+            Step::Wait(sleep) => env.sleep_until(env.now() + sleep).await,
             Step::Done(()) => return Ok(()),
         }
     }

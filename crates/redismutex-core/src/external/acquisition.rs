@@ -136,7 +136,8 @@ impl Acquisition {
         settings.check_values().map_err(|message| Error::Invalid { message })?;
         let token = settings.share.token(owner_token.into(), previous_token.as_deref());
         let token = token.map_err(|message| Error::Invalid { message })?;
-        let (mut keys, label) = (keys_of(key)?, settings.label.clone());
+        let mut keys = keys_of(key)?;
+        let label = settings.label.clone();
         Arc::make_mut(&mut keys).fence_retention = settings.fence_retention;
         let requester = Requester { keys, token, label, id: WaiterId::NONE, previous_token };
         let queues = has_scripts && !settings.block_time.is_zero();
@@ -242,7 +243,8 @@ impl Acquisition {
             let queued = &mut self.queued;
             queued.sent_at = sent_at;
             if let Some(place) = busy.place.filter(|place| place.ahead != queued.ahead) {
-                (queued.ahead, queued.since) = (place.ahead, sent_at);
+                queued.ahead = place.ahead;
+                queued.since = sent_at;
             }
         }
         self.machine.on_response(now, response(sent_at, now, reply));

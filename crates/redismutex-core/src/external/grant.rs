@@ -125,7 +125,8 @@ impl Grant {
     /// Starts the release. The lease ends immediately.
     pub fn release(&self, now: Instant) -> Release {
         self.0.end_at(now);
-        let (deadline, loss) = (self.0.deadline(), self.0.loss());
+        let deadline = self.0.deadline();
+        let loss = self.0.loss();
         let release = machine::Release::new(now, deadline, loss, crate::TimeLimits::default());
         Release { release, lease: self.0.clone(), state: Progress::SendAt(now) }
     }
@@ -256,9 +257,11 @@ impl Release {
     }
 
     fn pending(&self) -> PendingRelease {
-        let (keys, token) = (self.lease.keys.clone(), self.lease.token.clone());
+        let keys = self.lease.keys.clone();
+        let token = self.lease.token.clone();
         let until = self.lease.deadline() + AFTER_LEASE + self.lease.expiry() / 10;
-        let (longest_lease, kept_until) = (self.lease.expiry(), self.lease.kept_until());
+        let longest_lease = self.lease.expiry();
+        let kept_until = self.lease.kept_until();
         PendingRelease { longest_lease, kept_until, ..PendingRelease::new(keys, token, until) }
     }
 }

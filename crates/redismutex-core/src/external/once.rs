@@ -131,8 +131,8 @@ impl Once {
                 (OnceStep::Acquire { check_at }, LockState::Acquiring(acquisition)) => {
                     match acquisition.step(now, is_first) {
                         Ok(Step::Ask(request)) => return Ok(Step::Ask(request)),
-                        Ok(Step::Wait(pause)) => {
-                            return Ok(Step::Wait(pause.min(now.until(check_at))));
+                        Ok(Step::Wait(sleep)) => {
+                            return Ok(Step::Wait(sleep.min(now.until(check_at))));
                         }
                         Ok(Step::Done(grant)) => {
                             self.machine.acquired(grant.token().into());
@@ -148,7 +148,7 @@ impl Once {
                 (OnceStep::Release { .. }, LockState::Releasing(release)) => {
                     match release.step(now) {
                         Ok(Step::Ask(request)) => return Ok(Step::Ask(request)),
-                        Ok(Step::Wait(pause)) => return Ok(Step::Wait(pause)),
+                        Ok(Step::Wait(sleep)) => return Ok(Step::Wait(sleep)),
                         Ok(Step::Done(())) | Err(Error::Lost { .. }) => {
                             self.lock = LockState::Acquiring(self.next_acquisition(now)?.into());
                             self.machine.released(now);
@@ -165,7 +165,8 @@ impl Once {
                     return Ok(Step::Done(OnceOutcome::Done { last, is_running, due }));
                 }
                 (OnceStep::Busy, _) => {
-                    let (key, waited) = (self.keys.lock.clone(), self.started.until(now));
+                    let key = self.keys.lock.clone();
+                    let waited = self.started.until(now);
                     return Err(Error::Busy { key, waited });
                 }
                 // Reached only if `step` is called again after it returned `Begun::Run`.
@@ -231,7 +232,7 @@ impl Once {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::ONCE_RETRY_PAUSE;
+    use crate::machine::ONCE_BACKOFF;
     use crate::protocol::{Fault, Value};
 
     const START: Instant = Instant(1_000_000_000);
@@ -270,8 +271,8 @@ mod tests {
         asked(&mut once, START, "Acquire", GRANTED);
         let silence = Err(Fault::unknown("connection reset"));
         asked(&mut once, START, "OnceBegin { token: \"token\"", silence);
-        assert!(matches!(once.step(START, true), Ok(Step::Wait(ONCE_RETRY_PAUSE))));
-        asked(&mut once, START + ONCE_RETRY_PAUSE, "OnceBegin { token: \"token\"", told("run"));
+        assert!(matches!(once.step(START, true), Ok(Step::Wait(ONCE_BACKOFF))));
+        asked(&mut once, START + ONCE_BACKOFF, "OnceBegin { token: \"token\"", told("run"));
         let Ok(Step::Done(OnceOutcome::Run { grant, due })) = once.step(START, true) else {
             panic!("no run")
         };

@@ -8,7 +8,7 @@ use crate::{Fence, Instant, ReplyDeadline, TimeLimits};
 use std::sync::Arc;
 use std::time::Duration;
 
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const BACKOFF: Duration = Duration::from_millis(100);
 /// How often a lease is asked to shorten at the end that the server has just named. After that it
 /// is shortened without the condition, because another client keeps moving that end.
 const MAX_CONDITIONAL_CUTS: u32 = 5;
@@ -85,7 +85,8 @@ impl RetriedWrite {
         expiry: Option<Duration>,
         timeout_at: Instant,
     ) -> Result<Self, Error> {
-        let (keys, token) = (keys_of(key)?, token.into());
+        let keys = keys_of(key)?;
+        let token = token.into();
         if let Some(expiry) = expiry {
             return Ok(Self { timeout_at, ..Self::extend(keys, token, expiry, None) });
         }
@@ -146,7 +147,9 @@ impl RetriedWrite {
     }
 
     fn new(request: Request, timeout_at: Instant) -> Self {
-        let (send_at, timer, outcome) = (Instant(0), None, None);
+        let send_at = Instant(0);
+        let timer = None;
+        let outcome = None;
         Self {
             request,
             send_at,
@@ -209,7 +212,7 @@ impl RetriedWrite {
             Ok(OwnerReply::NotOurs) => self.outcome = Some(Err(Error::Lost { key, reason: None })),
             Err(fault) if self.timer.as_mut().is_some_and(|it| it.repeats_after(now, &fault)) => {}
             Err(fault) if fault.may_pass() && now < self.timeout_at => {
-                self.send_at = now + RETRY_PAUSE;
+                self.send_at = now + BACKOFF;
             }
             Err(fault) => self.outcome = Some(Err(Error::Fault { key, fault })),
         }

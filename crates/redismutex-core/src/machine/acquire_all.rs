@@ -93,8 +93,9 @@ impl AcquireAll {
         let mut order: Vec<_> = (0..keys.len()).collect();
         order.sort_by_key(|index| keys[*index].as_ref());
         order.dedup_by_key(|index| keys[*index].as_ref());
-        let (block_time, expiry, renew) =
-            (settings.block_time, settings.first_lease(), settings.renew);
+        let block_time = settings.block_time;
+        let expiry = settings.first_lease();
+        let renew = settings.renew;
         let state = if order.len() > 1 { State::Starting } else { State::Acquiring(None) };
         Ok(Self {
             order,
@@ -185,7 +186,8 @@ impl AcquireAll {
     }
 
     fn last_steps(&self, now: Instant) -> Vec<AcquireAllStep> {
-        let (count, expiry) = (self.order.len() - 1, self.expiry);
+        let count = self.order.len() - 1;
+        let expiry = self.expiry;
         let mut steps = vec![AcquireAllStep::Verify];
         if self.renews_meanwhile() {
             steps.push(AcquireAllStep::SetRenewal { count, renew: false });

@@ -47,7 +47,8 @@ impl CallTimer {
 
     /// The deadline of a request that is made at `now`.
     pub fn deadline(&mut self, now: Instant) -> ReplyDeadline {
-        let (limits, timeout) = (self.limits, self.limits.reply_timeout);
+        let limits = self.limits;
+        let timeout = self.limits.reply_timeout;
         let call_end = self.retries_until.max(self.started + timeout);
         let own = call_end.min(now + timeout).max(now + limits.last_reply());
         let shared = self.last_until.filter(|_| std::mem::take(&mut self.shares_deadline));
@@ -70,7 +71,8 @@ impl CallTimer {
     /// Other calls may replace the connection again, and then it is repeated within its deadline.
     pub fn repeats_after(&mut self, now: Instant, fault: &Fault) -> bool {
         self.faults += 1;
-        let (is_first, is_replaced) = (self.faults == 1, fault.has_new_connection());
+        let is_first = self.faults == 1;
+        let is_replaced = fault.has_new_connection();
         if !(is_first || is_replaced) || !fault.code.is_empty() || !fault.may_pass() {
             return false;
         }

@@ -1,4 +1,4 @@
-//! Jitter for pauses. Not cryptographically secure.
+//! Jitter for sleeps. Not cryptographically secure.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ impl Jitter {
         Self(token.bytes().fold(id | 1, mix))
     }
 
-    /// A random duration between 75% and 100% of `pause`.
-    pub(crate) fn shorten(&mut self, pause: Duration) -> Duration {
-        pause - pause / 4 * self.next_byte() / 256
+    /// A random duration between 75% and 100% of `sleep`.
+    pub(crate) fn shorten(&mut self, sleep: Duration) -> Duration {
+        sleep - sleep / 4 * self.next_byte() / 256
     }
 
-    /// A random duration between 10% and 100% of `pause`.
-    pub(crate) fn spread(&mut self, pause: Duration) -> Duration {
-        pause / 10 + pause * 9 / 10 * self.next_byte() / 256
+    /// A random duration between 10% and 100% of `sleep`.
+    pub(crate) fn spread(&mut self, sleep: Duration) -> Duration {
+        sleep / 10 + sleep * 9 / 10 * self.next_byte() / 256
     }
 
     fn next_byte(&mut self) -> u32 {

@@ -23,7 +23,7 @@ pub use cleanup::{Announcement, Doubt, DroppedGuard, PendingRelease};
 pub(crate) use jitter::Jitter;
 pub(crate) use lease::LATE_REPLY_WINDOW;
 pub use lease::{Extension, ExtensionResult, LeaseState, LossReason, Phase};
-pub use once::{ONCE_RETRY_PAUSE, Once, OnceStep};
+pub use once::{ONCE_BACKOFF, Once, OnceStep};
 pub use release::{Release, ReleaseOutcome, ReleaseStep};
 pub use repeat::{AttemptOutcome, HolderWatch, JobRules, Repeat};
 pub use round_trip::RoundTrip;

@@ -6,11 +6,11 @@ use crate::protocol::{BeginReply, BegunRun, Command, DuePeriod, LastRun, Turn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// While waiting for the lock, the pause between two checks doubles from the first to the longest.
+/// While waiting for the lock, the sleep between two checks doubles from the first to the longest.
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const LONGEST_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause before retrying a request that records the start or the end of a run.
-pub const ONCE_RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The sleep before retrying a request that records the start or the end of a run.
+pub const ONCE_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The next action for the driver of a [`Once`].
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ enum OnceState {
     Checking {
         was_busy: bool,
     },
-    /// Waits for the lock. `interval` is the pause before the check at `send_at`.
+    /// Waits for the lock. `interval` is the sleep before the check at `send_at`.
     Acquiring {
         interval: Duration,
     },
@@ -60,6 +60,13 @@ enum OnceState {
     /// Releases the lock. `once` then ends with the given step, or acquires again if there is none.
     Releasing(Option<OnceStep>),
     Ended(OnceStep),
+}
+
+/// The server's time in a reply, and when that reply was read.
+#[derive(Clone, Copy, Debug, Default)]
+struct ServerClock {
+    server_ms: u64,
+    read: Instant,
 }
 
 /// One call of `once`.
@@ -72,7 +79,7 @@ pub struct Once {
     /// The current period; a placeholder until the first reply brings the server's time.
     due: DuePeriod,
     /// The server's time in the last reply, and when that was read.
-    clock: (u64, Instant),
+    clock: ServerClock,
     state: OnceState,
     /// The earliest time for the next request.
     send_at: Instant,
@@ -81,14 +88,15 @@ pub struct Once {
 impl Once {
     /// `tries` is how often the run may start in one period.
     pub fn new(label: Arc<str>, tries: u32) -> Self {
-        let (due, state) = (DuePeriod::default(), OnceState::Checking { was_busy: false });
+        let due = DuePeriod::default();
+        let state = OnceState::Checking { was_busy: false };
         Self {
             label,
             tries,
             max_late: None,
             retry_delay: Duration::ZERO,
             due,
-            clock: (0, Instant(0)),
+            clock: ServerClock::default(),
             state,
             send_at: Instant(0),
         }
@@ -109,12 +117,13 @@ impl Once {
 
     /// The server's time in the last reply, in milliseconds since 1970.
     pub fn server_ms(&self) -> u64 {
-        self.clock.0
+        self.clock.server_ms
     }
 
     /// When the current period ends on the server's clock, as an instant of ours.
     pub fn period_end(&self) -> Instant {
-        self.clock.1 + Duration::from_millis(self.due.next_ms.saturating_sub(self.clock.0))
+        self.clock.read
+            + Duration::from_millis(self.due.next_ms.saturating_sub(self.clock.server_ms))
     }
 
     /// Returns the next action.
@@ -147,12 +156,16 @@ impl Once {
         due_at: impl FnOnce(u64) -> Result<DuePeriod, E>,
     ) -> Result<(), E> {
         self.back_off(now);
-        self.clock = (reply.now_ms, now);
+        self.clock = ServerClock { server_ms: reply.now_ms, read: now };
         self.due.next_ms = reply.retry_at_ms.unwrap_or(self.due.next_ms);
-        let (due, is_missed) = (self.due, self.is_missed(&reply));
+        let due = self.due;
+        let is_missed = self.is_missed(&reply);
         let done = |last, is_running| OnceStep::Done { last, is_running, due };
         self.state = match (reply.turn, reply.last, &self.state) {
-            (Turn::Other, ..) => return due_at(reply.now_ms).map(|due| self.due = due),
+            (Turn::Other, ..) => {
+                self.due = due_at(reply.now_ms)?;
+                return Ok(());
+            }
             (Turn::Run, last, OnceState::Starting(_)) => {
                 let (started_ms, tries) =
                     last.map_or((reply.now_ms, 1), |last| (last.started_ms, last.tries));
@@ -181,7 +194,7 @@ impl Once {
             // Keep waiting: if the server is unavailable, the acquisition itself reports that.
             OnceState::Acquiring { .. } => self.back_off(now),
             // Retry, because the server may have recorded the start: giving up would skip the run.
-            OnceState::Starting(_) if may_retry => self.send_at = now + ONCE_RETRY_PAUSE,
+            OnceState::Starting(_) if may_retry => self.send_at = now + ONCE_BACKOFF,
             _ => return false,
         }
         true
@@ -189,7 +202,8 @@ impl Once {
 
     /// The lock was acquired with this owner token.
     pub fn acquired(&mut self, token: Arc<str>) {
-        (self.state, self.send_at) = (OnceState::Starting(token), Instant(0));
+        self.state = OnceState::Starting(token);
+        self.send_at = Instant(0);
     }
 
     /// The acquisition timed out. The holder may have done the run, so one more check follows.
@@ -225,7 +239,9 @@ impl Once {
     }
 
     fn missed_run(&self) -> LastRun {
-        let (due_ms, token, label) = (self.due.since_ms, String::new(), String::new());
+        let due_ms = self.due.since_ms;
+        let token = String::new();
+        let label = String::new();
         LastRun { due_ms, started_ms: due_ms, ended: None, tries: 0, token, label }
     }
 }

@@ -5,7 +5,7 @@ use crate::protocol::{Fault, FaultKind, OwnerReply, Value};
 use crate::{Instant, ReplyDeadline, TimeLimits};
 use std::time::Duration;
 
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const BACKOFF: Duration = Duration::from_millis(50);
 
 /// How a release ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ impl Release {
                 if fault.may_have_run() {
                     self.may_have_run = Some(fault.clone());
                 }
-                let again = now + RETRY_PAUSE;
+                let again = now + BACKOFF;
                 if self.timer.repeats_after(now, &fault) {
                     ReleaseStep::RetryAt(now)
                 } else if again < self.timer.retries_until() {

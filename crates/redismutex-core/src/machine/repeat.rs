@@ -1,15 +1,15 @@
-//! The rules of a leader and of a repeating job: how an attempt ended goes in, and the pause before
+//! The rules of a leader and of a repeating job: how an attempt ended goes in, and the sleep before
 //! the next one comes out.
 
 use crate::Instant;
 use std::time::Duration;
 
 /// A leader that has lost its lock waits this long, so that a healthier candidate gets it.
-const PAUSE_AFTER_LOSS: Duration = Duration::from_secs(1);
+const BACKOFF_AFTER_LOSS: Duration = Duration::from_secs(1);
 /// The bounds of the back-off while the server is unavailable.
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const LONGEST_BACKOFF: Duration = Duration::from_secs(30);
-/// The pause before a failed run is tried again, unless it is set or the period is short.
+/// The sleep before a failed run is tried again, unless it is set or the period is short.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// A process whose run has failed waits up to this much longer, so that another gets the next try.
 const HEAD_START: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub enum AttemptOutcome {
 pub struct JobRules {
     /// How often a run may start in one period.
     pub tries: u32,
-    /// The pause between two tries; `None` spreads them over the period.
+    /// The sleep between two tries; `None` spreads them over the period.
     pub retry_delay: Option<Duration>,
     /// How late a run may start, if the user has said so.
     pub max_late: Option<Duration>,
@@ -85,7 +85,7 @@ impl Repeat {
     }
 
     /// How late a run may start in an attempt at `now`. Like cron, a calendar skips the times from
-    /// before its start. A plain period runs at once, however late.
+    /// before its start. A period without a calendar runs at once, however late.
     pub fn max_late(&self, now: Instant) -> Option<Duration> {
         let job = self.job?;
         job.max_late.or(job.is_calendar.then(|| self.started.until(now) + START_GRACE))
@@ -96,7 +96,7 @@ impl Repeat {
         self.period_end = period_end;
     }
 
-    /// The pause before the next attempt, or `None` to stop.
+    /// The sleep before the next attempt, or `None` to stop.
     pub fn after(&mut self, now: Instant, outcome: AttemptOutcome) -> Option<Duration> {
         let backoff = std::mem::replace(&mut self.backoff, FIRST_BACKOFF);
         let rest = now.until(self.period_end);
@@ -111,9 +111,9 @@ impl Repeat {
             (AttemptOutcome::HadTurn(left), _) => Some(left),
             (AttemptOutcome::Ended, None) => None,
             (AttemptOutcome::Failed, None) => self.after_failure,
-            (AttemptOutcome::Lost, None) => Some(PAUSE_AFTER_LOSS),
+            (AttemptOutcome::Lost, None) => Some(BACKOFF_AFTER_LOSS),
             // The next attempt learns from the server whether the run is to be tried again. After a
-            // success the pause does no harm, because it ends with the period.
+            // success the sleep does no harm, because it ends with the period.
             (_, Some(job)) if job.tries > 1 => {
                 Some(behind_others(self.retry_delay().min(rest / job.tries)))
             }
@@ -174,13 +174,13 @@ mod tests {
 
     #[test]
     fn retries_are_spaced_and_never_delay_the_next_period() {
-        let pause = |tries, retry_delay, left| {
+        let sleep = |tries, retry_delay, left| {
             let mut job = Repeat::job(START, JobRules { tries, retry_delay, ..RULES });
             job.run_began(START + secs(left));
             job.after(START, Ended).unwrap().as_secs()
         };
-        assert_eq!([pause(1, None, 3600), pause(4, None, 3600), pause(4, None, 20)], [0, 11, 6]);
-        assert_eq!([pause(4, Some(secs(60)), 3600), pause(4, Some(secs(60)), 20)], [61, 6]);
+        assert_eq!([sleep(1, None, 3600), sleep(4, None, 3600), sleep(4, None, 20)], [0, 11, 6]);
+        assert_eq!([sleep(4, Some(secs(60)), 3600), sleep(4, Some(secs(60)), 20)], [61, 6]);
     }
 
     #[test]

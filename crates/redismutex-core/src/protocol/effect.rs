@@ -41,7 +41,7 @@ pub enum Verdict {
 pub struct LockKind {
     /// Whether requests fall back to a weaker [`Dialect`](super::plain::Dialect) if the server
     /// refuses their script.
-    pub has_plain_fallback: bool,
+    pub works_without_scripts: bool,
     /// Whether requests work with the lock key alone while its cluster slot moves.
     pub works_in_moving_slot: bool,
 }

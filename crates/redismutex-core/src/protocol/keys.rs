@@ -133,7 +133,8 @@ impl LockKeys {
             companions.extend_from_slice(suffix.as_bytes());
             companions.len()
         });
-        let (lock, companions) = (Key::new(key), companions.into());
+        let lock = Key::new(key);
+        let companions = companions.into();
         let (slot, era, of_group, result) = Default::default();
         let fence_retention = DEFAULT_FENCE_RETENTION;
         Ok(Self { lock, fence_retention, companions, ends, slot, era, of_group, result })
@@ -257,7 +258,9 @@ fn number_in_slot(slot: u16) -> u32 {
     static NUMBERS: OnceLock<Box<[u32]>> = OnceLock::new();
     let numbers = NUMBERS.get_or_init(|| {
         let mut numbers = vec![u32::MAX; usize::from(SLOTS)];
-        let (mut missing, mut number, mut digits) = (numbers.len(), 0, itoa::Buffer::new());
+        let mut missing = numbers.len();
+        let mut number = 0;
+        let mut digits = itoa::Buffer::new();
         while missing > 0 {
             let found = &mut numbers[usize::from(hashed_slot(digits.format(number).as_bytes()))];
             if *found == u32::MAX {

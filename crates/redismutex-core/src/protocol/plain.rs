@@ -122,7 +122,8 @@ impl Dialect {
             || replies.next().unwrap_or_else(|| Err(Fault::unknown("a reply is missing")));
         match &request.command {
             Command::Acquire { token, giver, .. } => {
-                let (first, again) = (next(), next());
+                let first = next();
+                let again = next();
                 let is_ours = if giver.is_some() {
                     was_set(first)? | was_set(again)?
                 } else {
@@ -144,7 +145,8 @@ impl Dialect {
             | Command::StoreResult { .. }
             | Command::Invalidate => next(),
             Command::Inspect { .. } => {
-                let (token, left) = (next()?, next()?);
+                let token = next()?;
+                let left = next()?;
                 let none = Value::List(Vec::new());
                 Ok(Value::List(vec![Value::Int(0), token, left, Value::Nil, Value::Int(0), none]))
             }
@@ -152,7 +154,8 @@ impl Dialect {
     }
 
     fn delete(self, request: &Request, token: &str) -> RawCommand {
-        let (lock, token) = (request.keys.lock.as_bytes(), token.as_bytes());
+        let lock = request.keys.lock.as_bytes();
+        let token = token.as_bytes();
         match self {
             Self::DelEx => words(&[b"DELEX", lock, b"IFEQ", token]),
             _ => words(&[b"DELIFEQ", lock, token]),

@@ -57,7 +57,8 @@ pub(super) fn number(word: &[u8]) -> Option<u64> {
 
 /// Splits `<N numbers> <length of token> <token><rest>` into the numbers, the token and the rest.
 pub(super) fn split_record<const N: usize>(record: &[u8]) -> Option<([u64; N], &[u8], &[u8])> {
-    let (mut words, mut numbers) = (record.splitn(N + 2, |byte| *byte == b' '), [0; N]);
+    let mut words = record.splitn(N + 2, |byte| *byte == b' ');
+    let mut numbers = [0; N];
     for field in &mut numbers {
         *field = number(words.next()?)?;
     }

@@ -292,7 +292,7 @@ fn slot_pauses_with_its_server_unless_it_came_from_one_that_had_not() {
         let [history, since, state] = [history, since, state].map(|it| it.text().unwrap());
         let state = match &*state {
             "0" => EraState::Unconfirmed,
-            "1" => EraState::Paused,
+            "1" => EraState::Begun,
             "2" => EraState::Pristine,
             other => panic!("unknown era state {other}"),
         };

@@ -86,7 +86,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "pause begins before replicas confirm the history",
         Failovers,
         "since = facts.now, state = UNCONFIRMED",
-        "since = facts.now, state = PAUSED",
+        "since = facts.now, state = BEGUN",
     ),
     script(
         "holder is not restored",
@@ -147,7 +147,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "slot does not pause with its server",
         Slots,
-        "if node and node.state == PAUSED and pause.since <= node.since then",
+        "if node and node.state == BEGUN and pause.since <= node.since then",
         "if false then",
     ),
     script("slot grants at once under an id that its client missed", Slots, "= is_slot or ", "= "),

@@ -38,7 +38,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "share joins a group while the server pauses",
         Failovers,
         "if not pause_left then",
-        "if not pause_left or group.is_open then",
+        "if not pause_left or group.is_group then",
     ),
     share_script(
         "restored share ends the pause",

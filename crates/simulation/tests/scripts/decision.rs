@@ -22,7 +22,7 @@ const UNRELATED: &str = "dddddddddddddddddddddddddddddddddddddddd";
 const NONE: &str = "0000000000000000000000000000000000000000";
 const RUN: &str = "e1";
 const UNCONFIRMED: &str = "0";
-const PAUSED: &str = "1";
+const BEGUN: &str = "1";
 const PRISTINE: &str = "2";
 
 /// Lets a state add lines to a section of INFO, in the key of the section's name.
@@ -138,59 +138,59 @@ fn current_source() -> String {
 fn rows() -> Vec<(u32, State, i64, &'static str)> {
     let (single, service) = (|| State::of("server"), || State::of("service"));
     let lineage = |history| format!("{history} {RUN} - - - - - - - ");
-    let inherited = format!("{THIS} {} {} {PAUSED}", ago(5), ago(900));
-    let proved = State::slot(800, PAUSED).arg(10, &ago(5)).record(THIS, 5, PAUSED);
+    let inherited = format!("{THIS} {} {} {BEGUN}", ago(5), ago(900));
+    let proved = State::slot(800, BEGUN).arg(10, &ago(5)).record(THIS, 5, BEGUN);
     let dated = || service().promoted().more_args(&[THIS, "100000"]);
-    let successor = |age| format!("{THIS} {RUN} {PREVIOUS} - f2 {} {PAUSED} - - ", ago(age));
+    let successor = |age| format!("{THIS} {RUN} {PREVIOUS} - f2 {} {BEGUN} - - ", ago(age));
     let confirmed = || dated().record(THIS, 1, UNCONFIRMED).followed(THIS);
     let mut from_dump = single().promoted().key("commandstats", "cmdstat_info:calls=3");
     from_dump.replication.received = Some(0);
     let mark = |replicas| format!("!{}={replicas};", ago(90));
     let strict = |state: State, linked_ms| {
-        state.record(THIS, 90, PAUSED).followed("").more_args(&[&format!("replicas=2,{linked_ms}")])
+        state.record(THIS, 90, BEGUN).followed("").more_args(&[&format!("replicas=2,{linked_ms}")])
     };
     let marked = |by| service().key(LINEAGE, format!("{THIS} {RUN} {} - - - - - - ", mark(by)));
     vec![
-        (1, service().record(THIS, 10, PAUSED).knew(UNRELATED), 10, PAUSED),
+        (1, service().record(THIS, 10, BEGUN).knew(UNRELATED), 10, BEGUN),
         (1, single().record(THIS, 70, PRISTINE).knew(UNRELATED), 70, PRISTINE),
-        (1, service().record(THIS, -10, PAUSED), 0, PAUSED),
-        (1, proved.key(INHERITED, inherited), 800, PAUSED),
-        (1, strict(marked(2), 0), 90, PAUSED),
-        (1, strict(service(), 0), 90, PAUSED),
-        (2, State::slot(5, PAUSED).record(THIS, 10, PRISTINE), 5, PAUSED),
+        (1, service().record(THIS, -10, BEGUN), 0, BEGUN),
+        (1, proved.key(INHERITED, inherited), 800, BEGUN),
+        (1, strict(marked(2), 0), 90, BEGUN),
+        (1, strict(service(), 0), 90, BEGUN),
+        (2, State::slot(5, BEGUN).record(THIS, 10, PRISTINE), 5, BEGUN),
         (3, service().record(THIS, 90, UNCONFIRMED).followed(PREVIOUS), 90, UNCONFIRMED),
-        (4, service().record(THIS, 90, UNCONFIRMED).followed(THIS), 0, PAUSED),
-        (4, confirmed().key(LINEAGE, successor(500)), 100, PAUSED),
-        (4, confirmed().key(LINEAGE, successor(20)), 20, PAUSED),
-        (4, confirmed(), 0, PAUSED),
+        (4, service().record(THIS, 90, UNCONFIRMED).followed(THIS), 0, BEGUN),
+        (4, confirmed().key(LINEAGE, successor(500)), 100, BEGUN),
+        (4, confirmed().key(LINEAGE, successor(20)), 20, BEGUN),
+        (4, confirmed(), 0, BEGUN),
         (5, service().record(THIS, 10, PRISTINE).followed(""), 10, UNCONFIRMED),
-        (6, single().record(THIS, 10, PRISTINE).knew(UNRELATED), 0, PAUSED),
-        (7, service().record(PREVIOUS, 90, PAUSED).key(LINEAGE, lineage(PREVIOUS)), 90, PAUSED),
-        (8, State::slot(5, PAUSED), 5, PAUSED),
-        (9, State::slot(50, PAUSED).promoted().record(PREVIOUS, 20, PAUSED), 20, PAUSED),
-        (9, State::slot(5, PAUSED).promoted().record(PREVIOUS, 20, PAUSED), 5, PAUSED),
-        (10, State::slot(500, PAUSED).record(UNRELATED, 130, PAUSED), 500, PAUSED),
-        (10, State::slot(500, PRISTINE).record(UNRELATED, 10, PRISTINE), 999, PAUSED),
+        (6, single().record(THIS, 10, PRISTINE).knew(UNRELATED), 0, BEGUN),
+        (7, service().record(PREVIOUS, 90, BEGUN).key(LINEAGE, lineage(PREVIOUS)), 90, BEGUN),
+        (8, State::slot(5, BEGUN), 5, BEGUN),
+        (9, State::slot(50, BEGUN).promoted().record(PREVIOUS, 20, BEGUN), 20, BEGUN),
+        (9, State::slot(5, BEGUN).promoted().record(PREVIOUS, 20, BEGUN), 5, BEGUN),
+        (10, State::slot(500, BEGUN).record(UNRELATED, 130, BEGUN), 500, BEGUN),
+        (10, State::slot(500, PRISTINE).record(UNRELATED, 10, PRISTINE), 999, BEGUN),
         (11, service().followed(""), 0, UNCONFIRMED),
         (12, service(), 0, PRISTINE),
-        (13, single().knew(UNRELATED), 999, PAUSED),
-        (13, single().record(UNRELATED, 20, PAUSED), 20, PAUSED),
-        (14, dated().record(PREVIOUS, 500, PAUSED), 100, PAUSED),
-        (14, dated().record(PREVIOUS, 20, PAUSED), 20, PAUSED),
-        (15, dated(), 0, PAUSED),
-        (15, dated().record(ANCESTOR, 500, PAUSED), 0, PAUSED),
-        (15, dated().record(PREVIOUS, 500, UNCONFIRMED), 0, PAUSED),
-        (15, dated().record(PREVIOUS, 500, PAUSED).arg(6, UNRELATED), 0, PAUSED),
-        (15, service().knew(UNRELATED), 0, PAUSED),
-        (15, single().promoted(), 0, PAUSED),
-        (15, single().knew(THIS), 0, PAUSED),
-        (15, State::slot(500, PAUSED).record(UNRELATED, 110, PAUSED), 0, PAUSED),
-        (15, from_dump, 0, PAUSED),
+        (13, single().knew(UNRELATED), 999, BEGUN),
+        (13, single().record(UNRELATED, 20, BEGUN), 20, BEGUN),
+        (14, dated().record(PREVIOUS, 500, BEGUN), 100, BEGUN),
+        (14, dated().record(PREVIOUS, 20, BEGUN), 20, BEGUN),
+        (15, dated(), 0, BEGUN),
+        (15, dated().record(ANCESTOR, 500, BEGUN), 0, BEGUN),
+        (15, dated().record(PREVIOUS, 500, UNCONFIRMED), 0, BEGUN),
+        (15, dated().record(PREVIOUS, 500, BEGUN).arg(6, UNRELATED), 0, BEGUN),
+        (15, service().knew(UNRELATED), 0, BEGUN),
+        (15, single().promoted(), 0, BEGUN),
+        (15, single().knew(THIS), 0, BEGUN),
+        (15, State::slot(500, BEGUN).record(UNRELATED, 110, BEGUN), 0, BEGUN),
+        (15, from_dump, 0, BEGUN),
         (16, strict(State::slot(90, UNCONFIRMED).arg(9, &mark(0)), 0), 90, UNCONFIRMED),
-        (16, strict(State::slot(5, PAUSED).arg(9, &mark(0)), 0), 5, PAUSED),
+        (16, strict(State::slot(5, BEGUN).arg(9, &mark(0)), 0), 5, BEGUN),
         (17, strict(marked(1), 0), 90, UNCONFIRMED),
-        (18, strict(marked(1), 20_000).followed(THIS), 20, PAUSED),
-        (18, strict(marked(0), 500_000).followed(THIS), 90, PAUSED),
+        (18, strict(marked(1), 20_000).followed(THIS), 20, BEGUN),
+        (18, strict(marked(0), 500_000).followed(THIS), 90, BEGUN),
     ]
 }
 
@@ -219,7 +219,7 @@ fn record_of_an_old_promotion_would_hide_a_later_switch() {
     let returning = || State::of("server").promoted().knew(PREVIOUS);
     assert!(pause(returning()) > 0);
     assert_eq!(pause(returning().record(THIS, 900, PRISTINE)), 0);
-    assert_eq!(pause(returning().record(THIS, 900, PAUSED)), 0);
+    assert_eq!(pause(returning().record(THIS, 900, BEGUN)), 0);
 }
 
 /// A URL with `redis://` may lead to a cluster node, whose client asks for the short pause.
@@ -263,7 +263,7 @@ fn writable_replica_restores_no_lock() {
 fn generate(rng: &mut Rng) -> State {
     let id = |rng: &mut Rng| *rng.pick(&[THIS, THIS, PREVIOUS, PREVIOUS, ANCESTOR, UNRELATED]);
     let age = |rng: &mut Rng| *rng.pick(&[-5, 0, 5, 20, 61, 100, 130, 2000]);
-    let pause = |rng: &mut Rng| *rng.pick(&[UNCONFIRMED, PAUSED, PAUSED, PRISTINE]);
+    let pause = |rng: &mut Rng| *rng.pick(&[UNCONFIRMED, BEGUN, BEGUN, PRISTINE]);
     let counted = format!("{PREVIOUS},{ANCESTOR},#{}=7;", &PREVIOUS[24..]);
     let ancestors = |rng: &mut Rng| *rng.pick(&["-", ANCESTOR, &counted]);
 
@@ -293,7 +293,7 @@ fn generate(rng: &mut Rng) -> State {
 
     let (history, since) = (id(rng), age(rng));
     let (run, former) = (*rng.pick(&[RUN, "f2", "-"]), ago(age(rng)));
-    let former = if rng.chance(0.4) { format!("f2 {former} {PAUSED}") } else { "- - -".into() };
+    let former = if rng.chance(0.4) { format!("f2 {former} {BEGUN}") } else { "- - -".into() };
     let lineage = format!("{} {run} {} failover {former} - 60000 a", id(rng), ancestors(rng));
     let keys = [
         (0.8, ERA, era(history, since, pause(rng))),
@@ -311,7 +311,7 @@ fn generate(rng: &mut Rng) -> State {
 /// The deliberate differences from 2.1.0 in what these states store, as edits of its script.
 const CHANGES: [(&str, &str); 2] = [
     ("2592000000", "34560000000"),
-    ("state ~= PAUSED or since ~= ARGV[10]", "state ~= PAUSED or since > ARGV[10]"),
+    ("state ~= BEGUN or since ~= ARGV[10]", "state ~= BEGUN or since > ARGV[10]"),
 ];
 
 /// No state has a dated promotion or an early pause, which 2.1.0 does not recognise.

@@ -1,8 +1,8 @@
 //! A simulated server: real scripts over an in-memory keyspace, in virtual time.
 //!
 //! It runs Lua 5.1, as Redis does, in the caller's thread, and is deterministic. An unknown command
-//! panics, so that no script is tested against guessed behaviour. `tests/simulated.rs` compares it
-//! with a real server.
+//! panics, so that no script is tested against guessed behaviour. `tests/fixtures/simulated.rs`
+//! compares it with a real server.
 
 mod channels;
 mod commands;

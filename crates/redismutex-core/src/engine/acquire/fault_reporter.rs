@@ -59,7 +59,8 @@ impl<'a, E: Env> FaultReporter<'a, E> {
     }
 
     fn report(&self, kind: EventKind) {
-        let (key, label) = (self.keys.lock.clone(), self.label.clone());
+        let key = self.keys.lock.clone();
+        let label = self.label.clone();
         self.servers.env().report(Event { key, label, kind });
     }
 }

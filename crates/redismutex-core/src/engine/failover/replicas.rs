@@ -37,7 +37,8 @@ pub(super) fn wait(
 ) -> Arc<ReplicaCheck> {
     let lease = attempt.request().lease().map_or(ASSUMED_LEASE, |(_, expiry)| expiry);
     let timeout = (lease / WAIT_TIMEOUT_DIVISOR).min(MAX_WAIT_TIMEOUT);
-    let (lane, sent) = (attempt.lane(), attempt.sent());
+    let lane = attempt.lane();
+    let sent = attempt.sent();
     eras.acknowledgements.ask(lane, connection, first_wait, eras.replicas, timeout, sent)
 }
 

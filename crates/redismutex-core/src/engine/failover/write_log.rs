@@ -50,8 +50,11 @@ pub(super) struct WriteLog {
 
 impl WriteLog {
     pub(super) fn on_grant(&mut self, lease: &Lease, now: Instant) {
-        let (keys, fence, end) = (lease.keys.clone(), lease.fence, lease.ends_at());
-        let (id, length) = ((keys.lock.clone(), lease.token.clone()), lease.expiry());
+        let keys = lease.keys.clone();
+        let fence = lease.fence;
+        let end = lease.ends_at();
+        let id = (keys.lock.clone(), lease.token.clone());
+        let length = lease.expiry();
         let logged = LoggedLease {
             keys,
             fence,
@@ -74,7 +77,8 @@ impl WriteLog {
         server_ms: Option<u64>,
     ) {
         let Some((token, length)) = request.lease() else { return };
-        let (keys, end) = (request.keys.clone(), lease::deadline(sent, length));
+        let keys = request.keys.clone();
+        let end = lease::deadline(sent, length);
         let id = (keys.lock.clone(), token.clone());
         let before = self.leases.remove(&id);
         let fence = before.as_ref().and_then(|it| it.fence);

@@ -237,7 +237,8 @@ impl<E: Env> Fill<E> {
 
     /// Releases the vote on the restore's connection, so that the release cannot overtake it.
     fn release_vote(&self) {
-        let (lease, now) = (&self.lease, self.servers.env().now());
+        let lease = &self.lease;
+        let now = self.servers.env().now();
         let lock_stays = (self.votes.outlives_guard() || now < lease.kept_until())
             && lease.loss() != Some(LossReason::TakenAway);
         // A lock that stays needs the vote if an extension has counted it.

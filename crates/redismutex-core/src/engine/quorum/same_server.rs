@@ -9,7 +9,8 @@ pub(crate) fn find_duplicate<E: Env>(voters: &[NodeConnection<E>]) -> Option<Fau
     let ((node, connection), others) = voters.split_last()?;
     let server = connection.server()?;
     let (first, _) = others.iter().find(|(_, other)| other.server() == Some(server))?;
-    let (one, two) = (first.env().address(), node.env().address());
+    let one = first.env().address();
+    let two = node.env().address();
     let why = format!(
         "{one} and {two} are the same server, and each server has one vote: replace or remove one"
     );

@@ -86,7 +86,8 @@ impl<E: Env> QuorumRequest<E> {
     }
 
     fn poll_split_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let (now, limits) = (self.env.now(), self.env.limits());
+        let now = self.env.now();
+        let limits = self.env.limits();
         let (sleep, wait) = self.split_timeout.get_or_insert_with(|| {
             let replies =
                 self.pending.iter().filter_map(|it| Some(it.answered_by()?.1.last_reply()));
@@ -106,7 +107,8 @@ impl<E: Env> QuorumRequest<E> {
         cx: &mut Context<'_>,
         detach: impl Fn(Exchange<E>, Instant),
     ) -> Poll<Response> {
-        let (mut decided, mut index) = (None, 0);
+        let mut decided = None;
+        let mut index = 0;
         // Poll every request, even after the decision, so that each server receives it.
         while index < self.pending.len() {
             match Pin::new(&mut self.pending[index]).poll(cx) {

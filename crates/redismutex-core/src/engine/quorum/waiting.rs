@@ -5,7 +5,7 @@
 //! skip their request.
 
 use crate::engine::waiting::local_queue::{
-    FIRST_PAUSE_AFTER_RELEASE, LastRelease, LocalQueues, LocalWaiter, PendingPublish, ReleaseNotice,
+    FIRST_SLEEP_AFTER_RELEASE, LastRelease, LocalQueues, LocalWaiter, PendingPublish, ReleaseNotice,
 };
 use crate::engine::{Connection, Env, Lane, Route, within};
 use crate::machine::{Announcement, Jitter, PendingRelease};
@@ -19,12 +19,12 @@ use std::time::Duration;
 
 /// All locks share this many channels: subscriptions never end, so one per lock would pile up.
 const CHANNELS: u16 = 16;
-/// The bounds of `after_release`, the longest random pause between a release and the next request.
-/// The pause grows if that request loses, and shrinks if the lock is taken before it is sent.
-const SHORTEST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(320);
-const LONGEST_PAUSE_AFTER_FAULT: Duration = Duration::from_millis(500);
-/// The factor by which the pause between polls grows after a release, until it reaches `delay`.
+/// The bounds of `after_release`, the longest random sleep between a release and the next request.
+/// The sleep grows if that request loses, and shrinks if the lock is taken before it is sent.
+const SHORTEST_SLEEP_AFTER_RELEASE: Duration = Duration::from_millis(2);
+const LONGEST_SLEEP_AFTER_RELEASE: Duration = Duration::from_millis(320);
+const LONGEST_SLEEP_AFTER_FAULT: Duration = Duration::from_millis(500);
+/// The factor by which the sleep between polls grows after a release, until it reaches `delay`.
 const BACK_OFF: u32 = 4;
 
 fn channel(keys: &LockKeys) -> Arc<str> {
@@ -34,10 +34,10 @@ fn channel(keys: &LockKeys) -> Arc<str> {
 /// A waiter for a lock of a quorum: its place in the local queue, and the timing of its polls.
 pub(crate) struct QuorumWaiter {
     pub(crate) position: LocalWaiter,
-    /// The configured limit of `longest_pause`.
+    /// The configured limit of `longest_sleep`.
     delay: Duration,
-    /// The longest pause before the first waiter's next poll. Shorter after a release or a fault.
-    longest_pause: Duration,
+    /// The longest sleep before the first waiter's next poll. Shorter after a release or a fault.
+    longest_sleep: Duration,
     after_release: Duration,
     random: Jitter,
 }
@@ -45,24 +45,24 @@ pub(crate) struct QuorumWaiter {
 impl QuorumWaiter {
     pub(crate) fn new(position: LocalWaiter, settings: &Settings, random: Jitter) -> Self {
         let delay = settings.delay();
-        let after_release = FIRST_PAUSE_AFTER_RELEASE;
-        Self { position, delay, longest_pause: delay, after_release, random }
+        let after_release = FIRST_SLEEP_AFTER_RELEASE;
+        Self { position, delay, longest_sleep: delay, after_release, random }
     }
 
     /// Polls more often, because no message announces the end of an outage or a failover pause.
     pub(crate) fn on_fault(&mut self) {
-        self.longest_pause = self.longest_pause.min(LONGEST_PAUSE_AFTER_FAULT);
+        self.longest_sleep = self.longest_sleep.min(LONGEST_SLEEP_AFTER_FAULT);
     }
 
     /// When to poll if no notice arrives. Waiters behind the first one still poll, though rarely,
     /// because the first one's future may have stalled.
     fn next_poll(&mut self, now: Instant) -> Instant {
         let ahead = u32::try_from(self.position.ahead()).unwrap_or(u32::MAX);
-        let pause = match ahead {
-            0 => self.longest_pause,
+        let sleep = match ahead {
+            0 => self.longest_sleep,
             _ => self.delay.saturating_mul(ahead.saturating_mul(2).saturating_add(1)),
         };
-        now + self.random.spread(pause)
+        now + self.random.spread(sleep)
     }
 }
 
@@ -97,8 +97,10 @@ impl<E: Env> ReleaseChannel<'_, E> {
         if !last.is_recent(self.env.now()) {
             return false;
         }
-        let (until, mut publishes) = (last.at + FIRST_PAUSE_AFTER_RELEASE, last.publishes);
-        let (majority, mut replies) = (crate::quorum::majority(publishes.len()), 0);
+        let until = last.at + FIRST_SLEEP_AFTER_RELEASE;
+        let mut publishes = last.publishes;
+        let majority = crate::quorum::majority(publishes.len());
+        let mut replies = 0;
         // The release was sent just before, so a majority of these replies arrives soon.
         let has_others = poll_fn(|cx| {
             let mut index = 0;
@@ -139,7 +141,7 @@ impl<E: Env> ReleaseChannel<'_, E> {
         publishes.collect()
     }
 
-    /// Pauses until the waiter's next poll is due, or until `timeout_at`. A release notice brings
+    /// Sleeps until the waiter's next poll is due, or until `timeout_at`. A release notice brings
     /// the poll forward; a notice that another waiter took the lock puts it off again.
     pub(crate) async fn wait_for_release(
         &self,
@@ -149,7 +151,7 @@ impl<E: Env> ReleaseChannel<'_, E> {
     ) {
         let env = self.env;
         let mut until = waiter.next_poll(env.now()).min(timeout_at);
-        waiter.longest_pause = (waiter.longest_pause * BACK_OFF).min(waiter.delay);
+        waiter.longest_sleep = (waiter.longest_sleep * BACK_OFF).min(waiter.delay);
         let mut was_released = false;
         waiter.position.relies_on(None);
         loop {
@@ -168,22 +170,22 @@ impl<E: Env> ReleaseChannel<'_, E> {
             match notice {
                 None => {
                     if was_released {
-                        let longest = LONGEST_PAUSE_AFTER_RELEASE.min(waiter.delay);
+                        let longest = LONGEST_SLEEP_AFTER_RELEASE.min(waiter.delay);
                         waiter.after_release = (waiter.after_release * 2).min(longest);
                     }
                     return;
                 }
                 Some(ReleaseNotice::MayBeFree) => {
                     was_released = true;
-                    waiter.longest_pause = (waiter.after_release * BACK_OFF).min(waiter.delay);
+                    waiter.longest_sleep = (waiter.after_release * BACK_OFF).min(waiter.delay);
                     until = until.min(now + waiter.random.spread(waiter.after_release));
                 }
                 Some(ReleaseNotice::Taken) => {
                     if std::mem::take(&mut was_released) {
                         let shorter = waiter.after_release * 3 / 4;
-                        waiter.after_release = shorter.max(SHORTEST_PAUSE_AFTER_RELEASE);
+                        waiter.after_release = shorter.max(SHORTEST_SLEEP_AFTER_RELEASE);
                     }
-                    waiter.longest_pause = waiter.delay;
+                    waiter.longest_sleep = waiter.delay;
                     until = waiter.next_poll(now).min(timeout_at);
                 }
             }
@@ -193,7 +195,8 @@ impl<E: Env> ReleaseChannel<'_, E> {
     /// Subscribes on one server. Returns the connection, if any, and whether a release may have
     /// been missed: the subscription is new, or no server is connected yet.
     async fn subscribe(&self, keys: &LockKeys) -> (Option<ConnectionId>, bool) {
-        let (channel, mut is_connected) = (channel(keys), false);
+        let channel = channel(keys);
+        let mut is_connected = false;
         for route in self.voters {
             let node = route.node(keys);
             is_connected |= node.current(Lane::Callers).is_some();

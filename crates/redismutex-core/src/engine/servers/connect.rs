@@ -26,7 +26,9 @@ pub(super) async fn connect<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), 
 
 async fn connect_to_majority<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), Fault> {
     let mut attempts: Vec<_> = routes.iter().map(|voter| Box::pin(voter.connect())).collect();
-    let (voters, mut faults, mut sleep) = (routes.len(), Vec::new(), None);
+    let voters = routes.len();
+    let mut faults = Vec::new();
+    let mut sleep = None;
     poll_fn(|cx| {
         let mut refused = None;
         attempts.retain_mut(|attempt| match attempt.as_mut().poll(cx) {

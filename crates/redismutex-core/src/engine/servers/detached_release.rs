@@ -70,7 +70,8 @@ impl<E: Env> Servers<E> {
     /// that was reported as failed.
     pub(crate) fn report_guard_release(&self, pending: &mut PendingRelease, response: &Response) {
         if let Some(label) = pending.failed_label.take_if(|_| response.reply.is_ok()) {
-            let (key, kind) = (pending.keys.lock.clone(), EventKind::ReleasedLate);
+            let key = pending.keys.lock.clone();
+            let kind = EventKind::ReleasedLate;
             self.env.report(Event { key, label, kind });
         }
         let Some(guard) = pending.guard.take() else { return };

@@ -19,7 +19,7 @@ struct LateExtension {
     connection: ConnectionId,
     sent: Instant,
     /// When a later reply proved that the extension was executed; `None` until then.
-    over: Option<Instant>,
+    executed_at: Option<Instant>,
 }
 
 impl LateExtensions {
@@ -38,14 +38,13 @@ impl LateExtensions {
             length,
             connection,
             sent,
-            over: None,
+            executed_at: None,
         });
     }
 
-    /// Whether a late extension may shorten the lease of `length` that was requested at `sent`.
-    /// Call this at the reply, because it also marks earlier extensions on `connection` as
-    /// executed.
-    pub(crate) fn may_cut(
+    /// Takes the reply to a request of `sent`, which proves that earlier extensions on `connection`
+    /// were executed. Returns whether another one may still shorten its lease of `length`.
+    pub(crate) fn on_reply(
         &self,
         token: &Arc<str>,
         length: Duration,
@@ -56,12 +55,15 @@ impl LateExtensions {
         let mut late = lock(&self.0);
         let is_before = |it: &LateExtension| it.connection == connection && it.sent <= sent;
         for it in late.iter_mut().filter(|it| is_before(it)) {
-            it.over.get_or_insert(now);
+            it.executed_at.get_or_insert(now);
         }
         // Keep executed entries for a while, because replies to older requests may still arrive.
-        late.retain(|it| it.over.is_none_or(|over| now < over + LATE_REPLY_WINDOW));
+        late.retain(|it| {
+            it.executed_at.is_none_or(|executed_at| now < executed_at + LATE_REPLY_WINDOW)
+        });
         late.iter().any(|it| {
-            let may_follow = !is_before(it) && it.over.is_none_or(|over| sent < over);
+            let may_follow =
+                !is_before(it) && it.executed_at.is_none_or(|executed_at| sent < executed_at);
             may_follow && it.length < length && it.token.upgrade().as_ref() == Some(token)
         })
     }

@@ -73,7 +73,8 @@ impl<L> LocalFlights<L> {
         });
         let id = flight.callers.last_key_value().map_or(0, |(id, _)| id + 1);
         let role = (*flight.leader.get_or_insert(id) == id).then_some(Role::Leader);
-        let (settings, follows) = (settings.clone(), role.is_none());
+        let settings = settings.clone();
+        let follows = role.is_none();
         flight.callers.insert(id, CallerState { started, settings, follows, role, waker: None });
         let leader = flight.leader.and_then(|id| flight.callers.get_mut(&id)?.waker.take());
         drop(flights);
@@ -98,7 +99,8 @@ impl<L> LocalFlight<L> {
 
 impl<L> CallerState<L> {
     fn assign(&mut self, role: Role<L>) -> Option<Waker> {
-        (self.role, self.follows) = (Some(role), false);
+        self.role = Some(role);
+        self.follows = false;
         self.waker.take()
     }
 }

@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// At first, waiters spread their requests over this time after a release.
-pub(crate) const FIRST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(10);
+pub(crate) const FIRST_SLEEP_AFTER_RELEASE: Duration = Duration::from_millis(10);
 
 /// A notification for the first waiter of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub(crate) struct PendingPublish {
 impl LastRelease {
     /// Whether notified waiters may still be about to send their request.
     pub(crate) fn is_recent(&self, now: Instant) -> bool {
-        now < self.at + FIRST_PAUSE_AFTER_RELEASE
+        now < self.at + FIRST_SLEEP_AFTER_RELEASE
     }
 }
 
@@ -109,7 +109,8 @@ impl LocalQueues {
         let relying = positions.values_mut().filter(|position| position.source == connection);
         let wakers: Vec<_> = relying
             .filter_map(|position| {
-                (position.notice, position.source) = (Some(ReleaseNotice::MayBeFree), None);
+                position.notice = Some(ReleaseNotice::MayBeFree);
+                position.source = None;
                 position.waker.take()
             })
             .collect();

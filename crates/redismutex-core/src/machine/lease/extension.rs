@@ -27,7 +27,8 @@ impl Extension {
 
     /// The command to send.
     pub fn command(&self, token: &Arc<str>) -> Command {
-        let (token, expiry) = (token.clone(), self.length);
+        let token = token.clone();
+        let expiry = self.length;
         match self.replaces {
             true => {
                 Command::Extend { token, expiry, seen_end: None, fence: None, reports_time: false }

@@ -108,5 +108,5 @@ fn only_the_start_is_retried_after_a_fault() {
     assert!(!once().on_fault(NOW, true) && !holding().on_fault(NOW, false));
     let mut once = holding();
     assert!(once.on_fault(NOW, true) && matches!(once.step(NOW), OnceStep::Wait(_)));
-    assert!(sends(&once.step(NOW + ONCE_RETRY_PAUSE), "token"));
+    assert!(sends(&once.step(NOW + ONCE_BACKOFF), "token"));
 }

@@ -31,10 +31,10 @@ if ARGV[3] == '' then
   -- A late proof would bring back the previous primary's pause.
   lineage.former_run = nil
   if since ~= LONG_AGO then lineage.lifted = since end
-  history, since, state = ARGV[1], LONG_AGO, PAUSED
+  history, since, state = ARGV[1], LONG_AGO, BEGUN
 else
   local new, is_recent = tonumber(ARGV[3]), now_us - since < 1000 * (longest + 1)
-  if history ~= ARGV[1] or state == UNCONFIRMED or (state == PAUSED and is_recent) then return 0 end
+  if history ~= ARGV[1] or state == UNCONFIRMED or (state == BEGUN and is_recent) then return 0 end
   if new > longest and not is_recent then
     -- The pause must stay over with the new length, also for a slot that moves (see inherit.lua).
     since = digits(math.min(tonumber(since), now_us - 2000 * (new + 1000)))

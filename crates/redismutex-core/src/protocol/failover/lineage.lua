@@ -49,7 +49,7 @@ end
 -- Returns the lineage, and whether the same primary has only got a new id, which loses no write.
 local function next_lineage(facts)
   local stored, caller = facts.lineage or { ancestors = facts.node.ancestors }, facts.caller
-  if facts.is_plain_slot then return stored, false end
+  if facts.is_lock_slot then return stored, false end
   local is_new_id = not facts.record or facts.record.history ~= facts.history
   -- A primary gets a new id, and no previous one, when its first replica attaches or when it frees
   -- its backlog. A primary that was a replica in between has a previous id.

@@ -37,14 +37,14 @@ end
 -- That wait is not stored, or one missing replica would stop the clients that need none.
 local function move_early_pause(facts, pause, marks)
   if pause.state == UNCONFIRMED or mark_of(marks, pause.since) >= facts.replicas then return pause, marks end
-  if facts.is_plain_slot then -- 16
+  if facts.is_lock_slot then -- 16
     local node = facts.node
     if node.state == UNCONFIRMED then return pause, marks, true end
     if node.since > pause.since then pause = inherit(node, pause.replaces or facts.own_pause or pause, node) end
     return pause, marks
   end
   if not facts.is_followed then return pause, marks, true end -- 17
-  if facts.linked_since > pause.since then pause = { since = facts.linked_since, state = PAUSED } end -- 18
+  if facts.linked_since > pause.since then pause = { since = facts.linked_since, state = BEGUN } end -- 18
   return pause, with_mark(marks, pause.since, facts.replicas)
 end
 

@@ -64,6 +64,7 @@ pub(crate) fn send_source_once(commands: &mut [RawCommand]) {
     let Some((first, others)) = commands.split_first_mut() else { return };
     let digest = sha1_smol::Sha1::from(&first[1]).digest().to_string();
     for command in others {
-        (command[0], command[1]) = (b"EVALSHA".into(), digest.as_bytes().into());
+        command[0] = b"EVALSHA".into();
+        command[1] = digest.as_bytes().into();
     }
 }

@@ -21,7 +21,7 @@ local key, history = KEYS[1], ARGV[1]
 local record, lineage = read_era(key), read_lineage(key)
 -- Another failover may have happened since the check.
 if not string.find(info, 'master_replid:' .. history, 1, true) then return 0 end
-if not record or record.history ~= history or record.state ~= PAUSED then return 0 end
+if not record or record.history ~= history or record.state ~= BEGUN then return 0 end
 if lineage.history ~= history or lineage.former_run ~= ARGV[2] then return 0 end
 
 -- The replicas that were not found may have acknowledged leases of another primary in between. The

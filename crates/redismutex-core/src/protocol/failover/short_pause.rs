@@ -54,7 +54,8 @@ pub(crate) fn args(
             Some(end) => format!("{}@{end}", left.as_millis()),
             None => left.as_millis().to_string(),
         };
-        let ([shares, _], has_record) = (keys.of_group(), if has_record { "1" } else { "" });
+        let [shares, _] = keys.of_group();
+        let has_record = if has_record { "1" } else { "" };
         args.extend(words(&[keys.grant(), fence.as_bytes(), has_record.as_bytes()]));
         args.extend(words(&[keys.lock.as_bytes(), shares, token.as_bytes(), left.as_bytes()]));
     }

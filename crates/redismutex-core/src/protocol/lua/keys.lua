@@ -1,6 +1,6 @@
 -- keys.lua: the keys of a lock, and the formats of their contents.
 --
--- KEYS[1] lock    the lock record: a plain string, the owner token of the holder
+-- KEYS[1] lock    the lock record: a string, the owner token of the holder
 -- KEYS[2] queue   sorted set: waiter -> ticket (server time in us at first arrival)
 -- KEYS[3] seen    sorted set: waiter that polls -> server time in ms until which it counts as alive
 --                 (and "~bookmark": see watchers.lua)

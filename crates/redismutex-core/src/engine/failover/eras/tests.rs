@@ -8,7 +8,7 @@ fn report(left: Duration) -> EraReport {
         whole_left: None,
         longest: DEFAULT_LONGEST_LEASE,
         since,
-        state: failover::EraState::Paused,
+        state: failover::EraState::Begun,
         lineage: failover::Lineage::default(),
     }
 }

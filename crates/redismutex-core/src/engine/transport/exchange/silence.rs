@@ -34,7 +34,8 @@ impl<E: Env> SilenceTimer<E> {
     }
 
     pub(super) fn keep_connection(&mut self) {
-        (self.deadline.reconnect_after, self.replacement) = (None, None);
+        self.deadline.reconnect_after = None;
+        self.replacement = None;
     }
 
     fn reconnect_at(&self) -> Option<Instant> {
@@ -52,7 +53,8 @@ impl<E: Env> Exchange<E> {
         };
         let timer = &mut self.timer;
         if heard > Some(timer.heard.unwrap_or(timer.begun)) {
-            (timer.heard, timer.replacement) = (heard, None);
+            timer.heard = heard;
+            timer.replacement = None;
         }
     }
 
@@ -64,7 +66,8 @@ impl<E: Env> Exchange<E> {
         if self.poll_replacement(cx).is_ready() {
             return Poll::Ready(None);
         }
-        let (env, timer) = (self.target.node.env(), &mut self.timer);
+        let env = self.target.node.env();
+        let timer = &mut self.timer;
         let first_check = timer.reconnect_at().unwrap_or(Instant::NEVER).min(timer.deadline.until);
         ready!(Pin::new(timer.sleep.get_or_insert_with(|| env.sleep_until(first_check))).poll(cx));
         timer.has_read = !timer.has_read;
@@ -74,8 +77,8 @@ impl<E: Env> Exchange<E> {
             return Poll::Ready(None);
         }
         self.note_replies();
-        let (now, until) =
-            (self.target.node.env().now(), self.timer.deadline.after(self.timer.heard));
+        let now = self.target.node.env().now();
+        let until = self.timer.deadline.after(self.timer.heard);
         if now >= until {
             return Poll::Ready(Some(self.timed_out()));
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) const KIND: LockKind =
-    LockKind { has_plain_fallback: false, works_in_moving_slot: false };
+    LockKind { works_without_scripts: false, works_in_moving_slot: false };
 
 pub(crate) static ACQUIRE: LuaFile = LuaFile::new(include_str!("acquire.lua"));
 pub(crate) static STORE: LuaFile = LuaFile::new(include_str!("store.lua"));

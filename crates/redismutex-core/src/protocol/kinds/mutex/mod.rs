@@ -5,7 +5,8 @@ pub(crate) mod reply;
 use crate::protocol::effect::LockKind;
 use crate::protocol::lua::LuaFile;
 
-pub(crate) const KIND: LockKind = LockKind { has_plain_fallback: true, works_in_moving_slot: true };
+pub(crate) const KIND: LockKind =
+    LockKind { works_without_scripts: true, works_in_moving_slot: true };
 
 pub(crate) static ACQUIRE: LuaFile = LuaFile::new(include_str!("acquire.lua"));
 pub(crate) static ACQUIRE_BATCH: LuaFile = LuaFile::new(include_str!("acquire_batch.lua"));

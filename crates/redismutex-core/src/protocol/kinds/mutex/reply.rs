@@ -171,7 +171,8 @@ impl Inspection {
         let sole_share = || {
             let token = String::from_utf8(token.clone()?).ok()?;
             let (fence, label) = grant.clone().map(|it| (it.fence, it.label)).unzip();
-            let (share, left) = (Share::of_token(&token)?, left.unwrap_or_default());
+            let share = Share::of_token(&token)?;
+            let left = left.unwrap_or_default();
             Some(Shares::sole(ShareHolder {
                 token,
                 share,

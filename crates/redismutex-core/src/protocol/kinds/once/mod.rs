@@ -11,7 +11,7 @@ use std::time::Duration;
 const EXTRA_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) const KIND: LockKind =
-    LockKind { has_plain_fallback: false, works_in_moving_slot: false };
+    LockKind { works_without_scripts: false, works_in_moving_slot: false };
 
 pub(crate) static BEGIN: LuaFile = LuaFile::new(include_str!("once_begin.lua"));
 pub(crate) static END: LuaFile = LuaFile::new(include_str!("once_end.lua"));
@@ -142,7 +142,8 @@ impl BeginReply {
             b"other" => Turn::Other,
             _ => return None,
         };
-        let (last, is_running) = (LastRun::parse(last), is_running.int()? == 1);
+        let last = LastRun::parse(last);
+        let is_running = is_running.int()? == 1;
         Some(Self {
             turn,
             now_ms: now.count()?,

@@ -11,7 +11,7 @@
 -- labels  hash: token -> "<fence> <label>", for holders with a label
 --
 -- A group is a table:
---   holder, is_open          the value of the lock key, and whether that names a group
+--   holder, is_group          the value of the lock key, and whether that names a group
 --   now_us, now              the server's time, as text in us and as a number in ms
 --   weights, stored_weights  the sum of weights for each limit: now, and as `shares` has it
 --   ends, stored_end         when the longest lease ends: now (nil: to be read again), and as the
@@ -51,20 +51,20 @@ end
 local function close_if_empty(group)
   if next(group.weights) then return end
   call('DEL', lock, shares, labels)
-  group.holder, group.is_open, group.stored_weights = false, false, {}
+  group.holder, group.is_group, group.stored_weights = false, false, {}
 end
 
 -- Reads the holders, and drops the expired ones. `holder` is the value of the lock key.
 local function load_group(holder, now_us)
   local now_ms = string.sub(now_us, 1, -4)
-  local group = { holder = holder, is_open = false, now_us = now_us, now = tonumber(now_ms), weights = {},
+  local group = { holder = holder, is_group = false, now_us = now_us, now = tonumber(now_ms), weights = {},
     stored_weights = {}, retention = '$FENCE_RETENTION_MS', messages = {}, needs_hint = false }
   -- A group whose `shares` is missing (evicted) is no group here. Its lock key then counts as an
   -- exclusive holder, so it admits nobody until it expires.
   local highest = holder and string.sub(holder, 1, #GROUP) == GROUP
     and tonumber(call('ZRANGE', shares, '-1', '-1', 'WITHSCORES')[2] or '')
   if not highest then return group end
-  group.is_open, group.ends, group.stored_end = true, highest, highest
+  group.is_group, group.ends, group.stored_end = true, highest, highest
   -- Scores can be too low after a slot has moved: share_only.lua has lengthened the lock key alone
   -- and marked it with "!", or this server's clock is ahead. Only the key's TTL is right then.
   local key_end = group.now + call('PTTL', lock)
@@ -94,7 +94,7 @@ local function load_group(holder, now_us)
 end
 
 local function holds(group, token)
-  return group.holder == token or (group.is_open and call('ZSCORE', shares, token) and true)
+  return group.holder == token or (group.is_group and call('ZSCORE', shares, token) and true)
 end
 
 -- Whether `token` may join the holders: all weights together must stay within every limit.
@@ -103,7 +103,7 @@ local function fits(group, token)
   local weight, limit = string.match(token, SHARE)
   if not weight then return false end
   local used, least = tonumber(weight), tonumber(limit)
-  if not group.is_open then
+  if not group.is_group then
     local other_weight, other_limit = string.match(group.holder, SHARE)
     return other_weight and used + other_weight <= math.min(least, tonumber(other_limit))
   end
@@ -115,7 +115,7 @@ end
 
 -- Lengthens the lease of `token` to `lease` ms. An open group gains `token` if it is new.
 local function lengthen(group, token, lease)
-  if group.is_open then
+  if group.is_group then
     local ends = group.now + lease + 1
     if call('ZADD', shares, 'GT', text(ends), token) == 1 then count(group, token, 1) end
     group.ends = group.ends and math.max(group.ends, ends)
@@ -126,7 +126,7 @@ end
 
 -- Makes the lease of the holder `token` end in `lease` ms, even if that shortens it.
 local function replace_lease(group, token, lease)
-  if group.is_open then
+  if group.is_group then
     call('ZADD', shares, text(group.now + lease + 1), token)
   else
     call('PEXPIRE', lock, lease)
@@ -143,7 +143,7 @@ local function open_group(group)
   -- An earlier group's keys remain if its lock key has expired, or was released by force.
   call('DEL', shares, labels)
   local first, left = group.holder, call('PTTL', lock)
-  group.holder, group.is_open, group.ends, group.stored_end = GROUP .. group.now_us, true, 0, nil
+  group.holder, group.is_group, group.ends, group.stored_end = GROUP .. group.now_us, true, 0, nil
   if not first then return end
   lengthen(group, first, left < 0 and '$FENCE_RETENTION_MS' or left)
   if group.new_owner then return set_label(first, group.fence, label_of(group.new_owner, first)) end
@@ -155,7 +155,7 @@ end
 -- and a valid mutex cannot restore its lock over a stale group.
 local function record(group, fence, label)
   group.fence = fence
-  group.new_owner = ' ' .. #group.holder .. ' ' .. group.holder .. (group.is_open and GROUP_LABEL or label)
+  group.new_owner = ' ' .. #group.holder .. ' ' .. group.holder .. (group.is_group and GROUP_LABEL or label)
 end
 
 -- Keeps the grant record for `kept` ms, for a holder that renews `lease` ms. `save` keeps it for
@@ -171,13 +171,13 @@ local function give(group, token, label, lease)
     call('SET', lock, token, 'PX', lease)
     group.holder = token
   else
-    if group.holder ~= token and not group.is_open then open_group(group) end
+    if group.holder ~= token and not group.is_group then open_group(group) end
     lengthen(group, token, lease)
   end
   -- Fences stay text, because formatting a number costs almost as much as a command.
   local last = group.fence or last_fence()
   record(group, last < group.now_us and group.now_us or text(last + 1), label)
-  if group.is_open then set_label(token, group.fence, label) end
+  if group.is_group then set_label(token, group.fence, label) end
   return group.fence
 end
 
@@ -187,7 +187,7 @@ local function leave(group, token)
     group.holder = false
     return call('DEL', lock) == 1
   end
-  if not group.is_open or call('ZREM', shares, token) == 0 then return false end
+  if not group.is_group or call('ZREM', shares, token) == 0 then return false end
   try('HDEL', labels, token)
   count(group, token, -1)
   group.ends = nil
@@ -197,7 +197,7 @@ end
 
 -- The ms until the first lease ends, which is when a permit may become free without a release.
 local function first_lease_left(group)
-  local first = group.is_open
+  local first = group.is_group
     and call('ZRANGE', shares, '0', '+inf', 'BYSCORE', 'LIMIT', '0', '1', 'WITHSCORES')[2]
   return first and math.max(1, first - group.now) or call('PTTL', lock)
 end
@@ -205,7 +205,7 @@ end
 -- Stores the changes. Grants are published last, so that a refused command leaves none unrecorded.
 local function save(group, queue_exists)
   local group_end, stored_end = group.ends, group.stored_end
-  if group.is_open then
+  if group.is_group then
     for limit, sum in pairs(group.weights) do
       if group.stored_weights[limit] ~= sum then call('ZADD', shares, text(-sum), limit) end
     end
@@ -225,9 +225,9 @@ local function save(group, queue_exists)
     end
   end
   if group.new_owner then
-    local left = group.is_open and group_end - group.now or math.max(0, call('PTTL', lock))
+    local left = group.is_group and group_end - group.now or math.max(0, call('PTTL', lock))
     call('SET', grant, group.fence .. group.new_owner, 'PX', text(left + group.retention))
-  elseif group.is_open and group.covered_end and group.covered_end < group_end then
+  elseif group.is_group and group.covered_end and group.covered_end < group_end then
     call('PEXPIRE', grant, text(group_end - group.now + group.retention))
   end
   for _, message in ipairs(group.messages) do publish((table.unpack or unpack)(message)) end

@@ -9,7 +9,7 @@ use crate::protocol::lua::LuaFile;
 use std::sync::Arc;
 
 pub(crate) const KIND: LockKind =
-    LockKind { has_plain_fallback: false, works_in_moving_slot: true };
+    LockKind { works_without_scripts: false, works_in_moving_slot: true };
 
 pub(crate) static ACQUIRE: LuaFile = LuaFile::new(include_str!("acquire.lua"));
 pub(crate) static ADOPT: LuaFile = LuaFile::new(include_str!("adopt.lua"));
@@ -38,7 +38,8 @@ impl Share {
     /// The share in an owner token; `None` for a mutex.
     pub fn of_token(token: &str) -> Option<Self> {
         let mut fields = token.strip_prefix(TOKEN_PREFIX)?.splitn(3, ':');
-        let (permits, limit) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        let permits = fields.next()?.parse().ok()?;
+        let limit = fields.next()?.parse().ok()?;
         fields.next().map(|_| Self { permits, limit })
     }
 

@@ -38,7 +38,7 @@ if is_ours and not ARGV[4] then
   lengthen(group, token, expiry)
 elseif is_ours then
   --#include stale_cut.lua
-  local left = group.is_open and call('ZSCORE', shares, token) - group.now - 1 or call('PTTL', lock)
+  local left = group.is_group and call('ZSCORE', shares, token) - group.now - 1 or call('PTTL', lock)
   lease_end = unseen_end(ARGV[5] ~= '' and ARGV[5], left, expiry)
   if not lease_end then replace_lease(group, token, expiry) end
 end
