@@ -321,11 +321,18 @@ pub(crate) fn release_requests() -> Matcher {
 
 /// Renewals and extensions.
 pub(crate) fn extend_requests() -> Matcher {
-    Matcher::test(|args| is_renewal(args) || args.len() == 10 && args[2] == b"4")
+    Matcher::test(|args| is_renewal(args) || is_extension(args))
 }
 
 pub(crate) fn renewals() -> Matcher {
     Matcher::test(is_renewal)
+}
+
+/// EVALSHA, a digest, four keys and three arguments. To ask for the server's time, it has two empty
+/// arguments more, and a 1.
+fn is_extension(args: &[Vec<u8>]) -> bool {
+    let asks_for_time = args.len() == 13 && args[10..] == [&b""[..], b"", b"1"];
+    (args.len() == 10 || asks_for_time) && args[2] == b"4"
 }
 
 /// EVALSHA, a digest, two keys and three arguments.
