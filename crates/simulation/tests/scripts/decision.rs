@@ -1,5 +1,7 @@
-//! The failover decision of `check_era.lua`: each row of the table in `docs/internals/protocol.md`,
-//! and the same decisions as the script of 2.1.0 in generated states.
+//! The failover decision of `check_era.lua`: each row of the table in `docs/internals/protocol.md`.
+
+mod generated;
+mod short_pause;
 
 use super::{SECOND, START};
 use redismutex_core::Fence;
@@ -7,19 +9,17 @@ use redismutex_core::protocol::LockKeys;
 use redismutex_core::protocol::failover::{
     EraScope, Grant, ReplicaConfirmation, Vote, check_era, restore,
 };
-use redismutex_testkit::{LoadedScript, Release, Replication, Reply, Rng, SimulatedServer};
+use redismutex_testkit::{LoadedScript, Replication, Reply, SimulatedServer};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 const ERA: &str = "redismutex:{0}:era";
 const LINEAGE: &str = "redismutex:{0}:lineage";
 const INHERITED: &str = "redismutex:{0}:inherited";
-const OTHER_ERAS: [&str; 2] = ["redismutex:{1}:era", "redismutex:{2}:era"];
 const THIS: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const PREVIOUS: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
 const ANCESTOR: &str = "cccccccccccccccccccccccccccccccccccccccc";
 const UNRELATED: &str = "dddddddddddddddddddddddddddddddddddddddd";
-const NONE: &str = "0000000000000000000000000000000000000000";
 const RUN: &str = "e1";
 const UNCONFIRMED: &str = "0";
 const BEGUN: &str = "1";
@@ -43,6 +43,8 @@ struct State {
     replication: Replication,
     uptime: u64,
     keys: Vec<(&'static str, String)>,
+    /// For how long the token `token` holds the key `lock`.
+    lease_ms: Option<u64>,
     has_key: bool,
     args: Vec<String>,
 }
@@ -60,7 +62,7 @@ impl State {
     fn of(scope: &str) -> Self {
         let replication = Replication { history: THIS.into(), ..Replication::default() };
         let args = ["60000", "", "-", "client", scope].map(String::from).into();
-        Self { replication, uptime: 1000, keys: Vec::new(), has_key: true, args }
+        Self { replication, uptime: 1000, keys: Vec::new(), lease_ms: None, has_key: true, args }
     }
 
     /// A slot whose node has a pause in `state`, which began `age` seconds ago.
@@ -91,6 +93,10 @@ impl State {
         self
     }
 
+    fn lease(self, ms: u64) -> Self {
+        Self { lease_ms: Some(ms), ..self }
+    }
+
     fn record(self, history: &str, age: i64, state: &str) -> Self {
         self.key(ERA, era(history, age, state))
     }
@@ -110,6 +116,9 @@ impl State {
         machine.set_replication(self.replication.clone());
         for (key, value) in &self.keys {
             drop(machine.command(&[b"SET", key.as_bytes(), value.as_bytes()]));
+        }
+        if let Some(ms) = self.lease_ms {
+            drop(machine.command(&[b"SET", b"lock", b"token", b"PX", ms.to_string().as_bytes()]));
         }
         let keys = Vec::from_iter(self.has_key.then(|| ERA.into()));
         let args: Vec<_> = self.args.iter().map(|arg| arg.clone().into_bytes()).collect();
@@ -206,7 +215,8 @@ fn each_row_of_the_table_holds() {
     let page = include_str!("../../../../docs/internals/protocol.md");
     let number = |line: &str| line.strip_prefix("| ")?.split(' ').next()?.parse().ok();
     let listed: BTreeSet<u32> = page.lines().filter_map(number).collect();
-    assert_eq!(listed, rows().iter().map(|row| row.0).collect());
+    let tested = rows().into_iter().map(|row| row.0);
+    assert_eq!(listed, tested.chain(short_pause::rows().into_iter().map(|row| row.0)).collect());
 }
 
 /// Why a client that finds a promotion old stores no era record: if the address is switched to
@@ -251,81 +261,11 @@ fn writable_replica_restores_no_lock() {
         let script = machine.load(&(MORE_INFO.to_owned() + std::str::from_utf8(source).unwrap()));
         machine.set_time(START);
         machine.set_replication(State::of("server").replication);
-        for (key, value) in [("replication", role), (ERA, &era(THIS, 5, PAUSED))] {
+        for (key, value) in [("replication", role), (ERA, &era(THIS, 5, BEGUN))] {
             drop(machine.command(&[b"SET", key.as_bytes(), value.as_bytes()]));
         }
         let reply = machine.run(script, keys, args);
         assert_eq!(reply.is_error(), is_refused, "{reply:?}");
         assert_eq!(machine.peek(b"key").is_none(), is_refused);
-    }
-}
-
-fn generate(rng: &mut Rng) -> State {
-    let id = |rng: &mut Rng| *rng.pick(&[THIS, THIS, PREVIOUS, PREVIOUS, ANCESTOR, UNRELATED]);
-    let age = |rng: &mut Rng| *rng.pick(&[-5, 0, 5, 20, 61, 100, 130, 2000]);
-    let pause = |rng: &mut Rng| *rng.pick(&[UNCONFIRMED, BEGUN, BEGUN, PRISTINE]);
-    let counted = format!("{PREVIOUS},{ANCESTOR},#{}=7;", &PREVIOUS[24..]);
-    let ancestors = |rng: &mut Rng| *rng.pick(&["-", ANCESTOR, &counted]);
-
-    let scope = *rng.pick(&["server", "service", "shard", "slot", "slot", "home"]);
-    let restarted = format!("{} restarted", id(rng));
-    let known = [id(rng), "", "", "unknown", " restarted", &restarted];
-    let mut state = State::of(scope).knew(rng.pick::<&str>(&known));
-    state = state.followed(rng.pick::<&str>(&["-", "-", "-", "", THIS, PREVIOUS]));
-    state = state.arg(1, rng.pick::<&str>(&["7000", "60000", "90000"]));
-    if scope == "shard" {
-        state = state.more_args(&[&OTHER_ERAS.join(" ")]);
-    } else if scope == "slot" || scope == "home" {
-        let node = if rng.chance(0.9) { THIS } else { PREVIOUS };
-        let lifted = if rng.chance(0.5) { ago(age(rng)) } else { String::new() };
-        let ancestors = ancestors(rng).trim_matches('-');
-        state = state.more_args(&[node, &ago(age(rng)), pause(rng), ancestors, &lifted]);
-    }
-    state.has_key = scope != "server" || rng.chance(0.9);
-    state.uptime = *rng.pick(&[0, 3, 50, 1000]);
-    state.replication.history_before = (*rng.pick(&[NONE, PREVIOUS])).into();
-    state.replication.has_backlog = rng.chance(0.5);
-    state.replication.received = *rng.pick(&[None, Some(0), Some(500)]);
-    state.replication.replicas.extend(rng.chance(0.3).then_some((("replica", 1), 0)));
-    if rng.chance(0.02) {
-        state.replication.history.clear();
-    }
-
-    let (history, since) = (id(rng), age(rng));
-    let (run, former) = (*rng.pick(&[RUN, "f2", "-"]), ago(age(rng)));
-    let former = if rng.chance(0.4) { format!("f2 {former} {BEGUN}") } else { "- - -".into() };
-    let lineage = format!("{} {run} {} failover {former} - 60000 a", id(rng), ancestors(rng));
-    let keys = [
-        (0.8, ERA, era(history, since, pause(rng))),
-        (0.7, LINEAGE, lineage),
-        (0.5, INHERITED, format!("{history} {} {} {}", ago(since), ago(age(rng)), pause(rng))),
-        (0.5, OTHER_ERAS[0], era(id(rng), age(rng), pause(rng))),
-        (0.5, OTHER_ERAS[1], era(id(rng), age(rng), pause(rng))),
-        (0.3, "stats", "evicted_keys:3\r\n".into()),
-        (0.3, "commandstats", "cmdstat_flushall:calls=1,usec=9\r\n".into()),
-    ];
-    let keys = keys.into_iter().filter(|key| rng.chance(key.0));
-    keys.fold(state, |state, (_, key, value)| state.key(key, value))
-}
-
-/// The deliberate differences from 2.1.0 in what these states store, as edits of its script.
-const CHANGES: [(&str, &str); 2] = [
-    ("2592000000", "34560000000"),
-    ("state ~= BEGUN or since ~= ARGV[10]", "state ~= BEGUN or since > ARGV[10]"),
-];
-
-/// No state has a dated promotion or an early pause, which 2.1.0 does not recognise.
-#[test]
-fn generated_states_are_decided_as_in_2_1() {
-    let mut machine = SimulatedServer::new();
-    let released = MORE_INFO.to_owned() + &Release::V2_1_0.script("check_era.lua", true);
-    let released = CHANGES.iter().fold(released, |script, (old, new)| script.replace(old, new));
-    let unmarked = current_source().replace("if marks ~= '' then", "if false then");
-    let (released, current) = (machine.load(&released), machine.load(&unmarked));
-    let states = std::env::var("STATES").map_or(20_000, |count| count.parse().unwrap());
-    for seed in 0..states {
-        let state = generate(&mut Rng::new(seed));
-        let (expected, actual) = (state.run(&machine, released), state.run(&machine, current));
-        assert!(expected == actual, "{seed}: {state:#?}\n2.1: {expected:#?}\nnow: {actual:#?}");
     }
 }

@@ -57,6 +57,7 @@ impl WaitCommands {
         }
         // Increment before sending, so that a request written after this WAIT gets a higher number.
         let number = self.asked.fetch_add(1, Ordering::SeqCst);
+        debug_assert!(number >= next, "a WAIT covers only the requests before it");
         let replies = connection.send(&WaitReply::ask(replicas, timeout)).into_iter();
         let replies = replies.map(|reply| SharedReply::new(reply, now)).collect();
         let check = ReplicaCheck { number, connection: connection.id(), sent: now, replies };

@@ -4,10 +4,11 @@
 use crate::Instant;
 use crate::engine::Connection;
 use crate::engine::failover::attempt::RequestAttempt;
+use crate::engine::failover::era_check::{self, ReplicaEvidence};
 use crate::engine::failover::phase::{CheckPhase, NextStep};
-use crate::engine::failover::{history, replicas};
-use crate::engine::shared_reply::{SharedReply, SharedResult};
-use crate::protocol::failover::{self, EraReport, PauseOrigin};
+use crate::engine::failover::replicas;
+use crate::engine::shared_reply::SharedResult;
+use crate::protocol::failover::{self, EraReport, PauseOrigin, ScriptForm};
 use crate::protocol::{Fault, FaultKind, Value, Verdict};
 use std::sync::Arc;
 
@@ -30,11 +31,14 @@ pub(crate) fn verify(
     }
     let home = attempt.home_slot();
     let era_reply = match home {
-        Some(home) => history::send_era_check(attempt, connection, home, None, None),
-        None => attempt.eras().and_then(|eras| {
-            let command = eras.check_era_without_record(attempt.request());
-            Some(SharedReply::new(connection.send(&[command]).pop()?, attempt.sent()))
-        }),
+        Some(home) => era_check::send(
+            attempt,
+            connection,
+            home,
+            ReplicaEvidence::default(),
+            ScriptForm::Source,
+        ),
+        None => era_check::send_without_record(attempt, connection),
     };
     match era_reply {
         Some(pending) => {
@@ -57,7 +61,7 @@ pub(super) fn on_verified(
     let outcome = match (home, era_reply) {
         (_, Err(fault)) if fault.is_redirect() => Err(no_era_record(attempt)),
         (Some(home), era_reply) => {
-            history::learn(attempt, connection, home, attempt.sent(), era_reply)
+            era_check::learn(attempt, connection, home, attempt.sent(), era_reply)
         }
         // A server without slots cannot store when its pause began, so the pause may never end.
         (None, _) if left.is_some() => Err(no_era_record(attempt)),

@@ -39,7 +39,7 @@ pub(super) fn wait(
     let timeout = (lease / WAIT_TIMEOUT_DIVISOR).min(MAX_WAIT_TIMEOUT);
     let lane = attempt.lane();
     let sent = attempt.sent();
-    eras.acknowledgements.ask(lane, connection, first_wait, eras.replicas, timeout, sent)
+    eras.acknowledgements.ask(lane, connection, first_wait, eras.protection.replicas, timeout, sent)
 }
 
 /// Sends WAIT if replicas have not yet confirmed the replication id that is stored for `slot`.
@@ -48,8 +48,8 @@ pub(super) fn confirm(
     connection: &impl Connection,
     slot: u16,
 ) -> Option<CheckPhase> {
-    let eras = attempt.eras().filter(|eras| eras.replicas > 0)?;
-    let report = eras.on(attempt.lane(), connection.id(), slot)?.report?;
+    let eras = attempt.eras().filter(|eras| eras.protection.replicas > 0)?;
+    let report = eras.cache.get(attempt.lane(), connection.id(), slot)?.report?;
     report.is_unconfirmed().then(|| {
         CheckPhase::Confirming(wait(attempt, connection, eras, eras.acknowledgements.next()), slot)
     })
@@ -59,8 +59,10 @@ pub(super) fn confirm(
 /// then: the server may have been replaced behind its address, and WAIT keeps any server safe.
 pub(super) fn has_enough(attempt: &impl RequestAttempt, reply: &WaitReply) -> bool {
     let Some(eras) = attempt.eras() else { return true };
-    let has_enough = reply.replicas >= eras.replicas.into();
-    if !eras.is_by_slot() && eras.acknowledgements.should_reconnect(has_enough, attempt.now()) {
+    let has_enough = reply.replicas >= eras.protection.replicas.into();
+    if !eras.protection.is_by_slot()
+        && eras.acknowledgements.should_reconnect(has_enough, attempt.now())
+    {
         attempt.leave("too few replicas follow its server");
     }
     has_enough

@@ -112,6 +112,7 @@ impl WriteLog {
     }
 
     fn insert(&mut self, id: HolderId, lease: LoggedLease, now: Instant) {
+        debug_assert!(lease.extended_to <= lease.end, "an extension is part of its lease");
         self.writes += 1;
         self.leases.insert(id, LoggedLease { number: self.writes, ..lease });
         if self.leases.len() < 2 * KEPT_LEASES {
@@ -120,6 +121,7 @@ impl WriteLog {
         let first_kept = self.writes - KEPT_LEASES as u64;
         let old = self.leases.extract_if(|_, it| it.number < first_kept).map(|(_, it)| it);
         self.dropped = greatest(old.chain(self.dropped.take()), now);
+        debug_assert!(self.leases.len() <= KEPT_LEASES + 1, "each lease has a number of its own");
     }
 
     /// The keys of a lease that still runs, and the greatest length of all such leases.

@@ -1,6 +1,6 @@
 -- amend.lua: ends a failover pause or sets its length, at an operator's request.
 --
--- KEYS[1] era      an era record (see era.lua)
+-- KEYS[1] era      an era record (see era_record.lua)
 -- ARGV[1] history  the replication id that the operator has seen
 -- ARGV[2] scope    'server': the record describes the server; 'slot': one slot of a cluster node
 -- ARGV[3] longest  the new length in ms, or '' to end the pause

@@ -1,31 +1,15 @@
 //! The commands with which an operator reads and changes the failover pause.
 
-use super::{EraScope, PauseLength, ReplicaConfirmation, check_era, script};
+use super::{PauseLength, script};
 use crate::protocol::arg::{RawCommand, millis, words};
+use crate::protocol::era_of;
 use crate::protocol::lua::{Gate, LuaFile};
-use crate::protocol::{Value, era_of};
-use std::time::Duration;
 
-static PREVIEW: LuaFile = LuaFile::new(include_str!("preview.lua"));
 static AMEND: LuaFile = LuaFile::new(include_str!("amend.lua"));
 
-/// An era record as it is stored, which may be from before a failover.
-#[derive(Clone, Debug)]
-pub(crate) struct StoredEra {
-    pub(crate) history: String,
-    pub(crate) longest: Duration,
-}
-
-impl StoredEra {
-    pub(crate) fn command(slot: u16) -> RawCommand {
-        words(&[b"GET", &era_of(slot)])
-    }
-
-    pub(crate) fn parse(reply: &Value) -> Option<Self> {
-        let mut fields = std::str::from_utf8(reply.bytes()?).ok()?.split(' ');
-        let history = fields.next()?.into();
-        Some(Self { history, longest: Duration::from_millis(fields.nth(2)?.parse().ok()?) })
-    }
+/// The command that reads the era record of `slot`.
+pub(crate) fn get_record(slot: u16) -> RawCommand {
+    words(&[b"GET", &era_of(slot)])
 }
 
 /// A change that an operator makes to an era record.
@@ -33,18 +17,6 @@ impl StoredEra {
 pub(crate) enum Amendment<'a> {
     EndPause,
     SetLength(PauseLength<'a>),
-}
-
-/// The command that replies as [`check_era`] would for a new client, and changes nothing.
-pub(crate) fn preview(
-    slot: u16,
-    length: PauseLength<'_>,
-    confirmed: ReplicaConfirmation<'_>,
-    scope: EraScope<'_>,
-) -> RawCommand {
-    let mut command = check_era(&era_of(slot), length, "", confirmed, scope);
-    command[1] = PREVIEW.source(Gate::Off).into();
-    command
 }
 
 /// The command that amends the record of `slot`, if the replication id is still `history`.

@@ -1,7 +1,7 @@
 -- prove.lua: ends the failover pause, after the client has checked at the previous primary that
 -- this server has all its writes.
 --
--- KEYS[1] era      the server's era record (see era.lua and records.lua)
+-- KEYS[1] era      the server's era record (see era_record.lua and records.lua)
 -- ARGV[1] history  the replication id that was checked
 -- ARGV[2] run      the run_id of the previous primary
 -- ARGV[3] found    how many replicas have both replication ids, including the previous primary

@@ -1,10 +1,8 @@
-//! The arguments with which a client of a single server asks `check_era.lua` for the short pause.
+//! How a client of a single server asks `check_era.lua` for the short pause.
 
 use super::info_field;
 use crate::Fence;
 use crate::protocol::LockKeys;
-use crate::protocol::arg::{RawCommand, words};
-use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +20,7 @@ pub(crate) enum AcceptedPause {
 }
 
 /// A grant or an extension that the server must still have, unless it has lost data.
+#[derive(Debug)]
 pub(crate) struct PastWrite {
     pub(crate) keys: Arc<LockKeys>,
     pub(crate) token: Arc<str>,
@@ -34,32 +33,19 @@ pub(crate) struct PastWrite {
     pub(crate) server_end_ms: Option<u64>,
 }
 
-/// The arguments that follow those of [`check_era`](super::check_era). With `needs_record`, a
-/// missing era record begins no pause.
-pub(crate) fn args(
-    accepted: AcceptedPause,
-    needs_record: bool,
-    mut writes: Vec<PastWrite>,
-) -> RawCommand {
-    let accepted = match accepted {
-        AcceptedPause::Short => "short",
-        AcceptedPause::ShortIfBegun => "untold",
-        AcceptedPause::Whole => "whole",
-    };
-    let mut args = vec![accepted.into(), if needs_record { "recorded" } else { "" }.into()];
-    writes.sort_by_key(|write| Reverse(write.fence));
-    for PastWrite { keys, token, fence, has_record, left, server_end_ms } in writes {
-        let fence = fence.map_or(0, |it| it.0).to_string();
-        let left = match server_end_ms {
-            Some(end) => format!("{}@{end}", left.as_millis()),
-            None => left.as_millis().to_string(),
-        };
-        let [shares, _] = keys.of_group();
-        let has_record = if has_record { "1" } else { "" };
-        args.extend(words(&[keys.grant(), fence.as_bytes(), has_record.as_bytes()]));
-        args.extend(words(&[keys.lock.as_bytes(), shares, token.as_bytes(), left.as_bytes()]));
-    }
-    args
+/// What a client of a single server tells `short_pause.lua`.
+#[derive(Debug)]
+pub struct ShortPauseRequest {
+    pub(crate) accepted: AcceptedPause,
+    /// Whether a missing era record is to begin no pause.
+    pub(crate) needs_record: bool,
+    pub(crate) writes: Vec<PastWrite>,
+}
+
+impl ShortPauseRequest {
+    /// The request of a client with the default settings that has never had a lock.
+    pub(crate) const OF_NEW_CLIENT: Self =
+        Self { accepted: AcceptedPause::Short, needs_record: false, writes: Vec::new() };
 }
 
 /// Whether the reply to `INFO persistence` shows that the server may have started with data.

@@ -101,7 +101,8 @@ async fn first_client_comes([holder, late, idle]: [Worker; 3], after: Duration) 
     let taken = late.must_acquire("late", BLOCK_TIME).await;
     // The wait does not show a pause, because replicas may take as long to acknowledge the grant.
     let (record, _) = late.with(|world| world.servers[NEW].machine.peek(ERA)).unwrap_or_default();
-    if is_long_ago && failover::left(&record, came_us).is_some() {
+    if is_long_ago && failover::EraRecord::parse(&record).and_then(|it| it.left(came_us)).is_some()
+    {
         let text = "a promotion of long ago has started a pause";
         late.env.judge(|judge, world| judge.report(world, NO_NEEDLESS_PAUSE, text));
     }

@@ -3,7 +3,7 @@
 use super::{Case, LONGEST, ScriptFixture};
 use crate::time::nanos;
 use redismutex_core::protocol::failover::{
-    ERA, EraReport, EraScope, ReplicaConfirmation, check_era, with_replicas,
+    ERA, EraCall, EraReport, EraScope, NeededReplicas, ReplicaConfirmation, ScriptForm,
 };
 use redismutex_core::protocol::{Gate, Script, era_of};
 use std::time::Duration;
@@ -30,8 +30,9 @@ impl ScriptFixture {
             true => ReplicaConfirmation::By(&history),
             false => ReplicaConfirmation::NotYet,
         };
-        let command = check_era(era, LONGEST, "", confirmed, scope);
-        let reply = self.send(with_replicas(command, 1, Duration::ZERO));
+        let replicas = NeededReplicas { count: 1, linked: Duration::ZERO };
+        let call = EraCall { confirmed, replicas, ..EraCall::new(era, LONGEST, scope) };
+        let reply = self.send(call.command(ScriptForm::Source));
         reply.as_ref().and_then(EraReport::parse).expect("the server is a primary")
     }
 }

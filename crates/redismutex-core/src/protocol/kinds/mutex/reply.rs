@@ -166,7 +166,8 @@ impl Inspection {
             .chunks_exact(2)
             .filter_map(|pair| Some((Waiter::parse(pair[0].bytes()?)?, pair[1].count()?)));
         let server_us = time.count()?;
-        let pause_left = rest.get(1).and_then(|era| failover::left(era.bytes()?, server_us));
+        let pause_left =
+            rest.get(1).and_then(|era| failover::EraRecord::parse(era.bytes()?)?.left(server_us));
         let left = left.count().map(Duration::from_millis);
         let sole_share = || {
             let token = String::from_utf8(token.clone()?).ok()?;

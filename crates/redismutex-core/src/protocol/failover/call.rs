@@ -1,0 +1,224 @@
+//! The call of `check_era.lua`. No other module writes its arguments, and only `call.lua` reads
+//! them.
+
+use super::promotion::SoleGranter;
+use super::short_pause::{AcceptedPause, PastWrite, ShortPauseRequest};
+use super::{EraReport, Lineage, script};
+use crate::protocol::arg::{RawCommand, millis, words};
+use crate::protocol::era_of;
+use crate::protocol::lua::{Gate, LuaFile};
+use std::cmp::Reverse;
+use std::time::Duration;
+
+static CHECK_ERA: LuaFile = LuaFile::new(include_str!("check_era.lua"));
+static PREVIEW: LuaFile = LuaFile::new(include_str!("preview.lua"));
+
+/// Whether enough replicas follow a server, which is required before its pause begins.
+#[derive(Clone, Copy, Debug)]
+pub enum ReplicaConfirmation<'a> {
+    /// No replicas are required.
+    NotNeeded,
+    /// The replicas have not been counted yet.
+    NotYet,
+    /// Enough replicas have acknowledged the server's writes under this replication id.
+    By(&'a str),
+}
+
+/// The caller's `acknowledged_by`. Without this, no pause counts as early (see `marks.lua`).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NeededReplicas {
+    /// The setting; zero if there is none.
+    pub count: u32,
+    /// For how long all replicas have been connected.
+    pub linked: Duration,
+}
+
+/// The server or cluster slot whose replication id and failover pause an era record stores.
+#[derive(Clone, Copy, Debug)]
+pub enum EraScope<'a> {
+    /// A server that no replica replaces.
+    Server,
+    /// As `Server`, for a client that has no other server, and so may ask for the short pause.
+    SingleServer(&'a ShortPauseRequest),
+    /// The primary of a replicated service. Another server may have been the primary since this one
+    /// started.
+    Service,
+    /// As `Service`, with evidence that the last failover is old.
+    DatedService(&'a SoleGranter),
+    /// A cluster node, with the slots in which it may have stored its own era record before.
+    Shard(&'a [u16]),
+    /// A cluster slot, with the state of its server.
+    Slot(&'a EraReport),
+    /// The slot that stores the node's own era record from now on, with the previous record's
+    /// state.
+    NewHome(&'a EraReport),
+}
+
+/// The length of the failover pause that a client asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct PauseLength<'a> {
+    /// The longest lease that the pause has to cover.
+    pub longest: Duration,
+    /// The client's name, which the server keeps if this client lengthens the pause.
+    pub client: &'a str,
+}
+
+impl From<Duration> for PauseLength<'_> {
+    fn from(longest: Duration) -> Self {
+        Self { longest, client: "" }
+    }
+}
+
+/// What a client has seen of a server before. The default is a new client.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KnownHistory<'a> {
+    /// The last replication id, or empty.
+    pub id: &'a str,
+    /// Whether the client has seen a restart since. An emptied server does not know of that.
+    pub has_restarted: bool,
+}
+
+/// How a command names `check_era.lua`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScriptForm {
+    /// EVAL.
+    Source,
+    /// EVALSHA.
+    Digest,
+    /// EVAL of `preview.lua`, which gives the same reply and changes nothing.
+    Preview,
+}
+
+/// A call that reads the server's replication id, and begins the failover pause if the id is new.
+#[derive(Clone, Copy, Debug)]
+pub struct EraCall<'a> {
+    /// The key of the era record. If it is empty, nothing is recorded.
+    pub key: &'a [u8],
+    /// The pause that the client asks for.
+    pub length: PauseLength<'a>,
+    /// What the client has seen before.
+    pub known: KnownHistory<'a>,
+    /// Whether enough replicas follow the server.
+    pub confirmed: ReplicaConfirmation<'a>,
+    /// How many that are.
+    pub replicas: NeededReplicas,
+    /// What the record describes.
+    pub scope: EraScope<'a>,
+}
+
+impl<'a> EraCall<'a> {
+    /// The call of a new client that needs no replicas.
+    pub fn new(key: &'a [u8], length: impl Into<PauseLength<'a>>, scope: EraScope<'a>) -> Self {
+        Self {
+            key,
+            length: length.into(),
+            known: KnownHistory::default(),
+            confirmed: ReplicaConfirmation::NotNeeded,
+            replicas: NeededReplicas::default(),
+            scope,
+        }
+    }
+
+    /// The command to send.
+    pub fn command(&self, form: ScriptForm) -> RawCommand {
+        let keys = (!self.key.is_empty()).then_some(self.key);
+        let (name, script_word) = match form {
+            ScriptForm::Source => ("EVAL", CHECK_ERA.source(Gate::Off)),
+            ScriptForm::Digest => ("EVALSHA", CHECK_ERA.digest(Gate::Off)),
+            ScriptForm::Preview => ("EVAL", PREVIEW.source(Gate::Off)),
+        };
+        script(name, script_word, keys.as_slice(), self.args())
+    }
+
+    /// ARGV, in the order of `call.lua`.
+    pub(crate) fn args(&self) -> RawCommand {
+        let known = match self.known {
+            KnownHistory { id, has_restarted: true } => format!("{id} restarted"),
+            KnownHistory { id, has_restarted: false } => id.to_owned(),
+        };
+        let followed = match self.confirmed {
+            ReplicaConfirmation::NotNeeded => "-",
+            ReplicaConfirmation::NotYet => "",
+            ReplicaConfirmation::By(history) => history,
+        };
+        let PauseLength { longest, client } = self.length;
+        let mut args = vec![millis(longest), known.into(), followed.into(), client.into()];
+        args.extend(scope_args(self.scope));
+        let NeededReplicas { count, linked } = self.replicas;
+        match self.scope {
+            // Its writes take all remaining arguments.
+            EraScope::SingleServer(_) => {
+                debug_assert_eq!(count, 0, "a single server has no replica")
+            }
+            _ if count == 0 => {}
+            _ => args.push(format!("replicas={count},{}", linked.as_millis()).into()),
+        }
+        args
+    }
+}
+
+fn scope_args(scope: EraScope<'_>) -> RawCommand {
+    match scope {
+        EraScope::Server => words(&[b"server"]),
+        EraScope::SingleServer(request) => single_server_args(request),
+        EraScope::Service => words(&[b"service"]),
+        EraScope::DatedService(SoleGranter { history, duration, .. }) => {
+            words(&[b"service", history.as_bytes(), &millis(*duration)])
+        }
+        EraScope::Shard(slots) => {
+            let records: Vec<_> = slots.iter().copied().map(era_of).collect();
+            words(&[b"shard", &records.join(&b' ')])
+        }
+        EraScope::Slot(node) => node_args("slot", node),
+        EraScope::NewHome(node) => node_args("home", node),
+    }
+}
+
+fn node_args(scope: &str, node: &EraReport) -> RawCommand {
+    let Lineage { ancestors, lifted, .. } = &node.lineage;
+    let state = char::from(node.state as u8).to_string();
+    [scope, &node.history, &node.since, &state, ancestors, lifted].map(Vec::from).into()
+}
+
+fn single_server_args(request: &ShortPauseRequest) -> RawCommand {
+    let accepted = match request.accepted {
+        AcceptedPause::Short => "short",
+        AcceptedPause::ShortIfBegun => "untold",
+        AcceptedPause::Whole => "whole",
+    };
+    let needs_record = if request.needs_record { "recorded" } else { "" };
+    let mut args: RawCommand = ["server", accepted, needs_record].map(Vec::from).into();
+    let mut writes: Vec<_> = request.writes.iter().collect();
+    writes.sort_by_key(|write| Reverse(write.fence));
+    args.extend(writes.into_iter().flat_map(write_args));
+    args
+}
+
+fn write_args(write: &PastWrite) -> [Vec<u8>; 7] {
+    let [shares, _] = write.keys.of_group();
+    let left = match write.server_end_ms {
+        Some(end) => format!("{}@{end}", write.left.as_millis()),
+        None => write.left.as_millis().to_string(),
+    };
+    [
+        write.keys.grant().into(),
+        write.fence.map_or(0, |it| it.0).to_string().into(),
+        if write.has_record { "1" } else { "" }.into(),
+        write.keys.lock.as_bytes().into(),
+        shares.into(),
+        write.token.as_bytes().into(),
+        left.into(),
+    ]
+}
+
+/// An [`EraCall`] by EVAL, for a client that saw the replication id `known` last.
+pub fn check_era<'a>(
+    key: &'a [u8],
+    length: impl Into<PauseLength<'a>>,
+    known: &'a str,
+    confirmed: ReplicaConfirmation<'a>,
+    scope: EraScope<'a>,
+) -> RawCommand {
+    let known = KnownHistory { id: known, has_restarted: false };
+    EraCall { known, confirmed, ..EraCall::new(key, length, scope) }.command(ScriptForm::Source)
+}

@@ -1,0 +1,118 @@
+//! The era record, as `era_record.lua` describes it. No other module parses it.
+
+use std::time::Duration;
+
+const MICROS_PER_SECOND: u64 = 1_000_000;
+
+/// The state of the failover pause in an era record. Each value is the digit stored in the record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum EraState {
+    /// The pause cannot begin until enough replicas follow the server.
+    Unconfirmed = b'0',
+    /// The pause has begun, and may be over.
+    Begun = b'1',
+    /// No client knew an earlier replication id, so no grant is known to be lost: no pause.
+    Pristine = b'2',
+}
+
+impl EraState {
+    pub(super) fn parse(digit: &[u8]) -> Option<Self> {
+        [Self::Unconfirmed, Self::Begun, Self::Pristine].into_iter().find(|it| digit == [*it as u8])
+    }
+}
+
+/// An era record as it is stored, which may be from before a failover.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EraRecord {
+    /// The replication id that clients saw last.
+    pub history: String,
+    /// The end of the pause, in microseconds by the server's clock.
+    pub over_us: u64,
+    /// The start of the pause, likewise.
+    pub since_us: u64,
+    /// The longest lease that the pause covers. A short pause ends before that.
+    pub longest: Duration,
+    /// Whether the pause has begun, waits for replicas, or is not needed.
+    pub state: EraState,
+}
+
+impl EraRecord {
+    /// `None` if `record` is no era record.
+    pub fn parse(record: &[u8]) -> Option<Self> {
+        let mut fields = std::str::from_utf8(record).ok()?.split(' ');
+        Some(Self {
+            history: fields.next()?.to_owned(),
+            over_us: fields.next()?.parse().ok()?,
+            since_us: fields.next()?.parse().ok()?,
+            longest: Duration::from_millis(fields.next()?.parse().ok()?),
+            state: EraState::parse(fields.next()?.as_bytes())?,
+        })
+    }
+
+    /// The rest of the failover pause at the server's time `now_us`; `None` if it is over.
+    pub fn left(&self, now_us: u64) -> Option<Duration> {
+        let left = Duration::from_micros(self.over_us.checked_sub(now_us)?);
+        // A pause that waits for replicas has no end yet, so it is reported as one longest lease.
+        Some(left.min(self.longest)).filter(|left| !left.is_zero())
+    }
+
+    /// How long before `now_us` the pause began, if it has begun.
+    pub(crate) fn pause_age(&self, now_us: u64) -> Option<Duration> {
+        let age = Duration::from_micros(now_us.saturating_sub(self.since_us));
+        (self.state == EraState::Begun).then_some(age)
+    }
+
+    /// Whether a new client has to run `check_era.lua`: the server is in its failover pause, its
+    /// short pause may still become whole, or it has started after this record was last written.
+    ///
+    /// `now_us` and `uptime` are the server's time in microseconds and its uptime in seconds.
+    /// `history` is its replication id, or empty if unknown.
+    pub(crate) fn is_unsettled(&self, now_us: u64, uptime: u64, history: &str) -> bool {
+        let may_resume = self.pause_age(now_us).is_some_and(|age| age < self.longest);
+        let started = now_us.saturating_sub(uptime.saturating_mul(MICROS_PER_SECOND));
+        // The uptime may be off by a second, so the replication id decides close cases. A new id
+        // alone does not prove a restart, because a server that loses its replicas also gets one.
+        let started = match history {
+            "" => started.saturating_sub(MICROS_PER_SECOND),
+            _ if history == self.history => 0,
+            _ => started.saturating_add(MICROS_PER_SECOND),
+        };
+        self.left(now_us).is_some() || may_resume || self.since_us < started
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = MICROS_PER_SECOND;
+    const START: u64 = 1_790_000_000 * SECOND;
+
+    /// The record of a server that paused for three seconds when it was started.
+    fn record(started: u64) -> EraRecord {
+        let text = format!("{:040x} {} {started} 3000 1", 1, started + 3 * SECOND);
+        EraRecord::parse(text.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn new_client_asks_a_server_that_has_restarted_with_old_data() {
+        let (record, now) = (record(START), START + 60 * SECOND);
+        let [same, new] = [1, 2].map(|history| format!("{history:040x}"));
+        for history in ["", &new] {
+            let asks = |now, uptime| record.is_unsettled(now, uptime, history);
+            assert!(asks(now, 2), "started since");
+            assert!(!asks(now, 62), "it only has a new history");
+            assert!(asks(START + SECOND, 1), "it pauses");
+        }
+        assert!(!record.is_unsettled(now, 60, &same), "its pause is over");
+        assert!(!record.is_unsettled(now, 60, ""), "its pause is over");
+        assert_eq!(EraRecord::parse(b"something else"), None);
+    }
+
+    #[test]
+    fn new_client_asks_a_server_that_has_restarted_twice_within_a_second() {
+        let (record, now) = (record(START), START + 60 * SECOND);
+        assert!(record.is_unsettled(now, 60, &format!("{:040x}", 2)));
+    }
+}

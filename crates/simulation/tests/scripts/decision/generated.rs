@@ -1,0 +1,188 @@
+//! In generated states, `check_era.lua` replies and stores what its released versions do.
+
+use super::short_pause::LOADED_KEYS;
+use super::*;
+use redismutex_testkit::{Release, Rng};
+
+const OTHER_ERAS: [&str; 2] = ["redismutex:{1}:era", "redismutex:{2}:era"];
+const NONE: &str = "0000000000000000000000000000000000000000";
+
+fn state_count() -> u64 {
+    std::env::var("STATES").map_or(20_000, |count| count.parse().unwrap())
+}
+
+/// The script of `release`, with each text of `edits` replaced.
+fn released_source(release: Release, edits: &[(&str, &str)]) -> String {
+    let script = MORE_INFO.to_owned() + &release.script("check_era.lua", true);
+    edits.iter().fold(script, |script, (old, new)| {
+        assert!(script.contains(old), "{release:?} has no `{old}`");
+        script.replace(old, new)
+    })
+}
+
+fn generate(rng: &mut Rng) -> State {
+    let id = |rng: &mut Rng| *rng.pick(&[THIS, THIS, PREVIOUS, PREVIOUS, ANCESTOR, UNRELATED]);
+    let age = |rng: &mut Rng| *rng.pick(&[-5, 0, 5, 20, 61, 100, 130, 2000]);
+    let pause = |rng: &mut Rng| *rng.pick(&[UNCONFIRMED, BEGUN, BEGUN, PRISTINE]);
+    let counted = format!("{PREVIOUS},{ANCESTOR},#{}=7;", &PREVIOUS[24..]);
+    let ancestors = |rng: &mut Rng| *rng.pick(&["-", ANCESTOR, &counted]);
+
+    let scope = *rng.pick(&["server", "service", "shard", "slot", "slot", "home"]);
+    let restarted = format!("{} restarted", id(rng));
+    let known = [id(rng), "", "", "unknown", " restarted", &restarted];
+    let mut state = State::of(scope).knew(rng.pick::<&str>(&known));
+    state = state.followed(rng.pick::<&str>(&["-", "-", "-", "", THIS, PREVIOUS]));
+    state = state.arg(1, rng.pick::<&str>(&["7000", "60000", "90000"]));
+    if scope == "shard" {
+        state = state.more_args(&[&OTHER_ERAS.join(" ")]);
+    } else if scope == "slot" || scope == "home" {
+        let node = if rng.chance(0.9) { THIS } else { PREVIOUS };
+        let lifted = if rng.chance(0.5) { ago(age(rng)) } else { String::new() };
+        let ancestors = ancestors(rng).trim_matches('-');
+        state = state.more_args(&[node, &ago(age(rng)), pause(rng), ancestors, &lifted]);
+    }
+    state.has_key = scope != "server" || rng.chance(0.9);
+    state.uptime = *rng.pick(&[0, 3, 50, 1000]);
+    state.replication.history_before = (*rng.pick(&[NONE, PREVIOUS])).into();
+    state.replication.has_backlog = rng.chance(0.5);
+    state.replication.received = *rng.pick(&[None, Some(0), Some(500)]);
+    state.replication.replicas.extend(rng.chance(0.3).then_some((("replica", 1), 0)));
+    if rng.chance(0.02) {
+        state.replication.history.clear();
+    }
+
+    let (history, since) = (id(rng), age(rng));
+    let (run, former) = (*rng.pick(&[RUN, "f2", "-"]), ago(age(rng)));
+    let former = if rng.chance(0.4) { format!("f2 {former} {BEGUN}") } else { "- - -".into() };
+    let lineage = format!("{} {run} {} failover {former} - 60000 a", id(rng), ancestors(rng));
+    let keys = [
+        (0.8, ERA, era(history, since, pause(rng))),
+        (0.7, LINEAGE, lineage),
+        (0.5, INHERITED, format!("{history} {} {} {}", ago(since), ago(age(rng)), pause(rng))),
+        (0.5, OTHER_ERAS[0], era(id(rng), age(rng), pause(rng))),
+        (0.5, OTHER_ERAS[1], era(id(rng), age(rng), pause(rng))),
+        (0.3, "stats", "evicted_keys:3\r\n".into()),
+        (0.3, "commandstats", "cmdstat_flushall:calls=1,usec=9\r\n".into()),
+    ];
+    let keys = keys.into_iter().filter(|key| rng.chance(key.0));
+    keys.fold(state, |state, (_, key, value)| state.key(key, value))
+}
+
+/// The deliberate differences from 2.1.0 in what these states store, as edits of its script.
+const CHANGES: [(&str, &str); 2] = [
+    ("2592000000", "34560000000"),
+    ("state ~= PAUSED or since ~= ARGV[10]", "state ~= PAUSED or since > ARGV[10]"),
+];
+
+/// No state has a dated promotion or an early pause, which 2.1.0 does not recognise.
+#[test]
+fn generated_states_are_decided_as_in_2_1() {
+    let mut machine = SimulatedServer::new();
+    let released = released_source(Release::V2_1_0, &CHANGES);
+    let unmarked = current_source().replace("if marks ~= '' then", "if false then");
+    let (released, current) = (machine.load(&released), machine.load(&unmarked));
+    for seed in 0..state_count() {
+        let state = generate(&mut Rng::new(seed));
+        let (expected, actual) = (state.run(&machine, released), state.run(&machine, current));
+        assert!(expected == actual, "{seed}: {state:#?}\n2.1: {expected:#?}\nnow: {actual:#?}");
+    }
+}
+
+/// Adds a dated promotion, the marks of pauses, and a client with `acknowledged_by`.
+fn with_marks(mut state: State, rng: &mut Rng) -> State {
+    let ages = [0, 5, 20, 61, 100, 130, 2000];
+    let mark = |rng: &mut Rng, age| format!("!{}={};", ago(age), rng.below(3));
+    let marks: String = ages.into_iter().map(|age| mark(rng, age)).collect();
+    let scope = state.args[4].clone();
+    if scope == "service" && rng.chance(0.5) {
+        state = state.more_args(&[rng.pick::<&str>(&[THIS, THIS, PREVIOUS]), "30000"]);
+    } else if scope == "slot" || scope == "home" {
+        state = state.arg(9, &marks);
+    }
+    for (_, lineage) in state.keys.iter_mut().filter(|(key, _)| *key == LINEAGE) {
+        *lineage = lineage.replacen(" failover", &format!(",{marks} failover"), 1);
+    }
+    let replicas = format!("replicas={},{}", 1 + rng.below(2), rng.pick(&[0, 10_000, 500_000]));
+    match state.args[2] == "-" {
+        true => state,
+        false => state.more_args(&[&replicas]),
+    }
+}
+
+/// A single server, whose client reports up to two writes.
+fn generate_restart(rng: &mut Rng) -> State {
+    let restarted = format!("{UNRELATED} restarted");
+    let known = ["", THIS, UNRELATED, " restarted", &restarted];
+    let mut state = State::of("server").knew(rng.pick::<&str>(&known));
+    state = state.arg(1, rng.pick::<&str>(&["2000", "7000", "60000", "90000"]));
+    state = state.more_args(&[
+        rng.pick::<&str>(&["short", "short", "short", "untold", "whole"]),
+        rng.pick::<&str>(&["", "", "recorded"]),
+    ]);
+    state.uptime = *rng.pick(&[0, 3, 50, 70]);
+    if rng.chance(0.1) {
+        state = state.promoted();
+    }
+    let aof = |rewrite| format!("aof_base_size:88\r\naof_last_rewrite_time_sec:{rewrite}\r\n");
+    let loaded = [LOADED_KEYS.to_owned(), LOADED_KEYS.to_owned(), aof(-1), aof(0), String::new()];
+    state = state.key("persistence", rng.pick(&loaded));
+    if rng.chance(0.7) {
+        let since = START - rng.pick(&[1, 5, 100]) * SECOND;
+        let longest = *rng.pick(&[2_000, 60_000]);
+        let length = *rng.pick(&[3 * SECOND, longest * 1000 - 1, longest * 1000]);
+        let history = rng.pick(&[THIS, THIS, UNRELATED]);
+        let pause = rng.pick(&[BEGUN, BEGUN, BEGUN, PRISTINE]);
+        state = state.key(ERA, format!("{history} {} {since} {longest} {pause}", since + length));
+    }
+    for (grant, age) in [("newer", 80), ("older", 90)].into_iter().take(rng.below(3)) {
+        let end = format!("5000@{}", START / 1000 + rng.pick(&[1_000, 4_000, 5_000]));
+        let needed = *rng.pick(&["0", "0", "5000", &end]);
+        let has_record = *rng.pick(&["1", "1", ""]);
+        state = state.more_args(&[grant, &ago(age), has_record, "lock", "shares", "token", needed]);
+        if rng.chance(0.8) {
+            state = state.key(grant, ago(*rng.pick(&[age, age, age + 1, age - 1, 0])) + " 5 token");
+        }
+    }
+    state.lease_ms = *rng.pick(&[None, Some(1_000), Some(4_000), Some(5_000), Some(5_000)]);
+    state
+}
+
+/// The deliberate difference from 2.5.0: an extension may name its end on the server's clock.
+const EXTENSION_END: [(&str, &str); 2] = [
+    (
+        "local needed = tonumber(args[at + 6])",
+        "local needed, needed_end = string.match(args[at + 6], '^(%d+)@?(%d*)$')
+         needed = tonumber(needed)
+         local left = lease_left(args[at + 3], args[at + 4], args[at + 5], now)
+         local is_slow = needed_end ~= '' and now / 1000 + left >= tonumber(needed_end)",
+    ),
+    ("if needed > 0 and", "if needed > 0 and not (is_slow and needed - left <= 3000) and"),
+];
+
+#[test]
+fn short_pauses_and_marks_are_decided_as_in_2_5() {
+    let mut machine = SimulatedServer::new();
+    let released = machine.load(&released_source(Release::V2_5_0, &EXTENSION_END));
+    let current = machine.load(&current_source());
+    let mut short_pauses = 0;
+    let mut early_pauses = 0;
+    for seed in 0..state_count() {
+        let rng = &mut Rng::new(seed);
+        let state = match seed % 2 {
+            0 => generate_restart(rng),
+            _ => with_marks(generate(rng), rng),
+        };
+        let expected = state.run(&machine, released);
+        let actual = state.run(&machine, current);
+        assert!(expected == actual, "{seed}: {state:#?}\n2.5: {expected:#?}\nnow: {actual:#?}");
+        let (reply, keys) = actual;
+        // An early pause is reported as unconfirmed, but not stored so.
+        let is_stored_as = |state| keys.iter().any(|it| it.starts_with(ERA) && it.contains(state));
+        let is_early =
+            reply.parts()[4].text().as_deref() == Some(UNCONFIRMED) && is_stored_as(" 1 until");
+        early_pauses += u64::from(is_early);
+        short_pauses += u64::from(reply.parts().len() == 7);
+    }
+    assert!(short_pauses > state_count() / 50, "only {short_pauses} pauses were short");
+    assert!(early_pauses > state_count() / 500, "only {early_pauses} pauses were early");
+}
