@@ -29,10 +29,6 @@ impl CallTimer {
         self.limits = limits;
     }
 
-    pub(crate) fn started(&self) -> Instant {
-        self.started
-    }
-
     pub(crate) fn retries_until(&self) -> Instant {
         self.retries_until
     }

@@ -31,7 +31,7 @@ pub use lua::{Gate, assemble};
 pub use request::{Command, Request};
 pub use script::Script;
 pub use value::Value;
-pub use waiter::{GrantRecord, Push, Waiter, waiter_entry};
+pub use waiter::{Delivery, GrantRecord, Push, Waiter, waiter_entry};
 pub(crate) use waiter::{entry_id, entry_with_retention};
 
 #[cfg(test)]

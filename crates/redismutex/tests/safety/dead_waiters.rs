@@ -2,7 +2,7 @@
 
 use crate::support::{Bench, Kind, Mutex, ms, on_both_apis, within};
 use redismutex::{Error, RedisMutex};
-use redismutex_core::protocol::waiter_entry;
+use redismutex_core::protocol::{Delivery, waiter_entry};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child};
 use std::time::{Duration, Instant};
 
@@ -117,7 +117,7 @@ fn standby_is_not_held_up_by_dead_ones_before_it(kind: Kind) {
     bench.direct().expiry(ms(3000)).acquire("k").unwrap().leak();
     for id in 0..60 {
         let channel = format!("redismutex:{id:016x}");
-        let dead = waiter_entry(LEASE, Ok(&channel), id, "token", "dead");
+        let dead = waiter_entry(LEASE, Delivery::Channel(&channel), id, "token", "dead");
         bench.admin.cmd(&[
             b"ZADD".as_slice(),
             &b"redismutex:{k}:queue"[..],

@@ -5,7 +5,7 @@ use crate::warnings::{self, assert_warned_once};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::failover::ERA;
-use redismutex_core::protocol::{slot_of, waiter_entry};
+use redismutex_core::protocol::{Delivery, slot_of, waiter_entry};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::time::{Duration, SystemTime};
@@ -146,7 +146,8 @@ fn dead_waiter_is_skipped_where_pubsub_is_refused() {
     let bench = Bench::new(Kind::Blocking);
     let mutex = mutex(url_without(&bench.server, "-pubsub"));
     let guard = mutex.acquire("k").unwrap();
-    let dead = waiter_entry(Duration::from_secs(600), Ok("redismutex:dead"), 1, "dead", "");
+    let dead =
+        waiter_entry(Duration::from_secs(600), Delivery::Channel("redismutex:dead"), 1, "dead", "");
     bench.admin.cmd(&[&b"ZADD"[..], b"redismutex:{k}:queue", b"1", &dead]);
     let alive = bench.direct().block(PATIENCE).acquiring("k");
     bench.queued("k", 2);

@@ -1,7 +1,7 @@
 //! Queues in which one process has many waiters at the head.
 
 use super::{Bench, By, SECOND, START};
-use redismutex_core::protocol::{Command, Share, waiter_entry};
+use redismutex_core::protocol::{Command, Delivery, Share, waiter_entry};
 use std::time::Duration;
 
 /// The prefixes of the tokens of a mutex and of a share.
@@ -44,7 +44,7 @@ impl Queue {
     }
 
     fn entry(&self, name: &str, channel: &str) -> Vec<u8> {
-        waiter_entry(Duration::from_secs(1), Ok(channel), 1, &self.token(name), "")
+        waiter_entry(Duration::from_secs(1), Delivery::Channel(channel), 1, &self.token(name), "")
     }
 
     fn asks(&mut self, name: &str, channel: &str, ticket: u64) {

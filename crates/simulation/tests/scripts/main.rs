@@ -10,7 +10,8 @@ mod overdue;
 mod released;
 
 use redismutex_core::protocol::{
-    AcquireReply, Batch, Command, Gate, LockKeys, Push, Request, Script, Share, Value, waiter_entry,
+    AcquireReply, Batch, Command, Delivery, Gate, LockKeys, Push, Request, Script, Share, Value,
+    waiter_entry,
 };
 use redismutex_testkit::{Replication, Reply, SimulatedServer};
 use std::sync::Arc;
@@ -61,11 +62,11 @@ impl Bench {
             By::Channel(_) => Duration::ZERO,
             By::Polls => Duration::from_secs(10),
         };
-        let reached = match by {
-            By::Channel(channel) => Ok(channel),
-            By::Polls => Err(window),
+        let delivery = match by {
+            By::Channel(channel) => Delivery::Channel(channel),
+            By::Polls => Delivery::Polling(window),
         };
-        let entry = Some(waiter_entry(expiry, reached, 1, token, "").into());
+        let entry = Some(waiter_entry(expiry, delivery, 1, token, "").into());
         let (token, label) = (token.into(), "".into());
         let giver = None;
         let reply = self.run(Command::Acquire {
@@ -181,7 +182,7 @@ fn watcher_that_gives_up_tells_the_next_process() {
         bench.asks(token, By::Channel(channel), 0);
     }
     let mut gives_up = |token: &str, channel| {
-        let entry = waiter_entry(Duration::from_secs(1), Ok(channel), 1, token, "");
+        let entry = waiter_entry(Duration::from_secs(1), Delivery::Channel(channel), 1, token, "");
         bench.run(Command::Release {
             token: token.into(),
             entry: Some(entry.into()),
@@ -392,7 +393,8 @@ fn batch_does_what_its_requests_do_one_by_one() {
         let (mut batch, mut expected) = (Batch::default(), Vec::new());
         for (token, lock) in [("one", case % 6), ("two", case / 6 % 6), ("six", case / 36)] {
             let (expiry, window) = (Duration::from_secs(5), Duration::ZERO);
-            let entry = waits.then(|| waiter_entry(expiry, Ok("alive"), 1, token, "me").into());
+            let entry = waits
+                .then(|| waiter_entry(expiry, Delivery::Channel("alive"), 1, token, "me").into());
             let (token, label) = (token.into(), "me".into());
             let command = Command::Acquire {
                 token,

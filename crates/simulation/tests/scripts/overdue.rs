@@ -1,7 +1,7 @@
 //! Subscribed waiters whose id carries a block time.
 
 use super::{Bench, SECOND, START, US};
-use redismutex_core::protocol::{Command, Share, waiter_entry};
+use redismutex_core::protocol::{Command, Delivery, Share, waiter_entry};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn for_each_kind(test: impl Fn(&mut Bench, [&str; 3])) {
 
 pub(super) fn asks(bench: &mut Bench, now: u64, token: &str, ticket: u64) {
     bench.machine.set_time(now);
-    let entry = waiter_entry(Duration::from_secs(60), Ok("process"), ID, token, "");
+    let entry = waiter_entry(Duration::from_secs(60), Delivery::Channel("process"), ID, token, "");
     bench.run(acquire(token, Some(entry.into()), None, ticket));
 }
 
@@ -87,7 +87,16 @@ fn queue_with_first_entry(bench: &mut Bench) -> [Entry; 2] {
     bench.machine.subscribe(b"process");
     asks(bench, START, "holder", 0);
     let entries = [(60, 100_000_000_000_001), (7, ID)].map(|(seconds, id)| {
-        Some(waiter_entry(Duration::from_secs(seconds), Ok("process"), id, "first", "").into())
+        Some(
+            waiter_entry(
+                Duration::from_secs(seconds),
+                Delivery::Channel("process"),
+                id,
+                "first",
+                "",
+            )
+            .into(),
+        )
     });
     bench.run(acquire("first", entries[0].clone(), None, 0));
     asks(bench, START + US, "second", 0);
