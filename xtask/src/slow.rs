@@ -75,7 +75,7 @@ pub(crate) fn mutants(first: u64) -> Result {
     let copy = root().join("target/mutants");
     run::run(simulation().arg("--copy").arg(&copy))?;
     let mut runner = cargo();
-    runner.args(["run", "--release", "-p", "redismutex-simulation"]).current_dir(&copy);
+    runner.args(["run", "--profile=simulation", "-p", "redismutex-simulation"]).current_dir(&copy);
     runner.env("RUSTFLAGS", "-Awarnings").args(["--", "--matrix", "--from", &first.to_string()]);
     let (has_passed, table) = run::capture_stdout(&mut runner)?;
     if !table.starts_with('|') {
@@ -168,8 +168,7 @@ fn failover_table(first_column: &str, rows: &str) -> String {
 
 fn simulation() -> std::process::Command {
     let mut cargo = cargo();
-    cargo.args(["run", "--quiet", "--release", "-p", "redismutex-simulation", "--"]);
-    cargo.envs(QUICK_BUILD);
+    cargo.args(["run", "--quiet", "--profile=simulation", "-p", "redismutex-simulation", "--"]);
     cargo
 }
 

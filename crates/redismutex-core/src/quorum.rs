@@ -110,6 +110,7 @@ impl Ballot {
 
     /// Counts one server's response. Returns the combined response once the round is decided.
     pub fn count(&mut self, mut answered: Response) -> Option<Response> {
+        debug_assert!(self.votes.len() < self.voters, "each server votes once");
         // A server in its failover pause may have forgotten a grant, so it has no vote.
         if let Some(left) = self.pause_left(&answered) {
             answered.reply = Err(failover::fault(left));
@@ -159,6 +160,7 @@ impl Ballot {
     fn granted(&self, quorum: usize) -> Response {
         let granted = self.votes.iter().filter(|(vote, _)| *vote == Vote::Granted);
         let mut granted: Vec<_> = granted.map(|(_, answered)| answered).collect();
+        debug_assert!(granted.len() > self.voters / 2, "only a majority grants");
         granted.sort_by_key(|answered| std::cmp::Reverse(answered.sent));
         let fences = granted.iter().filter_map(|it| it.reply.as_ref().ok()?.count());
         let reply = match self.kind {
@@ -178,6 +180,8 @@ impl Ballot {
             RequestKind::Owner => Value::Int(0),
             _ => Value::List([0, -1, 0, 1].map(Value::Int).into()),
         };
+        debug_assert!(self.tally(Vote::Granted) < majority(self.voters), "a grant is not refused");
+        debug_assert!(self.tally(Vote::Refused) > 0 || self.is_split(), "faults are no refusal");
         self.answered(self.begun, Ok(reply))
     }
 

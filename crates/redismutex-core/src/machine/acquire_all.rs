@@ -133,6 +133,7 @@ impl AcquireAll {
 
     /// Returns the next action, after the last one has ended. `held` is the number of locks.
     pub fn step(&mut self, now: Instant, held: usize) -> AcquireAllStep {
+        debug_assert!(held <= self.order.len(), "each key is acquired once");
         let is_complete = held == self.order.len();
         match &mut self.state {
             State::Ending(steps) => return steps.pop().unwrap_or(AcquireAllStep::Done),

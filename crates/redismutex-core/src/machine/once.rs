@@ -202,6 +202,7 @@ impl Once {
 
     /// The lock was acquired with this owner token.
     pub fn acquired(&mut self, token: Arc<str>) {
+        debug_assert!(!token.is_empty(), "without a token, the script would record no start");
         self.state = OnceState::Starting(token);
         self.send_at = Instant(0);
     }
@@ -213,6 +214,7 @@ impl Once {
 
     /// The lock was released, or found to be lost.
     pub fn released(&mut self, now: Instant) {
+        debug_assert!(matches!(self.state, OnceState::Releasing(_)), "`step` asks for a release");
         self.state = match &self.state {
             OnceState::Releasing(Some(end)) => OnceState::Ended(end.clone()),
             _ => self.start_acquiring(now),

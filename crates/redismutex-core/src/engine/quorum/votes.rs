@@ -135,6 +135,7 @@ impl<E: Env> QuorumRequest<E> {
         if decided.is_none() && self.ballot.is_split() {
             decided = self.poll_split_timeout(cx).is_ready().then(|| self.ballot.close());
         }
+        debug_assert!(decided.is_some() || !self.pending.is_empty(), "the last vote decides");
         let Some(decided) = decided else { return Poll::Pending };
         // The other requests go on, so that as many servers as possible have the lock.
         for mut rest in std::mem::take(&mut self.pending) {

@@ -64,7 +64,8 @@ pub(crate) struct LocalQueues {
 impl LocalQueues {
     /// Joins the queue of a lock. `id` must be greater than the ids in the queue.
     pub(crate) fn join(self: &Arc<Self>, key: &Key, id: WaiterId) -> LocalWaiter {
-        lock(&self.positions).insert((key.clone(), id), WaiterState::default());
+        let replaced = lock(&self.positions).insert((key.clone(), id), WaiterState::default());
+        debug_assert!(replaced.is_none(), "a waiter has one position");
         LocalWaiter { queues: self.clone(), position: (key.clone(), id), has_lock: false }
     }
 
@@ -163,7 +164,8 @@ impl Drop for LocalWaiter {
             let mut positions = lock(&self.queues.positions);
             let first = (self.position.0.clone(), WaiterId::NONE);
             let was_first = positions.range(first..self.position.clone()).next().is_none();
-            positions.remove(&self.position);
+            let removed = positions.remove(&self.position);
+            debug_assert!(removed.is_some(), "only its own waiter removes a position");
             was_first
         };
         if was_first {
