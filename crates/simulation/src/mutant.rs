@@ -1,10 +1,9 @@
 //! The definition of a mutant.
 
 use crate::fault_mix::FaultMix;
-use redismutex_core::protocol::failover::{self, ERA, EraScope, ReplicaConfirmation};
-use redismutex_core::protocol::{BatchScript, Script};
-use std::path::Path;
-use std::time::Duration;
+use redismutex_core::protocol::{Gate, assemble};
+use redismutex_testkit::lua_syntax_error;
+use std::path::{Path, PathBuf};
 
 /// A deliberate bug that the simulation must detect.
 #[derive(Debug)]
@@ -24,12 +23,63 @@ pub struct Mutant {
 /// Where a mutant's bug is inserted.
 #[derive(Debug)]
 pub enum MutationSite {
-    /// Replaces the first text with the second in the Lua scripts.
-    Script(&'static str, &'static str),
+    /// Edits a Lua file, in each script that includes it.
+    Script(Edit),
     /// Changes the behaviour of the simulated environment.
     World(InjectedBug),
-    /// Replaces an expression in the core. The fields are the file, the old and the new text.
-    Source(&'static str, &'static str, &'static str),
+    /// Replaces an expression in a Rust file of the core.
+    Source(Edit),
+}
+
+/// Replaces every match of a text. The number of matches is stated, so that a change of the source
+/// cannot silently give a mutant another place.
+#[derive(Clone, Copy, Debug)]
+pub struct Edit {
+    /// The path in the core's `src`.
+    pub file: &'static str,
+    /// A second Lua file with the same matches.
+    twin: Option<&'static str>,
+    /// The number of matches in each file.
+    matches: usize,
+    pub(crate) from: &'static str,
+    pub(crate) to: &'static str,
+}
+
+impl Edit {
+    const fn of_one_match(file: &'static str, from: &'static str, to: &'static str) -> Self {
+        Self { file, twin: None, matches: 1, from, to }
+    }
+
+    /// Compares the matches in `file` with those that the edit states.
+    fn check_matches(&self, file: &str, text: &str) -> Result<(), String> {
+        let is_named = file == self.file || Some(file) == self.twin;
+        let expected = if is_named { self.matches } else { 0 };
+        let found = text.matches(self.from).count();
+        match found == expected {
+            true => Ok(()),
+            false => Err(format!("{file} has `{}` {found} times instead of {expected}", self.from)),
+        }
+    }
+
+    /// A server gets assembled scripts, so no other Lua file may match. Each edited file must still
+    /// compile, or the mutant would count as detected without having run.
+    fn check_scripts(&self) -> Result<(), String> {
+        let mut files = lua_files(&core_path("protocol"));
+        files.extend([self.file].into_iter().chain(self.twin).map(String::from));
+        for file in files {
+            let text = read_core(&file)?;
+            let is_code = |line: &&str| !line.trim_start().starts_with("--");
+            let code: String = text.split_inclusive('\n').filter(is_code).collect();
+            self.check_matches(&file, &code)?;
+            if code.contains(self.from) {
+                let edited = assemble(&text, Gate::Server).replace(self.from, self.to);
+                if let Some(error) = lua_syntax_error(&edited) {
+                    return Err(format!("{file} does not compile: {error}"));
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 /// A bug that a mutant adds to the simulated environment.
@@ -66,9 +116,11 @@ pub enum InjectedBug {
     HeartbeatGoesByToken,
 }
 
+/// A mutant whose text `from` occurs once in the Lua `file`.
 pub(crate) const fn script(
     name: &'static str,
     fault_mix: FaultMix,
+    file: &'static str,
     from: &'static str,
     to: &'static str,
 ) -> Mutant {
@@ -78,17 +130,18 @@ pub(crate) const fn script(
         needs_shares: false,
         needs_flights: false,
         needs_timed_locks: false,
-        place: MutationSite::Script(from, to),
+        place: MutationSite::Script(Edit::of_one_match(file, from, to)),
     }
 }
 
 pub(crate) const fn share_script(
     name: &'static str,
     fault_mix: FaultMix,
+    file: &'static str,
     from: &'static str,
     to: &'static str,
 ) -> Mutant {
-    Mutant { needs_shares: true, ..script(name, fault_mix, from, to) }
+    Mutant { needs_shares: true, ..script(name, fault_mix, file, from, to) }
 }
 
 pub(crate) const fn world(
@@ -106,6 +159,7 @@ pub(crate) const fn world(
     }
 }
 
+/// A mutant whose expression `from` occurs once in the Rust `file`.
 pub(crate) const fn source(
     name: &'static str,
     fault_mix: FaultMix,
@@ -119,7 +173,7 @@ pub(crate) const fn source(
         needs_shares: false,
         needs_flights: false,
         needs_timed_locks: false,
-        place: MutationSite::Source(file, from, to),
+        place: MutationSite::Source(Edit::of_one_match(file, from, to)),
     }
 }
 
@@ -132,37 +186,60 @@ impl Mutant {
         Self { needs_flights: true, ..self }
     }
 
+    /// For a script whose text occurs more than once.
+    pub(crate) const fn with_matches(self, matches: usize) -> Self {
+        let MutationSite::Script(edit) = self.place else { panic!("not a mutant of a script") };
+        Self { place: MutationSite::Script(Edit { matches, ..edit }), ..self }
+    }
+
+    /// For a script whose text occurs in a second `file`.
+    pub(crate) const fn also_in(self, file: &'static str) -> Self {
+        let MutationSite::Script(edit) = self.place else { panic!("not a mutant of a script") };
+        Self { place: MutationSite::Script(Edit { twin: Some(file), ..edit }), ..self }
+    }
+
     pub(crate) fn script(&self, source: &str) -> String {
         match self.place {
-            MutationSite::Script(from, to) => source.replace(from, to),
+            MutationSite::Script(Edit { from, to, .. }) => source.replace(from, to),
             _ => source.to_owned(),
         }
     }
 
-    /// Whether the text to replace still occurs in the source.
-    pub fn is_up_to_date(&self) -> bool {
-        match self.place {
-            MutationSite::Script(from, _) => {
-                let (confirmed, scope) = (ReplicaConfirmation::NotNeeded, EraScope::Server);
-                let check_era = failover::check_era(ERA, Duration::ZERO, "", confirmed, scope);
-                let words = [check_era, failover::load()];
-                let [check_era, restore] =
-                    words.map(|words| words.into_iter().max_by_key(Vec::len));
-                let mut sent = check_era.into_iter().chain(restore);
-                Script::ALL.iter().any(|script| script.source().contains(from))
-                    || BatchScript::ALL.iter().any(|script| script.source().contains(from))
-                    || read_core("protocol/failover/prove.lua").contains(from)
-                    || read_core("protocol/kinds/share/restore.lua").contains(from)
-                    || sent.any(|source| String::from_utf8_lossy(&source).contains(from))
+    /// Checks that the mutant fits today's source.
+    ///
+    /// # Errors
+    /// A message that names the mutant, the file and what is wrong.
+    pub fn check(&self) -> Result<(), String> {
+        let checked = match self.place {
+            MutationSite::Script(edit) => edit.check_scripts(),
+            MutationSite::World(_) => Ok(()),
+            MutationSite::Source(edit) => {
+                read_core(edit.file).and_then(|text| edit.check_matches(edit.file, &text))
             }
-            MutationSite::World(_) => true,
-            MutationSite::Source(file, from, _) => read_core(file).contains(from),
-        }
+        };
+        checked.map_err(|why| format!("the mutant `{}`: {why}", self.name))
     }
 }
 
-/// The text of a source file of the core; empty if there is no such file.
-fn read_core(file: &str) -> String {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../redismutex-core/src").join(file);
-    std::fs::read_to_string(file).unwrap_or_default()
+fn core_path(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../redismutex-core/src").join(file)
+}
+
+fn read_core(file: &str) -> Result<String, String> {
+    std::fs::read_to_string(core_path(file)).map_err(|error| format!("{file}: {error}"))
+}
+
+/// The Lua files below `directory`, as paths in the core's `src`.
+fn lua_files(directory: &Path) -> Vec<String> {
+    let mut files = Vec::new();
+    for path in std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path()) {
+        if path.is_dir() {
+            files.extend(lua_files(&path));
+        } else if path.extension().is_some_and(|it| it == "lua")
+            && let Ok(file) = path.strip_prefix(core_path(""))
+        {
+            files.push(file.to_string_lossy().replace('\\', "/"));
+        }
+    }
+    files
 }

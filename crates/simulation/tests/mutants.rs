@@ -9,7 +9,7 @@ const MOST_RUNS: u64 = 40;
 
 #[test]
 fn every_mutant_stands_in_the_source_of_today() {
-    let stale: Vec<_> = mutants().filter(|it| !it.is_up_to_date()).map(|it| it.name).collect();
+    let stale: Vec<_> = mutants().filter_map(|it| it.check().err()).collect();
     assert!(stale.is_empty(), "the source has changed, so must these mutants: {stale:#?}");
     assert!(mutants().count() >= 40);
 }

@@ -61,7 +61,8 @@ pub use server::flavor::{has_procfs, is_installed};
 pub use server::{Flavor, Server, host_path};
 #[cfg(unix)]
 pub use simulated::{
-    LoadedScript, Members, PublishedMessage, Replication, SimulatedServer, with_lua54,
+    LoadedScript, Members, PublishedMessage, Replication, SimulatedServer, lua_syntax_error,
+    with_lua54,
 };
 pub use wait::{
     BEYOND_PATIENCE, LONG_LEASE, PATIENCE, RENEWED_LEASE, eventually, next_renewal, patient,

@@ -53,6 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "dated pause begins before a recorded one",
         Failovers,
+        "protocol/failover/decide.lua",
         "since = not_before(record, since)",
         "",
     ),

@@ -1,7 +1,7 @@
 //! Writes a copy of the core with every source mutant behind a switch, so that one build serves all
 //! mutants.
 
-use crate::mutant::MutationSite;
+use crate::mutant::{Edit, MutationSite};
 use crate::mutants::mutants;
 use std::path::Path;
 use std::{fs, io};
@@ -20,7 +20,7 @@ pub fn is_mutant(number: usize) -> bool {
 /// Writes a workspace of the core, the testkit and the simulation to `to`.
 ///
 /// # Errors
-/// An I/O error, or the expression of a mutant no longer occurs in the source.
+/// An I/O error, or a mutant no longer fits the source.
 pub fn write_copy(to: &Path) -> io::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
@@ -34,17 +34,13 @@ pub fn write_copy(to: &Path) -> io::Result<()> {
     copy(&root.join("compat/scripts"), &to.join("compat/scripts"))?;
     let core = to.join("crates/redismutex-core/src");
     for (number, mutant) in mutants().enumerate() {
-        let MutationSite::Source(file, from, into) = mutant.place else { continue };
+        mutant.check().map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
+        let MutationSite::Source(Edit { file, from, to, .. }) = mutant.place else { continue };
         let text = fs::read_to_string(core.join(file))?;
-        if !text.contains(from) {
-            let why = format!(
-                "{file} no longer has the expression of the mutant `{}`: {from}",
-                mutant.name
-            );
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-        }
-        let both = format!("(if crate::is_mutant({number}) {{ {into} }} else {{ {from} }})");
-        write(&core.join(file), &text.replacen(from, &both, 1))?;
+        // The comment names the mutant in an error of the compiler.
+        let switch = format!("crate::is_mutant({number} /* {} */)", mutant.name);
+        let both = format!("(if {switch} {{ {to} }} else {{ {from} }})");
+        write(&core.join(file), &text.replace(from, &both))?;
     }
     let library = core.join("lib.rs");
     let text = fs::read_to_string(&library)? + IS_MUTANT;

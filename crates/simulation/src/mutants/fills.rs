@@ -7,6 +7,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "fill yields to the fence of a failed try",
         Quorum,
+        "protocol/failover/restore.lua",
         "not (is_owed or granted == token)",
         "granted ~= token",
     ),

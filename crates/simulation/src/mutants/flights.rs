@@ -4,12 +4,38 @@ use crate::mutant::{Mutant, script, source};
 use crate::plan::FaultMix::{Calm, Rough};
 
 pub(super) const MUTANTS: &[Mutant] = &[
-    script("store ignores the invalidation", Calm, "previous == '!' .. holder", "false")
-        .in_flights(),
-    script("invalidation keeps the stored result", Calm, "try('DEL', result)", "0").in_flights(),
-    script("oldest waiter of a flight computes", Calm, "one[3] < other[3]", "one[3] > other[3]")
-        .in_flights(),
-    script("replica is taken for a primary", Rough, "'role:slave'", "'role:none'").in_flights(),
+    script(
+        "store ignores the invalidation",
+        Calm,
+        "protocol/kinds/flight/store.lua",
+        "previous == '!' .. holder",
+        "false",
+    )
+    .in_flights(),
+    script(
+        "invalidation keeps the stored result",
+        Calm,
+        "protocol/kinds/flight/invalidate.lua",
+        "try('DEL', result)",
+        "0",
+    )
+    .in_flights(),
+    script(
+        "oldest waiter of a flight computes",
+        Calm,
+        "protocol/kinds/flight/newest.lua",
+        "one[3] < other[3]",
+        "one[3] > other[3]",
+    )
+    .in_flights(),
+    script(
+        "replica is taken for a primary",
+        Rough,
+        "protocol/lua/role.lua",
+        "'role:slave'",
+        "'role:none'",
+    )
+    .in_flights(),
     source(
         "follower takes a result that was read before it began",
         Rough,

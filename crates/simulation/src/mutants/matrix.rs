@@ -18,6 +18,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The limit of random runs for a mutant that a fixed case has already detected.
 const MOST_RUNS_BESIDE_STEPS: usize = 60;
 
+/// The column for mutants that an assertion detects before they can break a promise.
+const PANIC: &str = "panic";
+
 /// The promises that the simulation checks.
 const PROMISES: [&str; 16] = [
     "P1", "P2", "P3", "P4", "P5", "P7", "P8", "P9", "P10", "P11", "P12", "P13", "P14", "P15",
@@ -126,10 +129,8 @@ pub fn matrix(first: u64, threads: usize) -> (String, usize) {
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             // Output that does not parse means that the run panicked, which also detects the
             // mutant.
-            let kills = read(&text).unwrap_or_else(|| KillCounts {
-                runs: 1,
-                by_promise: [("panic".into(), 1)].into(),
-            });
+            let kills = read(&text)
+                .unwrap_or_else(|| KillCounts { runs: 1, by_promise: [(PANIC.into(), 1)].into() });
             eprintln!("{}: {}", mutant.name, written(&kills));
             all.lock().expect("the mutex is not poisoned").insert(number, kills);
         }
@@ -139,7 +140,7 @@ pub fn matrix(first: u64, threads: usize) -> (String, usize) {
 }
 
 fn table(all: &BTreeMap<usize, KillCounts>) -> (String, usize) {
-    let columns = PROMISES.into_iter().chain([STEPS]);
+    let columns = PROMISES.into_iter().chain([STEPS, PANIC]);
     let names: Vec<_> = columns.clone().collect();
     let mut text = format!("| mutant | where | runs | {} |\n|---|---|---|", names.join(" | "));
     text += &"---|".repeat(names.len());
@@ -148,9 +149,8 @@ fn table(all: &BTreeMap<usize, KillCounts>) -> (String, usize) {
         mutants().enumerate().filter_map(|(it, mutant)| Some((mutant, all.get(&it)?))).collect();
     for (mutant, kills) in &all {
         let place = match mutant.place {
-            MutationSite::Script(..) => "script",
+            MutationSite::Script(edit) | MutationSite::Source(edit) => edit.file,
             MutationSite::World(_) => "world",
-            MutationSite::Source(file, ..) => file,
         };
         let _ = write!(text, "| {} | {place} | {} |", mutant.name, kills.runs);
         for promise in columns.clone() {

@@ -72,6 +72,12 @@ impl Interpreter {
     }
 }
 
+/// The compiler's message, if `source` has a syntax error.
+pub fn lua_syntax_error(source: &str) -> Option<String> {
+    let compiled = INTERPRETER.with(|it| it.lua.load(source).into_function());
+    compiled.err().map(|error| error.to_string())
+}
+
 impl ScriptRunner {
     pub(super) fn new(state: Rc<RefCell<Keyspace>>) -> Self {
         Self { state, loaded: Vec::new() }

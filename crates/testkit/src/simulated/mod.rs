@@ -17,6 +17,7 @@ use std::rc::Rc;
 use crate::Reply;
 use keyspace::Keyspace;
 use lua::ScriptRunner;
+pub use lua::lua_syntax_error;
 pub use lua54::with_lua54;
 pub use replication::Replication;
 
