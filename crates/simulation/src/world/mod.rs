@@ -19,6 +19,7 @@ pub(crate) mod slots;
 pub(crate) mod splits;
 pub(crate) mod time_in_charge;
 pub(crate) mod trace;
+pub(crate) mod transcript;
 pub(crate) mod vanishing;
 
 use crate::plan::{FaultMix, Plan};
@@ -299,6 +300,13 @@ impl World {
         if self.trace.borrow().limit.is_some() {
             let text = line(self);
             self.trace.borrow_mut().line(self.now, &text);
+        }
+    }
+
+    /// Adds to the transcript, if a scene has begun one.
+    pub(crate) fn transcribe(&self, add: impl FnOnce(&mut transcript::Transcript)) {
+        if let Some(transcript) = &mut self.trace.borrow_mut().transcript {
+            add(transcript);
         }
     }
 }

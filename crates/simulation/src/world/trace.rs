@@ -2,6 +2,7 @@
 
 use crate::time::{MILLISECOND, Nanos};
 use crate::world::message::Call;
+use crate::world::transcript::Transcript;
 use redismutex_core::protocol::Command;
 use redismutex_testkit::{PublishedMessage, Reply};
 use std::collections::VecDeque;
@@ -11,6 +12,8 @@ pub(crate) struct Trace {
     /// How many of the last lines are kept; `None` if tracing is off.
     pub(crate) limit: Option<usize>,
     pub(crate) lines: VecDeque<String>,
+    /// Replaces the lines, once a scene has begun it.
+    pub(crate) transcript: Option<Transcript>,
 }
 
 impl Trace {
@@ -28,7 +31,10 @@ impl Trace {
     }
 
     pub(crate) fn text(&self) -> String {
-        self.lines.iter().map(String::as_str).collect()
+        match &self.transcript {
+            Some(transcript) => transcript.text.clone(),
+            None => self.lines.iter().map(String::as_str).collect(),
+        }
     }
 }
 
