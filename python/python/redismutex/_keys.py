@@ -105,6 +105,6 @@ def is_prefixed(key: object) -> bool:
 
 
 def mark_key(error: MutexError, has_prefix: bool) -> None:
-    """Marks `error.key` as already prefixed, because errors from `_core` carry a plain string."""
+    """Marks `error.key` as already prefixed, because errors from `_core` carry a bare string."""
     if has_prefix and isinstance(error.key, (str, bytes)):
         error.key = prefixed(error.key)

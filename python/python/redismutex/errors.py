@@ -70,7 +70,10 @@ class _BusyError(MutexError):
                 A holder that is still working, or another caller, may make the wait longer.
         """
         super().__init__(message, key)
-        self.holder, self.held_for, self.waiting, self.free_in = holder, held_for, waiting, free_in
+        self.holder = holder
+        self.held_for = held_for
+        self.waiting = waiting
+        self.free_in = free_in
 
 
 class MutexLockError(_BusyError):

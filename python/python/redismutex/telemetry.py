@@ -90,7 +90,8 @@ class _Instruments:
 
     @contextmanager
     def acquisition(self, label: str, call: object) -> Iterator[Callable[[Any], Any]]:
-        attributes, since = self._attributes(label), _log.now()
+        attributes = self._attributes(label)
+        since = _log.now()
         if isinstance(call, Adopt):
             # An adoption never waits.
             yield partial(self._measured, attributes)
@@ -118,7 +119,9 @@ class _MeasuredGrant:
     """Wraps a grant to record its end, whether it is released, leaked or dropped."""
 
     def __init__(self, grant: Any, to: _Instruments, attributes: Attributes) -> None:
-        self.unmeasured, self._to, self._attributes = grant, to, attributes
+        self.unmeasured = grant
+        self._to = to
+        self._attributes = attributes
         self._since: Optional[float] = _log.now()
         to.acquired.add(1, attributes)
         to.held.add(1, attributes)

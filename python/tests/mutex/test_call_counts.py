@@ -131,7 +131,7 @@ def test_client_transport_does_not_inspect_its_client_again(request, server, key
     for _ in range(2):
         with python_calls() as calls, Lock(client, key, HOUR, transport="client" if why == "asked for" else "auto"):
             pass
-    assert {"from_client", "profile", "is_plain", "is_mocked"}.isdisjoint(calls) and len(calls) <= 175, calls
+    assert {"from_client", "profile", "is_unmodified", "is_mocked"}.isdisjoint(calls) and len(calls) <= 175, calls
 
 
 async def test_asyncio_client_transport_does_not_inspect_its_client_again(server, key):
@@ -143,4 +143,4 @@ async def test_asyncio_client_transport_does_not_inspect_its_client_again(server
             with python_calls() as calls:
                 async with aio.Lock(client, key, HOUR):
                     pass
-    assert {"from_client", "profile", "is_plain", "is_mocked"}.isdisjoint(calls), calls
+    assert {"from_client", "profile", "is_unmodified", "is_mocked"}.isdisjoint(calls), calls

@@ -16,7 +16,7 @@ MISTAKES = {
         ('["holders"]', '["holdres"]', '"holdres"'),
         ("self.local.grant", "self.local.grnat", '"grnat"'),
     ],
-    "_mutex/attempts.py": [
+    "_mutex/lead_and_repeat.py": [
         ("self.guard._give_back()", "self.guard._give_bakc()", '"_give_bakc"'),
         ('record["value"]', 'record["valeu"]', '"valeu"'),
     ],

@@ -155,7 +155,8 @@ def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Any, acquire: Cal
     task = task_of(function)
     if task is None:
         return None
-    request, started = task.request, time.monotonic()
+    request = task.request
+    started = time.monotonic()
     wait_id = f"{request.id}:{request.retries}:{key!r}"
     requeued_id, _, waited = (request.get(_WAITED_HEADER) or "").rpartition(" ")
     if not is_redelivered(task):

@@ -77,7 +77,8 @@ def on_commit_first(db: Any, callback: Callable[[], None]) -> None:
 
 def take_commit_callbacks(db: Any, but: list[Any]) -> list[Any]:
     """Removes the commit callbacks other than `but`, and returns them for `run_commit_callbacks`."""
-    entries, kept = _read(db, "run_on_commit"), set(map(id, but))
+    entries = _read(db, "run_on_commit")
+    kept = set(map(id, but))
     db.run_on_commit = [entry for entry in entries if id(entry[1]) in kept]
     return [entry for entry in entries if id(entry[1]) not in kept]
 

@@ -41,7 +41,8 @@ class DefaultScript:
     """`LUA_…_SCRIPT` or `lua_…` with the value that redis-py has, made only when it is read."""
 
     def __set_name__(self, owner: Any, name: str) -> None:
-        self._name, owner._script_owner = name, owner
+        self._name = name
+        owner._script_owner = owner
 
     def __get__(self, lock: Any, owner: type) -> Any:
         if self._name.isupper():

@@ -20,12 +20,16 @@ async def run_until_lost(guard: Guard, work: Awaitable[T], expiry: float) -> T:
     anyio cancels at every turn of the loop, which would cut the work's clean-up short. So a
     repeated cancellation is passed on only when that has taken `expiry` seconds.
     """
-    loop, task = asyncio.get_running_loop(), asyncio.ensure_future(work)
+    loop = asyncio.get_running_loop()
+    task = asyncio.ensure_future(work)
     # If this future is cancelled, then so are all tasks, as at the end of `asyncio.run`.
     bystander: asyncio.Future[None] = loop.create_future()
-    witness, lost = loop.create_task(_await(bystander)), loop.create_task(guard.lost.wait())
+    witness = loop.create_task(_await(bystander))
+    lost = loop.create_task(guard.lost.wait())
     cancellation: Optional[BaseException] = None
-    cancelled_at, is_lost, timer = None, False, None
+    cancelled_at = None
+    is_lost = False
+    timer = None
     while not task.done():
         if lost.cancelled():
             lost = loop.create_task(guard.lost.wait())
@@ -43,7 +47,8 @@ async def run_until_lost(guard: Guard, work: Awaitable[T], expiry: float) -> T:
             elif timer is None:
                 timer = loop.call_at(cancelled_at + expiry, task.cancel)
         if not is_lost and guard.lost.is_set():
-            is_lost, cancelled_at = True, cancelled_at or loop.time()
+            is_lost = True
+            cancelled_at = cancelled_at or loop.time()
             task.cancel()
     witness.cancel()
     lost.cancel()

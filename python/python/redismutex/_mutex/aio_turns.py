@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from .._runtime.aio_steps import drive
 from .aio_guard import Turn
-from .attempts import Job
+from .lead_and_repeat import Job
 
 if TYPE_CHECKING:
     from ..aio import RedisMutex
@@ -19,13 +19,14 @@ class Turns(AsyncIterator[Turn]):
     cancellation."""
 
     def __init__(self, mutex: RedisMutex, job: Job) -> None:
-        self._mutex, self._job = mutex, job
+        self._mutex = mutex
+        self._job = job
 
     async def __anext__(self) -> Turn:
         job = self._job
         job.end_turn()
         while True:
-            await asyncio.sleep(job.pause_left())
+            await asyncio.sleep(job.delay_left())
             with job.asking():
                 await drive(job.recover(self._mutex._call))
                 if turn := job.turn_of(await self._mutex._once(job.key, *job.request())):

@@ -190,7 +190,8 @@ def reenter(
             _check_nested(key, lock.grant, share)
             grant = _count(lock, key, kind is Guard)
         guard = kind(key, grant, mutex._frozen.on_lost)
-        guard._is_renewed, guard._watch = lock.is_renewed, lock.watch
+        guard._is_renewed = lock.is_renewed
+        guard._watch = lock.watch
         return wrap(guard)
     except BaseException:
         # The traceback would keep the acquisition, or the whole lock, alive.

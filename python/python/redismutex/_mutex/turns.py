@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from .._runtime.steps import drive
 from ..periods import Turn
-from .attempts import Job, Stopped
+from .lead_and_repeat import Job, Stopped
 
 if TYPE_CHECKING:
     from ..mutex import RedisMutex
@@ -17,10 +17,12 @@ class Turns(Iterator[Turn]):
     """The turns of a repeating job, from `RedisMutex.repeat`. It can go on after an exception."""
 
     def __init__(self, mutex: RedisMutex, job: Job) -> None:
-        self._mutex, self._job = mutex, job
+        self._mutex = mutex
+        self._job = job
 
     def __next__(self) -> Turn:
-        job, turn = self._job, None
+        job = self._job
+        turn = None
         job.end_turn()
         try:
             while turn is None:

@@ -23,7 +23,8 @@ class RemapCallback:
             self._function = weakref.ref(function)
             self._id = id(self._function)
         except TypeError:
-            self._function, self._id = lambda: function, id(function)
+            self._function = lambda: function
+            self._id = id(function)
         # For the release of a dropped guard, which may outlive the function.
         self._last: dict[Address, Address] = {}
 

@@ -13,7 +13,8 @@ from . import key_mapping, overrides, patches, proxies, topology
 def report(connection: Any, reason: str) -> None:
     """Warns once for each process and reason, because a program may make a client per request."""
     client = proxies.unwrap(connection)
-    pool, message = getattr(client, "connection_pool", None), f"locks go through the client: {reason}"
+    pool = getattr(client, "connection_pool", None)
+    message = f"locks go through the client: {reason}"
     if key_mapping.is_probe(client):
         return
     # A `MultiDBClient` has a warning of its own.

@@ -39,7 +39,7 @@ def _unwrap_once(connection: Any) -> Any:
         if connection._redis_client is None:
             raise RuntimeError("this FlaskRedis has no server yet: call its init_app(app) first")
         return connection._redis_client
-    return connection.__wrapped__ if _is_plain_wrapper(connection) else connection
+    return connection.__wrapped__ if _is_transparent_wrapper(connection) else connection
 
 
 def _is(connection: Any, module: str, name: str) -> bool:
@@ -47,7 +47,7 @@ def _is(connection: Any, module: str, name: str) -> bool:
     return any(cls.__module__ == module and cls.__name__ == name for cls in type(connection).__mro__)
 
 
-def _is_plain_wrapper(connection: Any) -> bool:
+def _is_transparent_wrapper(connection: Any) -> bool:
     """Whether `connection` is a C proxy of wrapt or lazy_object_proxy. A subclass does not count,
     because it may alter calls."""
     for cls in type(connection).__mro__:

@@ -39,7 +39,7 @@ class ClientSnapshot:
     def of(cls, client: Any) -> Optional[ClientSnapshot]:
         """`None` for anything but a client of the library without overrides."""
         try:
-            snapshot = cls(client) if topology.is_cluster(client) or overrides.is_plain(client) else None
+            snapshot = cls(client) if topology.is_cluster(client) or overrides.is_unmodified(client) else None
         except _UNREADABLE:
             return None
         return snapshot if snapshot is not None and snapshot._seen is not None else None
@@ -83,7 +83,8 @@ def _read_pool(client: Any) -> tuple[dict[str, Any], Optional[list[object]]]:
 
 
 def _read_cluster(client: Any) -> tuple[dict[str, Any], Optional[list[object]]]:
-    manager, functions = client.nodes_manager, overrides.cluster_functions(client)
+    manager = client.nodes_manager
+    functions = overrides.cluster_functions(client)
     hook = getattr(client, "user_on_connect_func", None)
     hooks = remap_of(client), hook and weakref.ref(hook)
     settings = getattr(client, "connection_kwargs", None) or manager.connection_kwargs

@@ -41,7 +41,8 @@ def switches_databases(client: Any) -> bool:
 
 def from_cluster(client: Any) -> Union[Endpoint, str]:
     """The cluster's startup nodes, or the reason why the client is unsupported."""
-    manager, hook = client.nodes_manager, f"{type(client).__module__.partition('.')[0]}_connect_func"
+    manager = client.nodes_manager
+    hook = f"{type(client).__module__.partition('.')[0]}_connect_func"
     if getattr(client, "user_on_connect_func", None) is not None:
         return f"it has been given {hook}"
     settings = dict(getattr(client, "connection_kwargs", None) or manager.connection_kwargs)
@@ -88,7 +89,8 @@ def from_sentinels(pool: Any, neutral: set[str]) -> Optional[Union[Endpoint, str
     query = urlencode({name: value for name, value in parameters.items() if value})
     settings = {key: value for key, value in pool.connection_kwargs.items() if key != "connection_pool"}
     hosts = ",".join(host_port(kwargs["host"], kwargs["port"]) for kwargs in asked)
-    service, database = quote(str(pool.service_name), safe=""), int(settings.get("db") or 0)
+    service = quote(str(pool.service_name), safe="")
+    database = int(settings.get("db") or 0)
     url = f"+sentinel://{hosts}/{service}/{database}" + (f"?{query}" if query else "")
     return Endpoint(url, settings, encrypted, tuple(asked) if has_tls else ())
 

@@ -37,9 +37,9 @@ class Job:
         self.server = server
         self._scheduler = scheduler
 
-    def reschedule(self, pause: float) -> None:
-        """Moves the next run to `pause` seconds from now, unless the job has ended."""
-        self._scheduler.reschedule(self, pause)
+    def reschedule(self, delay: float) -> None:
+        """Moves the next run to `delay` seconds from now, unless the job has ended."""
+        self._scheduler.reschedule(self, delay)
 
     def cancel(self) -> None:
         self._scheduler.cancel(self)
@@ -59,12 +59,12 @@ class Scheduler:
         self._due: dict[int, Any] = {}
         self._due_lock = threading.Lock()
 
-    def add(self, pause: float, work: Work, server: Optional[int] = None) -> Job:
-        """Runs `work` after `pause` seconds, and again after each delay that it returns. `server`
+    def add(self, delay: float, work: Work, server: Optional[int] = None) -> Job:
+        """Runs `work` after `delay` seconds, and again after each delay that it returns. `server`
         identifies the server that `work` blocks on; `None` if it never blocks."""
         job = Job(work, server, self)
         self._live.add(job)
-        self.reschedule(job, pause)
+        self.reschedule(job, delay)
         if not self._started:
             # `start` raises during interpreter shutdown; the lease is then left to expire.
             with contextlib.suppress(RuntimeError):
@@ -74,9 +74,9 @@ class Scheduler:
                 self._started = True
         return job
 
-    def reschedule(self, job: Job, pause: float) -> None:
+    def reschedule(self, job: Job, delay: float) -> None:
         if job.work is not None:
-            job.due = now() + pause
+            job.due = now() + delay
             self._new.put((job.due, job))
 
     def cancel(self, job: Job) -> None:

@@ -183,7 +183,8 @@ class ProcessLocal(Generic[T]):
         self._made: Optional[tuple[tuple[int, object, object], T]] = None
 
     def __call__(self) -> T:
-        made, sockets = self._made, socket.socket.__module__
+        made = self._made
+        sockets = socket.socket.__module__
         kind = (os.getpid(), threading.local, sockets != "socket" and sockets.startswith(("gevent", "eventlet")))
         if made is None or made[0] != kind:
             # If two threads race to create the object, the first to store it wins.

@@ -33,7 +33,8 @@ class WaitLog:
         # The locks of `reported` faults. Their waiters may end without a word, which is
         # no recovery.
         self._unrecovered: set[LockId] = set()
-        self._scheduler, self._is_polling = Scheduler(), False
+        self._scheduler = Scheduler()
+        self._is_polling = False
 
     def watching(self, mutex: M, place: object) -> M:
         # This also forgets the connections that have ended.
@@ -88,7 +89,9 @@ class WaitLog:
                 self._unrecovered.discard(lock)
 
     def _poll(self) -> Optional[float]:
-        faults, now, warned_at = self.current(), _log.now(), self._warned_at.copy()
+        faults = self.current()
+        now = _log.now()
+        warned_at = self._warned_at.copy()
         due = [lock for lock in faults if lock not in warned_at or now > warned_at[lock] + _REMINDER_SECONDS]
         self._warned_at = {lock: warned_at[lock] for lock in faults.keys() & warned_at} | dict.fromkeys(due, now)
         for place in {place for place, _ in due}:

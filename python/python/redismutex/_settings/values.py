@@ -81,7 +81,7 @@ def switch(name: str, value: Any, advice: str = "") -> bool:
     return meant
 
 
-#: A plain mutex, which is also the write lock of a read-write lock.
+#: A mutex without shares, which is also the write lock of a read-write lock.
 WHOLE_LOCK = ShareOptions()
 
 

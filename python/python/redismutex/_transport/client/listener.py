@@ -82,7 +82,8 @@ class PushListener:
 
     def _listen(self, client: Any) -> None:
         """Reads messages until the listener is idle. Any error closes the connection."""
-        pool, channel = client.connection_pool, self.channel.encode()
+        pool = client.connection_pool
+        channel = self.channel.encode()
         # A waiter may need the pool's last connection, so open a separate one. It must not decode
         # replies, because keys may be binary.
         connection = pool.connection_class(**{**pool.connection_kwargs, "decode_responses": False})

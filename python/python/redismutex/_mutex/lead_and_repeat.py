@@ -1,6 +1,6 @@
 """The parts of `lead`, `next_holder` and `repeat` that the blocking and the asyncio mutex share.
 
-`_core.Repeat` decides on each pause, and on when to stop.
+`_core.Repeat` decides on each delay, and on when to stop.
 """
 
 from __future__ import annotations
@@ -53,39 +53,42 @@ class Attempts:
         # Builds a request without sending it, so that an invalid key is refused at the call.
         _core.inspect(self.name)
         self.is_over: bool = False
-        self._mutex, self._machine, self._stop = mutex, machine, stop
+        self._mutex = mutex
+        self._machine = machine
+        self._stop = stop
         self._ask_at = 0.0
 
-    def pause_left(self) -> float:
+    def delay_left(self) -> float:
         return max(self._ask_at - _log.now(), 0.0)
 
     def sleep(self) -> None:
         """Blocks until the next attempt is due. It polls `stop`, because a signal handler that sets
         an event can deadlock with `Event.wait` on its own thread."""
         self._check_stop()
-        while left := self.pause_left():
+        while left := self.delay_left():
             time.sleep(left if self._stop is None else min(left, _calls.STOP_POLL_SECONDS))
             self._check_stop()
 
     @contextlib.contextmanager
     def asking(self) -> Iterator[None]:
-        """Surrounds a request, and turns an outage into a pause."""
+        """Surrounds a request, and turns an outage into a back-off."""
         try:
             yield
         except Exception as error:
             # Also after a permanent error, for a caller that only logs it.
-            self._pause(self._machine.unavailable())
+            self._ask_after(self._machine.unavailable())
             if not isinstance(error, MutexUnavailableError):
                 _log.logger.error("cannot wait for %r: %s", self.key, error)
                 raise
             self._on_outage(error)
-            _log.logger.warning("%r: asking again in %.0f s: %s", self.key, self.pause_left(), error)
+            _log.logger.warning("%r: asking again in %.0f s: %s", self.key, self.delay_left(), error)
 
     def _on_outage(self, error: MutexUnavailableError) -> None:
         """A leader has nothing to record, because its acquisition outlasts an outage."""
 
-    def _pause(self, pause: Optional[float]) -> None:
-        self.is_over, self._ask_at = pause is None, _log.now() + (pause or 0.0)
+    def _ask_after(self, delay: Optional[float]) -> None:
+        self.is_over = delay is None
+        self._ask_at = _log.now() + (delay or 0.0)
 
     def _check_stop(self) -> None:
         if self._stop is not None and self._stop.is_set():
@@ -123,7 +126,8 @@ class Candidate(Attempts, Generic[H]):
     @contextlib.contextmanager
     def term(self) -> Iterator[None]:
         """Surrounds the guard's `with` block, whose release may be the first to find the loss."""
-        failure, self.returned = None, []
+        failure = None
+        self.returned = []
         try:
             yield
         except Exception as error:
@@ -137,9 +141,9 @@ class Candidate(Attempts, Generic[H]):
             _log.logger.error("cannot lead %r: %s", self.key, failure)
             raise failure
         if failure is not None and not is_lost and not self.returned:
-            self._pause(self._machine.failed())
+            self._ask_after(self._machine.failed())
             then = (
-                "leads no more: see retry_delay" if self.is_over else f"stands again in {self.pause_left():.1f} s"
+                "leads no more: see retry_delay" if self.is_over else f"stands again in {self.delay_left():.1f} s"
             )
             _log.logger.error(
                 "the leader's work for %r has failed, and this process %s", self.key, then, exc_info=failure
@@ -149,7 +153,7 @@ class Candidate(Attempts, Generic[H]):
             return
         if failure is not None and not isinstance(failure, LockLost):
             _log.logger.warning("the term as leader of %r has ended with %r", self.key, failure)
-        self._pause(self._machine.lost() if is_lost else self._machine.ended())
+        self._ask_after(self._machine.lost() if is_lost else self._machine.ended())
         if self.is_over:
             _log.logger.info("the leader's work for %r has returned, and this process leads no more", self.key)
 
@@ -177,7 +181,7 @@ def check_work(work: object, is_async: bool) -> None:
         raise TypeError(f"work must be a function that takes the guard, not {type(work).__name__}")
     if inspect.isasyncgenfunction(work) or (inspect.isgeneratorfunction(work) and not is_async):
         raise _wrong_work(is_async, is_generator=True)
-    # A plain function may return a coroutine, so `Candidate.checked` decides on those.
+    # A function without `async` may return a coroutine, so `Candidate.checked` decides on those.
     if not is_async and inspect.iscoroutinefunction(work):
         raise _wrong_work(is_async)
 
@@ -204,7 +208,9 @@ class Job(Attempts):
     ) -> None:
         delay = None if retry_delay is None else seconds("retry_delay", retry_delay)
         super().__init__(mutex, key, _core.Repeat.job(when, count("retries", retries), delay), stop)
-        self._when, self._retries, self._has_fault = when, retries, False
+        self._when = when
+        self._retries = retries
+        self._has_fault = False
         # Weak, so that a turn that is dropped after `break` releases its lock.
         self._turn: Optional[weakref.ref[Holding]] = None
 
@@ -220,11 +226,11 @@ class Job(Attempts):
             wait_log().recovered(self, self._mutex._wait_id(self.name))
 
     def end_turn(self) -> None:
-        """Begins the pause after the last turn, if that has not begun."""
+        """Begins the delay after the last turn, if that has not begun."""
         if self._turn is None:
             return
         turn, self._turn = self._turn(), None
-        self._pause(self._machine.ended())
+        self._ask_after(self._machine.ended())
         if turn is not None and not turn._done and not turn._entered:
             # The loop's variable would keep the lock renewed, and block the job on every host.
             is_forgotten = turn.is_valid()
@@ -243,18 +249,19 @@ class Job(Attempts):
 
     def turn_of(self, outcome: Union[G, DoneRecord]) -> Optional[G]:
         if isinstance(outcome, dict):
-            self._pause(self._machine.had_turn(outcome["left"]))
+            self._ask_after(self._machine.had_turn(outcome["left"]))
             if self._when[2] is not None and outcome["last"]["tries"] == 0:
                 skipped(self.key, outcome)
             return None
         assert outcome._grant.due is not None
         self._machine.run_began(outcome._grant.due[1])
-        self._turn, outcome._repeats = weakref.ref(outcome), True
+        self._turn = weakref.ref(outcome)
+        outcome._repeats = True
         return outcome
 
 
 def _outcome(ask: Ask, call: _calls.Returning[object, R]) -> Generator[Action, R, R]:
-    """Keeps the type of the outcome, which a plain `yield` would lose."""
+    """Keeps the type of the outcome, which a bare `yield` would lose."""
     return (yield partial(ask, call))
 
 
@@ -265,7 +272,8 @@ def watch_holder(
     if seen is not None and not isinstance(seen, Holder):
         raise TypeError(f"seen must be a Holder or None, not {type(seen).__name__}")
     call = _calls.InspectWithPause(mutex._lookup_name(key))
-    watch, token = _core.HolderWatch(), None if seen is None else seen.value
+    watch = _core.HolderWatch()
+    token = None if seen is None else seen.value
     while True:
         record, is_paused = yield from _outcome(ask, call)
         if watch.has_changed(token, None if record is None else record["value"], is_paused):
