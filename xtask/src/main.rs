@@ -7,6 +7,7 @@ mod bench;
 mod check;
 mod demo;
 mod frameworks;
+mod generics;
 mod image;
 mod installs;
 mod lowest;
@@ -50,7 +51,8 @@ The gate and its parts:
     --only STEP             one step: rust, python
     --matrix                instead: every topology on every server version, in a table
   ci                      the rest of the gate; as root, it installs Debian's tools for the tests
-    --only STEP             rust, chaos, demo, python, wheel, lint, check, doc or oldest-rust
+    --only STEP             rust, chaos, demo, python, wheel, lint, check, generics, doc
+                            or oldest-rust
   stress                  repeat `test` beside two busy loops, with stops of 3 s at random
     --rounds N              that many times (default 5)
   check                   format, clippy, ShellCheck, docs, import direction

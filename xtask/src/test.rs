@@ -15,7 +15,7 @@ pub(crate) use partition::Suite;
 pub(crate) use stress::command as stress;
 
 use crate::run::{self, Result, WORKSPACE, cargo};
-use crate::{check, demo, python, servers, site, slow, toolchain};
+use crate::{check, demo, generics, python, servers, site, slow, toolchain};
 use binaries::{Batch, TestBinary};
 
 struct Step {
@@ -77,6 +77,11 @@ const CI: Lanes = [
             name: "check",
             about: "format, clippy, docs, import direction",
             run: check::command,
+        },
+        Step {
+            name: "generics",
+            about: "a user's crate does not compile the engine again",
+            run: generics::check,
         },
         Step { name: "doc", about: "examples in the documentation, and its site", run: documents },
         Step {
