@@ -1,7 +1,6 @@
 //! Hints for a command line that was written for flock, `consul lock` or `etcdctl lock`.
 
 use crate::args::command_line;
-use crate::text;
 use clap::error::ErrorKind;
 
 pub(crate) const URL: &str =
@@ -27,11 +26,6 @@ const HINTS: &[(&[&str], &str)] = &[
     (&["-child-exit-code"], "leave -child-exit-code out: the exit code is always the command's"),
     (&["-no-fork", "-F"], "leave it out: redismutex has to stay, to renew the lock"),
 ];
-
-/// Whether `word` is probably a server's URL or its login.
-pub(crate) fn is_about_server(word: &str) -> bool {
-    text::is_server_url(word) || text::may_hold_password(word)
-}
 
 /// The hint for consul's `-n N`, if `word` is a number.
 pub(crate) fn limit(word: &str) -> Option<String> {

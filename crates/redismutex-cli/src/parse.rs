@@ -69,7 +69,7 @@ fn without_echo(mut error: clap::Error) -> clap::Error {
             error.remove(ContextKind::Suggested);
             error.insert(kind, ContextValue::String(shown));
         }
-        if hints::is_about_server(&word) {
+        if text::is_about_server(&word) {
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hints::URL.into()]));
         }
     }

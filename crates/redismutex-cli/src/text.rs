@@ -33,6 +33,11 @@ pub(crate) fn is_server_url(word: &str) -> bool {
     scheme.is_some_and(|(scheme, _)| names.iter().any(|it| scheme.to_lowercase().contains(it)))
 }
 
+/// Whether `word` is probably a server's URL or its login.
+pub(crate) fn is_about_server(word: &str) -> bool {
+    is_server_url(word) || may_hold_password(word)
+}
+
 /// Like [`clean`] for a key, which may be any bytes. An ambiguous key is quoted, with escapes:
 /// `"deploy\r"`, `"deploy "`.
 pub(crate) fn clean_key(key: &[u8]) -> String {

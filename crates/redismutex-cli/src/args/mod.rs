@@ -19,7 +19,7 @@ pub(crate) use run::{BusyArgs, OnLost, RunArgs};
 pub(crate) use server::ServerArgs;
 pub(crate) use share::ShareArgs;
 
-use crate::{exit, hints, text};
+use crate::{exit, text};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use redismutex::unstable::UrlSummary;
@@ -325,7 +325,7 @@ fn key_parser() -> impl TypedValueParser<Value = OsString> {
 
 /// Refuses a misplaced URL here, because a later error would repeat its password.
 fn no_url(word: &str) -> Result<String, &'static str> {
-    if hints::is_about_server(word) { Err("a URL does not belong here") } else { Ok(word.into()) }
+    if text::is_about_server(word) { Err("a URL does not belong here") } else { Ok(word.into()) }
 }
 
 /// Like [`no_url`], but a prefix such as `user:a@b:*` may look like a login.

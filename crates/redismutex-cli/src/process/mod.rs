@@ -3,6 +3,7 @@
 //! A process counts as alive until the kernel says otherwise: by `wait`, a pidfd, `ESRCH`, or a
 //! readable entry in /proc or `ps` that shows a zombie or another start time.
 
+mod discovery;
 mod handle;
 pub(crate) mod linux;
 pub(crate) mod procfs;

@@ -5,16 +5,13 @@
 //! cost that does not depend on the rest of the host. A process that was forked meanwhile becomes
 //! an orphan when its parent exits, so orphans are looked for afterwards, until none is left.
 //!
-//! With neither /proc nor a subreaper, nothing ties an orphan to the tree. So there `ps` lists the
-//! descendants before they are signalled.
+//! [`Discovery`] says how children and orphans are found on this host.
 
+use super::discovery::{ChildLists, Discovery};
 use super::handle::{self, Handle, Refusal};
-use super::linux::is_subreaper;
-use super::ps::{self, Listing};
-use super::{Process, exists, group_id, has_procfs, own_id, parent_id, procfs, session_id};
+use super::{Process, exists, group_id, own_id, parent_id, procfs, ps, session_id};
 use nix::libc::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// This many processes are listed before any of them is signalled. In a tree of that size, what a
@@ -27,8 +24,6 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 const KILL_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long a slow search for orphans waits for the killed command to leave them.
 const ADOPTION_TIMEOUT: Duration = Duration::from_millis(100);
-/// How often `ps` runs while signalled processes are awaited.
-const LISTING_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Where a [`ProcessTree`] finds the descendants whose parent has exited.
 pub(crate) enum Orphans {
@@ -65,6 +60,7 @@ enum Delivery {
 /// Some root processes and their descendants. Without /proc and `ps`, only the roots, their groups,
 /// and the orphans that we adopt.
 pub(crate) struct ProcessTree {
+    discovery: Discovery,
     orphans: Orphans,
     /// A process group that is left alone.
     spared_group: Option<i32>,
@@ -86,17 +82,12 @@ pub(crate) struct ProcessTree {
     hidden: BTreeSet<i32>,
     /// The PIDs that the search for orphans need not read again.
     searched: HashSet<i32>,
-    /// Our children before the first signal, if /proc lists them.
-    earlier_children: Option<Vec<i32>>,
-    /// What `ps` listed before the last signals. If it is there, `ps` finds the orphans too.
-    earlier_listing: Option<Arc<Listing>>,
-    /// The process groups of the members in `earlier_listing`. Strangers may share them.
-    member_groups: HashSet<i32>,
 }
 
 impl ProcessTree {
     pub(crate) fn new(roots: impl IntoIterator<Item = Handle>, orphans: Orphans) -> Self {
         let mut tree = Self {
+            discovery: Discovery::choose(matches!(orphans, Orphans::Adopted)),
             orphans,
             spared_group: None,
             group: None,
@@ -109,9 +100,6 @@ impl ProcessTree {
             refusals: Vec::new(),
             hidden: BTreeSet::new(),
             searched: HashSet::new(),
-            earlier_children: None,
-            earlier_listing: None,
-            member_groups: HashSet::new(),
         };
         roots.into_iter().for_each(|root| tree.insert(root));
         tree
@@ -141,35 +129,55 @@ impl ProcessTree {
     /// Sends `signals` once to each process. With none, only records the descendants.
     pub(crate) fn signal(&mut self, signals: &[i32]) {
         self.signals = signals.to_vec();
-        if matches!(self.orphans, Orphans::Adopted) && self.earlier_children.is_none() {
-            self.earlier_children = procfs::children(own_id());
-        }
         self.members.values_mut().for_each(|member| member.state = Delivery::Due);
-        if has_procfs() || self.group.is_none() {
+        self.before_signal();
+        self.descend(self.order.iter().copied().collect(), self.group);
+        match self.discovery {
+            Discovery::Procfs { .. } => {
+                self.signal_orphans();
+                // Only /proc has shown the whole group by now. The other modes find its processes
+                // later, and must not signal them again.
+                self.has_signalled_group = false;
+            }
+            Discovery::Subreaper => {
+                if signals == [SIGKILL] {
+                    self.await_adoption();
+                }
+                self.signal_orphans();
+                if ps::refresh() {
+                    self.signal_new();
+                }
+            }
+            Discovery::Ps(_) => {
+                self.signal_orphans();
+            }
+        }
+    }
+
+    /// Records what cannot be found out once the signals have ended processes.
+    fn before_signal(&mut self) {
+        if let Discovery::Procfs { earlier_children: earlier @ None } = &mut self.discovery
+            && matches!(self.orphans, Orphans::Adopted)
+        {
+            *earlier = procfs::children(own_id());
+        }
+        if self.discovery.is_procfs() || self.group.is_none() {
             let children = self.members.values().map(|it| &it.handle).filter(|it| it.is_child());
             let leads =
                 |child: &&Handle| child.is_alive() && group_id(child.pid()) == Some(child.pid());
             self.group = children.filter(leads).map(Handle::pid).next();
         }
-        let probes = self.probes();
-        if !has_procfs() && !probes {
-            self.list_before_signals();
+        if let Discovery::Ps(listings) = &mut self.discovery {
+            // Our child must not work on while `ps` runs. Any other parent, such as an interactive
+            // shell, would take the stop for Ctrl-Z. A refusal is reported for the later signals.
+            if self.signals.iter().any(|number| [SIGCONT, SIGKILL].contains(number)) {
+                let handles = self.members.values().map(|it| &it.handle);
+                handles.filter(|it| it.is_child()).for_each(|child| drop(child.signal(SIGSTOP)));
+                let _ = self.group.map(|group| handle::send(-group, SIGSTOP));
+            }
+            let is_alive = |pid: &i32| self.members.get(pid).is_some_and(|it| it.handle.is_alive());
+            listings.list_before_signal(self.order.iter().copied().filter(is_alive));
         }
-        self.descend(self.order.iter().copied().collect(), self.group);
-        if probes && signals == [SIGKILL] {
-            self.await_adoption();
-        }
-        self.signal_orphans();
-        if probes && ps::refresh() {
-            self.signal_new();
-        }
-        // Without /proc, the processes of the group are found only later, when we adopt them.
-        self.has_signalled_group &= !has_procfs();
-    }
-
-    /// Whether orphans are found by [`handle::probe_children`], which is slow.
-    fn probes(&self) -> bool {
-        !has_procfs() && matches!(self.orphans, Orphans::Adopted) && is_subreaper()
     }
 
     fn await_adoption(&self) {
@@ -178,19 +186,6 @@ impl ProcessTree {
         while self.members.values().any(is_dying) && Instant::now() < deadline {
             std::thread::sleep(KILL_POLL_INTERVAL);
         }
-    }
-
-    fn list_before_signals(&mut self) {
-        // Our child must not work on while `ps` runs. Any other parent, such as an interactive
-        // shell, would take the stop for Ctrl-Z. A refusal is reported for the signals that follow.
-        if self.signals.iter().any(|number| [SIGCONT, SIGKILL].contains(number)) {
-            let children = self.members.values().map(|it| &it.handle).filter(|it| it.is_child());
-            children.for_each(|child| drop(child.signal(SIGSTOP)));
-            let _ = self.group.map(|group| handle::send(-group, SIGSTOP));
-        }
-        let living = self.order.iter().copied().filter(|pid| self.alive(*pid).is_some());
-        ps::refresh_before_signal(living);
-        self.earlier_listing = ps::latest();
     }
 
     /// Sends SIGTERM, and SIGCONT so that stopped processes handle it.
@@ -231,7 +226,7 @@ impl ProcessTree {
     pub(crate) fn pursue(&mut self) -> bool {
         // Without /proc, the group is all that is known of the descendants.
         self.group.take_if(|group| !exists(-*group));
-        self.pursue_while(|_| true) || !has_procfs() && self.group.is_some()
+        self.pursue_while(|_| true) || !self.discovery.is_procfs() && self.group.is_some()
     }
 
     /// [`Self::pursue`] after [`Self::terminate`]. Kills the processes once `kill_at` has come.
@@ -249,9 +244,8 @@ impl ProcessTree {
         }
         // This comes before the search, because a process leaves its orphans as it exits.
         let is_alive = self.order.iter().rev().any(|pid| self.alive(*pid).is_some_and(counts));
-        let is_stale = || ps::latest().is_none_or(|it| it.began.elapsed() > LISTING_INTERVAL);
-        if self.earlier_listing.is_some() && (!is_alive || is_stale()) {
-            ps::refresh();
+        if let Discovery::Ps(listings) = &self.discovery {
+            listings.refresh_if_due(is_alive);
         }
         self.signal_orphans() || is_alive
     }
@@ -276,7 +270,9 @@ impl ProcessTree {
             && let Some(process) = Process::of(pid)
         {
             self.descendant_pids.insert(pid);
-            self.hidden.extend((has_procfs() && process.start_ticks().is_none()).then_some(pid));
+            if self.discovery.is_procfs() && process.start_ticks().is_none() {
+                self.hidden.insert(pid);
+            }
             self.insert(Handle::open(process));
         }
     }
@@ -294,12 +290,13 @@ impl ProcessTree {
                     continue;
                 }
                 // Children are listed before the signal, because it may make orphans of them.
-                match procfs::children(pid).or_else(|| ps::children(pid)) {
+                match self.discovery.children(pid) {
                     Some(children) => self.enqueue(children, &mut queue),
                     None => unlisted.push(pid),
                 }
-                let listed = self.earlier_listing.as_ref().and_then(|it| it.get(pid));
-                self.member_groups.extend(listed.map(|it| it.group));
+                if let Discovery::Ps(listings) = &mut self.discovery {
+                    listings.note_member(pid);
+                }
                 batch.push(pid);
             }
             group.take().into_iter().for_each(|group| self.signal_group(group));
@@ -357,20 +354,11 @@ impl ProcessTree {
 
     /// Looks at each new candidate once. Returns whether none of them can have forked meanwhile.
     fn search(&mut self) -> bool {
-        let probes = self.probes();
-        let probed = probes.then(handle::probe_children).into_iter().flatten();
-        let candidates: Vec<i32> = match self.orphans {
-            _ if probes => Vec::new(),
-            Orphans::Ignored => Vec::new(),
-            _ if self.earlier_listing.is_some() => self.listed_orphans().unwrap_or_default(),
-            Orphans::Adopted => ChildLists::default().of(own_id()),
-            Orphans::Recognised(_) => procfs::pids().collect(),
-        };
+        let candidates = self.orphan_candidates();
         // PIDs that are gone are forgotten, because they will be reused.
         let searched = std::mem::take(&mut self.searched);
         let mut is_complete = true;
-        // The youngest come first, because a process that forks and exits is soon gone.
-        for pid in candidates.into_iter().rev().chain(probed) {
+        for pid in candidates {
             if !searched.contains(&pid) && !self.has_had_signals(pid) {
                 match Process::of(pid).and_then(|process| self.kinship(process)) {
                     Some(Kinship::Undecided) => continue,
@@ -378,7 +366,7 @@ impl ProcessTree {
                     Some(Kinship::Orphan) => {
                         self.admit(pid);
                         self.descend([pid].into(), None);
-                        if probes && self.signals == [SIGKILL] {
+                        if self.discovery.is_subreaper() && self.signals == [SIGKILL] {
                             // If the orphan leads a group, this saves a search for each generation.
                             // A process that refuses is named when we adopt it.
                             let _ = handle::send(-pid, SIGKILL);
@@ -394,18 +382,24 @@ impl ProcessTree {
         is_complete
     }
 
-    /// The orphans that were forked in a member's process group while the signals were sent.
-    fn listed_orphans(&self) -> Option<Vec<i32>> {
-        let (earlier, latest) = (self.earlier_listing.as_ref()?, ps::latest()?);
-        let is_ours =
-            |it: &&ps::Entry| self.member_groups.contains(&it.group) && earlier.has_just_missed(it);
-        Some(latest.orphans().filter(is_ours).map(|it| it.pid).collect())
+    /// The processes that may be orphans of the tree.
+    fn orphan_candidates(&self) -> Box<dyn Iterator<Item = i32>> {
+        let oldest_first = match (&self.discovery, &self.orphans) {
+            (_, Orphans::Ignored) => Vec::new(),
+            (Discovery::Procfs { .. }, Orphans::Adopted) => ChildLists::default().of(own_id()),
+            (Discovery::Procfs { .. }, Orphans::Recognised(_)) => procfs::pids().collect(),
+            // The probe is slow, so each child is signalled as soon as it is found.
+            (Discovery::Subreaper, _) => return Box::new(handle::probe_children()),
+            (Discovery::Ps(listings), _) => listings.orphans(),
+        };
+        // The youngest come first, because a process that forks and exits is soon gone.
+        Box::new(oldest_first.into_iter().rev())
     }
 
     /// `None` if the process has exited.
     fn kinship(&mut self, process: Process) -> Option<Kinship> {
-        if self.earlier_listing.is_some() {
-            // `listed_orphans` has chosen the candidates.
+        if let Discovery::Ps(_) = self.discovery {
+            // In this mode, only orphans are candidates.
             return Some(Kinship::Orphan);
         }
         let (group, session) = (group_id(process.pid)?, session_id(process.pid)?);
@@ -413,8 +407,8 @@ impl ProcessTree {
         let parent = parent_id(process.pid).filter(|parent| *parent > 0);
         let has_signalled_parent = parent.is_some_and(|parent| self.has_had_signals(parent));
         // A hidden orphan that is new was a descendant which could not be listed, and no daemon.
-        let is_new = self.earlier_children.as_ref().is_some_and(|it| !it.contains(&process.pid));
-        let was_hidden = is_new && process.start_ticks().is_none();
+        let was_hidden =
+            self.discovery.is_new_child(process.pid) && process.start_ticks().is_none();
         Some(match &mut self.orphans {
             Orphans::Adopted
                 if is_in_known_group || was_hidden || session_id(0) == Some(session) =>
@@ -429,19 +423,5 @@ impl ProcessTree {
             }
             Orphans::Recognised(recognise) => recognise(process),
         })
-    }
-}
-
-/// Lists children from their parent's entry in /proc, or else from the entries of all processes.
-#[derive(Default)]
-struct ChildLists(Option<HashMap<i32, Vec<i32>>>);
-
-impl ChildLists {
-    fn of(&mut self, parent: i32) -> Vec<i32> {
-        if !has_procfs() && parent == own_id() && is_subreaper() {
-            return handle::probe_children().collect();
-        }
-        let search = || self.0.get_or_insert_with(procfs::children_by_parent).remove(&parent);
-        procfs::children(parent).or_else(search).unwrap_or_default()
     }
 }
