@@ -7,7 +7,8 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let rustc = std::env::var_os("RUSTC").expect("Cargo names the compiler");
     let output = Command::new(rustc).arg("--version").output().expect("the compiler runs");
-    let (found, needed) = (String::from_utf8_lossy(&output.stdout), env!("CARGO_PKG_RUST_VERSION"));
+    let found = String::from_utf8_lossy(&output.stdout);
+    let needed = env!("CARGO_PKG_RUST_VERSION");
     let minor = |version: &str| version.split('.').nth(1)?.parse::<u32>().ok();
     if minor(&found) < minor(needed) {
         println!(

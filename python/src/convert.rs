@@ -91,7 +91,9 @@ impl HolderRecord {
         let Some(shares) = inspection.shares else {
             return Some(Self { permits: None, limit: None, ..first });
         };
-        let (permits, limit, count) = (Some(shares.permits), shares.limit, shares.count);
+        let permits = Some(shares.permits);
+        let limit = shares.limit;
+        let count = shares.count;
         let holders = shares.holders.into_iter().map(Self::of_one).collect();
         Some(Self { permits, limit, count, holders, ..first })
     }
@@ -153,7 +155,8 @@ pub(crate) struct LastRunRecord {
 impl From<LastRun> for LastRunRecord {
     fn from(run: LastRun) -> Self {
         let LastRun { exit_code, tries, label, is_running, .. } = run;
-        let (due, started) = (unix_seconds(run.due), unix_seconds(run.started));
+        let due = unix_seconds(run.due);
+        let started = unix_seconds(run.started);
         let ended = run.ended.map(unix_seconds);
         Self { due, started, ended, exit_code, tries, label, is_running }
     }
@@ -161,7 +164,8 @@ impl From<LastRun> for LastRunRecord {
 
 impl LastRunRecord {
     pub(crate) fn of_stored(run: protocol::LastRun, is_running: bool) -> Self {
-        let (due, started) = (seconds_of_ms(run.due_ms), seconds_of_ms(run.started_ms));
+        let due = seconds_of_ms(run.due_ms);
+        let started = seconds_of_ms(run.started_ms);
         let (ended, exit_code) = run.ended.map(|(when, code)| (seconds_of_ms(when), code)).unzip();
         let label = Some(run.label).filter(|label| !label.is_empty());
         Self { due, started, ended, exit_code, tries: run.tries, label, is_running }

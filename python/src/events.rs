@@ -43,7 +43,8 @@ impl EventQueue {
 impl EventQueue {
     /// An observer that queues the changes of a lease, but not each renewal or repeated failure.
     pub(crate) fn observer(&self, lease: u64) -> Observer {
-        let (sender, is_failing) = (&self.0.0, AtomicBool::new(false));
+        let sender = &self.0.0;
+        let is_failing = AtomicBool::new(false);
         Box::new(move |event| {
             let changes_to = |failing| is_failing.swap(failing, Ordering::Relaxed) != failing;
             let (kind, fault, left) = match event {

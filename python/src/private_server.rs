@@ -33,8 +33,8 @@ impl Frontend for PythonFrontend<'_> {
         Ok(call_method(&self.callbacks()?, "_launch", arguments)?.is_truthy()?)
     }
 
-    fn sleep(&self, pause: Duration) -> io::Result<()> {
-        call_method(&self.0.import("time")?, "sleep", (pause.as_secs_f64(),))?;
+    fn sleep(&self, duration: Duration) -> io::Result<()> {
+        call_method(&self.0.import("time")?, "sleep", (duration.as_secs_f64(),))?;
         Ok(self.0.check_signals()?)
     }
 
@@ -70,7 +70,9 @@ impl PrivateServer {
             StopOutcome::Stopped => Ok(true),
             StopOutcome::NotRunning => Ok(false),
             StopOutcome::InUse(held) => {
-                let (count, example, stop) = (held.len(), &held[0], PythonFrontend::FORCE_STOP);
+                let count = held.len();
+                let example = &held[0];
+                let stop = PythonFrontend::FORCE_STOP;
                 let message = format!(
                     "the private server is in use, locks held: {count} ({example:?} is one). To \
                      stop it anyway: {stop}"

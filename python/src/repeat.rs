@@ -15,7 +15,7 @@ pub(crate) struct Repeat(Mutex<machine::Repeat>);
 
 impl Repeat {
     fn after(&self, outcome: AttemptOutcome) -> Option<f64> {
-        lock(&self.0).after(clock::now(), outcome).map(|pause| pause.as_secs_f64())
+        lock(&self.0).after(clock::now(), outcome).map(|delay| delay.as_secs_f64())
     }
 }
 

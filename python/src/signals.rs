@@ -52,7 +52,8 @@ pub(crate) fn interruptible_until<T: Send>(
             return (wait(), None);
         }
         let interrupt = Rc::new(Cell::new(None));
-        let (seen, check_stop) = (interrupt.clone(), check_stop.clone());
+        let seen = interrupt.clone();
+        let check_stop = check_stop.clone();
         let check = move || {
             if cancelled.as_ref().is_some_and(|it| it.load(Ordering::Relaxed)) {
                 return true;

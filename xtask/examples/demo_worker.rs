@@ -53,7 +53,7 @@ fn wait_for_start() -> io::Result<()> {
     io::stdin().read_line(&mut String::new()).map(drop)
 }
 
-/// Repeatedly acquires the lock, works for a few milliseconds, releases it and pauses.
+/// Repeatedly acquires the lock, works for a few milliseconds, releases it and sleeps.
 fn contend(
     mutex: &RedisMutex,
     key: &str,

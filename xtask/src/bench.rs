@@ -30,7 +30,8 @@ pub(crate) fn command(quick: bool, only_page: bool) -> Result {
 
 /// Installs the Python libraries that redismutex is compared with, unless they are up to date.
 fn install_peers(place: &Path) -> Result {
-    let (file, stamp) = (root().join("python/bench/requirements.txt"), place.join("installed.txt"));
+    let file = root().join("python/bench/requirements.txt");
+    let stamp = place.join("installed.txt");
     let wanted = run::read_text(&file)?;
     if fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
         return Ok(());

@@ -104,9 +104,9 @@ pub(crate) fn command(options: &Options) -> Result {
         }
     };
     if let Some(file) = &options.picture {
-        let plain = OutputStyle { colours: false, width: 100 };
+        let uncoloured = OutputStyle { colours: false, width: 100 };
         let title = "who held the lock, and who waited, while a replica took over";
-        let picture = picture::of(&timeline::rows(&history, &plain), title);
+        let picture = picture::of(&timeline::rows(&history, &uncoloured), title);
         fs::write(file, picture).map_err(|error| format!("{}: {error}", file.display()))?;
     }
     show(&history)
@@ -119,7 +119,8 @@ fn contend(
     worker: &Path,
     dir: &Path,
 ) -> Result<History> {
-    let (workers, seconds) = (processes(options.workers), options.seconds);
+    let workers = processes(options.workers);
+    let seconds = options.seconds;
     let limit = options.limit.map(|limit| format!(" with limit {limit}")).unwrap_or_default();
     println!("{workers}, one key{limit}, {seconds} s, on {about}");
     let files = workers::contend(options, url, worker, dir)?;

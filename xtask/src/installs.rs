@@ -26,7 +26,8 @@ pub(crate) fn command(profile: &'static str) -> Result {
         println!("left out: the changes that are not committed");
     }
     let sandbox = Sandbox::new(profile)?;
-    let (source, dist) = (sandbox.clone_source()?, sandbox.dir.join("dist"));
+    let source = sandbox.clone_source()?;
+    let dist = sandbox.dir.join("dist");
     run::run(
         sandbox.tool("pyproject-build").args(["--sdist", "--wheel", "-o", "dist"]).arg(source),
     )?;
@@ -66,7 +67,8 @@ fn without_virtual_environment(sandbox: &Sandbox, wheel: &Path) -> Result {
 }
 
 fn tool_runners(sandbox: &Sandbox, wheel: &Path) -> Result {
-    let (mut uvx, mut pipx) = (sandbox.tool("uvx"), sandbox.tool("pipx"));
+    let mut uvx = sandbox.tool("uvx");
+    let mut pipx = sandbox.tool("pipx");
     uvx.args(["--quiet", "--from"]).arg(wheel).arg("redismutex");
     pipx.args(["run", "--quiet", "--spec"]).arg(wheel).args(["--", "redismutex"]);
     let outcome = expect_lock("wheel: uvx", uvx.args(RUN));

@@ -33,7 +33,8 @@ pub(crate) fn command() -> Result {
 
 /// The name and lowest version of each crate from the registry that [`PACKAGES`] depend on.
 fn lowest_versions(metadata: &str) -> Result<BTreeSet<(&str, String)>> {
-    let (mut lowest, mut package) = (BTreeSet::new(), "");
+    let mut lowest = BTreeSet::new();
+    let mut package = "";
     // In Cargo's JSON, the objects that begin with a name are a package and then its dependencies.
     for object in metadata.split("{\"name\":\"").skip(1) {
         let (name, fields) = object.split_once('"').unwrap_or_default();

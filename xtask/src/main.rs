@@ -178,7 +178,8 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
         }
         "servers" => Box::new(servers::command),
         "bench" => {
-            let (quick, only_page) = (args.contains("--quick"), args.contains("--page"));
+            let quick = args.contains("--quick");
+            let only_page = args.contains("--page");
             Box::new(move || bench::command(quick, only_page))
         }
         "chaos" if args.contains("--busy-host") => Box::new(slow::busy_host),
@@ -200,8 +201,10 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
             Box::new(move || slow::failovers(count))
         }
         "simulate" => {
-            let (seed, seeds) = (option(args, "--seed")?, option(args, "--seeds")?);
-            let (from, failovers) = (option(args, "--from")?, option(args, "--failovers")?);
+            let seed = option(args, "--seed")?;
+            let seeds = option(args, "--seeds")?;
+            let from = option(args, "--from")?;
+            let failovers = option(args, "--failovers")?;
             let texts =
                 [("weather", option(args, "--weather")?), ("cell", option(args, "--cell")?)];
             let options =

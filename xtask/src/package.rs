@@ -29,7 +29,8 @@ pub(crate) fn command(target: Option<String>) -> Result {
     let target = target.unwrap_or_else(|| format!("{}-unknown-linux-musl", std::env::consts::ARCH));
     let options = ["--release", "--locked", "-p", "redismutex-cli", "--target", &target];
     run(cargo().arg("build").args(options).envs(LTO))?;
-    let (dir, built) = (root().join(DIR), built()?.join(&target));
+    let dir = root().join(DIR);
+    let built = built()?.join(&target);
     // Start with an empty directory, or leftovers of an earlier build would be packaged.
     let _ = fs::remove_dir_all(&dir);
     let tree = dir.join("tree");

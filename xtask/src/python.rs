@@ -162,7 +162,8 @@ impl Venv {
     /// Creates the environment, unless `directory` has one of the same version as `python`.
     pub(crate) fn create(python: &Path, directory: PathBuf) -> Result<Self> {
         let version = |python: &Path| run::quietly(program(python).arg("-VV"));
-        let (wanted, bin) = (version(python)?, directory.join("bin"));
+        let wanted = version(python)?;
+        let bin = directory.join("bin");
         if !bin.join("pip").exists() || version(&bin.join("python")).as_ref() != Ok(&wanted) {
             print!("  making an environment of {wanted}");
             run::quietly(program(python).args(["-m", "venv", "--clear"]).arg(&directory))?;
@@ -257,7 +258,8 @@ impl Venv {
 
     /// The command `line`, with the environment activated for maturin and for subprocesses.
     pub(crate) fn command(&self, line: &str) -> Command {
-        let (bin, mut words) = (self.0.join("bin"), line.split_whitespace());
+        let bin = self.0.join("bin");
+        let mut words = line.split_whitespace();
         let mut command = program(bin.join(words.next().unwrap_or_default()));
         run::prepend_to_path(command.args(words), &bin);
         command

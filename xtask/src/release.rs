@@ -23,7 +23,8 @@ pub(crate) fn command() -> Result {
 
 /// `cargo xtask wheel`: builds the sdist and a wheel of the last commit, and tries the wheel.
 pub(crate) fn wheel() -> Result {
-    let (sandbox, dist) = (Sandbox::new("release")?, root().join("target/dist"));
+    let sandbox = Sandbox::new("release")?;
+    let dist = root().join("target/dist");
     let _ = std::fs::remove_dir_all(&dist);
     sandbox.add_tools(MANYLINUX_TOOLS)?;
     let mut build = sandbox.tool("pyproject-build");

@@ -141,7 +141,8 @@ pub(crate) fn tests(
     command.env("TMPDIR", &temp.0);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = command.spawn().map_err(|e| cannot_start(command, &e))?;
-    let (id, (running, ended)) = (child.id(), mpsc::channel());
+    let id = child.id();
+    let (running, ended) = mpsc::channel();
     let stops = with_stops.then(|| std::thread::spawn(move || stops::repeat(id, &ended)));
     let output = child.wait_with_output().map_err(|e| cannot_start(command, &e))?;
     drop(running);
@@ -186,8 +187,8 @@ impl Drop for TempDir {
 /// Runs the command and returns its stdout and stderr, whatever its exit status.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = command.stdin(Stdio::null()).output().map_err(|e| cannot_start(command, &e))?;
-    let (out, stderr) = (output.stdout, output.stderr);
-    Ok([out, stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat())
+    let streams = [output.stdout, output.stderr];
+    Ok(streams.map(|text| String::from_utf8_lossy(&text).into_owned()).concat())
 }
 
 /// The `PATH`, followed by the programs in [`UNPACKED`].

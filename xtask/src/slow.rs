@@ -25,7 +25,7 @@ pub(crate) fn short_chaos(binary: &mut Command) -> Result {
     run::run(for_seconds(binary, FOR_LONG, 10))
 }
 
-/// Runs the chaos test while servers fail over, crash and pause.
+/// Runs the chaos test while servers fail over, crash and stall.
 pub(crate) fn chaos_at(topology: &str, seconds: u64) -> Result {
     if !["sentinel", "cluster", "quorum"].contains(&topology) {
         return Err(format!("--topology takes sentinel, cluster or quorum, not `{topology}`"));

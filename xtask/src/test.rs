@@ -155,7 +155,8 @@ fn run_lanes([first, second]: Lanes, second_yields: bool) -> Result {
 
 impl Step {
     fn run(&self) -> Result {
-        let (name, start) = (self.name, Instant::now());
+        let name = self.name;
+        let start = Instant::now();
         println!("{name}: {}", self.about);
         RUNNING.lock().expect("no step panics").push(name);
         let outcome = (self.run)();

@@ -141,7 +141,7 @@ fn reraise(number: i32) {
     let _ = nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_CORE, 0, 0);
     let _ = SigSet::all().thread_unblock();
     let _ = emulate_default_handler(number);
-    // If the process is still alive, the signal has no handler, so a plain `raise` kills it.
+    // If the process is still alive, the signal has no handler, so `raise` alone kills it.
     let _ = raise(number);
 }
 

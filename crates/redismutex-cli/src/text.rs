@@ -41,10 +41,10 @@ pub(crate) fn is_about_server(word: &str) -> bool {
 /// Like [`clean`] for a key, which may be any bytes. An ambiguous key is quoted, with escapes:
 /// `"deploy\r"`, `"deploy "`.
 pub(crate) fn clean_key(key: &[u8]) -> String {
-    let is_plain = |text: &&str| {
+    let is_unambiguous = |text: &&str| {
         !text.starts_with([' ', '"']) && !text.ends_with(' ') && !text.contains(is_invisible)
     };
-    if let Some(text) = str::from_utf8(key).ok().filter(is_plain) {
+    if let Some(text) = str::from_utf8(key).ok().filter(is_unambiguous) {
         return fit(text, LONGEST_SHOWN_COLUMNS);
     }
     let mut text = String::new();
@@ -114,7 +114,9 @@ fn first(characters: impl Iterator<Item = char>, most: usize) -> Vec<char> {
 /// Formats a duration as `0.4s`, `12s`, `3m 05s`, `2h 10m` or `4d 3h`.
 pub(crate) fn span(span: Duration) -> String {
     let seconds = span.as_secs();
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86400);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
+    let days = seconds / 86400;
     match seconds {
         0..10 => format!("{:.1}s", span.as_secs_f64()),
         10..60 => format!("{seconds}s"),

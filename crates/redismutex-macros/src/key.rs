@@ -12,7 +12,7 @@ use syn::{Error, Expr, ExprLit, Ident, Lit, LitStr, Result};
 
 const HALF_A_BRACE: &str = "a brace without its other half (a brace itself is written twice)";
 
-const NOT_PLAIN: &str = "is neither an argument nor a field of one; for anything more give an \
+const NOT_A_FIELD: &str = "is neither an argument nor a field of one; for anything more give an \
      expression, `key = format!(…)` (a brace itself is written twice)";
 
 /// The lock's key as written in the attribute: fixed text, a format string, or an expression.
@@ -95,8 +95,8 @@ impl FormatString {
     fn text(&mut self, text: &str) -> Result<()> {
         let mut rest = text;
         while let Some(at) = rest.find(['{', '}']) {
-            let (plain, braced) = rest.split_at(at);
-            self.format.push_str(plain);
+            let (literal, braced) = rest.split_at(at);
+            self.format.push_str(literal);
             rest = self.brace(braced)?;
         }
         self.format.push_str(rest);
@@ -127,7 +127,7 @@ impl FormatString {
             return Err(self.refused("say which argument: `{user_id}`"));
         }
         let literal = LitStr::new(value, self.span);
-        let name = match literal.parse().ok().filter(is_plain) {
+        let name = match literal.parse().ok().filter(is_argument_or_field) {
             // Format strings name an argument `r#type` without the `r#`.
             Some(Expr::Path(_)) => value.trim_start_matches("r#").to_owned(),
             None if literal.parse_with(Ident::parse_any).is_ok() => value.to_owned(),
@@ -135,7 +135,7 @@ impl FormatString {
                 self.fields.push(field);
                 field_name(self.fields.len() - 1).to_string()
             }
-            None => return Err(self.refused(&format!("`{value}` {NOT_PLAIN}"))),
+            None => return Err(self.refused(&format!("`{value}` {NOT_A_FIELD}"))),
         };
         self.format.extend(["{", &name, how, "}"]);
         Ok(())
@@ -147,10 +147,10 @@ impl FormatString {
 }
 
 /// Whether `expression` is a variable or a field access: `a`, `a.b`, `a.b.0`.
-fn is_plain(expression: &Expr) -> bool {
+fn is_argument_or_field(expression: &Expr) -> bool {
     match expression {
         Expr::Path(path) => path.path.get_ident().is_some(),
-        Expr::Field(field) => is_plain(&field.base),
+        Expr::Field(field) => is_argument_or_field(&field.base),
         _ => false,
     }
 }

@@ -80,7 +80,8 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let (call, state) = (self.take_ready(), self.layer.key.state.clone());
+        let call = self.take_ready();
+        let state = self.layer.key.state.clone();
         Box::pin(async move {
             let (mut head, body) = request.into_parts();
             let key = match K::Parts::from_request_parts(&mut head, &state).await {

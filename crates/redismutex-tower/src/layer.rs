@@ -144,7 +144,8 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let (mut call, key) = (self.take_ready(), (self.layer.key)(&request));
+        let mut call = self.take_ready();
+        let key = (self.layer.key)(&request);
         Box::pin(async move {
             match key {
                 Some(key) => call.under_lock(key, request).await,

@@ -54,7 +54,7 @@ pub enum Error {
         held_for: Option<Duration>,
         /// How many other clients wait for the lock.
         waiting: Option<u64>,
-        /// Whether `get_or_compute` waited for other callers' computations, and not for a plain
+        /// Whether `get_or_compute` waited for other callers' computations, and not for another
         /// holder of the lock.
         is_computing: bool,
         /// With `min_hold`, the time until enough permits are free, at most `min_hold`; otherwise

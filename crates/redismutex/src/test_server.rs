@@ -89,7 +89,8 @@ impl TestServer {
             if Instant::now() > deadline || matches!(server.supervisor.try_wait(), Ok(Some(_))) {
                 let mut output = Vec::new();
                 log.read_to_end(&mut output)?;
-                let (program, output) = (program.display(), String::from_utf8_lossy(&output));
+                let program = program.display();
+                let output = String::from_utf8_lossy(&output);
                 return Err(io::Error::other(format!(
                     "{program} does not start: {}",
                     output.trim()

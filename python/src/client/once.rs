@@ -36,7 +36,8 @@ impl Once {
     ) -> PyResult<Self> {
         let schedule = when.schedule(py)?;
         let due_at = move |now_ms| schedule.due_at(now_ms).map_err(|error| error.to_string());
-        let (due_at, tries) = (Box::new(due_at), retries.saturating_add(1));
+        let due_at = Box::new(due_at);
+        let tries = retries.saturating_add(1);
         external::Once::new(&key.0, token, &settings.into(), due_at, tries, clock::now())
             .map(|started| {
                 Self(Mutex::new(started.max_late(when.max_late()).retry_delay(retry_delay.0)))

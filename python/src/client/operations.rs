@@ -41,7 +41,9 @@ impl Acquisition {
         has_scripts: bool,
         giver: Option<&str>,
     ) -> PyResult<Self> {
-        let (key, now, settings) = (&key.0, clock::now(), settings.into());
+        let key = &key.0;
+        let now = clock::now();
+        let settings = settings.into();
         let started = match giver {
             Some(giver) => {
                 external::Acquisition::adopt(key, giver, token, &settings, has_scripts, now)
@@ -164,7 +166,7 @@ impl Grant {
     }
 
     fn on_timer(&self) -> Option<f64> {
-        self.grant.on_timer(clock::now()).map(|pause| pause.as_secs_f64())
+        self.grant.on_timer(clock::now()).map(|delay| delay.as_secs_f64())
     }
 
     fn is_valid(&self) -> bool {

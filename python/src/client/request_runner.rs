@@ -61,7 +61,7 @@ pub(crate) struct Change {
     unless_lasting: Option<u64>,
 }
 
-/// What the user's client must send next: a script, a plain command or a compare-and-set.
+/// What the user's client must send next: a script, a raw command or a compare-and-set.
 #[derive(IntoPyObject)]
 pub(crate) enum ClientAction<'py> {
     Run(Run),

@@ -29,7 +29,7 @@ pub(crate) fn step_object<'py, T: IntoPyObject<'py>>(
 ) -> PyResult<Bound<'py, PyAny>> {
     match step.map_err(|error| step_error(py, error))? {
         Step::Ask(request) => Ok(Bound::new(py, Request(request))?.into_any()),
-        Step::Wait(pause) => Ok(pause.as_secs_f64().into_pyobject(py)?.into_any()),
+        Step::Wait(delay) => Ok(delay.as_secs_f64().into_pyobject(py)?.into_any()),
         Step::Done(value) => Ok(Bound::new(py, Done { value: value.into_py_any(py)? })?.into_any()),
     }
 }
@@ -40,7 +40,7 @@ pub(crate) fn map<T, U>(
 ) -> Result<Step<U>, Error> {
     Ok(match step? {
         Step::Ask(request) => Step::Ask(request),
-        Step::Wait(pause) => Step::Wait(pause),
+        Step::Wait(delay) => Step::Wait(delay),
         Step::Done(value) => Step::Done(change(value)),
     })
 }

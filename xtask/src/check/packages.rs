@@ -28,8 +28,8 @@ pub(super) fn check_wheel_features() -> Result {
         let tree = ["tree", "--edges=no-dev", "--prefix=none", "--format={p}|{f}", "-p", package];
         Ok(quietly(cargo().args(tree))?.lines().map(|line| line.replace(" (*)", "")).collect())
     };
-    let (program, extension) =
-        (dependencies("redismutex-cli")?, dependencies("redismutex-python")?);
+    let program = dependencies("redismutex-cli")?;
+    let extension = dependencies("redismutex-python")?;
     for ours in extension.difference(&program) {
         if let Some(theirs) =
             program.iter().find(|it| it.split('|').next() == ours.split('|').next())

@@ -32,7 +32,8 @@ fn collect(dir: &Path, found: &mut Vec<PathBuf>) {
         return;
     };
     for entry in entries.flatten() {
-        let (name, kind) = (entry.file_name(), entry.file_type());
+        let name = entry.file_name();
+        let kind = entry.file_type();
         let skipped =
             SKIPPED.iter().any(|skip| name == *skip) || name.to_string_lossy().ends_with("_cache");
         match kind {
@@ -74,7 +75,8 @@ pub(crate) fn too_wide(file: &Path, text: &str) -> Vec<usize> {
         Some("md") => "",
         _ => return Vec::new(),
     };
-    let (mut wide, mut is_example) = (Vec::new(), false);
+    let mut wide = Vec::new();
+    let mut is_example = false;
     for (line, at) in text.lines().zip(1..) {
         let Some(prose) = line.trim_start().strip_prefix(mark) else {
             continue;

@@ -43,7 +43,8 @@ impl FailoverServers {
         command.args([topology.word(), key]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut program = command.spawn().map_err(|e| format!("cannot start demo-servers: {e}"))?;
         let stdout = program.stdout.take().ok_or("demo-servers has no output")?;
-        let (stdout, url) = (Mutex::new(BufReader::new(stdout)), String::new());
+        let stdout = Mutex::new(BufReader::new(stdout));
+        let url = String::new();
         let mut this = Self { program, stdout, url };
         this.url = this.line()?;
         Ok(this)

@@ -80,10 +80,12 @@ impl History {
 
     /// A copy in which the failover's pause is shortened, so that it does not fill the timeline.
     pub(crate) fn folded(&self) -> Self {
-        let (workers, failover) = (self.workers, self.failover);
+        let workers = self.workers;
+        let failover = self.failover;
         let mut holds = self.holds.clone();
         if let Some(at) = self.first_after_failover() {
-            let (begin, gap) = (self.last_release_before(at), self.gap_before(at).max(1));
+            let begin = self.last_release_before(at);
+            let gap = self.gap_before(at).max(1);
             let first = at.saturating_sub(AVERAGED_HOLDS);
             let turn = (begin - self.holds[first].acquired) / (at - first) as u64;
             let shown = (turn * HOLDS_PER_PAUSE).clamp(1, gap);
@@ -104,7 +106,9 @@ impl History {
     pub(crate) fn violations(&self) -> Vec<String> {
         let (report, _) = self.check();
         let overlaps = report.overlaps.iter().map(|it| {
-            let (first, second, by) = (it.first.pid, it.second.pid, it.length());
+            let first = it.first.pid;
+            let second = it.second.pid;
+            let by = it.length();
             format!("worker {second} held the lock while worker {first} still did, for {by:.1?}")
         });
         overlaps.chain(self.fences_not_growing(&report)).collect()
@@ -124,7 +128,9 @@ impl History {
     /// so each permit is a key, and a hold takes the first that is free.
     fn check(&self) -> (Report, usize) {
         let event = |kind, worker: usize, t_ns: u64| {
-            let (pid, key, owner) = (worker as u32 + 1, String::new(), t_ns.to_string());
+            let pid = worker as u32 + 1;
+            let key = String::new();
+            let owner = t_ns.to_string();
             Event { t_ns, pid, kind, key, owner, fence: None, deadline_ns: None }
         };
         // A worker that never got the lock counts for fairness too.
@@ -133,7 +139,9 @@ impl History {
         for hold in &self.holds {
             let permit = free_at.iter().position(|at| *at <= hold.acquired).unwrap_or(0);
             free_at[permit] = hold.releasing.max(free_at[permit]);
-            let (key, fence, deadline_ns) = (permit.to_string(), hold.fence, Some(hold.releasing));
+            let key = permit.to_string();
+            let fence = hold.fence;
+            let deadline_ns = Some(hold.releasing);
             let acquired = event(EventKind::Acquired, hold.worker, hold.acquired);
             events.push(Event { key, fence, deadline_ns, ..acquired });
         }
@@ -150,12 +158,15 @@ impl History {
         // be unique, and greater than those of the holds that began before it was requested.
         let mut fenced: Vec<_> = self.holds.iter().filter_map(|it| Some((it.fence?, it))).collect();
         fenced.sort_by_key(|(fence, _)| *fence);
-        let (mut found, mut last_request, mut last_fence) = (Vec::new(), 0, None);
+        let mut found = Vec::new();
+        let mut last_request = 0;
+        let mut last_fence = None;
         for (fence, hold) in fenced {
             if last_fence == Some(fence) || hold.acquired < last_request {
                 found.push(format!("fence {fence} was followed by one that is no greater"));
             }
-            (last_request, last_fence) = (last_request.max(hold.waiting), Some(fence));
+            last_request = last_request.max(hold.waiting);
+            last_fence = Some(fence);
         }
         found
     }
@@ -199,7 +210,8 @@ impl History {
     }
 
     fn about_overlaps(&self, report: &Report, most: usize) -> String {
-        let (limit, count) = (self.limit, self.holds.len());
+        let limit = self.limit;
+        let count = self.holds.len();
         match report.overlaps.len() {
             0 if limit > 1 => {
                 format!(
@@ -232,7 +244,8 @@ impl History {
         if times.is_empty() {
             return "nobody ever waited for a release".to_owned();
         }
-        let (median, high) = (duration(quantile(&times, 0.5)), duration(quantile(&times, 0.99)));
+        let median = duration(quantile(&times, 0.5));
+        let high = duration(quantile(&times, 0.99));
         format!(
             "median {median}, 99 % within {high}: release called → next process has it ({} times)",
             times.len()

@@ -34,7 +34,8 @@ pub(crate) fn draw(history: &History, style: &OutputStyle) -> String {
 
 /// Draws a time range from the middle of the run.
 pub(crate) fn rows(original: &History, style: &OutputStyle) -> String {
-    let (history, failover) = (&original.folded(), original.first_after_failover());
+    let history = &original.folded();
+    let failover = original.first_after_failover();
     let window = TimeWindow::of_middle(original, style);
     let mut out = String::new();
     let span = duration(window.step * window.columns as u64);

@@ -32,7 +32,8 @@ pub(crate) struct Sandbox {
 
 impl Sandbox {
     pub(crate) fn new(profile: &'static str) -> Result<Self> {
-        let (server, target) = (Server::of(None)?, run::built()?.join("installs"));
+        let server = Server::of(None)?;
+        let target = run::built()?.join("installs");
         let dir = std::env::temp_dir().join(format!("redismutex-installs-{}", std::process::id()));
         fs::create_dir(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         let sandbox = Self { dir, target, profile, server };

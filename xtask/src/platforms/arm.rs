@@ -28,7 +28,8 @@ pub(super) fn take_lock() -> Result {
     EMULATOR_PACKAGES.into_iter().try_for_each(servers::unpack)?;
     let python =
         servers::fetch_tools("python-arm", &format!("python={PYTHON}"), Some("linux-aarch64"))?;
-    let (site, server) = (install_wheel()?, Server::of(None)?);
+    let site = install_wheel()?;
+    let server = Server::of(None)?;
     let emulated = |file: PathBuf| {
         let mut command = program("unshare");
         command.args(["--map-root-user", "--mount", "sh", "-c", WITH_BINFMT]);

@@ -50,10 +50,10 @@ pub(super) fn for_readers(text: &str) -> String {
 
 /// Each line, and whether it belongs to a fenced block.
 fn lines(text: &str) -> impl Iterator<Item = (&str, bool)> {
-    text.lines().scan(false, |is_open, line| {
+    text.lines().scan(false, |is_in_block, line| {
         let is_marker = line.trim_start().starts_with("```");
-        *is_open ^= is_marker;
-        Some((line, is_marker || *is_open))
+        *is_in_block ^= is_marker;
+        Some((line, is_marker || *is_in_block))
     })
 }
 

@@ -63,7 +63,8 @@ pub(super) fn all(root: &Path) -> Result<Vec<Page>> {
             pages.push(Page { place, content });
         }
     }
-    let (mut dead, mut linked) = (Vec::new(), BTreeSet::new());
+    let mut dead = Vec::new();
+    let mut linked = BTreeSet::new();
     for (file, text) in &documents {
         let text = map_links(text, |target| {
             if let Some((path, _)) = in_repository(file, target).filter(|(path, _)| path != file) {

@@ -75,7 +75,8 @@ pub(super) fn build(cargo_test: &mut Command) -> Result<Vec<TestBinary>> {
 pub(super) fn run_all(batches: &[Batch]) -> Result {
     // Without any name, a binary would run all its tests.
     let batches = batches.iter().filter(|batch| !batch.tests.is_empty());
-    let (queue, failed) = (Mutex::new(batches), Mutex::new(Vec::new()));
+    let queue = Mutex::new(batches);
+    let failed = Mutex::new(Vec::new());
     let next = || queue.lock().expect("no worker panics").next();
     std::thread::scope(|scope| {
         for _ in 0..JOBS {
@@ -116,7 +117,8 @@ impl TestBinary {
 
 impl Batch {
     fn run(&self) -> Result {
-        let (mut command, start) = (self.binary.command(), Instant::now());
+        let mut command = self.binary.command();
+        let start = Instant::now();
         command.args(["--show-output", "--exact"]).args(&self.tests);
         self.suite.choose_server(command.env("RUST_TEST_THREADS", THREADS))?;
         self.suite.forbid_tools(&mut command);

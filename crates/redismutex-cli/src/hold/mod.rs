@@ -133,7 +133,8 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
 
 /// Reads the holder's output up to its end mark, or returns the signal that came first.
 fn read_output(mut out: PipeReader, signals: &Signals) -> Result<Vec<u8>, i32> {
-    let (mut output, mut bytes) = (Vec::new(), [0; 4096]);
+    let mut output = Vec::new();
+    let mut bytes = [0; 4096];
     while output.last() != Some(&END_MARK) {
         let is_readable = signals.wait(Some(out.as_fd()), None);
         if let Some(signal) = signals.first_pending() {

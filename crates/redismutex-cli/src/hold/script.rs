@@ -14,8 +14,10 @@ pub(super) fn export(name: &str, value: &[u8]) -> Vec<u8> {
 /// It begins with `export` so that it also works in an unquoted `eval $(…)`, which joins the lines.
 /// `&& true` keeps a shell from replacing itself with the command.
 pub(super) fn attach(program: &Path, socket: &str) -> Vec<u8> {
-    let (socket, program) = (quote(socket.as_bytes()), quote(program.as_os_str().as_bytes()));
-    let (name, attach) = (SOCKET.as_bytes(), ATTACH.as_bytes());
+    let socket = quote(socket.as_bytes());
+    let program = quote(program.as_os_str().as_bytes());
+    let name = SOCKET.as_bytes();
+    let attach = ATTACH.as_bytes();
     [b"export ", name, b"=", &socket, b"; ", &program, b" ", attach, b" && true\n"].concat()
 }
 

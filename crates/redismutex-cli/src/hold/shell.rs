@@ -64,7 +64,7 @@ pub(super) fn terminate_all(shells: &[Shell]) {
     // Standard error is opened first, because its /proc entry disappears when the shell exits.
     let told = shells.iter().filter(|it| outermost.contains(&it.process));
     let mut notice = LossNotice::new(told.filter_map(Shell::open_errors).collect());
-    // An interactive shell shows the reason and stays open. Only its jobs are terminated.
+    // An interactive shell shows the reason and keeps running. Only its jobs are terminated.
     let (prompts, mut roots): (Vec<_>, Vec<_>) =
         outermost.into_iter().partition(|it| is_interactive(*it));
     let killed = shells.iter().filter(|it| !alive.contains(&it.process));
@@ -103,7 +103,8 @@ fn orphans_of(shells: &[Shell], alive: &[Process], roots: &[Process]) -> Orphans
     let finders: Vec<_> = shells.iter().filter_map(finder).collect();
     let groups: Vec<i32> = roots.iter().filter_map(|it| group_id(it.pid())).collect();
     let oldest = shells.iter().map(|it| it.process.start_ticks().unwrap_or(0)).min().unwrap_or(0);
-    let (began, mut ended) = (now_ticks(), None);
+    let began = now_ticks();
+    let mut ended = None;
     Orphans::Recognised(Box::new(move |process: Process| {
         // The search begins when the known processes have had their signal. A process that was
         // forked in that time is recognised by its group, whatever its environment.

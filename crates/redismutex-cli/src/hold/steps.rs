@@ -52,8 +52,12 @@ impl StepFinder {
         let is_own = |it: &Process| parent_id(it.pid()) == Some(shell.pid());
         let is_copy = |it: &Process| *it != shell && stack(*it) == stack(shell);
         let is_first = of_session(session).filter(is_copy).all(|it| is_own(&it));
-        let (stack, marks) = (stack(shell).filter(|_| is_first), BackgroundJobSigns::of(shell));
-        let (foreground, found, undecided, empty_searches) = (None, Vec::new(), Vec::new(), 0);
+        let stack = stack(shell).filter(|_| is_first);
+        let marks = BackgroundJobSigns::of(shell);
+        let foreground = None;
+        let found = Vec::new();
+        let undecided = Vec::new();
+        let empty_searches = 0;
         let finder = Self {
             session,
             token,

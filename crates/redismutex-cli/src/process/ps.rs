@@ -44,7 +44,9 @@ impl Entry {
     fn parse(line: &str) -> Option<Self> {
         let mut words = line.split_whitespace();
         let mut number = || words.next()?.parse().ok();
-        let (pid, parent, group) = (number()?, number()?, number()?);
+        let pid = number()?;
+        let parent = number()?;
+        let group = number()?;
         // With `l`, other threads work on after the first has exited.
         let is_zombie = words.next().is_some_and(|it| it.starts_with('Z') && !it.contains('l'));
         let started = words.collect::<Vec<_>>().join(" ");
@@ -105,7 +107,8 @@ impl Listing {
 }
 
 fn read_until(mut out: ChildStdout, deadline: Instant) -> Option<String> {
-    let (mut output, mut bytes) = (Vec::new(), [0; 4096]);
+    let mut output = Vec::new();
+    let mut bytes = [0; 4096];
     loop {
         let left = Timespec::try_from(deadline.checked_duration_since(Instant::now())?).ok()?;
         if poll(&mut [PollFd::new(&out, PollFlags::IN)], Some(&left)) == Ok(1) {

@@ -279,7 +279,8 @@ impl ProcessTree {
 
     /// Signals the queued members and their descendants, and with the first of them `group`.
     fn descend(&mut self, mut queue: VecDeque<i32>, mut group: Option<i32>) {
-        let (mut lists, mut visited) = (ChildLists::default(), HashSet::new());
+        let mut lists = ChildLists::default();
+        let mut visited = HashSet::new();
         let mut unlisted = Vec::new();
         loop {
             let mut batch = Vec::new();
@@ -402,7 +403,8 @@ impl ProcessTree {
             // In this mode, only orphans are candidates.
             return Some(Kinship::Orphan);
         }
-        let (group, session) = (group_id(process.pid)?, session_id(process.pid)?);
+        let group = group_id(process.pid)?;
+        let session = session_id(process.pid)?;
         let is_in_known_group = [group, session].iter().any(|it| self.descendant_pids.contains(it));
         let parent = parent_id(process.pid).filter(|parent| *parent > 0);
         let has_signalled_parent = parent.is_some_and(|parent| self.has_had_signals(parent));

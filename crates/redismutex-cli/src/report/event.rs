@@ -271,7 +271,8 @@ pub(crate) fn refusal_sentence(refusal: &Refusal) -> String {
         }
         _ => "",
     };
-    let (signal, target) = (signals::name(refusal.signal), refusal_target(refusal));
+    let signal = signals::name(refusal.signal);
+    let target = refusal_target(refusal);
     format!("{signal} could not be sent to {target}: {}{remedy}", refusal.error.desc())
 }
 

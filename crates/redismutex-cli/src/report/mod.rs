@@ -75,7 +75,9 @@ impl Reporter {
         let status = status_fd.map(descriptor::open).transpose()?.map(BackgroundWriter::new);
         let errors = BackgroundWriter::new(Arc::new(io::stderr()));
         let is_interactive = !json && text::is_interactive(&io::stderr());
-        let (drawn, last_status, is_waiting) = (false, None, true);
+        let drawn = false;
+        let last_status = None;
+        let is_waiting = true;
         let state = ReporterState {
             json,
             verbose,

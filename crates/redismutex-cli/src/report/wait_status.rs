@@ -19,7 +19,8 @@ pub(crate) fn updater(
     report: &Reporter,
     is_standby: bool,
 ) -> impl FnOnce() + 'static {
-    let (mutex, report) = (mutex.clone(), report.clone());
+    let mutex = mutex.clone();
+    let report = report.clone();
     let update = move || {
         while let Some((key, inspection)) = awaited(&mutex, &keys, token.as_deref()) {
             let name = text::clean(&String::from_utf8_lossy(key));
@@ -30,7 +31,8 @@ pub(crate) fn updater(
             }
             // A standby waits for months, and its log needs a line only if the trouble changes.
             let trouble = || mutex.wait_trouble(key).map(|cause| cause.to_string());
-            let (known, is_settled) = (trouble(), is_standby && line.error_text.is_none());
+            let known = trouble();
+            let is_settled = is_standby && line.error_text.is_none();
             std::thread::sleep(UPDATE_INTERVAL);
             while is_settled && report.only_logs_the_wait() && trouble() == known {
                 std::thread::sleep(UPDATE_INTERVAL);
@@ -101,7 +103,8 @@ impl WaitStatus {
         let other = held_by(inspection).filter(|_| !is_ours(inspection, token));
         let mut line = Self::held(name, turn, other, held);
         if let (None, Some(left)) = (holder, inspection.settles) {
-            (line.state, line.without_times) = (pause_text(left), "paused".to_owned());
+            line.state = pause_text(left);
+            line.without_times = "paused".to_owned();
             line.error_text = Some(line.state.clone());
         }
         Self { place, waiting: inspection.waiting, ..line }

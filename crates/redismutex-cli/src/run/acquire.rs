@@ -50,7 +50,7 @@ fn request(
     }
     let key = args.key.as_bytes();
     let Some(schedule) = schedule else {
-        return mutex.acquire(key).map(|guard| Ok(HeldLock::Plain(guard)));
+        return mutex.acquire(key).map(|guard| Ok(HeldLock::Single(guard)));
     };
     Ok(match mutex.once(key, schedule.clone())? {
         Once::Run(turn) => Ok(HeldLock::Turn(turn)),
@@ -144,9 +144,13 @@ impl<'a> Wait<'a> {
     fn on_tick(&self, signals: &Rc<Signals>, report: &Reporter, is_standby: bool) -> OnTick {
         let Self { args, mutex, started, .. } = *self;
         let keys: BTreeSet<_> = args.keys().map(|key| key.as_bytes().to_vec()).collect();
-        let (interrupted, budget) = (self.interrupted.clone(), self.budget.clone());
-        let (signals, token) = (signals.clone(), self.token.clone());
-        let (mutex, report, quiet) = (mutex.clone(), report.clone(), args.quiet);
+        let interrupted = self.interrupted.clone();
+        let budget = self.budget.clone();
+        let signals = signals.clone();
+        let token = self.token.clone();
+        let mutex = mutex.clone();
+        let report = report.clone();
+        let quiet = args.quiet;
         let line = (!quiet)
             .then(|| wait_status::updater(&mutex, keys.clone(), token, &report, is_standby));
         let line = RefCell::new(line);

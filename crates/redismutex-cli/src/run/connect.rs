@@ -12,7 +12,7 @@ use std::ffi::OsStr;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-pub(super) const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The mutex that all attempts of `lead` or `once --repeat` share. A new one would know neither the
 /// server nor its outage, and so could take a restarted server for a new one, which has no pause.
@@ -48,7 +48,7 @@ pub(super) fn connect(
     loop {
         let error = match redismutex::unstable::connect(&mutex) {
             Err(error)
-                if is_transient(args, &error) && began.elapsed() + RECONNECT_PAUSE < timeout =>
+                if is_transient(args, &error) && began.elapsed() + RECONNECT_BACKOFF < timeout =>
             {
                 error
             }
@@ -65,7 +65,7 @@ pub(super) fn connect(
             let key = text::clean(&args.key.to_string_lossy());
             report.waiting(&WaitStatus::unknown(&key, &error));
         }
-        std::thread::sleep(RECONNECT_PAUSE);
+        std::thread::sleep(RECONNECT_BACKOFF);
     }
 }
 

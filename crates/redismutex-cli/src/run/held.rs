@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 /// The guard of a run, in the form in which the library granted it.
 pub(crate) enum HeldLock {
-    Plain(Guard),
+    Single(Guard),
     /// The locks of KEY and of each `--also`.
     Several(MultiGuard),
     /// The lock for a scheduled run of `once`.
@@ -18,7 +18,7 @@ impl HeldLock {
     /// The guard of each key, sorted by key.
     pub(crate) fn guards(&self) -> &[Guard] {
         match self {
-            Self::Plain(guard) => slice::from_ref(guard),
+            Self::Single(guard) => slice::from_ref(guard),
             Self::Several(guard) => guard.guards(),
             Self::Turn(turn) => slice::from_ref(turn.guard()),
         }
@@ -27,7 +27,7 @@ impl HeldLock {
     /// One lease for all keys, which is lost when any key is.
     pub(crate) fn lease(&self) -> Lease {
         match self {
-            Self::Plain(guard) => guard.lease(),
+            Self::Single(guard) => guard.lease(),
             Self::Several(guard) => guard.lease(),
             Self::Turn(turn) => turn.guard().lease(),
         }
@@ -36,7 +36,7 @@ impl HeldLock {
     /// When the scheduled run was due.
     pub(crate) fn due(&self) -> Option<SystemTime> {
         match self {
-            Self::Plain(_) | Self::Several(_) => None,
+            Self::Single(_) | Self::Several(_) => None,
             Self::Turn(turn) => Some(turn.due()),
         }
     }
@@ -53,7 +53,7 @@ impl HeldLock {
 
     pub(crate) fn release(self) -> Result<(), Error> {
         match self {
-            Self::Plain(guard) => guard.release(),
+            Self::Single(guard) => guard.release(),
             Self::Several(guard) => guard.release(),
             Self::Turn(turn) => turn.into_guard().release(),
         }

@@ -26,9 +26,9 @@ pub(super) fn reap() {
     while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 }
 
-/// Sleeps for `pause`, or returns the signal that interrupts the sleep.
-pub(super) fn sleep(signals: &Signals, pause: Duration) -> Option<i32> {
-    let until = Instant::now() + pause;
+/// Sleeps for `duration`, or returns the signal that interrupts the sleep.
+pub(super) fn sleep(signals: &Signals, duration: Duration) -> Option<i32> {
+    let until = Instant::now() + duration;
     loop {
         if let Some(number) = interrupting_signal(signals) {
             return Some(number);

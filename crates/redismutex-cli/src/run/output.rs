@@ -27,7 +27,8 @@ pub(super) struct OutputCapture {
 impl OutputCapture {
     /// Starts the forwarding threads. Also returns the pipes' write ends, for the command.
     pub(super) fn start() -> io::Result<(Self, OutputPipes)> {
-        let ((out, their_out), (errors, their_errors)) = (io::pipe()?, io::pipe()?);
+        let (out, their_out) = io::pipe()?;
+        let (errors, their_errors) = io::pipe()?;
         let kept = OutputTail::default();
         let pipes = [forward(out, io::stdout(), &kept)?, forward(errors, io::stderr(), &kept)?];
         Ok((Self { kept, pipes }, OutputPipes { out: their_out, errors: their_errors }))
@@ -60,7 +61,8 @@ fn forward(
     mut to: impl Write + Send + 'static,
     kept: &OutputTail,
 ) -> io::Result<Weak<PipeReader>> {
-    let (from, kept) = (Arc::new(from), kept.clone());
+    let from = Arc::new(from);
+    let kept = kept.clone();
     let pipe = Arc::downgrade(&from);
     let copy = move || {
         block_uncommon();

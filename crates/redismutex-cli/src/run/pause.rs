@@ -1,7 +1,7 @@
 //! The time that a wait has left for further requests. With `--wait-out-pause`, its timeout does
 //! not run during a failover pause.
 
-use super::connect::RECONNECT_PAUSE;
+use super::connect::RECONNECT_BACKOFF;
 use redismutex::Error;
 use redismutex_core::SHORTEST_DELAY;
 use std::cell::Cell;
@@ -40,7 +40,7 @@ impl WaitBudget {
         &self,
         is_interrupted: impl Fn() -> bool,
     ) -> Result<Option<Duration>, Error> {
-        std::thread::sleep(RECONNECT_PAUSE.min(self.left.get()));
+        std::thread::sleep(RECONNECT_BACKOFF.min(self.left.get()));
         if is_interrupted() {
             return Err(Error::Interrupted);
         }

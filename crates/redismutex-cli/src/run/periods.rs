@@ -24,7 +24,8 @@ impl<'a> OnceSchedule<'a> {
 
     /// The schedule for the next attempt.
     pub(super) fn schedule(&self) -> Result<Schedule, redismutex::Error> {
-        let (machine, schedule) = (self.machine.borrow(), self.schedule.clone());
+        let machine = self.machine.borrow();
+        let schedule = self.schedule.clone();
         if !self.args.repeat {
             return Ok(schedule);
         }

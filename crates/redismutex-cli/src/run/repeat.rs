@@ -50,9 +50,9 @@ fn run_repeatedly(
             RunOutcome::HadTurn(left) => Some(AttemptOutcome::HadTurn(left)),
             RunOutcome::Unavailable(_) => Some(AttemptOutcome::Unavailable),
         };
-        let pause = outcome.and_then(|it| machine.borrow_mut().after(clock::now(), it));
-        let Some(pause) = pause else { return Ok(end.code()) };
-        if let Some(number) = sleep(&signals, pause) {
+        let delay = outcome.and_then(|it| machine.borrow_mut().after(clock::now(), it));
+        let Some(delay) = delay else { return Ok(end.code()) };
+        if let Some(number) = sleep(&signals, delay) {
             let exit_code = exit::of_signal(number);
             if !is_deliberate_stop(number)
                 && let Ok(report) = Reporter::open(args.json, args.status_fd, args.verbose)

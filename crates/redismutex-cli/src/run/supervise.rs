@@ -182,7 +182,8 @@ impl Supervisor<'_> {
         if self.has_lease_thread.is_some() {
             return;
         }
-        let (lease, alarm) = (self.lease.clone(), self.guardian.alarm());
+        let lease = self.lease.clone();
+        let alarm = self.guardian.alarm();
         let watch = move || {
             while !lease.lost_within(RELEASE_CHECK_INTERVAL) {
                 if !lease.is_valid() && lease.loss().is_none() {
@@ -223,7 +224,8 @@ impl Supervisor<'_> {
             }
             GuardianMessage::Lost(was_signalled) => {
                 self.lost = true;
-                let (on_lost, reason) = (self.loss.args.on_lost, self.reason());
+                let on_lost = self.loss.args.on_lost;
+                let reason = self.reason();
                 self.report.emit(&Event::Lost { on_lost, was_signalled, reason });
             }
             GuardianMessage::CheckSignal(number) => {
@@ -263,7 +265,7 @@ fn variable((name, value): (&str, OsString)) -> Request {
 }
 
 /// The guardian's deadline: `margin` before the end of the lease, to allow for a busy machine. The
-/// clock is read first, so a pause between the two reads makes the deadline early, never late.
+/// clock is read first, so a stall between the two reads makes the deadline early, never late.
 fn end_of(lease: &Lease, margin: Duration) -> BootInstant {
     let now = BootInstant::now();
     now.after(lease.valid_for().saturating_sub(margin))

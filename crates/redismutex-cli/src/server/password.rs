@@ -29,7 +29,9 @@ pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failur
         WARNED
             .call_once(|| warn(&format!("{name} is empty: logging in without a password"), false));
     }
-    let (file, probe, accepted) = (file.to_owned(), builder.clone(), Mutex::new(None));
+    let file = file.to_owned();
+    let probe = builder.clone();
+    let accepted = Mutex::new(None);
     Ok(builder.credentials(move || {
         let line = read(&file).map_err(|error| format!("{name}: {error}"))?;
         let password = password_in(&line, &probe, &mut lock(&accepted));

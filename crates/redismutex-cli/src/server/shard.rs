@@ -1,4 +1,4 @@
-//! Notices a plain URL that leads to one shard of a cluster, and so to only some of the locks.
+//! Notices a single server's URL that leads to one shard of a cluster, and so to only some locks.
 
 use crate::report;
 use redismutex::blocking::{RedisMutex, Server};
@@ -13,8 +13,8 @@ const SLOT_STEP: usize = 128;
 pub(crate) fn fault(mutex: &RedisMutex) -> Option<String> {
     let address = mutex.address();
     let scheme = if address.starts_with("rediss") { "rediss" } else { "redis" };
-    let is_plain = !address.contains("+cluster:") && !address.contains("+sentinel:");
-    (is_plain && mutex.servers().ok()?.iter().any(is_one_of_several)).then(|| {
+    let is_single = !address.contains("+cluster:") && !address.contains("+sentinel:");
+    (is_single && mutex.servers().ok()?.iter().any(is_one_of_several)).then(|| {
         format!(
             "the URL reaches only one shard of a cluster, so the locks of the other shards can be \
              neither seen nor taken: write {scheme}+cluster:// in the URL"
@@ -55,7 +55,8 @@ fn is_one_of_several(server: &Server) -> bool {
 
 /// One slot of each primary in a reply to CLUSTER SLOTS.
 fn first_slots(map: &Value) -> Vec<u16> {
-    let (mut primaries, mut slots) = (Vec::new(), Vec::new());
+    let mut primaries = Vec::new();
+    let mut slots = Vec::new();
     for range in map.list().unwrap_or_default() {
         if let Some([Value::Int(first), _, primary, ..]) = range.list()
             && !primaries.contains(&primary)

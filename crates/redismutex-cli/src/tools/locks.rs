@@ -131,17 +131,17 @@ impl LockFinder {
         self.refresh(KeyScanner::held_or_ran)
     }
 
-    /// Waits for `pause`, and advances the paced scans meanwhile.
-    pub(super) fn idle(&mut self, pause: Duration) {
+    /// Waits for `interval`, and advances the paced scans meanwhile.
+    pub(super) fn idle(&mut self, interval: Duration) {
         let began = Instant::now();
-        while self.is_paced() && self.next_step.max(Instant::now()) - began < pause {
+        while self.is_paced() && self.next_step.max(Instant::now()) - began < interval {
             self.wait_for_step();
             // The next refresh repeats a step that failed, and reports the error if it lasts.
             if self.scanners.iter_mut().flatten().try_for_each(KeyScanner::step).is_err() {
                 break;
             }
         }
-        sleep(pause.saturating_sub(began.elapsed()));
+        sleep(interval.saturating_sub(began.elapsed()));
     }
 
     fn is_paced(&self) -> bool {
@@ -169,7 +169,9 @@ impl LockFinder {
         if is_paced {
             self.wait_for_step();
         }
-        let (mut keys, mut failure, mut scanned) = (BTreeSet::new(), None, 0);
+        let mut keys = BTreeSet::new();
+        let mut failure = None;
+        let mut scanned = 0;
         for voter in &mut self.scanners {
             let mut is_complete = !voter.is_empty();
             for scanner in voter {
@@ -177,7 +179,10 @@ impl LockFinder {
                 // The step also shows that the server answers when no key is known.
                 match scanner.step().and_then(|()| find(scanner, self.pattern.as_deref())) {
                     Ok(found) => keys.extend(found),
-                    Err(error) => (failure, is_complete) = (Some(error), false),
+                    Err(error) => {
+                        failure = Some(error);
+                        is_complete = false;
+                    }
                 }
             }
             scanned += usize::from(is_complete);
@@ -209,7 +214,8 @@ impl LockFinder {
 fn snapshot(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Snapshot, Error> {
     let keys = Vec::from_iter(keys);
     let mut snapshot = Snapshot { locks: Vec::with_capacity(keys.len()), ..Snapshot::default() };
-    let (mut refused, mut has_inspected) = (None, false);
+    let mut refused = None;
+    let mut has_inspected = false;
     // An inspection is much larger than its row, so only one batch of them is kept at a time.
     for batch in keys.chunks(COMMANDS_PER_BATCH) {
         for (key, inspection) in batch.iter().zip(mutex.inspect_all(batch)?) {

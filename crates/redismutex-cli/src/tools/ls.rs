@@ -52,39 +52,42 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
         return Err(error);
     }
     match args.watch {
-        Some(pause) => watch(finder, pause, list, snapshot),
+        Some(interval) => watch(finder, interval, list, snapshot),
         None => Ok(0),
     }
 }
 
 /// The fallback of `redismutex top` on a terminal without cursor control.
 #[cfg(feature = "top")]
-pub(super) fn watch_as_text(mut finder: LockFinder, pause: Duration) -> Result<u8, Failure> {
+pub(super) fn watch_as_text(mut finder: LockFinder, interval: Duration) -> Result<u8, Failure> {
     let snapshot = finder.locks_and_runs()?;
     let mut list = ListPrinter::new(&finder, false, false);
     list.show(&snapshot)?;
-    watch(finder, pause, list, snapshot)
+    watch(finder, interval, list, snapshot)
 }
 
-/// Prints the list again after each `pause`, until standard output is closed.
+/// Prints the list again after each `interval`, until standard output is closed.
 fn watch(
     mut finder: LockFinder,
-    pause: Duration,
+    interval: Duration,
     mut list: ListPrinter,
     mut snapshot: Snapshot,
 ) -> Result<u8, Failure> {
-    let (mut seen, mut error_text) = (Instant::now(), None);
-    finder.idle(pause);
-    let poller = Poller::with_idle(finder, pause, LockFinder::locks_and_runs, LockFinder::idle)?;
+    let mut seen = Instant::now();
+    let mut error_text = None;
+    finder.idle(interval);
+    let poller = Poller::with_idle(finder, interval, LockFinder::locks_and_runs, LockFinder::idle)?;
     loop {
         match poller.next_within(AGE_REDRAW_INTERVAL) {
             Some(Ok(fresh)) => {
-                (snapshot, seen, error_text) = (fresh, Instant::now(), None);
+                snapshot = fresh;
+                seen = Instant::now();
+                error_text = None;
                 list.again(&snapshot)?;
                 continue;
             }
             Some(Err(error)) => error_text = Some(error.message),
-            None if error_text.is_none() && seen.elapsed() < pause + STALE_AFTER => continue,
+            None if error_text.is_none() && seen.elapsed() < interval + STALE_AFTER => continue,
             None => {}
         }
         let why = error_text.as_deref().unwrap_or("the server does not answer");
@@ -109,8 +112,10 @@ struct ListPrinter {
 
 impl ListPrinter {
     fn new(finder: &LockFinder, json: bool, in_place: bool) -> Self {
-        let (address, has_pattern) = (finder.mutex.address().to_owned(), finder.pattern.is_some());
-        let (out, has_notes) = (Stdout::new(), !json);
+        let address = finder.mutex.address().to_owned();
+        let has_pattern = finder.pattern.is_some();
+        let out = Stdout::new();
+        let has_notes = !json;
         Self { out, json, in_place, last_warning: None, address, has_pattern, has_notes }
     }
 

@@ -218,7 +218,8 @@ fn store_length(survey: &mut Survey<'_>, length: Duration) -> Outcome {
 }
 
 fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io::Result<()> {
-    let (address, left) = (primary.address(), span(status.left));
+    let address = primary.address();
+    let left = span(status.left);
     let state = match status {
         _ if status.left.is_zero() => "no pause".into(),
         PauseStatus { waits_for_replicas: true, .. } => waits_for_replicas(status.left),

@@ -6,30 +6,30 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// After a slow poll, the pause is this many times its duration, to limit the load on the server.
-const PAUSE_FACTOR: u32 = 3;
-const LONGEST_EXTRA_PAUSE: Duration = Duration::from_secs(2);
+/// After a slow poll, the sleep is this many times as long, to limit the load on the server.
+const BACKOFF_FACTOR: u32 = 3;
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
-pub(super) fn pause_after(took: Duration, shortest: Duration) -> Duration {
-    (took * PAUSE_FACTOR).min(LONGEST_EXTRA_PAUSE).max(shortest)
+pub(super) fn interval_after(took: Duration, shortest: Duration) -> Duration {
+    (took * BACKOFF_FACTOR).min(MAX_BACKOFF).max(shortest)
 }
 
 /// Receives the results of the polling thread, which exits after this value is dropped.
 pub(super) struct Poller<T>(Receiver<T>);
 
 impl<T: Send + 'static> Poller<T> {
-    /// Calls `poll` with at least `pause` between two calls.
+    /// Calls `poll` with at least `interval` between two calls.
     pub(super) fn start(
-        pause: Duration,
+        interval: Duration,
         mut poll: impl FnMut() -> T + Send + 'static,
     ) -> Result<Self, Failure> {
-        Self::with_idle((), pause, move |()| poll(), |(), pause| thread::sleep(pause))
+        Self::with_idle((), interval, move |()| poll(), |(), interval| thread::sleep(interval))
     }
 
-    /// Like [`Self::start`], but polls `source` and spends each pause in `idle`.
+    /// Like [`Self::start`], but polls `source` and spends each interval in `idle`.
     pub(super) fn with_idle<S: Send + 'static>(
         mut source: S,
-        pause: Duration,
+        interval: Duration,
         mut poll: impl FnMut(&mut S) -> T + Send + 'static,
         idle: fn(&mut S, Duration),
     ) -> Result<Self, Failure> {
@@ -38,11 +38,11 @@ impl<T: Send + 'static> Poller<T> {
         let poll = move || loop {
             let began = Instant::now();
             let result = poll(&mut source);
-            let pause = pause_after(began.elapsed(), pause);
+            let interval = interval_after(began.elapsed(), interval);
             if sender.send(result).is_err() {
                 return;
             }
-            idle(&mut source, pause);
+            idle(&mut source, interval);
         };
         super::spawn("poller", poll)?;
         Ok(Self(receiver))

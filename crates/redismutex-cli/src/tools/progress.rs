@@ -22,13 +22,16 @@ pub(super) fn with_progress<T>(
     }
     let (running, finished) = channel::<()>();
     let draw = move || {
-        let (mut wait, mut is_shown) = (SHOWN_AFTER.saturating_sub(began.elapsed()), false);
+        let mut wait = SHOWN_AFTER.saturating_sub(began.elapsed());
+        let mut is_shown = false;
         while finished.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
-            let (keys, took) = (examined.load(Ordering::Relaxed), text::span(began.elapsed()));
+            let keys = examined.load(Ordering::Relaxed);
+            let took = text::span(began.elapsed());
             let line = format!("looking for locks: about {keys} keys scanned in {took}");
             // Wrapping is off while the line is written, because only one row is erased.
             write(&format!("\r\x1b[?7l\x1b[2m{line}\x1b[0m\x1b[K\x1b[?7h"));
-            (wait, is_shown) = (REDRAW_INTERVAL, true);
+            wait = REDRAW_INTERVAL;
+            is_shown = true;
         }
         if is_shown {
             write("\r\x1b[K");

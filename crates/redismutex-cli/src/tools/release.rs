@@ -119,7 +119,8 @@ fn stray_votes(args: &ReleaseArgs, mutex: &RedisMutex) -> Result<Vec<Vote>, Fail
 
 /// The votes for the lock at the servers that answer. Only a quorum has any.
 fn votes_of(args: &ReleaseArgs) -> Result<Vec<Vote>, Failure> {
-    let (key, voters) = (args.key.as_bytes(), voters(&args.server)?);
+    let key = args.key.as_bytes();
+    let voters = voters(&args.server)?;
     let mut votes = Vec::new();
     if voters.len() == 1 {
         return Ok(votes);
@@ -136,7 +137,8 @@ fn votes_of(args: &ReleaseArgs) -> Result<Vec<Vote>, Failure> {
 /// Removes those of `votes` that are still there after `reply_timeout`. By then, an acquire that
 /// was under way has been decided, and has taken its votes back if it has lost.
 fn remove_votes(args: &ReleaseArgs, mut votes: Vec<Vote>) -> Result<u8, Failure> {
-    let (key, mut out) = (args.key.as_bytes(), Stdout::new());
+    let key = args.key.as_bytes();
+    let mut out = Stdout::new();
     let name = key_text(key);
     let urls = summaries(&args.server)?;
     let timeout = urls.iter().filter_map(|url| url.deployment.reply_timeout).max();
@@ -153,7 +155,8 @@ fn remove_votes(args: &ReleaseArgs, mut votes: Vec<Vote>) -> Result<u8, Failure>
     }
     // Every server is tried before anything is printed, because a broken pipe exits the process.
     let results: Vec<_> = votes.iter().map(|it| release_token(&it.voter, key, &it.token)).collect();
-    let (mut code, mut failure) = (NOT_RELEASED, None);
+    let mut code = NOT_RELEASED;
+    let mut failure = None;
     for (vote, result) in votes.iter().zip(results) {
         match result {
             Ok(true) => {

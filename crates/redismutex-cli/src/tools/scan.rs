@@ -69,7 +69,8 @@ pub(super) fn servers(mutex: &RedisMutex) -> Result<Vec<Vec<KeyScanner>>, Error>
 impl KeyScanner {
     /// Takes over the paced scans of the scanner that this one replaces.
     pub(super) fn resume(&mut self, previous: Self) {
-        (self.paced, self.sampler) = (previous.paced, previous.sampler);
+        self.paced = previous.paced;
+        self.sampler = previous.sampler;
     }
 
     /// Whether the database is large, so that only [`Self::step`] finds new keys.
@@ -86,7 +87,8 @@ impl KeyScanner {
             Err(failure) if failure.code != UNAVAILABLE => {}
             Ok(true) if scan.cursor.examined() <= SMALL_DATABASE_KEYS => {}
             Ok(true) => {
-                let (newer, mut older) = (take(&mut scan.cursor).keys, take(&mut scan.known[0]));
+                let newer = take(&mut scan.cursor).keys;
+                let mut older = take(&mut scan.known[0]);
                 // Most keys are in both iterations, and are kept only once.
                 older.retain(|key| !newer.contains(key));
                 scan.known = [newer, older];
@@ -112,9 +114,9 @@ impl KeyScanner {
             }
             Some(pattern) => {
                 // If a lock's key has a hash tag, the name of its `:last` key begins with that tag.
-                let plain = [b"redismutex:{", pattern, b"}:last"].concat();
+                let untagged = [b"redismutex:{", pattern, b"}:last"].concat();
                 let tagged = [b"redismutex:{*}:", pattern, b":last"].concat();
-                let mut records = self.scan(&[b"MATCH", &plain])?;
+                let mut records = self.scan(&[b"MATCH", &untagged])?;
                 records.extend(self.scan(&[b"MATCH", &tagged])?);
                 (self.matching(pattern)?, records)
             }
@@ -136,7 +138,9 @@ impl KeyScanner {
     /// tests a whole group of keys, and a group is split only if some of its keys exist.
     fn held(&self, keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Error> {
         let mut groups: Vec<&[Vec<u8>]> = batches(&keys, KEYS_PER_EXISTS, Vec::len).collect();
-        let (mut held, mut refused, mut may_count) = (BTreeSet::new(), Vec::new(), false);
+        let mut held = BTreeSet::new();
+        let mut refused = Vec::new();
+        let mut may_count = false;
         while !groups.is_empty() {
             let counts = self.pipeline(&groups, |group| {
                 [&b"EXISTS"[..]].into_iter().chain(group.iter().map(Vec::as_slice)).collect()

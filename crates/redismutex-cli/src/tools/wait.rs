@@ -44,7 +44,9 @@ fn until_free(
     report: &Reporter,
 ) -> Result<u8, Failure> {
     let name = key_text(args.key.as_bytes());
-    let (began, mut last, mut shown) = (Instant::now(), None::<InspectResult>, None::<Instant>);
+    let began = Instant::now();
+    let mut last = None::<InspectResult>;
+    let mut shown = None::<Instant>;
     loop {
         if let Some(number) = signals.first_pending() {
             return Ok(exit::of_signal(number));

@@ -95,7 +95,8 @@ impl Guard {
     }
 
     pub(super) fn finish_work<T, E: From<Error>>(self, work: Result<T, E>) -> Result<T, E> {
-        let (client, was_valid) = (self.0.client.clone(), self.is_valid());
+        let client = self.0.client.clone();
+        let was_valid = self.is_valid();
         let released = match wait(&client, self.0.release_after_work()) {
             // Ignore an interrupt, because the work is done and the watchdog releases the lock.
             Err(Error::Interrupted) if was_valid => Ok(()),

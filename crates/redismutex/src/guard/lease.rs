@@ -135,7 +135,7 @@ impl Lease {
     }
 
     /// Completes when the lock is lost, or at once in a forked child. Never completes after a
-    /// release. Each poll reads the clock, so it is right even just after the process was paused.
+    /// release. Each poll reads the clock, so it is right even just after the process has stalled.
     ///
     /// A task that may outlive the guard awaits [`ended`](Self::ended) instead.
     ///
@@ -176,7 +176,8 @@ impl Lease {
     }
 
     fn watch(&self, ending: Ending) -> impl Future<Output = ()> + Send + use<> {
-        let (mut first, origin) = (Lost::at(ending, &self.lease), self.origin);
+        let mut first = Lost::at(ending, &self.lease);
+        let origin = self.origin;
         let mut others = self.others.as_ref().map(|others| {
             Box::new(MultiWatch::new(others.leases.iter().map(|it| Lost::at(ending, it)).collect()))
         });
@@ -204,7 +205,7 @@ impl Lease {
     /// release. Needs no task or runtime. Cancelling the token affects neither the lock nor other
     /// tokens.
     ///
-    /// A timer cancels the token, so just after a pause of the process it may lag behind
+    /// A timer cancels the token, so just after a stall of the process it may lag behind
     /// [`lost`](Self::lost) and [`is_valid`](Self::is_valid), which read the clock.
     #[cfg(feature = "tokio-util")]
     pub fn cancellation_token(&self) -> tokio_util::sync::CancellationToken {

@@ -41,9 +41,9 @@ macro_rules! guard_getters {
         }
 
         /// Whether the lock is guaranteed to be ours now. It compares the deadline with the clock,
-        /// so it is right even just after the process was paused. `false` in a forked child.
+        /// so it is right even just after the process has stalled. `false` in a forked child.
         ///
-        /// The process may be paused right after this check. If a late write would do harm, pass
+        /// The process may stall right after this check. If a late write would do harm, pass
         /// [`fence`](Self::fence) to the store that you write to.
         #[must_use]
         pub fn is_valid(&self) -> bool {
@@ -133,8 +133,8 @@ impl Guard {
     /// # }
     /// ```
     ///
-    /// The clock is read before each poll of `work`, so a process that was paused past its lease
-    /// does not get past the next `.await` that waits. The step in which the pause fell still ends;
+    /// The clock is read before each poll of `work`, so a process that has stalled past its lease
+    /// does not get past the next `.await` that waits. The step in which the stall fell still ends;
     /// only a store that checks the fence can refuse its write. Tasks and threads that `work`
     /// spawned are not stopped: let them await [`Lease::ended`].
     ///
@@ -174,7 +174,7 @@ impl Guard {
     ///
     /// The future does not borrow the guard. After a release it never completes, so a spawned task
     /// awaits [`Lease::ended`] instead. Each poll reads the clock, so put it first in a `biased`
-    /// `select!`: otherwise a process that was paused past its lease may take another step.
+    /// `select!`: otherwise a process that has stalled past its lease may take another step.
     ///
     /// # Cancel safety
     /// Cancel safe.

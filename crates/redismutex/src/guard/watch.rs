@@ -8,7 +8,7 @@ use std::task::{Context, Wake, Waker};
 
 /// Polls `lost`, and returns when its lease ends unless `waker` is woken before.
 ///
-/// The caller compares that with the clock, because after a pause of the process it may run before
+/// The caller compares that with the clock, because after a stall of the process it may run before
 /// the timer that completes `lost`.
 pub(super) fn poll_deadline(lost: &mut Lost, waker: &Waker) -> Instant {
     let poll = |lost: &mut Lost| Pin::new(lost).poll(&mut Context::from_waker(waker)).is_ready();

@@ -26,7 +26,8 @@ pub(crate) fn is_exiting() -> bool {
 pub fn flush_releases() {
     IS_EXITING.store(true, Ordering::SeqCst);
     let Some(threads) = Threads::existing() else { return };
-    let (mut releases, until) = (threads.releases.all(), clock::now() + RELEASE_TIMEOUT);
+    let mut releases = threads.releases.all();
+    let until = clock::now() + RELEASE_TIMEOUT;
     while check(&mut releases) && clock::now() < until {
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -43,7 +44,8 @@ impl Client {
 
     /// Waits for all background releases, and returns whether each was confirmed.
     pub(crate) async fn flush(&self) -> bool {
-        let (env, background) = (self.env(), &self.servers.inbox().background);
+        let env = self.env();
+        let background = &self.servers.inbox().background;
         if !env.is_of_this_process() {
             return true;
         }
@@ -65,7 +67,8 @@ impl Client {
     /// Waits for the replies to the detached releases of `key` that this process has sent so far.
     pub(crate) async fn wait_for_releases(&self, key: &[u8]) {
         let env = self.env();
-        let (mut releases, until) = (env.threads().releases.of(key), env.now() + RELEASE_TIMEOUT);
+        let mut releases = env.threads().releases.of(key);
+        let until = env.now() + RELEASE_TIMEOUT;
         while check(&mut releases) && env.now() < until {
             env.sleep_until(env.now() + POLL_INTERVAL).await;
         }

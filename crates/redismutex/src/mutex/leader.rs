@@ -131,7 +131,7 @@ pub(crate) struct Candidate<'a> {
     mutex: MutexInner,
     key: Cow<'a, [u8]>,
     machine: Repeat,
-    pause: Duration,
+    backoff: Duration,
 }
 
 impl<'a> Candidate<'a> {
@@ -140,7 +140,7 @@ impl<'a> Candidate<'a> {
             mutex: mutex.clone().persistent(),
             key: mutex.prefixed(key),
             machine: Repeat::retrying_leader(retry_delay),
-            pause: Duration::ZERO,
+            backoff: Duration::ZERO,
         }
     }
 
@@ -148,7 +148,7 @@ impl<'a> Candidate<'a> {
     pub(crate) async fn elected(&self) -> Result<GuardInner, Error> {
         self.mutex.client.ready()?;
         let env = self.mutex.client.env();
-        env.sleep_until(env.now() + self.pause).await;
+        env.sleep_until(env.now() + self.backoff).await;
         self.mutex.acquire(&self.key).await.inspect_err(|error| self.report(error))
     }
 
@@ -158,7 +158,8 @@ impl<'a> Candidate<'a> {
     }
 
     fn report(&self, error: impl Display) {
-        let (key, label) = (Key::new(&self.key), self.mutex.settings.label.clone());
+        let key = Key::new(&self.key);
+        let label = self.mutex.settings.label.clone();
         let kind = EventKind::LeaderFailed(format!("{error:#}"));
         self.mutex.client.env().report(Event { key, label, kind });
     }
@@ -170,10 +171,10 @@ impl<'a> Candidate<'a> {
             true => AttemptOutcome::Failed,
             false => AttemptOutcome::Lost,
         };
-        let Some(pause) = self.machine.after(self.mutex.client.env().now(), outcome) else {
+        let Some(backoff) = self.machine.after(self.mutex.client.env().now(), outcome) else {
             return value;
         };
-        self.pause = pause;
+        self.backoff = backoff;
         None
     }
 }
@@ -185,7 +186,8 @@ pub(crate) async fn next_holder(
 ) -> Result<Option<Holder>, Error> {
     mutex.settings.check_values().map_err(Error::config)?;
     // `Settings::delay` would poll every millisecond for a mutex that never waits.
-    let (env, delay) = (mutex.client.env(), mutex.settings.delay.unwrap_or(DEFAULT_DELAY));
+    let env = mutex.client.env();
+    let delay = mutex.settings.delay.unwrap_or(DEFAULT_DELAY);
     let mut watch = HolderWatch::default();
     loop {
         let lock = mutex.inspect_with(&mutex.prefixed(key), 0).await?;

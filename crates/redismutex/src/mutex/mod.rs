@@ -23,7 +23,7 @@ use std::time::Duration;
 /// The methods that the async and the blocking mutex share, mostly to override a setting.
 macro_rules! mutex_settings {
     () => {
-        $crate::mutex::builder::plain_settings!(mutex);
+        $crate::mutex::builder::simple_settings!(mutex);
 
         /// The faults of this mutex's waits, for the log of the Python package.
         #[doc(hidden)]
@@ -72,7 +72,7 @@ macro_rules! mutex_settings {
         }
 
         /// This mutex as the read side of a read-write lock: any number of such acquisitions hold a
-        /// key at a time. A plain `acquire` is the write lock. No I/O.
+        /// key at a time. An ordinary `acquire` is the write lock. No I/O.
         #[must_use]
         pub fn shared(self) -> Self {
             self.with_shared(true)

@@ -55,8 +55,8 @@ impl RedisMutex {
 pub struct Turns(TurnsInner);
 
 impl Turns {
-    /// Waits until this process has to do a run. An outage of the server is waited out, with pauses
-    /// of 1 to 30 s. Each failed attempt is logged and counted, and its error shows in
+    /// Waits until this process has to do a run. An outage of the server is waited out, with a
+    /// back-off of 1 to 30 s. Each failed attempt is logged and counted, and its error shows in
     /// [`wait_trouble`](RedisMutex::wait_trouble).
     ///
     /// # Errors
@@ -64,7 +64,7 @@ impl Turns {
     /// on a quorum, [`Error::Denied`] and [`Error::Forked`].
     ///
     /// # Cancel safety
-    /// As for [`once`](RedisMutex::once). A later call goes on with the same pause.
+    /// As for [`once`](RedisMutex::once). A later call goes on with the same back-off.
     pub async fn next(&mut self) -> Result<Turn, Error> {
         self.0.next(Turn::new).await
     }
@@ -76,7 +76,7 @@ pub(crate) struct TurnsInner {
     key: Key,
     schedule: Schedule,
     machine: Repeat,
-    /// How the last attempt has ended. The pause after a run begins when the caller asks again.
+    /// How the last attempt has ended. The delay after a run begins when the caller asks again.
     last: Option<AttemptOutcome>,
     ask_at: Instant,
     /// The entry for `wait_trouble`, from a failed attempt until the server answers.
@@ -86,7 +86,8 @@ pub(crate) struct TurnsInner {
 impl TurnsInner {
     pub(crate) fn new(mutex: &MutexInner, key: &[u8], schedule: Schedule) -> Self {
         let machine = Repeat::job(mutex.client.env().now(), schedule.rules());
-        let (mutex, key) = (mutex.clone().persistent(), Key::new(&mutex.prefixed(key)));
+        let key = Key::new(&mutex.prefixed(key));
+        let mutex = mutex.clone().persistent();
         let schedule = schedule.with_shared_delay(machine.retry_delay());
         Self { mutex, key, schedule, machine, last: None, ask_at: Instant(0), fault: None }
     }
@@ -109,7 +110,8 @@ impl TurnsInner {
     }
 
     fn report(&self, kind: EventKind) {
-        let (key, label) = (self.key.clone(), self.mutex.settings.label.clone());
+        let key = self.key.clone();
+        let label = self.mutex.settings.label.clone();
         self.mutex.client.env().report(Event { key, label, kind });
     }
 

@@ -67,7 +67,8 @@ impl OsEnv {
         link: Arc<Link>,
     ) -> Self {
         let warnings = Arc::new(Warnings::new(|fault| {
-            let (key, label) = (Key::new(b""), "".into());
+            let key = Key::new(b"");
+            let label = "".into();
             telemetry::report(Event { key, label, kind: EventKind::Degraded(fault) });
         }));
         Self(Arc::new(OsEnvInner { threads, target, reader, warnings, link }))
@@ -241,7 +242,8 @@ impl Alarm for LeaseAlarm {
             Ok(None) => None,
             Ok(Some(reason)) => {
                 let kind = EventKind::Lost { reason, fence: lease.fence };
-                let (key, label) = (lease.keys.lock.clone(), lease.label.clone());
+                let key = lease.keys.lock.clone();
+                let label = lease.label.clone();
                 telemetry::report(Event { key, label, kind });
                 None
             }

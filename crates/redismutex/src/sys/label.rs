@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 const LONGEST_PROGRAM_CHARS: usize = 60;
 
-/// This program's label. Its process id is left open, because a forked child has another one.
+/// This program's label. Its process id is filled in later, because a forked child has another one.
 static OWN: LazyLock<Template> = LazyLock::new(|| {
     let path = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     Template::new(&path.file_name().unwrap_or_default().to_string_lossy())

@@ -66,7 +66,8 @@ pub(crate) struct Reactor(Arc<ReactorInner>);
 impl Reactor {
     pub(crate) fn new() -> io::Result<Self> {
         let wake_pipe = WakePipe::new()?;
-        let (queue, is_asleep) = (Mutex::default(), AtomicBool::new(false));
+        let queue = Mutex::default();
+        let is_asleep = AtomicBool::new(false);
         Ok(Self(Arc::new(ReactorInner { queue, is_asleep, wake_pipe })))
     }
 

@@ -32,8 +32,10 @@ impl Threads {
             // Inherited through a fork: the threads do not exist here, so `Drop` must not run.
             std::mem::forget(threads);
         }
-        let (timer, reactor) = (Timer::default(), Reactor::new()?);
-        let (pacing, releases) = (Arc::default(), DetachedReleases::default());
+        let timer = Timer::default();
+        let reactor = Reactor::new()?;
+        let pacing = Arc::default();
+        let releases = DetachedReleases::default();
         let origin = OwnerProcess::here();
         let threads = Arc::new(Self { timer, reactor, pacing, releases, origin });
         *shared = Arc::downgrade(&threads);
@@ -43,9 +45,9 @@ impl Threads {
     /// The threads of this process, if it has a mutex. It waits only briefly for `SHARED`, which
     /// may be locked forever in a forked child.
     pub(crate) fn existing() -> Option<Arc<Self>> {
-        let pause = |_: &_| std::thread::sleep(Duration::from_millis(1));
+        let back_off = |_: &_| std::thread::sleep(Duration::from_millis(1));
         let threads =
-            (0..100).find_map(|_| SHARED.try_lock().inspect_err(pause).ok())?.upgrade()?;
+            (0..100).find_map(|_| SHARED.try_lock().inspect_err(back_off).ok())?.upgrade()?;
         if threads.origin.is_here() {
             return Some(threads);
         }

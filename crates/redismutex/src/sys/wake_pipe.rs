@@ -16,7 +16,8 @@ impl WakePipe {
     /// Waits for an event of `sockets`, a wake-up or `until`. It may return early. Only one thread
     /// may call it at a time.
     pub(crate) fn poll<'a>(&'a self, sockets: &mut Vec<PollFd<'a>>, until: Instant) {
-        let (count, now) = (sockets.len(), clock::now());
+        let count = sockets.len();
+        let now = clock::now();
         sockets.push(PollFd::new(&self.receiver, PollFlags::IN));
         #[cfg(target_os = "linux")]
         sockets.extend(self.alarm(now, until));

@@ -52,9 +52,9 @@ pub trait Frontend {
     /// and not as a child of this process. Returns whether the launcher exited with success.
     fn launch(&self, launch: &Launch<'_>) -> io::Result<bool>;
 
-    /// Pauses between polls. Python lets signal handlers and other greenlets run here.
-    fn sleep(&self, pause: Duration) -> io::Result<()> {
-        std::thread::sleep(pause);
+    /// Sleeps between polls. Python lets signal handlers and other greenlets run here.
+    fn sleep(&self, duration: Duration) -> io::Result<()> {
+        std::thread::sleep(duration);
         Ok(())
     }
 
@@ -204,7 +204,8 @@ impl<F: Frontend> LocalServer<F> {
                 && self.ping(&directory.join(SOCKET_FILE))
         };
         let warning = |directory: PathBuf| {
-            let (directory, stop) = (directory.display(), F::STOP);
+            let directory = directory.display();
+            let stop = F::STOP;
             format!(
                 "the private server of an earlier release runs in {directory}, and its locks do \
                  not exclude ours. Set {DIRECTORY_VARIABLE}={directory} to share it; with that, \

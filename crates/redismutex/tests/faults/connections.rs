@@ -36,7 +36,7 @@ fn waiter_whose_connection_is_killed_goes_on_waiting(kind: Kind) {
         bench.admin.kill_clients();
         thread::sleep(ms(150));
     }
-    // A hand-off passes over a waiter that has not subscribed again.
+    // Wait for the new subscriptions, because a hand-off skips a waiter that has none.
     eventually(|| bench.admin.cmd(&["PUBSUB", "CHANNELS", "redismutex:*"]).parts().len() == 2);
     bench.queued("k", 2);
     let released = Instant::now();
@@ -59,7 +59,7 @@ fn waiter_behind_a_black_hole_goes_on_when_it_is_gone(kind: Kind) {
     bench.queued("k", 1);
     bench.proxy.blackhole(Direction::Both);
     guard.release().unwrap();
-    // The grant goes into the hole and its lease ends; what comes out late must not be believed.
+    // The proxy holds the grant back until its lease has expired, so the waiter must not trust it.
     assert!(bench.is_released("k"));
     bench.admin.cmd(&["SET", "k", "other", "PX", "1500"]);
     let other = Instant::now();
@@ -84,7 +84,7 @@ fn waiter_behind_a_black_hole_gives_up_in_time(kind: Kind) {
     assert!(is_error, "{outcome:?}");
     assert!(when - begun < LONG_LEASE / 2);
     guard.release().unwrap();
-    // It is in the queue still, or was granted the lock: it must be out of the way before long.
+    // The waiter is still queued or was granted the lock. Either way, the lock must soon be free.
     bench.proxy.heal();
     assert!(bench.is_released("k"));
 }
@@ -93,7 +93,7 @@ fn waiter_behind_a_black_hole_gives_up_in_time(kind: Kind) {
 const TRIES_A_SECOND: u64 = 25;
 
 fn assert_few_connections(bench: &Bench) {
-    // The server is so young that the outage looks like a restart, after which locks would wait.
+    // The server has just started, so the outage looks like a restart, which would begin a pause.
     let url = format!("{}?after_restart=grant_at_once", bench.proxy.url());
     let mutex = Mutex::new(bench.kind, url).block(ms(2000));
     let begun = Instant::now();
@@ -140,7 +140,7 @@ fn forgotten_scripts_are_sent_again(kind: Kind) {
         guard.release().unwrap();
         assert!(!bench.admin.exists("k"));
     }
-    // Before every renewal, and before a release that nobody waits for.
+    // Flush the scripts before each renewal, and before the background release of a dropped guard.
     let guard = mutex.expiry(RENEWED_LEASE).acquire("k").unwrap();
     await_renewal(|| {
         bench.admin.script_flush();
@@ -164,7 +164,7 @@ fn guard_dropped_on_a_dead_connection_is_given_back(kind: Kind) {
     assert!(bench.is_released("k"), "long before its lease ends");
 }
 
-/// With the guard goes all that could try again.
+/// The guard holds the last reference to the mutex, so nothing is left to retry the release.
 fn guard_dropped_last_on_a_dead_connection_is_given_back(kind: Kind) {
     let bench = Bench::new(kind);
     let guard = bench.direct().acquire("k").unwrap();
@@ -175,7 +175,7 @@ fn guard_dropped_last_on_a_dead_connection_is_given_back(kind: Kind) {
 
 #[test]
 fn a_killed_connection_costs_no_waiter_its_grant() {
-    // The release's push is lost with the connection it was written to.
+    // The proxy closes the waiter's connection just before the message that announces the grant.
     let bench = Bench::new(Kind::Async);
     let guard = bench.direct().acquire("k").unwrap();
     let waiter = bench.mutex().acquiring("k");
@@ -193,7 +193,7 @@ fn a_killed_connection_costs_no_waiter_its_grant() {
     assert!(counts.iter().sum::<usize>() < 12, "{counts:?}");
 }
 
-/// As by a middlebox: the connection is there, and nothing comes through.
+/// As if a firewall had forgotten the connection: it stays open, but no reply arrives.
 fn forgotten_connection_costs_one_attempt_at_most(kind: Kind) {
     let bench = Bench::new(kind);
     let once = bench.mutex().block(ms(0));
@@ -216,7 +216,7 @@ fn fault_is_printed_once(kind: Kind) {
     assert_eq!(chain.matches("refused").count(), 1, "{chain}");
 }
 
-/// Each attempt is given up before a connection stands, and yet one comes about.
+/// Each caller times out before the handshake ends, but one of them must still get a connection.
 #[test]
 fn impatient_callers_get_a_connection_in_the_end() {
     let bench = Bench::new(Kind::Async);

@@ -24,17 +24,17 @@ impl Census {
         }
     }
 
-    /// Whether threads, files and connections were given back to the last one. There may be fewer
-    /// than `before`: a thread of an earlier test may just have been ending.
+    /// Whether no thread, file or connection has leaked. There may be fewer than `before`, because
+    /// a thread of an earlier test may still have been exiting then.
     pub(crate) fn is_back_to(&self, before: &Self) -> bool {
         self.threads <= before.threads
             && self.descriptors <= before.descriptors
             && self.connections <= before.connections
     }
 
-    /// Of what may vary a little, no more than a little more.
+    /// Allows a small margin, because these counts fluctuate.
     pub(crate) fn assert_no_more_than(&self, before: &Self) {
-        // A connection that broke is replaced before the last of the old one is gone.
+        // A broken connection may be replaced before its resources are freed.
         assert!(self.threads <= before.threads + 1, "threads: {before:?} then {self:?}");
         assert!(self.descriptors <= before.descriptors + 2, "files: {before:?} then {self:?}");
         assert!(self.connections <= before.connections + 1, "clients: {before:?} then {self:?}");

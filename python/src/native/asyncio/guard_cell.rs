@@ -168,7 +168,8 @@ impl GuardCell {
         if let (Some(mode), Some(guard)) = (state.next_mode.take(), &mut state.guard) {
             guard.set_mode(mode);
         }
-        let (end, wakers) = (state.disposal, std::mem::take(&mut state.wakers));
+        let end = state.disposal;
+        let wakers = std::mem::take(&mut state.wakers);
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
         if let Some(end @ (Disposal::Leak | Disposal::Drop)) = end {

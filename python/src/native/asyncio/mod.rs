@@ -83,7 +83,8 @@ guard_class!(AsyncGuard, Guard, {
 
     fn extend(&self, py: Python<'_>, expiry: Seconds) -> PyResult<Operation> {
         self.check_ownership(py)?;
-        let (cell, key) = (self.cell.clone(), self.key.clone());
+        let cell = self.cell.clone();
+        let key = self.key.clone();
         Ok(self.context.spawn(async move {
             unless_released(key, cell.with(async |guard| guard.extend(expiry.0).await).await)
         }))
@@ -91,7 +92,8 @@ guard_class!(AsyncGuard, Guard, {
 
     fn extend_timed(&self, py: Python<'_>, expiry: Seconds) -> PyResult<Operation> {
         self.check_ownership(py)?;
-        let (cell, key) = (self.cell.clone(), self.key.clone());
+        let cell = self.cell.clone();
+        let key = self.key.clone();
         Ok(self.context.spawn(async move {
             unless_released(key, cell.with(async |guard| guard.extend_timed(expiry.0).await).await)
         }))
@@ -100,7 +102,9 @@ guard_class!(AsyncGuard, Guard, {
     /// Turns the write lock into a read lock, with a new `value` and `fence`.
     fn downgrade(&self, py: Python<'_>) -> PyResult<Operation> {
         self.check_ownership(py)?;
-        let (cell, key, ownership) = (self.cell.clone(), self.key.clone(), self.ownership.clone());
+        let cell = self.cell.clone();
+        let key = self.key.clone();
+        let ownership = self.ownership.clone();
         Ok(self.context.spawn(async move {
             let downgraded = cell.with_slot(async move |slot| {
                 let Some(writer) = slot.take() else { return Ok(()) };
@@ -114,7 +118,8 @@ guard_class!(AsyncGuard, Guard, {
     /// Records the exit code of a run of `once`.
     fn note_end(&self, py: Python<'_>, exit_code: u8, retries: bool) -> PyResult<Operation> {
         self.check_ownership(py)?;
-        let (cell, key) = (self.cell.clone(), self.key.clone());
+        let cell = self.cell.clone();
+        let key = self.key.clone();
         Ok(self.context.spawn(async move {
             unless_released(
                 key,
@@ -125,7 +130,8 @@ guard_class!(AsyncGuard, Guard, {
 
     fn release(&self, py: Python<'_>) -> PyResult<Operation> {
         self.check_ownership(py)?;
-        let (cell, key) = (self.cell.clone(), self.key.clone());
+        let cell = self.cell.clone();
+        let key = self.key.clone();
         Ok(self.context.spawn(async move {
             let Some(guard) = cell.take().await else { return unless_released(key, None) };
             unless_released(key, Some(guard.release().await))
@@ -141,7 +147,8 @@ guard_class!(AsyncGuard, Guard, {
             cells.push((guard.get().cell.clone(), guard.get().key.clone()));
         }
         Ok(self.context.spawn(async move {
-            let (mut taken, mut keys) = (Vec::new(), Vec::new());
+            let mut taken = Vec::new();
+            let mut keys = Vec::new();
             for (cell, key) in cells {
                 let guard = cell.take().await;
                 keys.push((key, guard.is_some()));

@@ -42,7 +42,8 @@ impl GuardUsage {
 
 impl GuardCell {
     pub(crate) fn new(guard: Guard) -> Self {
-        let (usage, finishing) = (Mutex::default(), Arc::default());
+        let usage = Mutex::default();
+        let finishing = Arc::default();
         Self { guard: Mutex::new(Some(guard)), usage, finishing }
     }
 

@@ -165,7 +165,9 @@ impl Guard {
 
 /// For each of `guards`, whether it was still held, or why its release failed.
 fn release_together(guards: &[Py<Guard>]) -> Result<Vec<Result<bool, Error>>, Error> {
-    let (mut places, mut taken, mut were_held) = (Vec::new(), Vec::new(), Vec::new());
+    let mut places = Vec::new();
+    let mut taken = Vec::new();
+    let mut were_held = Vec::new();
     for (place, guard) in guards.iter().enumerate() {
         were_held.push(guard.get().cell.finish_with(blocking::Guard::release, |guard| {
             places.push(place);

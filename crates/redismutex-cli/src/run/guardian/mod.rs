@@ -154,7 +154,8 @@ impl Guardian {
 
     /// Returns a function that reports a loss to the guardian from any thread.
     pub(super) fn alarm(&self) -> Result<impl FnOnce() + Send + 'static, Failure> {
-        let (socket, pid) = (self.socket.try_clone().map_err(failed)?, self.pid);
+        let socket = self.socket.try_clone().map_err(failed)?;
+        let pid = self.pid;
         Ok(move || {
             protocol::send(&socket, &[Request::Lost]);
             // If the guardian is stopped, it must be resumed to act on the message.

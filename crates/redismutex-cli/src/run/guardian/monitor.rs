@@ -262,7 +262,8 @@ impl GuardianLoop {
             }
             Request::SignalChecked(number) => self.signal_log.answer(number),
             Request::Lease(end) => {
-                (self.lease_end, self.needs_listing) = (end, !process::has_procfs());
+                self.lease_end = end;
+                self.needs_listing = !process::has_procfs();
             }
             Request::Lost => self.handle_loss(),
             Request::Argument(_) | Request::Environment(_) | Request::Start(_) => {}
@@ -377,7 +378,9 @@ impl GuardianLoop {
     }
 
     fn kill(&mut self) {
-        (self.kill_at, self.is_terminating, self.is_killed) = (None, true, true);
+        self.kill_at = None;
+        self.is_terminating = true;
+        self.is_killed = true;
         self.job.tree.kill();
     }
 

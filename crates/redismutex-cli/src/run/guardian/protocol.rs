@@ -130,7 +130,9 @@ impl WireMessage for GuardianMessage {
             b'r' => {
                 let mut words = rest.splitn(4, |byte| *byte == b' ');
                 let mut number = || parse(words.next()?);
-                let (signal, error, pid) = (number()?, nix::Error::from_raw(number()?), number()?);
+                let signal = number()?;
+                let error = nix::Error::from_raw(number()?);
+                let pid = number()?;
                 Self::Refused(Refusal { signal, error, pid, name: parse(words.next()?)? })
             }
             b'x' => Self::Lost(parse(rest)?),

@@ -60,7 +60,7 @@ pub(super) enum SignalAction {
 #[derive(Debug, Default)]
 pub(super) struct SignalLog {
     /// The signals that are not decided yet.
-    open: Vec<SignalCount>,
+    undecided: Vec<SignalCount>,
     /// Recent broadcasts, to recognise duplicates: `timeout` signals both the group and the
     /// supervisor, whose report of the second signal may come late.
     reached: Vec<(i32, Instant)>,
@@ -68,27 +68,33 @@ pub(super) struct SignalLog {
 
 impl SignalLog {
     pub(super) fn record(&mut self, number: i32, recipient: Recipient, now: Instant) {
-        let known = self.open.iter().position(|count| count.number == number);
+        let known = self.undecided.iter().position(|count| count.number == number);
         let at = known.unwrap_or_else(|| {
             let query = SupervisorQuery::NotSent;
-            self.open.push(SignalCount { number, first: now, supervisor: 0, guardian: 0, query });
-            self.open.len() - 1
+            self.undecided.push(SignalCount {
+                number,
+                first: now,
+                supervisor: 0,
+                guardian: 0,
+                query,
+            });
+            self.undecided.len() - 1
         });
         match recipient {
-            Recipient::Supervisor => self.open[at].supervisor += 1,
-            Recipient::Guardian => self.open[at].guardian += 1,
+            Recipient::Supervisor => self.undecided[at].supervisor += 1,
+            Recipient::Guardian => self.undecided[at].guardian += 1,
         }
     }
 
     /// Records the supervisor's answer to [`SignalAction::Ask`].
     pub(super) fn answer(&mut self, number: i32) {
-        for count in self.open.iter_mut().filter(|count| count.number == number) {
+        for count in self.undecided.iter_mut().filter(|count| count.number == number) {
             count.query = SupervisorQuery::Answered;
         }
     }
 
     pub(super) fn due(&self) -> Option<Instant> {
-        self.open.iter().map(SignalCount::due).min()
+        self.undecided.iter().map(SignalCount::due).min()
     }
 
     /// Returns the next verdict that is due. `began` is the command's start time. `can_answer`
@@ -99,8 +105,8 @@ impl SignalLog {
         began: Instant,
         can_answer: impl Fn() -> bool,
     ) -> Option<SignalAction> {
-        let at = self.open.iter().position(|count| count.due() <= now)?;
-        let count = &mut self.open[at];
+        let at = self.undecided.iter().position(|count| count.due() <= now)?;
+        let count = &mut self.undecided[at];
         match count.query {
             SupervisorQuery::NotSent if count.supervisor == 0 => {
                 count.query = SupervisorQuery::Sent(now + POLL_INTERVAL);
@@ -116,7 +122,7 @@ impl SignalLog {
             }
             _ => {}
         }
-        let SignalCount { number, first, supervisor, guardian, .. } = self.open.remove(at);
+        let SignalCount { number, first, supervisor, guardian, .. } = self.undecided.remove(at);
         self.reached.retain(|(_, when)| *when + LATE_REPORT_WINDOW > now);
         let to_all = supervisor > 0 && guardian > 0;
         let is_echo = guardian == 0 && self.reached.iter().any(|(known, _)| *known == number);

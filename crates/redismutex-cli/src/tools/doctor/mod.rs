@@ -132,7 +132,9 @@ fn report(args: &DoctorArgs, mut findings: Vec<Finding>) -> Result<u8, Failure> 
     let mut out = Stdout::new();
     if args.json {
         for finding in &findings {
-            let (check, level, text) = (finding.check, finding.level_name(), finding.text.clone());
+            let check = finding.check;
+            let level = finding.level_name();
+            let text = finding.text.clone();
             JsonRecord::Checked { check, level, text }.write(&mut out)?;
         }
     } else {

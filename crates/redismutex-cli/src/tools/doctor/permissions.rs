@@ -39,7 +39,8 @@ impl AclUser {
         let random = identity::token().unwrap_or_else(|| std::process::id().to_string());
         let key = [&prefix, MARK.as_bytes(), random.as_bytes()].concat();
         let lock = LockKeys::of(&key)?;
-        let (grant, last) = (lock.grant().to_vec(), lock.last().to_vec());
+        let grant = lock.grant().to_vec();
+        let last = lock.last().to_vec();
         let companions = String::from_utf8_lossy(&grant);
         let companions = companions.split(MARK).next().unwrap_or_default();
         Ok(Self {
@@ -69,8 +70,10 @@ impl AclUser {
     fn missing(&self, mutex: &RedisMutex) -> Vec<String> {
         // The probes change nothing if their key does not exist. The suffix `-` keeps them off the
         // test lock, which may be held.
-        let (lock, grant) = ([&self.key, &b"-"[..]].concat(), [&self.grant, &b"-"[..]].concat());
-        let (lock, grant) = (lock.as_slice(), grant.as_slice());
+        let lock = [&self.key, &b"-"[..]].concat();
+        let grant = [&self.grant, &b"-"[..]].concat();
+        let lock = lock.as_slice();
+        let grant = grant.as_slice();
         let probes: [&[&[u8]]; 22] = [
             &[b"EVAL", b"return 1", b"0"],
             &[b"EVALSHA", b"0000000000000000000000000000000000000000", b"0"],
@@ -144,6 +147,6 @@ fn own_prefix(mutex: &RedisMutex, name: Option<&str>) -> Option<Vec<u8>> {
 /// The literal prefix of a pattern of the form `app:*`. `None` for any other pattern.
 pub(super) fn prefix_of(pattern: &[u8]) -> Option<&[u8]> {
     let prefix = pattern.strip_suffix(b"*")?;
-    let is_plain = !prefix.iter().any(|byte| b"*?[]\\%".contains(byte));
-    is_plain.then_some(prefix)
+    let is_literal = !prefix.iter().any(|byte| b"*?[]\\%".contains(byte));
+    is_literal.then_some(prefix)
 }

@@ -21,7 +21,8 @@ pub(super) fn examine(server: &Server) -> Option<Finding> {
     let sample = scanned.list()?.get(1)?.list()?;
     let is_record = |name: &&[u8]| LockKeys::key_of_grant_record(name).is_some();
     let records: Vec<_> = sample.iter().filter_map(Value::bytes).filter(is_record).collect();
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     if let Some(name) = records.first() {
         let keys = usize::try_from(server.command(&["DBSIZE"]).ok()?.int()?).ok()?;
         let value =

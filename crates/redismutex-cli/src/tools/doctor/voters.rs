@@ -33,8 +33,10 @@ pub(super) fn examine(
     mutex: &RedisMutex,
     prefix: Option<&[u8]>,
 ) -> Result<Vec<Finding>, Failure> {
-    let (voters, settings) = (voters(args)?, deployment(args)?);
-    let (replicas, skips_pause) = (acknowledged_by(args)?, skips_pause(&settings));
+    let voters = voters(args)?;
+    let settings = deployment(args)?;
+    let replicas = acknowledged_by(args)?;
+    let skips_pause = skips_pause(&settings);
     // Only the quorum's own client knows that these servers pause by the rules for voters.
     let primaries = Primary::all(mutex, settings.longest_lease)?;
     if voters.len() == 1 {
@@ -44,7 +46,9 @@ pub(super) fn examine(
     let statuses: Vec<_> =
         primaries.iter().filter_map(|it| Some((it.address(), it.status().ok()?))).collect();
     let length = statuses.iter().filter_map(|(_, it)| it.length).max().filter(|_| !skips_pause);
-    let (mut servers, mut findings, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
+    let mut servers = Vec::new();
+    let mut findings = Vec::new();
+    let mut addresses = Vec::new();
     let mut voting = 0;
     for voter in voters {
         let voter = voter.build()?;
@@ -118,7 +122,8 @@ fn named(mutex: &RedisMutex) -> Result<Vec<(String, Server)>, Error> {
 /// Reports how many servers of the quorum may fail. `voting` of them would grant a lock now.
 fn quorum(addresses: &[String], voting: usize) -> Finding {
     let hosts: BTreeSet<&str> = addresses.iter().map(|address| host(address)).collect();
-    let (count, spare) = (addresses.len(), (addresses.len() - 1) / 2);
+    let count = addresses.len();
+    let spare = (addresses.len() - 1) / 2;
     if voting < count {
         let needed = count / 2 + 1;
         let text = format!("{voting} of {count} servers can vote now, and a lock needs {needed}");
@@ -128,7 +133,7 @@ fn quorum(addresses: &[String], voting: usize) -> Finding {
         let text = "some of the servers that vote are on one host, and fail together";
         return Finding::warning(QUORUM, text);
     }
-    if count % 2 == 0 {
+    if count.is_multiple_of(2) {
         let text = format!(
             "{count} servers vote, and {spare} may fail, no more than with {}; use an odd number",
             count - 1

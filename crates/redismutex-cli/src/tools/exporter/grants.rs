@@ -41,7 +41,8 @@ impl GrantProbe {
 
     /// Whether a majority of the voters grants locks, or why not. `None` if that is unknown.
     pub(super) fn check(&self) -> Option<Result<(), String>> {
-        let (mut granting, mut refusals) = (0, Vec::new());
+        let mut granting = 0;
+        let mut refusals = Vec::new();
         for voter in &self.voters {
             match self.check_voter(voter) {
                 Ok(()) => granting += 1,

@@ -11,7 +11,7 @@ mod runs;
 
 use super::cursor;
 use super::locks::{LockFinder, PACED_NOTICE};
-use super::poller::pause_after;
+use super::poller::interval_after;
 use crate::args::ExporterArgs;
 use crate::exit::{Failure, OTHER, print_error};
 use crate::server::{inspection_builder, shard};
@@ -38,11 +38,13 @@ pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
     for signal in [SIGINT, SIGTERM] {
         register_conditional_shutdown(signal, 0, Arc::new(AtomicBool::new(true)))?;
     }
-    let (server, own) = (mutex.address(), listener.local_addr()?);
+    let server = mutex.address();
+    let own = listener.local_addr()?;
     print_error(&format!("{server}: metrics are at http://{own}/metrics"));
     let pattern = args.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec());
     let metrics = Arc::new(Mutex::new(Metrics::default()));
-    let (shared, delay) = (metrics.clone(), args.delay);
+    let shared = metrics.clone();
+    let delay = args.delay;
     let scans = move || scan_forever(LockFinder::new(mutex, pattern), delay, &shared);
     super::spawn("scan", scans)?;
     let shared = metrics.clone();
@@ -52,7 +54,9 @@ pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
 }
 
 fn scan_forever(mut finder: LockFinder, delay: Duration, metrics: &Mutex<Metrics>) {
-    let (mut failed_scans, mut is_reported, mut is_noticed) = (0_u32, false, false);
+    let mut failed_scans = 0_u32;
+    let mut is_reported = false;
+    let mut is_noticed = false;
     let mut is_url_checked = false;
     loop {
         let began = Instant::now();
@@ -72,7 +76,8 @@ fn scan_forever(mut finder: LockFinder, delay: Duration, metrics: &Mutex<Metrics
         match scanned {
             Ok(snapshot) => {
                 lock(metrics).update(&snapshot, Instant::now());
-                (failed_scans, is_reported) = (0, false);
+                failed_scans = 0;
+                is_reported = false;
                 if snapshot.is_paced && !std::mem::replace(&mut is_noticed, true) {
                     print_error(PACED_NOTICE);
                 }
@@ -84,7 +89,7 @@ fn scan_forever(mut finder: LockFinder, delay: Duration, metrics: &Mutex<Metrics
                 }
             }
         }
-        finder.idle(pause_after(began.elapsed(), delay));
+        finder.idle(interval_after(began.elapsed(), delay));
     }
 }
 
@@ -101,7 +106,7 @@ fn check_forever(grants: &GrantProbe, delay: Duration, metrics: &Mutex<Metrics>)
             Some(Ok(())) if before == Some(false) => print_error("locks can be granted again"),
             _ => {}
         }
-        std::thread::sleep(pause_after(began.elapsed(), delay));
+        std::thread::sleep(interval_after(began.elapsed(), delay));
     }
 }
 

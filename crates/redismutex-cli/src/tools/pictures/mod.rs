@@ -67,7 +67,8 @@ const EXAMPLE_LOCKS: [(&str, &str, f64, f64, u64, u64); 8] = [
 
 fn top() -> Result<Buffer, Failure> {
     let mut state = TopState::new("redis://locks.internal:6379/0".into());
-    let (mut tracker, begin) = (LockTracker::default(), Instant::now());
+    let mut tracker = LockTracker::default();
+    let begin = Instant::now();
     // Enough samples to see every hand-off of the busiest lock.
     let samples = 2 * (EXAMPLE_LOCKS.iter().map(|lock| lock.5).max().unwrap_or_default() + 1);
     for sample in 0..=samples {

@@ -57,8 +57,10 @@ fn piece(svg: &mut String, span: &Span, left: usize, top: usize) {
     if written.is_empty() {
         return;
     }
-    let (left, length) = (left + pixels(ended) - pixels(written), pixels(written));
-    let (base, fill) = (top + CELL.1 - 5, span.color.unwrap_or(FOREGROUND));
+    let left = left + pixels(ended) - pixels(written);
+    let length = pixels(written);
+    let base = top + CELL.1 - 5;
+    let fill = span.color.unwrap_or(FOREGROUND);
     let weight = if span.is_bold { " font-weight=\"bold\"" } else { "" };
     let _ = writeln!(
         svg,

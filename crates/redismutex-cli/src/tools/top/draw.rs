@@ -108,7 +108,7 @@ fn summary(state: &TopState) -> Vec<Line<'static>> {
         "  hand-offs/s ".into(),
         figure(per_second(rate, state.shown().any(|it| it.is_lower_bound))),
     ];
-    if state.paused {
+    if state.is_frozen {
         first.push("  paused".fg(Color::Yellow));
     }
     first.push(format!("  {}", state.address).fg(Color::Cyan));

@@ -70,7 +70,8 @@ impl LockTracker {
         let history =
             self.0.entry(row.key.clone()).or_insert_with(|| LockHistory::new(row.clone(), now));
         history.update(&row, now);
-        let (key, holder) = (key_text(&row.key), row.holder.cell(row.shares.as_ref()));
+        let key = key_text(&row.key);
+        let holder = row.holder.cell(row.shares.as_ref());
         LockView {
             // A filter cannot contain a line break, so it never matches across the two.
             searched: format!("{key}\n{holder}").to_lowercase().into(),

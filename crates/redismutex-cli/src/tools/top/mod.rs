@@ -35,7 +35,7 @@ const EVENT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the age of stale data is redrawn.
 const AGE_REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest refresh interval on a dumb terminal.
-const PLAIN_INTERVAL: Duration = Duration::from_secs(2);
+const TEXT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One poll of all locks.
 struct Sample {
@@ -46,24 +46,24 @@ struct Sample {
 
 /// Polls the lock in the detail view. It has its own thread, so that it never waits for a scan.
 struct DetailPoller {
-    opened: Sender<Option<Vec<u8>>>,
+    selected: Sender<Option<Vec<u8>>>,
     poller: Poller<Option<(Vec<u8>, Inspection)>>,
 }
 
 impl DetailPoller {
     fn start(mutex: RedisMutex, delay: Duration) -> Result<Self, Failure> {
-        type Opened = (Option<Vec<u8>>, Receiver<Option<Vec<u8>>>);
-        let (opened, changes) = channel();
-        let poll = move |(key, _): &mut Opened| {
+        type Selection = (Option<Vec<u8>>, Receiver<Option<Vec<u8>>>);
+        let (selected, changes) = channel();
+        let poll = move |(key, _): &mut Selection| {
             let key = key.clone()?;
             mutex.inspect(&key).ok().map(|seen| (key, seen))
         };
-        let idle = |(key, changes): &mut Opened, pause| {
-            if let Ok(changed) = changes.recv_timeout(pause) {
+        let idle = |(key, changes): &mut Selection, interval| {
+            if let Ok(changed) = changes.recv_timeout(interval) {
                 *key = changes.try_iter().last().unwrap_or(changed);
             }
         };
-        Ok(Self { opened, poller: Poller::with_idle((None, changes), delay, poll, idle)? })
+        Ok(Self { selected, poller: Poller::with_idle((None, changes), delay, poll, idle)? })
     }
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn run(args: &TopArgs) -> Result<u8, Failure> {
     let pattern = args.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec());
     let finder = LockFinder::new(mutex, pattern);
     if text::is_dumb() {
-        return ls::watch_as_text(finder, args.delay.max(PLAIN_INTERVAL));
+        return ls::watch_as_text(finder, args.delay.max(TEXT_INTERVAL));
     }
     let state = TopState::new(finder.mutex.address().to_owned());
     let details = DetailPoller::start(finder.mutex.clone(), args.delay)?;
@@ -118,7 +118,8 @@ fn show(
     // A signal ends the loop, so that the terminal is restored.
     while !state.should_quit && shutdown.signal().is_none() {
         while let Some(sample) = poller.next_within(Duration::ZERO) {
-            (state.pause_left, state.is_paced) = (sample.pause_left, sample.is_paced);
+            state.pause_left = sample.pause_left;
+            state.is_paced = sample.is_paced;
             state.update(sample.list, Instant::now());
             drawn = None;
         }
@@ -134,13 +135,13 @@ fn show(
         if !event::poll(EVENT_POLL_INTERVAL)? {
             continue;
         }
-        let was_open = state.detail.is_some();
+        let had_detail = state.detail.is_some();
         match event::read()? {
             Event::Key(key) if key.kind != KeyEventKind::Release => state.key(key),
             _ => {}
         }
-        if was_open != state.detail.is_some() {
-            let _ = details.opened.send(state.detail.as_ref().map(|detail| detail.key.clone()));
+        if had_detail != state.detail.is_some() {
+            let _ = details.selected.send(state.detail.as_ref().map(|detail| detail.key.clone()));
         }
         // Both a key press and a resize need a redraw.
         drawn = None;

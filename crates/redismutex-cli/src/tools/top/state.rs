@@ -48,7 +48,8 @@ pub(crate) struct TopState {
     pub(super) filter: String,
     /// Whether key presses edit `filter`.
     pub(super) typing: bool,
-    pub(super) paused: bool,
+    /// Whether the user has frozen the screen with the space key.
+    pub(super) is_frozen: bool,
     pub(super) help: bool,
     pub(super) error_text: Option<String>,
     /// How much longer the server grants no locks because of a restart or failover.
@@ -72,7 +73,7 @@ impl TopState {
             sort: SortOrder::Key,
             filter: String::new(),
             typing: false,
-            paused: false,
+            is_frozen: false,
             help: false,
             error_text: None,
             pause_left: None,
@@ -86,8 +87,8 @@ impl TopState {
     }
 
     pub(crate) fn update(&mut self, sample: Result<LockList, String>, now: Instant) {
-        // A pause before the first list would leave "scanning" on the screen.
-        if self.paused && self.has_list() {
+        // Freezing before the first list would leave "scanning" on the screen.
+        if self.is_frozen && self.has_list() {
             return;
         }
         self.now = now;
@@ -115,7 +116,7 @@ impl TopState {
     }
 
     pub(super) fn update_detail(&mut self, key: &[u8], seen: Inspection) {
-        if let Some(detail) = self.detail.as_mut().filter(|it| it.key == key && !self.paused) {
+        if let Some(detail) = self.detail.as_mut().filter(|it| it.key == key && !self.is_frozen) {
             detail.seen = Some(seen);
         }
     }
@@ -126,7 +127,7 @@ impl TopState {
         (self.error_text.is_some() || age > STALE_AFTER).then_some(age)
     }
 
-    /// The data for the detail view, if that is open.
+    /// The data for the detail view, if that is shown.
     pub(super) fn opened(&self) -> Option<(&DetailView, Option<&LockView>, &[FormerHolder])> {
         let detail = self.detail.as_ref()?;
         let shown = self.list.locks.iter().find(|shown| shown.row.key == detail.key);
@@ -136,7 +137,8 @@ impl TopState {
 
     /// Filters and sorts the locks. The selection follows the key `selected` to its new position.
     fn arrange(&mut self, selected: Option<Vec<u8>>) {
-        let (locks, order) = (&self.list.locks, &mut self.order);
+        let locks = &self.list.locks;
+        let order = &mut self.order;
         let wanted = self.filter.to_lowercase();
         *order = (0..locks.len()).filter(|at| locks[*at].searched.contains(&wanted)).collect();
         // The sorts are stable, so ties stay in key order.
@@ -167,7 +169,8 @@ impl TopState {
     }
 
     pub(crate) fn key(&mut self, key: KeyEvent) {
-        let (sort, filter) = (self.sort, self.filter.clone());
+        let sort = self.sort;
+        let filter = self.filter.clone();
         self.obey(key);
         // Arranging visits every lock, so a mere move does without it.
         if sort == self.sort && filter == self.filter {
@@ -192,7 +195,7 @@ impl TopState {
         }
         match key.code {
             KeyCode::Char('q') | KeyCode::F(10) => self.should_quit = true,
-            KeyCode::Char(' ') => self.paused = !self.paused,
+            KeyCode::Char(' ') => self.is_frozen = !self.is_frozen,
             KeyCode::Char('?' | 'h') | KeyCode::F(1) => self.help = true,
             code if self.detail.is_some() => self.read_detail(code),
             KeyCode::Enter | KeyCode::Right => self.open(),

@@ -88,7 +88,8 @@ mod decode {
         fn sections<T: PemObject>(&self, kind: &str) -> Result<Vec<T>, String> {
             let bytes = self.read()?;
             let text = String::from_utf8_lossy(&bytes);
-            let (name, mut found) = (kind.to_lowercase(), Vec::new());
+            let name = kind.to_lowercase();
+            let mut found = Vec::new();
             let mut pieces = text.split("-----BEGIN ");
             let mut is_comment = is_commented(pieces.next().unwrap_or_default());
             for piece in pieces {

@@ -34,14 +34,15 @@ pub fn read_text(reader: impl Read, limit: usize) -> io::Result<Vec<u8>> {
 pub fn describe_file(option: &str, path: &Path) -> String {
     let text = path.to_string_lossy();
     let punctuation = if cfg!(windows) { "/._-~ \\:" } else { "/._-~ " };
-    let is_plain = text.chars().all(|sign| sign.is_alphanumeric() || punctuation.contains(sign));
+    let has_only_path_characters =
+        text.chars().all(|sign| sign.is_alphanumeric() || punctuation.contains(sign));
     let has_known_suffix =
         [".pem", ".crt", ".cer", ".key", ".txt"].iter().any(|it| text.ends_with(it));
     let is_path = path.is_absolute()
         || text.starts_with(['/', '~'])
         || text.starts_with("./")
         || has_known_suffix;
-    if path.exists() || (is_plain && is_path) {
+    if path.exists() || (has_only_path_characters && is_path) {
         format!("{option} {text}")
     } else {
         format!("{option} (a path is expected; the value is not shown, as it may be a secret)")

@@ -1,4 +1,4 @@
-//! Loads the scripts of a plain lock ahead of their first use. That saves a `NOSCRIPT` round trip,
+//! Loads the scripts of a mutex ahead of their first use. That saves a `NOSCRIPT` round trip,
 //! for which a process that releases as it exits may have no time. A refusal is harmless.
 
 use super::outgoing::ExpectedReply;

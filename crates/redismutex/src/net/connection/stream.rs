@@ -35,7 +35,7 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    pub(crate) fn plain(socket: OwnedFd) -> Self {
+    pub(crate) fn unencrypted(socket: OwnedFd) -> Self {
         Self {
             socket: Socket::new(socket),
             #[cfg(feature = "tls-rustls-no-provider")]

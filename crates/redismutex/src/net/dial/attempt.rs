@@ -34,8 +34,10 @@ impl ConnectAttempt {
         read_by: ActiveReader,
         attach: Option<AttachCallback>,
     ) -> Self {
-        let (outcome, progress) = (Oneshot::new(), connector.progress.clone());
-        let (reactor, put) = (connector.reactor.clone(), outcome.clone());
+        let outcome = Oneshot::new();
+        let progress = connector.progress.clone();
+        let reactor = connector.reactor.clone();
+        let put = outcome.clone();
         let task = reactor.spawn(async move {
             let server = target.to_string();
             if options.is_repeated {

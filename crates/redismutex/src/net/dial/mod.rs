@@ -115,9 +115,9 @@ async fn open_at(
     peer: &Destination<'_>,
     options: &ConnectOptions,
 ) -> DialResult {
-    use HandshakeLevel::{Bare, Full, Plain};
+    use HandshakeLevel::{Bare, Full, WithoutHello};
     let Destination { address, identity, .. } = peer;
-    let mut attempts = [&[Full][..], &[Bare, Full], &[Bare, Plain], &[Bare]].into_iter();
+    let mut attempts = [&[Full][..], &[Bare, Full], &[Bare, WithoutHello], &[Bare]].into_iter();
     let mut levels = attempts.next().unwrap_or_default();
     loop {
         connector.set_step(&match identity.origin(address) {

@@ -32,7 +32,10 @@ impl FrameScan {
             let Some(rest) = bytes.get(self.at..) else { return false };
             if self.after_bulk {
                 match rest {
-                    [b'\r', b'\n', ..] => (self.at, self.after_bulk) = (self.at + 2, false),
+                    [b'\r', b'\n', ..] => {
+                        self.at += 2;
+                        self.after_bulk = false;
+                    }
                     [] | [b'\r'] => return false,
                     _ => return true,
                 }
@@ -43,7 +46,8 @@ impl FrameScan {
                 return self.searched > MAX_LINE_BYTES;
             };
             let end = self.searched + end;
-            (self.at, self.searched) = (self.at + end + 1, 0);
+            self.at += end + 1;
+            self.searched = 0;
             let line = rest[..end].strip_suffix(b"\r").filter(|_| end <= MAX_LINE_BYTES);
             if !line.is_some_and(|line| self.pass(line)) {
                 return true;

@@ -121,7 +121,8 @@ impl RootsCache {
         }
         let roots = Arc::new(system_roots()?);
         if let Ok(mut last) = self.last.try_write() {
-            let (until, loaded_by) = (now + ROOTS_LIFETIME, OwnerProcess::here());
+            let until = now + ROOTS_LIFETIME;
+            let loaded_by = OwnerProcess::here();
             *last = Some(CachedRoots { roots: roots.clone(), until, paths, loaded_by });
         }
         Ok(roots)

@@ -76,7 +76,8 @@ mod numbers {
 
     impl Stopwatch {
         pub(super) fn new(gauge: &'static str, histogram: &'static str, label: &Arc<str>) -> Self {
-            let (since, label) = (clock::now(), series_label(label));
+            let since = clock::now();
+            let label = series_label(label);
             let gauge = ignore_panic(|| {
                 let gauge = metrics::gauge!(gauge, "label" => label.clone());
                 gauge.increment(1);
@@ -88,7 +89,8 @@ mod numbers {
 
     impl Drop for Stopwatch {
         fn drop(&mut self) {
-            let (name, time) = (self.histogram, self.since.until(clock::now()));
+            let name = self.histogram;
+            let time = self.since.until(clock::now());
             ignore_panic(|| metrics::histogram!(name, "label" => self.label.clone()).record(time));
             ignore_panic(|| self.gauge.decrement(1));
         }

@@ -30,7 +30,8 @@ pub(super) fn record(server: &str, since: Option<&str>, fault: &Fault) -> bool {
     let Ok(mut pauses) = PAUSES.try_lock() else { return false };
     let now = clock::now();
     let ends_at = now + fault.pause_left().unwrap_or_default() + END_TOLERANCE;
-    let (since, is_short) = (since.map(str::to_owned), fault.short_pause_left().is_some());
+    let since = since.map(str::to_owned);
+    let is_short = fault.short_pause_left().is_some();
     if let Some(known) = pauses.get_mut(server)
         && now < known.ends_at
         && (is_short || !known.is_short)

@@ -158,7 +158,7 @@ fn the_filter_takes_letters_that_are_keys_elsewhere() {
 }
 
 #[test]
-fn what_is_paused_stays() {
+fn frozen_screen_keeps_its_content() {
     let (mut state, now) = view();
     press(&mut state, " ");
     state.update(Ok(Vec::new()), now);
