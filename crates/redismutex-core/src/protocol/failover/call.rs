@@ -186,8 +186,8 @@ fn single_server_args(request: &ShortPauseRequest) -> RawCommand {
         AcceptedPause::ShortIfBegun => "untold",
         AcceptedPause::Whole => "whole",
     };
-    let needs_record = if request.needs_record { "recorded" } else { "" };
-    let mut args: RawCommand = ["server", accepted, needs_record].map(Vec::from).into();
+    let only_if_recorded = if request.only_if_recorded { "recorded" } else { "" };
+    let mut args: RawCommand = ["server", accepted, only_if_recorded].map(Vec::from).into();
     let mut writes: Vec<_> = request.writes.iter().collect();
     writes.sort_by_key(|write| Reverse(write.fence));
     args.extend(writes.into_iter().flat_map(write_args));

@@ -38,14 +38,14 @@ pub(crate) struct PastWrite {
 pub struct ShortPauseRequest {
     pub(crate) accepted: AcceptedPause,
     /// Whether a missing era record is to begin no pause.
-    pub(crate) needs_record: bool,
+    pub(crate) only_if_recorded: bool,
     pub(crate) writes: Vec<PastWrite>,
 }
 
 impl ShortPauseRequest {
     /// The request of a client with the default settings that has never had a lock.
     pub(crate) const OF_NEW_CLIENT: Self =
-        Self { accepted: AcceptedPause::Short, needs_record: false, writes: Vec::new() };
+        Self { accepted: AcceptedPause::Short, only_if_recorded: false, writes: Vec::new() };
 }
 
 /// Whether the reply to `INFO persistence` shows that the server may have started with data.
