@@ -83,7 +83,7 @@ fn clients(venv: &Venv) -> Result {
 }
 
 /// Runs the tests of transactions on each version, because `atomic=` reads Django's private
-/// attributes and `transaction_lock` relies on the order of SQLAlchemy's events.
+/// attributes and `transaction_lock` hooks SQLAlchemy's private `Session._is_clean`.
 fn transactions(venv: &Venv) -> Result {
     let tests =
         |prefix| format!("pytest -q -n 3 -o python_files={prefix}*.py python/tests/integrations");
