@@ -72,7 +72,7 @@ fn busy_waiter_queues_at_once_and_gives_up_in_time() {
                 queued_at = queued_at.or(entry.map(|_| now));
                 acquisition.answered(now, BUSY);
             }
-            Ok(Step::Wait(sleep)) => now = now + pause,
+            Ok(Step::Wait(sleep)) => now = now + sleep,
             Ok(_) => panic!("neither a question nor a pause"),
             Err(error) => break error,
         }
@@ -122,7 +122,7 @@ fn unanswered_acquisition_is_released_until_its_lease_ends() {
     loop {
         match cleanup.step(now) {
             Step::Ask(_) => cleanup.answered(now, DONE),
-            Step::Wait(sleep) => now = now + pause,
+            Step::Wait(sleep) => now = now + sleep,
             Step::Done(()) => break,
         }
     }
@@ -170,8 +170,8 @@ fn renewal_asks_again_until_it_is_answered() {
     let mut renewal = grant.renew();
     assert!(matches!(renewal.step(START), Ok(Step::Ask(_))));
     renewal.answered(START, silence());
-    let Ok(Step::Wait(sleep)) = renewal.step(START) else { panic!("no pause") };
-    let later = START + pause;
+    let Ok(Step::Wait(sleep)) = renewal.step(START) else { panic!("no back-off") };
+    let later = START + sleep;
     assert!(matches!(renewal.step(later), Ok(Step::Ask(_))));
     renewal.answered(later, DONE);
     assert!(matches!(renewal.step(later), Ok(Step::Done(Some(_)))));

@@ -46,7 +46,7 @@ fn wait_gets_the_rest_of_its_block_time_after_the_pause() {
     for (block_ms, timeout_ms) in [(400, 3402), (2000, 5000), (10_000, 13_000)] {
         let mut acquisition = with_block_time(ms(block_ms));
         meet_pause(&mut acquisition, START);
-        assert_eq!(acquisition.timeout_at(), START + ms(timeout_ms), "{block_ms}");
+        assert_eq!(acquisition.block_time.end(), START + ms(timeout_ms), "{block_ms}");
     }
 }
 
@@ -54,5 +54,5 @@ fn wait_gets_the_rest_of_its_block_time_after_the_pause() {
 fn wait_that_an_outage_has_used_up_gets_a_second_after_the_pause() {
     let mut acquisition = with_block_time(ms(4000));
     meet_pause(&mut acquisition, START + ms(3900));
-    assert_eq!(acquisition.timeout_at(), START + ms(7902));
+    assert_eq!(acquisition.block_time.end(), START + ms(7902));
 }
