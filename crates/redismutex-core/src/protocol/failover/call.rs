@@ -148,7 +148,7 @@ impl<'a> EraCall<'a> {
         match self.scope {
             // Its writes take all remaining arguments.
             EraScope::SingleServer(_) => {
-                debug_assert_eq!(count, 0, "a single server has no replica")
+                debug_assert_eq!(count, 0, "a single server has no replica");
             }
             _ if count == 0 => {}
             _ => args.push(format!("replicas={count},{}", linked.as_millis()).into()),
