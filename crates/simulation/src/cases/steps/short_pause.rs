@@ -1,4 +1,5 @@
-//! Cases about the end of a short pause, at an old server or with very short leases.
+//! Cases about the end of a short pause, at an old server, with very short leases, or after a
+//! whole one.
 
 use super::{Case, ScriptFixture};
 use crate::time::{SECOND, ms};
@@ -10,6 +11,7 @@ pub(super) const CASES: &[(&str, Case)] = &[
     ("a server skips the short pause before it is a minute old", pauses_while_young),
     ("a server that is over a minute old makes a short pause", grants_at_once_when_old),
     ("a short lease cuts the short pause for longer ones", begins_a_cut_pause_again),
+    ("a second restart cuts a whole pause", keeps_a_whole_pause),
 ];
 
 const MINUTE: Duration = ms(60_000);
@@ -67,4 +69,15 @@ fn begins_a_cut_pause_again(fixture: &mut ScriptFixture) -> bool {
     fixture.pauses_briefly(ms(500), &known);
     fixture.pauses_briefly(MINUTE, &known);
     fixture.has_short_pause()
+}
+
+/// The second client has not met the whole pause, so only the era record tells of it.
+fn keeps_a_whole_pause(fixture: &mut ScriptFixture) -> bool {
+    let known = fixture.reloads(0);
+    fixture.send(check_era(ERA, MINUTE, &known, ReplicaConfirmation::NotNeeded, EraScope::Server));
+    fixture.server.set_run("f".repeat(40));
+    fixture.server.machine.change_replication(|it| it.history = "8".repeat(40));
+    fixture.pauses_briefly(MINUTE, &known);
+    fixture.now += 4 * SECOND;
+    fixture.acquires("next").is_none()
 }
