@@ -110,7 +110,9 @@ impl World {
     fn lose_data_while_paused(&mut self) {
         self.end_connections(self.primary);
         self.begin_run(self.primary);
-        self.server().set_started(self.now.max(self.server().down_until));
+        // A primary that has died for good has no start.
+        let started = Some(self.server().down_until).filter(|until| *until != Nanos::MAX);
+        self.server().set_started(started.map_or(self.now, |until| until.max(self.now)));
         self.begin_without_data();
         self.pause_some();
         if self.plan.lacks(Condition::SomebodyRemembers) {
