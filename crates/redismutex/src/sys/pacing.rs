@@ -29,19 +29,31 @@ pub(crate) struct ReconnectLimiter(Mutex<HashMap<String, ServerAttempts>>);
 struct ServerAttempts {
     /// When the last retry began.
     last: Instant,
+    /// Since when the first attempt in line waits, and when it last asked for its turn.
+    first_in_line: Option<(Instant, Instant)>,
     /// The connections opened since the last failed attempt, each with its opening time.
     opened: Vec<(Instant, LastReplyGetter)>,
 }
 
 impl ServerAttempts {
-    /// Lets an attempt begin, or returns when to ask again.
-    fn take_turn(&mut self, now: Instant) -> Option<Instant> {
+    /// Lets an attempt that waits `since` then begin, or returns when to ask again.
+    fn take_turn(&mut self, since: Instant, now: Instant) -> Option<Instant> {
+        // An attempt that has stopped asking was given up.
+        let is_ahead = |(first, asked): (Instant, Instant)| {
+            first < since && now < asked + 2 * RECHECK_INTERVAL
+        };
+        let is_first = !self.first_in_line.is_some_and(is_ahead);
         let next = self.last + ATTEMPT_INTERVAL;
-        if now < next && !self.is_healthy(now) {
+        if self.is_healthy(now) || (is_first && next <= now) {
+            self.last = now;
+            self.first_in_line = None;
+            return None;
+        }
+        if is_first {
+            self.first_in_line = Some((since, now));
             return Some(next.min(now + RECHECK_INTERVAL));
         }
-        self.last = now;
-        None
+        Some(now + RECHECK_INTERVAL)
     }
 
     fn is_healthy(&self, now: Instant) -> bool {
@@ -54,9 +66,9 @@ impl ServerAttempts {
 impl ReconnectLimiter {
     /// Waits until a failed connection attempt to `server` may be retried.
     pub(crate) async fn turn(&self, server: &str, timer: &Timer) {
-        // Callers compete for each turn. If they reserved turns in advance, a caller that gives up
-        // would leave its turn unused.
-        while let Some(until) = self.at(server, ServerAttempts::take_turn) {
+        // No turn is reserved in advance, because a caller that gives up would leave it unused.
+        let since = clock::now();
+        while let Some(until) = self.at(server, |attempts, now| attempts.take_turn(since, now)) {
             Sleep::new(until, timer.clone()).await;
         }
     }
@@ -88,9 +100,20 @@ mod tests {
         let opened = Instant(0) + PROVED_AFTER;
         let mut attempts = ServerAttempts::default();
         attempts.opened.push((opened, Box::new(move || Some(opened + RECHECK_INTERVAL))));
-        let mut admitted = |now| (0..10).filter(|_| attempts.take_turn(now).is_none()).count();
+        let mut admitted = |now| (0..10).filter(|_| attempts.take_turn(now, now).is_none()).count();
         assert_eq!(admitted(opened), 1);
         assert_eq!(admitted(opened + ATTEMPT_INTERVAL), 1);
         assert_eq!(admitted(opened + PROVED_AFTER), 10);
+    }
+
+    #[test]
+    fn attempt_that_has_waited_longest_is_next_unless_it_was_given_up() {
+        let at = |ms| Instant(0) + Duration::from_millis(ms);
+        let mut attempts = ServerAttempts { last: at(1000), ..ServerAttempts::default() };
+        assert!(attempts.take_turn(at(1010), at(1150)).is_some());
+        assert!(attempts.take_turn(at(1100), at(1200)).is_some());
+        assert!(attempts.take_turn(at(1010), at(1201)).is_none());
+        assert!(attempts.take_turn(at(1100), at(1300)).is_some());
+        assert!(attempts.take_turn(at(1250), at(1500)).is_none());
     }
 }
