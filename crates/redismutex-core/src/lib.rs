@@ -20,6 +20,7 @@ mod fence;
 mod instant;
 pub mod lease;
 pub mod machine;
+mod patience;
 pub mod protocol;
 pub mod quorum;
 mod retention;
@@ -32,6 +33,7 @@ pub use deployment::{AfterFailover, AfterRestart, Deployment};
 pub use duration::parse_duration;
 pub use fence::Fence;
 pub use instant::Instant;
+pub use patience::{ClientRetries, Patience};
 pub use retention::FenceRetention;
 pub use settings::{
     DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION, LONGEST,

@@ -210,7 +210,8 @@ impl Ballot {
             (None, Some(first)) => (*first).clone(),
             (kind, _) => Fault::new(kind.unwrap_or(FaultKind::Unknown), message),
         });
-        self.answered(self.begun, Err(fault))
+        let is_timeout = !faults.is_empty() && faults.iter().all(|fault| fault.is_timeout());
+        self.answered(self.begun, Err(if is_timeout { fault.timed_out() } else { fault }))
     }
 
     fn count_inspection(&mut self, mut answered: Response) -> Option<Response> {

@@ -1,5 +1,6 @@
 //! The settings of a mutex and their validation.
 
+use crate::Patience;
 use crate::protocol::{Share, ShareSettings};
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,6 +70,9 @@ pub struct Settings {
     /// Whether faults are retried for the block time only once the server has replied. Until then
     /// an acquisition fails as soon as a try does. A quorum ignores this.
     pub needs_first_reply: bool,
+    /// The retries and the timeout of the user's own client. An acquisition follows only its
+    /// timeout, and only until the first reply.
+    pub patience: Patience,
     /// The longest lease that a release hands to a waiter, so that a dead waiter does not cost a
     /// long `expiry`. A grant in reply to a request still lasts for `expiry`.
     pub handed_expiry: Option<Duration>,
@@ -96,6 +100,7 @@ impl Default for Settings {
             on_unavailable: OnUnavailable::Fail,
             notices_del: false,
             needs_first_reply: false,
+            patience: Patience::default(),
             handed_expiry: None,
             hands_expiry_at_first: false,
             fence_retention: DEFAULT_FENCE_RETENTION,

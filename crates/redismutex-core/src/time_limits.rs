@@ -1,6 +1,6 @@
 //! The time limits by which a server or a connection is judged to be silent.
 
-use crate::Instant;
+use crate::{Instant, Patience};
 use std::time::Duration;
 
 /// The default for how long a call waits for a server that says nothing.
@@ -113,6 +113,8 @@ pub struct ReplyDeadline {
     /// After this much silence a new connection is opened. `None` unless the caller will repeat the
     /// request on it.
     pub(crate) reconnect_after: Option<Duration>,
+    /// Its timeout may end the wait earlier, but only while the server itself is awaited.
+    pub(crate) patience: Patience,
 }
 
 impl ReplyDeadline {
@@ -125,7 +127,8 @@ impl ReplyDeadline {
 /// A deadline that no reply moves.
 impl From<Instant> for ReplyDeadline {
     fn from(until: Instant) -> Self {
-        Self { until, after_reply: Duration::ZERO, cap: until, reconnect_after: None }
+        let patience = Patience::default();
+        Self { until, after_reply: Duration::ZERO, cap: until, reconnect_after: None, patience }
     }
 }
 

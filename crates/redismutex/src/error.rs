@@ -185,6 +185,12 @@ impl Cause {
     pub fn is_timeout(&self) -> bool {
         self.0.kind == FaultKind::Unknown
     }
+
+    /// For the Python package.
+    #[doc(hidden)]
+    pub fn fault(&self) -> &Fault {
+        &self.0
+    }
 }
 
 impl fmt::Display for Cause {

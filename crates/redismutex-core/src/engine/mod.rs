@@ -31,7 +31,9 @@ mod write;
 pub use acquire::flight::{Flight, join_flight};
 pub use acquire::{AcquireError, acquire, acquire_if_free, adopt};
 pub use downgrade::{DowngradeFailure, downgrade};
-pub use env::{CallMode, ConnectOptions, Connection, Env, Lane, Promotion, ServerFacts};
+pub use env::{
+    AbortCause, CallMode, ConnectOptions, Connection, DialStage, Env, Lane, Promotion, ServerFacts,
+};
 pub use event::{Event, EventKind};
 pub use extend::{ExtendOutcome, extend};
 pub use failover::operator::{PauseStatus, Primary, ReplicaSurvey};

@@ -25,15 +25,23 @@ pub enum HoldMode {
 /// Sets the lease to `expiry` from now, as [`RetriedWrite::set_lease`] does. While the lease is
 /// valid, this also restores a lock that the server has forgotten.
 ///
+/// A lock that is [renewed until a latest end](super::Lease::renew_until) keeps its short lease,
+/// and `expiry` moves that end. It moves closer at once, and away only on success.
+///
 /// # Errors
 /// Those of [`RetriedWrite::step`]. Only the server says that the lock is lost, never the deadline.
 pub async fn extend_timed<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> Result<(), Error> {
     let servers = held.claim.servers().clone();
     let lease = held.lease().clone();
     let env = servers.env();
-    let expiry = expiry.max(env.now().until(lease.kept_until()));
+    let started = env.now();
+    let length = expiry.max(started.until(lease.kept_until()));
+    let latest_end = lease.latest_end();
+    let expiry = latest_end.map_or(length, |_| length.min(lease.expiry()));
+    latest_end.inspect(|end| lease.renew_until((*end).min(started + length)));
     let fence = servers.carried_fence(lease.fence);
-    let mut write = RetriedWrite::extend(lease.keys.clone(), lease.token.clone(), expiry, fence);
+    let mut write = RetriedWrite::extend(lease.keys.clone(), lease.token.clone(), expiry, fence)
+        .with_patience(lease.patience);
     held.claim.arm(None, expiry);
     loop {
         let now = env.now();
@@ -62,6 +70,7 @@ pub async fn extend_timed<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> R
             }
             Step::Wait(sleep) => env.sleep_until(now + sleep).await,
             Step::Done(()) => {
+                latest_end.inspect(|_| lease.renew_until(now + length));
                 held.renewal.reschedule();
                 return Ok(());
             }

@@ -291,7 +291,9 @@ impl Acquisition {
         let mut state = LeaseState::new(granted.end, self.settings.expiry, hold_until);
         state.keep_until(self.kept_until);
         let Requester { keys, token, label, .. } = self.requester.clone();
-        Grant(Arc::new(Lease::new(keys, token, label, granted.fence, state)))
+        let mut lease = Lease::new(keys, token, label, granted.fence, state);
+        lease.patience = self.settings.patience;
+        Grant(Arc::new(lease))
     }
 
     fn failed(&self, failure: Failure, now: Instant) -> Error {

@@ -127,7 +127,8 @@ impl Grant {
         self.0.end_at(now);
         let deadline = self.0.deadline();
         let loss = self.0.loss();
-        let release = machine::Release::new(now, deadline, loss, crate::TimeLimits::default());
+        let limits = crate::TimeLimits::default();
+        let release = machine::Release::new(now, deadline, loss, limits, self.0.patience);
         Release { release, lease: self.0.clone(), state: Progress::SendAt(now) }
     }
 

@@ -4,7 +4,7 @@ use super::{Cleanup, Error, Reply, Step, keys_of};
 use crate::machine::{CallTimer, PendingRelease};
 use crate::protocol::flight::{MAX_RESULT_BYTES, check_ttl};
 use crate::protocol::{Command, Effect, Fault, LockKeys, OwnerReply, Request, Value};
-use crate::{Fence, Instant, ReplyDeadline, TimeLimits};
+use crate::{ClientRetries, Fence, Instant, Patience, ReplyDeadline, TimeLimits};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +22,9 @@ pub struct RetriedWrite {
     request: Request,
     send_at: Instant,
     timeout_at: Instant,
-    /// `None` if the driver's own client keeps the time.
-    timer: Option<CallTimer>,
+    /// `None` if the driver's own client keeps the time and makes the retries.
+    timer: Option<(CallTimer, ClientRetries)>,
+    patience: Patience,
     /// How often the server has named the end of a longer lease. Until then nothing is shortened.
     pub(crate) conditional_cuts: u32,
     /// Whether an attempt got no reply, and so may have been executed.
@@ -129,6 +130,12 @@ impl RetriedWrite {
         Self { fence, ..self }
     }
 
+    /// Makes the write follow the retries and the timeout of the user's own client.
+    #[must_use]
+    pub fn with_patience(self, patience: Patience) -> Self {
+        Self { patience, ..self }
+    }
+
     /// Sets how long the grant record outlives the lease.
     pub fn set_fence_retention(&mut self, fence_retention: Duration) {
         let Request { keys, command } = &mut self.request;
@@ -155,6 +162,7 @@ impl RetriedWrite {
             send_at,
             timeout_at,
             timer,
+            patience: Patience::default(),
             conditional_cuts: 0,
             may_have_run: false,
             retry: None,
@@ -168,7 +176,11 @@ impl RetriedWrite {
         if self.timer.is_none() && self.request.effect() != Effect::Records {
             self.timeout_at = self.timeout_at.min(now + limits.retry_window());
         }
-        let timer = self.timer.get_or_insert_with(|| CallTimer::new(limits, now, self.timeout_at));
+        let (timer, _) = self.timer.get_or_insert_with(|| {
+            let mut timer = CallTimer::new(limits, now, self.timeout_at);
+            timer.set_patience(self.patience);
+            (timer, ClientRetries::new(self.patience, now))
+        });
         let mut deadline = timer.deadline(now);
         if let Command::StoreResult { result, .. } = &self.request.command {
             let upload = UPLOAD_TIME_PER_BYTE * result.len() as u32;
@@ -202,7 +214,7 @@ impl RetriedWrite {
             self.conditional_cuts += 1;
             *seen_end =
                 (self.conditional_cuts <= MAX_CONDITIONAL_CUTS).then_some(end.unsigned_abs());
-            return self.timer.iter_mut().for_each(CallTimer::on_reply);
+            return self.timer.iter_mut().for_each(|(timer, _)| timer.on_reply());
         }
         match reply.and_then(|value| OwnerReply::parse(&value)) {
             Ok(OwnerReply::Done) => self.outcome = Some(Ok(())),
@@ -210,11 +222,23 @@ impl RetriedWrite {
                 self.outcome = Some(Ok(()));
             }
             Ok(OwnerReply::NotOurs) => self.outcome = Some(Err(Error::Lost { key, reason: None })),
-            Err(fault) if self.timer.as_mut().is_some_and(|it| it.repeats_after(now, &fault)) => {}
-            Err(fault) if fault.may_pass() && now < self.timeout_at => {
-                self.send_at = now + BACKOFF;
-            }
-            Err(fault) => self.outcome = Some(Err(Error::Fault { key, fault })),
+            Err(fault) => match self.retry_at(now, &fault) {
+                Some(when) => self.send_at = when,
+                None => self.outcome = Some(Err(Error::Fault { key, fault })),
+            },
         }
+    }
+
+    fn retry_at(&mut self, now: Instant, fault: &Fault) -> Option<Instant> {
+        let retries = match &mut self.timer {
+            Some((timer, client)) => {
+                if timer.repeats_after(now, fault) {
+                    return Some(now);
+                }
+                timer.retries_after(now, fault, client, now)
+            }
+            None => now < self.timeout_at && !self.patience.gives_up_at(fault),
+        };
+        (retries && fault.may_pass()).then(|| now + BACKOFF)
     }
 }

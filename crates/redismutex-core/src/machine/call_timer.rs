@@ -1,7 +1,7 @@
 //! The deadlines of the requests of one call, and the rule for repeating a request.
 
 use crate::protocol::Fault;
-use crate::{Instant, ReplyDeadline, TimeLimits};
+use crate::{ClientRetries, Instant, Patience, ReplyDeadline, TimeLimits};
 
 /// Times one call, such as an acquisition or a release. On a silent server the call ends
 /// `reply_timeout` after its start, or a moment after `retries_until` if that is later.
@@ -16,12 +16,26 @@ pub struct CallTimer {
     shares_deadline: bool,
     /// The number of faults since the last reply.
     faults: u32,
+    patience: Patience,
 }
 
 impl CallTimer {
     /// The caller retries transient faults until `retries_until`.
     pub fn new(limits: TimeLimits, started: Instant, retries_until: Instant) -> Self {
-        Self { limits, started, retries_until, last_until: None, shares_deadline: false, faults: 0 }
+        Self {
+            limits,
+            started,
+            retries_until,
+            last_until: None,
+            shares_deadline: false,
+            faults: 0,
+            patience: Patience::default(),
+        }
+    }
+
+    /// Makes the call follow the timeout of the user's own client.
+    pub fn set_patience(&mut self, patience: Patience) {
+        self.patience = patience;
     }
 
     /// Replaces the limits, which change when a handshake measures the round trip.
@@ -50,11 +64,16 @@ impl CallTimer {
         let shared = self.last_until.filter(|_| std::mem::take(&mut self.shares_deadline));
         let until = shared.unwrap_or(own);
         let is_first = self.last_until.replace(until).is_none();
+        let late_reply = match self.patience.silence() {
+            Some(silence) => limits.late_reply().min(silence / 2),
+            None => limits.late_reply(),
+        };
         ReplyDeadline {
             until,
             after_reply: if is_first { timeout } else { limits.last_reply() },
             cap: self.started + limits.slow_call(),
-            reconnect_after: (self.faults == 0).then(|| limits.late_reply()),
+            reconnect_after: (self.faults == 0).then_some(late_reply),
+            patience: self.patience,
         }
     }
 
@@ -67,6 +86,9 @@ impl CallTimer {
     /// Other calls may replace the connection again, and then it is repeated within its deadline.
     pub fn repeats_after(&mut self, now: Instant, fault: &Fault) -> bool {
         self.faults += 1;
+        if self.patience.gives_up_at(fault) {
+            return false;
+        }
         let is_first = self.faults == 1;
         let is_replaced = fault.has_new_connection();
         if !(is_first || is_replaced) || !fault.code.is_empty() || !fault.may_pass() {
@@ -77,6 +99,24 @@ impl CallTimer {
         }
         self.shares_deadline = self.last_until.is_some_and(|until| now < until);
         self.shares_deadline
+    }
+
+    /// Whether a release or a write is sent again after `fault`, because its `client` would, or
+    /// because the call has time until `needed`.
+    pub(crate) fn retries_after(
+        &mut self,
+        now: Instant,
+        fault: &Fault,
+        client: &mut ClientRetries,
+        needed: Instant,
+    ) -> bool {
+        if client.go_on_after(now, fault) {
+            // The server may fall silent late in the call, and then gets the whole `reply_timeout`.
+            self.started = now;
+            self.last_until = None;
+            return true;
+        }
+        needed < self.retries_until && !self.patience.gives_up_at(fault)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{CallTimer, LossReason};
 use crate::protocol::{Fault, FaultKind, OwnerReply, Value};
-use crate::{Instant, ReplyDeadline, TimeLimits};
+use crate::{ClientRetries, Instant, Patience, ReplyDeadline, TimeLimits};
 use std::time::Duration;
 
 const BACKOFF: Duration = Duration::from_millis(50);
@@ -44,6 +44,7 @@ pub struct Release {
     deadline: Instant,
     /// When the caller stops waiting, the release is retried in the background.
     timer: CallTimer,
+    client: ClientRetries,
     /// Why the lock was lost, if that happened before the release began.
     loss: Option<LossReason>,
     /// The fault of an earlier attempt that may have been executed, if there was one.
@@ -57,9 +58,12 @@ impl Release {
         deadline: Instant,
         loss: Option<LossReason>,
         limits: TimeLimits,
+        patience: Patience,
     ) -> Self {
-        let timer = CallTimer::new(limits, now, now + limits.retry_window());
-        Self { deadline, timer, loss, may_have_run: None }
+        let mut timer = CallTimer::new(limits, now, now + limits.retry_window());
+        timer.set_patience(patience);
+        let client = ClientRetries::new(patience, now);
+        Self { deadline, timer, client, loss, may_have_run: None }
     }
 
     /// The deadline of a request that is made at `now`.
@@ -90,7 +94,7 @@ impl Release {
                 let again = now + BACKOFF;
                 if self.timer.repeats_after(now, &fault) {
                     ReleaseStep::RetryAt(now)
-                } else if again < self.timer.retries_until() {
+                } else if self.timer.retries_after(now, &fault, &mut self.client, again) {
                     ReleaseStep::RetryAt(again)
                 } else {
                     ReleaseStep::Done(ReleaseOutcome::Unknown(fault))
@@ -117,7 +121,26 @@ mod tests {
     const NOT_OURS: Result<Value, Fault> = Ok(Value::Int(0));
 
     fn release() -> Release {
-        Release::new(NOW, NOW + Duration::from_secs(7), None, TimeLimits::default())
+        release_of(NOW + Duration::from_secs(7), None, Patience::default())
+    }
+
+    fn release_of(deadline: Instant, loss: Option<LossReason>, patience: Patience) -> Release {
+        Release::new(NOW, deadline, loss, TimeLimits::default(), patience)
+    }
+
+    #[test]
+    fn late_retry_of_a_patient_release_gets_the_whole_reply_timeout() {
+        let patience = Patience::new(Duration::from_secs(40), Duration::MAX, None);
+        let mut release = release_of(Instant::NEVER, None, patience);
+        release.reply_deadline(NOW);
+        let late = NOW + Duration::from_secs(30);
+        for _ in 0..2 {
+            assert!(matches!(release.on_response(late, Err(reset())), ReleaseStep::RetryAt(_)));
+        }
+        let silent = late + crate::DEFAULT_REPLY_TIMEOUT;
+        assert_eq!(release.reply_deadline(late).after(None), silent);
+        let end = release.on_response(silent, Err(reset().timed_out()));
+        assert!(matches!(end, ReleaseStep::Done(ReleaseOutcome::Unknown(_))), "{end:?}");
     }
 
     fn lost(reason: LossReason) -> ReleaseStep {
@@ -154,8 +177,7 @@ mod tests {
     #[test]
     fn release_after_the_loss_says_lost_whatever_the_server_says() {
         for reply in [DONE, NOT_OURS] {
-            let mut release =
-                Release::new(NOW, NOW, Some(LossReason::MaxHold), TimeLimits::default());
+            let mut release = release_of(NOW, Some(LossReason::MaxHold), Patience::default());
             assert_eq!(release.on_response(NOW, reply), lost(LossReason::MaxHold));
         }
     }

@@ -281,6 +281,14 @@ impl Lease {
         here.for_each(|lease| lease.keep_for(clock::now(), min_hold));
     }
 
+    /// Renews a timed lock for at most `time` from now, for the Python package.
+    #[doc(hidden)]
+    pub fn renew_for(&self, time: Duration) {
+        if self.origin.is_here() {
+            self.lease.renew_until(clock::now() + time);
+        }
+    }
+
     /// Whether the `max_hold` of any key ends within `time`, for the command line.
     #[doc(hidden)]
     pub fn max_hold_ends_within(&self, time: Duration) -> bool {

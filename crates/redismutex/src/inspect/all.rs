@@ -23,7 +23,7 @@ pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
         drop(connection.command(&["SCRIPT", "LOAD", Script::Inspect(Gate::Off).source()]));
     }
     let inspect = |keys: Result<Arc<LockKeys>, Error>| async move {
-        Ok(mutex.client.inspect(&keys?, LISTED_WAITERS, Question::Holder).await?.into())
+        Ok(mutex.read(&keys?, LISTED_WAITERS, Question::Holder).await?.into())
     };
     let inspections = keys.iter().map(|key| inspect(keys_of(key.as_ref()))).collect();
     Ok(join_all(&mutex.client, inspections).await)

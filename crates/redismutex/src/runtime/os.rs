@@ -13,7 +13,9 @@ use crate::sys::process::OwnerProcess;
 use crate::sys::sleep::Sleep;
 use crate::sys::threads::Threads;
 use crate::sys::timer::{Alarm, Timer, TimerKey};
-use redismutex_core::engine::{ConnectOptions, Env, Event, EventKind, Lane, Lease, lock};
+use redismutex_core::engine::{
+    ConnectOptions, DialStage, Env, Event, EventKind, Lane, Lease, lock,
+};
 use redismutex_core::protocol::Key;
 use redismutex_core::{ConnectionId, Instant, TimeLimits};
 use std::cell::Cell;
@@ -142,6 +144,10 @@ impl Env for OsEnv {
 
     fn last_reply(dial: &ConnectAttempt) -> Option<Instant> {
         dial.last_reply()
+    }
+
+    fn stage(dial: &ConnectAttempt) -> DialStage {
+        dial.stage()
     }
 
     fn waits_for(&self, connection: Option<ConnectionId>) {

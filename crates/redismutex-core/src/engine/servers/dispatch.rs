@@ -139,7 +139,7 @@ impl<E: Env> Dispatch<E> {
         match self {
             Self::One(exchange) => exchange.timed_out(),
             Self::Votes(votes, _) => {
-                let fault = Fault::unknown("too few servers replied in time");
+                let fault = Fault::unknown("too few servers replied in time").timed_out();
                 let sent = votes.pending.iter().map(Exchange::sent).min();
                 Response::fault(sent.unwrap_or(now), now, None, fault)
             }

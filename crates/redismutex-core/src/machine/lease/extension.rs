@@ -15,7 +15,7 @@ pub struct Extension {
     pub(super) requested_expiry: Option<Duration>,
     /// Whether the request overwrites the TTL, even a longer one.
     pub(super) replaces: bool,
-    /// Whether the request reaches the end of `max_hold`, so that no renewal follows.
+    /// Whether the request reaches the limit of the hold, so that no renewal follows.
     pub(super) is_last: bool,
 }
 

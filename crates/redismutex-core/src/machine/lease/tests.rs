@@ -346,3 +346,21 @@ fn shortening_extension_cuts_the_end_and_the_deadline_when_it_is_sent() {
     lease.extend(START, SECOND).unwrap();
     assert_eq!([lease.deadline(), lease.ends_at()], [deadline(START, SECOND); 2]);
 }
+
+#[test]
+fn renewals_end_at_the_latest_end_and_go_on_when_that_moves() {
+    let mut lease = lease(SECOND * 6, None).without_renewal();
+    lease.renew_until(START + SECOND * 9);
+    let renew_at = |lease: &mut LeaseState, seconds| {
+        let now = START + SECOND * seconds;
+        let renewal = lease.renew(now, false).unwrap();
+        assert!(!renewal.replaces, "another client may have lengthened the lease");
+        (renewal.length, lease.on_response(now, &renewal, reply(now, 1, 1)))
+    };
+    assert_eq!(renew_at(&mut lease, 2).0, SECOND * 6);
+    let last = renew_at(&mut lease, 4);
+    assert_eq!(last, (SECOND * 5, ExtensionResult::Extended(lease.deadline())));
+    extended(&mut lease, START + SECOND * 5, SECOND * 2);
+    lease.renew_until(START + SECOND * 60);
+    assert_eq!(renew_at(&mut lease, 6).0, SECOND * 6, "an extension keeps the lease's length");
+}

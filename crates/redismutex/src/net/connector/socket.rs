@@ -25,7 +25,7 @@ impl Connector {
     ) -> Result<OwnedFd, Fault> {
         let limit = self.limits().one_address();
         let opened = self.within(limit, self.open_socket(socket_addr)).await;
-        let slow = || unreachable(address, format!("no answer within {limit:?}"));
+        let slow = || unreachable(address, format!("no answer within {limit:?}")).timed_out();
         let socket =
             opened.ok_or_else(slow)?.map_err(|error| unreachable(address, with_remedy(&error)))?;
         if socket_addr.domain() != Domain::UNIX {

@@ -7,7 +7,7 @@ use crate::net::oneshot::Oneshot;
 use crate::sys::pacing::LastReplyGetter;
 use crate::sys::reactor::TaskHandle;
 use redismutex_core::Instant;
-use redismutex_core::engine::{ConnectOptions, Connection as _, lock};
+use redismutex_core::engine::{ConnectOptions, Connection as _, DialStage, lock};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -41,8 +41,9 @@ impl ConnectAttempt {
         let task = reactor.spawn(async move {
             let server = target.to_string();
             if options.is_repeated {
-                connector.set_step("the pause after attempts that failed");
+                connector.set_stage(DialStage::Delayed, "the pause after attempts that failed");
                 connector.pacing.turn(&server, &connector.timer).await;
+                connector.set_step("");
             }
             let opened = super::open(&connector, &target, &options).await;
             match &opened {
@@ -60,6 +61,10 @@ impl ConnectAttempt {
 
     pub(crate) fn last_reply(&self) -> Option<Instant> {
         lock(&self.progress).last_reply
+    }
+
+    pub(crate) fn stage(&self) -> DialStage {
+        lock(&self.progress).stage
     }
 }
 

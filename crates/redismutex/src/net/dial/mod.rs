@@ -9,7 +9,8 @@ use super::connector::identity::{ClusterMembers, ExpectedServer};
 use super::connector::{Connector, unreachable};
 use super::sentinel::SentinelClient;
 use super::sentinel::confirmation::WatchedPrimary;
-use redismutex_core::engine::{ConnectOptions, Connection as _};
+use crate::sys::clock;
+use redismutex_core::engine::{ConnectOptions, Connection as _, DialStage};
 use redismutex_core::protocol::{Fault, FaultKind};
 use socket2::SockAddr;
 use std::fmt;
@@ -126,7 +127,7 @@ async fn open_at(
         });
         let (connection, mut close_on_drop) =
             connector.connect(socket_addr, address, &options.inbox).await?;
-        connector.set_step("the handshake");
+        connector.set_stage(DialStage::Handshake(clock::now()), "the handshake");
         let mut level = Full;
         let handshake = async {
             let mut shaken = Handshake::default();
@@ -145,6 +146,7 @@ async fn open_at(
         let limit = connector.limits().reply_timeout;
         let silent = || {
             Fault::not_sent(format!("no handshake within {limit:?}{}", hint.unwrap_or_default()))
+                .timed_out()
         };
         let outcome = connector.unless_silent(&connection, limit, handshake).await;
         let Err(fault) = outcome.unwrap_or_else(|| Err(silent())) else {

@@ -4,7 +4,7 @@
 use super::{Exchange, Phase};
 use crate::engine::failover::phase::CheckPhase;
 use crate::engine::transport::node::Connecting;
-use crate::engine::{Connection, Env};
+use crate::engine::{Connection, DialStage, Env};
 use crate::machine::Response;
 use crate::{Instant, ReplyDeadline};
 use std::pin::Pin;
@@ -38,6 +38,11 @@ impl<E: Env> SilenceTimer<E> {
         self.replacement = None;
     }
 
+    fn first_check(&self) -> Instant {
+        let impatient = self.deadline.patience.silence().map(|silence| self.begun + silence);
+        self.reconnect_at().into_iter().chain(impatient).fold(self.deadline.until, Ord::min)
+    }
+
     fn reconnect_at(&self) -> Option<Instant> {
         Some(self.heard.unwrap_or(self.begun) + self.deadline.reconnect_after?)
     }
@@ -68,8 +73,12 @@ impl<E: Env> Exchange<E> {
         }
         let env = self.target.node.env();
         let timer = &mut self.timer;
-        let first_check = timer.reconnect_at().unwrap_or(Instant::NEVER).min(timer.deadline.until);
-        ready!(Pin::new(timer.sleep.get_or_insert_with(|| env.sleep_until(first_check))).poll(cx));
+        if timer.sleep.is_none() {
+            timer.sleep = Some(env.sleep_until(timer.first_check()));
+        }
+        if let Some(sleep) = &mut timer.sleep {
+            ready!(Pin::new(sleep).poll(cx));
+        }
         timer.has_read = !timer.has_read;
         if timer.has_read {
             // The reply may be waiting unread, if this process or its executor was stopped.
@@ -78,13 +87,50 @@ impl<E: Env> Exchange<E> {
         }
         self.note_replies();
         let now = self.target.node.env().now();
-        let until = self.timer.deadline.after(self.timer.heard);
+        let until = self.timer.deadline.after(self.timer.heard).min(self.end_of_patience(now));
         if now >= until {
             return Poll::Ready(Some(self.timed_out()));
         }
         let next_check = self.reconnect_if_due(now).min(until);
         self.timer.sleep = Some(self.target.node.env().sleep_until(next_check));
         Poll::Ready(None)
+    }
+
+    /// Whether the time has passed in waiting for an answer, and not for a turn to connect.
+    pub(super) fn has_awaited_server(&self) -> bool {
+        let Phase::Connecting(connecting) = &self.phase else { return true };
+        let env = self.target.node.env();
+        let shortest = self.timer.deadline.patience.silence().unwrap_or(Duration::MAX);
+        match connecting.stage() {
+            DialStage::Delayed => false,
+            DialStage::Opening => true,
+            DialStage::Handshake(since) => {
+                since.until(env.now()) >= shortest.min(env.limits().last_reply())
+            }
+        }
+    }
+
+    /// When the user's own client would time out. Its timeout is for the server's replies, so it
+    /// does not run during a name lookup, a query to a Sentinel or a wait for replicas.
+    fn end_of_patience(&self, now: Instant) -> Instant {
+        let timer = &self.timer;
+        let Some(silence) = timer.deadline.patience.silence() else { return Instant::NEVER };
+        let awaited_since = match &self.phase {
+            Phase::Connecting(connecting) => match connecting.stage() {
+                DialStage::Handshake(since) => Some(since),
+                DialStage::Delayed | DialStage::Opening => None,
+            },
+            Phase::Called(..) | Phase::Sent(..) | Phase::Probing(..) | Phase::Mapping(..) => {
+                Some(self.target.sent)
+            }
+            Phase::Failover(_, CheckPhase::CheckingEra(..) | CheckPhase::Restoring(_)) => {
+                Some(self.target.sent)
+            }
+            Phase::Seeking(_) | Phase::Failover(..) => None,
+        };
+        let replacement = timer.replacement.as_ref().and_then(Connecting::last_reply);
+        let heard = timer.heard.max(replacement).unwrap_or(timer.begun);
+        awaited_since.unwrap_or(now).max(heard) + silence
     }
 
     /// Begins to replace a connection that has been silent for too long. Returns when to check

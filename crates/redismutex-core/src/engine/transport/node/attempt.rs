@@ -1,7 +1,7 @@
 //! One attempt to connect, and the spare attempt that a holder begins beside a silent one.
 
 use crate::Instant;
-use crate::engine::{ConnectOptions, Env};
+use crate::engine::{ConnectOptions, DialStage, Env};
 use crate::protocol::Fault;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -40,6 +40,11 @@ impl<E: Env> Attempt<E> {
     /// See [`Env::step`].
     pub(super) fn step(&self) -> String {
         E::step(&self.first)
+    }
+
+    /// See [`Env::stage`].
+    pub(super) fn stage(&self) -> DialStage {
+        E::stage(&self.first)
     }
 
     /// When a step of either attempt was last answered.
