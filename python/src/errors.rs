@@ -39,7 +39,8 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
         }
         Error::Unavailable { cause, .. } => {
             let unavailable = exception(py, "_unavailable", error.to_string(), error.key());
-            return with_detail(py, unavailable, "_code", cause.code());
+            let unavailable = with_detail(py, unavailable, "_code", cause.code());
+            return with_detail(py, unavailable, "_is_timeout", cause.fault().is_timeout());
         }
         Error::Lost { .. } => "LockLost",
         _ => "MutexConfigError",
@@ -48,7 +49,12 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
 }
 
 /// Sets a private attribute of `error`, so that the package need not parse the message.
-fn with_detail(py: Python<'_>, error: PyErr, name: &str, value: Option<&str>) -> PyErr {
+fn with_detail<'py>(
+    py: Python<'py>,
+    error: PyErr,
+    name: &str,
+    value: impl IntoPyObject<'py>,
+) -> PyErr {
     error.value(py).setattr(name, value).err().unwrap_or(error)
 }
 

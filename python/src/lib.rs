@@ -7,6 +7,7 @@ mod convert;
 mod errors;
 mod events;
 mod native;
+mod patience;
 #[cfg(unix)]
 mod private_server;
 mod repeat;
@@ -50,6 +51,8 @@ mod _core {
     use super::native::blocking::{Guard, Mutex};
     #[pymodule_export]
     use super::native::teardown::finish_releases;
+    #[pymodule_export]
+    use super::patience::ClientRetries;
     #[cfg(unix)]
     #[pymodule_export]
     use super::private_server::{PrivateServer, TestServer};
@@ -87,6 +90,7 @@ mod _core {
             ("DEFAULT_EXPIRY", redismutex_core::DEFAULT_EXPIRY),
             ("SHORTEST_DELAY", redismutex_core::SHORTEST_DELAY),
             ("SHORTEST_EXPIRY", redismutex_core::SHORTEST_EXPIRY),
+            ("LONGEST_RETRIES", redismutex_core::Patience::LONGEST),
             ("LONGEST", redismutex_core::LONGEST),
         ];
         for (name, time) in seconds {

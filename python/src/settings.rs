@@ -4,6 +4,7 @@ use crate::callback::call_method;
 use crate::convert::Seconds;
 use crate::errors::exception;
 use crate::native::teardown::HelperThread;
+use crate::patience::Patience;
 use pyo3::exceptions::PyValueError;
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -165,7 +166,9 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
 
     fn extract(dict: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
         let expiry = item!(dict["expiry"] as Option<Seconds>).map(|it| it.0);
-        let lock = item!(dict["lock"] as Option<(Option<Seconds>, bool)>);
+        let lock = item!(dict["lock"] as Option<(Option<Seconds>, bool, Option<Patience>)>);
+        let is_lock = lock.is_some();
+        let (handed, hands_expiry_at_first, patience) = lock.unwrap_or_default();
         let values = redismutex_core::Settings {
             block_time: item!(dict["block_time"] as Seconds).0,
             has_block_time: true,
@@ -179,10 +182,11 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
             wait_for_release: item!(dict["wait_for_release"] as bool),
             fence_retention: item!(dict["fence_retention"] as Option<Seconds>)
                 .map_or(redismutex_core::DEFAULT_FENCE_RETENTION, |it| it.0),
-            notices_del: lock.is_some(),
-            needs_first_reply: lock.is_some(),
-            handed_expiry: lock.as_ref().and_then(|(handed, _)| Some(handed.as_ref()?.0)),
-            hands_expiry_at_first: lock.is_some_and(|(_, at_first)| at_first),
+            notices_del: is_lock,
+            needs_first_reply: is_lock,
+            patience: patience.map(Into::into).unwrap_or_default(),
+            handed_expiry: handed.map(|it| it.0),
+            hands_expiry_at_first,
             on_unavailable: match item!(dict["on_unavailable"] as String).as_str() {
                 "compute" => OnUnavailable::Compute,
                 _ => OnUnavailable::Fail,

@@ -64,9 +64,10 @@ fn job_queues(venv: &Venv) -> Result {
     })
 }
 
-/// Runs packages on `patch_redis_py`, and a Django site through restarts of its server.
+/// Runs packages on `patch_redis_py`, and Django sites through a kill and through restarts.
 fn packages(venv: &Venv) -> Result {
     venv.test_with(PACKAGES, "pytest -q -n 3 python/tests/slow/packages.py")?;
+    run::run(&mut venv.command("pytest -q -n 4 -rP python/tests/slow/django_dead_holder.py"))?;
     run::run(&mut venv.command("pytest -q -s python/tests/slow/django_restart.py"))
 }
 

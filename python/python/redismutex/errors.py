@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from functools import cache
-from typing import Any, Callable, Optional, Union
+from typing import Any, Optional, Union
 
 __all__ = [
     "BlockTimeExceedError",
@@ -122,6 +122,8 @@ class MutexUnavailableError(MutexError, ConnectionError):
 
     # The first word of the server's error, if the server refused the request.
     _code: Optional[str] = None
+    # Whether the server said nothing until a time limit ended.
+    _is_timeout = False
 
 
 class MutexPausedError(MutexUnavailableError):
@@ -155,12 +157,19 @@ class MutexConfigError(MutexError, ValueError):
 def _extended(base: type[MutexError], *also: type[Exception]) -> Any:
     """A subclass of `base` that also derives from the clients' errors in `also`."""
 
-    def reduce(self: MutexError) -> tuple[Callable[..., MutexError], tuple[Any, ...]]:
+    def reduce(self: MutexError) -> tuple[Any, ...]:
         if isinstance(self, MutexPausedError):
             return _paused, (str(self), self.key, self.retry_after)
         if isinstance(self, MutexConfigError):
             return _refused, (str(self), self.key, self._code)
+        if isinstance(self, tuple(_client_errors("TimeoutError"))):
+            # Not a function of its own, which earlier releases could not load.
+            return _unavailable, (str(self), self.key), {"_is_timeout": True}
         return _lost_in_outage if isinstance(self, LockLost) else _unavailable, (str(self), self.key)
+
+    def set_state(self: MutexError, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        _add_timeout_error(self)
 
     def init(self: MutexError, message: str, *details: Any, **named: Any) -> None:
         base.__init__(self, message, *details, **named)
@@ -173,6 +182,7 @@ def _extended(base: type[MutexError], *also: type[Exception]) -> Any:
         "__doc__": base.__doc__,
         "__init__": init,
         "__reduce__": reduce,
+        "__setstate__": set_state,
         "__repr__": BaseException.__repr__,
     }
     return type(base.__name__, (base, *also), names)
@@ -188,6 +198,12 @@ def _unavailable(message: str, key: Optional[Key]) -> MutexUnavailableError:
     """Builds a `MutexUnavailableError` that is also each of `_client_errors`."""
     error: MutexUnavailableError = _extended(MutexUnavailableError, *_client_errors())(message, key)
     return error
+
+
+def _add_timeout_error(error: MutexError) -> None:
+    """Makes the error of a silent server an instance of each client's `TimeoutError` too."""
+    if isinstance(error, MutexUnavailableError) and error._is_timeout:
+        error.__class__ = _extended(MutexUnavailableError, *_client_errors(), *_client_errors("TimeoutError"))
 
 
 def _lost_in_outage(message: str, key: Optional[Key]) -> LockLost:

@@ -123,10 +123,15 @@ impl Fault {
         Self(protocol::Fault::of_server(error))
     }
 
-    /// A fault such as a timeout, after which the server may or may not have run the request.
+    /// A fault such as a broken connection, after which the request may or may not have run.
     #[staticmethod]
     fn unknown(why: &str) -> Self {
         Self(protocol::Fault::unknown(why))
+    }
+
+    #[staticmethod]
+    fn timeout(why: &str) -> Self {
+        Self(protocol::Fault::unknown(why).timed_out())
     }
 }
 

@@ -78,6 +78,10 @@ macro_rules! guard_class {
                 self.lease().keep_for(min_hold.0);
             }
 
+            fn renew_for(&self, time: $crate::convert::Seconds) {
+                self.lease().renew_for(time.0);
+            }
+
             /// Makes this the guard of a timed `Lock`, which a drop does not release.
             fn set_timed(&self, py: Python<'_>, in_block: bool) {
                 use redismutex_core::engine::HoldMode::{Idle, InBlock};

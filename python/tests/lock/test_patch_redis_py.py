@@ -388,3 +388,83 @@ for _ in range(2):
 assert redis.lock.Lock(MagicMock(), KEY).acquire()
 """
     assert run(script).count("leaves a lock to redis-py") == 1
+
+
+def test_renew_reaches_the_blocks_of_every_package(run):
+    run("""
+patch_redis_py(renew=True)
+with conn.lock(KEY, timeout=3600):
+    assert conn.ttl(KEY) <= 30
+assert conn.lock(KEY, timeout=3600).acquire() and conn.ttl(KEY) > 3000
+""")
+
+
+@pytest.mark.parametrize("library", ["redis", "valkey"])
+def test_mock_of_the_original_class_decides(run, library):
+    run(f"""
+import asyncio, {library}.asyncio
+from unittest import mock
+with mock.patch("{library}.lock.Lock.release"):
+    patch_redis_py()
+client = {library}.from_url(URL)
+earlier = client.lock(KEY, timeout=LONG_LEASE)
+for options in ({{}}, {{"autospec": True}}):
+    with mock.patch("{library}.lock.Lock.acquire", return_value=False, **options) as mocked:
+        assert earlier.acquire() is False and client.lock(KEY).acquire() is False
+        assert mocked.call_count == 2 and not conn.exists(KEY)
+for name in ("locked", "owned", "reacquire", "release", "__enter__"):
+    with mock.patch.object({library}.lock.Lock, name, return_value=name):
+        assert getattr(earlier, name)() == name
+with mock.patch("{library}.lock.Lock.do_acquire", return_value=False):
+    assert not earlier.acquire(blocking=False)
+with mock.patch("{library}.lock.Lock.do_release") as mocked, earlier:
+    assert earlier.fence
+assert mocked.called and conn.delete(KEY)
+with mock.patch("redismutex.Lock.acquire", return_value=False):
+    assert not earlier.acquire()
+assert works(earlier) and not is_plain(earlier)
+
+async def main():
+    client = {library}.asyncio.from_url(URL)
+    with mock.patch("{library}.asyncio.lock.Lock.acquire", return_value=False):
+        assert await client.lock(KEY).acquire() is False
+    async with client.lock(KEY) as lock:
+        assert lock.fence
+    await client.aclose()
+
+asyncio.run(main())
+""")
+
+
+@pytest.mark.parametrize("is_early", [False, True])
+def test_wrapper_of_the_original_class_runs(run, is_early):
+    output = run(f"""
+if not {is_early}:
+    patch_redis_py()
+calls, inner = [], redis.lock.Lock.acquire
+redis.lock.Lock.acquire = lambda self, **options: calls.append(self.name) or inner(self, **options)
+patch_redis_py(patterns={{"*:plain": "plain"}})
+with conn.lock(KEY) as lock, conn.lock(KEY + ":plain") as plain:
+    assert (lock.fence is None) == {is_early} and is_plain(plain)
+assert calls == [KEY, KEY + ":plain"] and not conn.exists(KEY, KEY + ":plain")
+""")
+    assert ("call patch_redis_py first" in output) == is_early
+
+
+def test_scripts_of_the_original_class_run(run):
+    run("""
+patch_redis_py()
+redis.lock.Lock.LUA_RELEASE_SCRIPT = "redis.call('set', KEYS[1], 'released') return 1"
+redis.lock.Lock.lua_reacquire = conn.register_script("redis.call('set', KEYS[1] .. ':seen', 1) return 1")
+with conn.lock(KEY, timeout=LONG_LEASE) as lock:
+    assert lock.reacquire() and conn.delete(KEY + ":seen")
+assert conn.get(KEY) == b"released"
+""")
+
+
+def test_pattern_for_all_names_turns_the_patch_off(run):
+    run("""
+patch_redis_py()
+patch_redis_py(patterns={"*": "plain"})
+assert is_plain(conn.lock(KEY)) and works(conn.lock(KEY))
+""")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import subprocess
 import sys
@@ -209,3 +210,47 @@ def test_timeout_of_gevent_waits_for_no_silent_server(own_server, key, transport
     ended = run_script(script, str(server.port), key, transport, transport, str(server.process.pid))
     assert (ended.stdout, ended.stderr) == ("timeout\nlater\n", "")
     eventually(lambda: leftovers(server.client(), key) == [])
+
+
+PARTLY_PATCHED = (
+    LIMITS
+    + """
+import sys
+library, parts = sys.argv[3], sys.argv[4].split()
+if library == "eventlet":
+    import eventlet as green
+    green.monkey_patch(**dict.fromkeys(parts, True))
+    join = lambda greenlets: [one.wait() for one in greenlets]
+    import redis._parsers.hiredis as parser; parser._HAS_POLL &= "select" not in parts
+else:
+    import gevent as green, gevent.monkey
+    [getattr(gevent.monkey, f"patch_{part}")() for part in parts]
+    join = lambda greenlets: green.joinall(greenlets, raise_error=True)
+import redis, redismutex
+conn, inside = redis.from_url(sys.argv[1]), []
+
+def work(timeout, holds):
+    with redismutex.Lock(conn, sys.argv[2], timeout, blocking_timeout=PATIENCE / 3):
+        assert not inside
+        inside.append(1)
+        green.sleep(holds)
+        inside.pop()
+
+work(LONG_LEASE, 0)
+work(None, 0)
+# Without these two patches nothing lets the holder run, and redis-py's waiter freezes too.
+if "socket" in parts or "time" in parts:
+    join([green.spawn(work, timeout, 0.02) for timeout in (LONG_LEASE, None) * 3])
+print("done")
+"""
+)
+PARTS = ("socket", "select", "thread", "time")
+
+
+@pytest.mark.parametrize("library", ["eventlet", "gevent"])
+@pytest.mark.parametrize(
+    "parts", [" ".join(it) for size in (1, 2, 3) for it in itertools.combinations(PARTS, size)]
+)
+def test_lock_works_with_each_subset_of_the_patches(server, key, library, parts):
+    ran = run_program([sys.executable, "-c", PARTLY_PATCHED, server.url, key, library, parts], PATIENCE)
+    assert ran.stdout == "done\n", ran.stderr

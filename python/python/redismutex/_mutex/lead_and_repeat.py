@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import inspect
 import threading
-import time
 import weakref
 from collections.abc import Generator, Iterator
 from functools import partial
@@ -17,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Uni
 from .. import _calls, _core, _log
 from .._keys import Key, KeyLike, Name, quoted
 from .._runtime.steps import Action
+from .._runtime.threads import sleep
 from .._runtime.wait_log import wait_log
 from .._settings import WHOLE_LOCK, Seconds, count, seconds
 from .._types import DoneRecord, NativeSettings, Schedule
@@ -66,7 +66,7 @@ class Attempts:
         an event can deadlock with `Event.wait` on its own thread."""
         self._check_stop()
         while left := self.delay_left():
-            time.sleep(left if self._stop is None else min(left, _calls.STOP_POLL_SECONDS))
+            sleep(left if self._stop is None else min(left, _calls.STOP_POLL_SECONDS))
             self._check_stop()
 
     @contextlib.contextmanager

@@ -9,8 +9,8 @@ from . import overrides, topology
 from .address_remap import remap_of
 from .detection import NEUTRAL_SETTINGS, trusted_roots
 
-# Settings without an effect on the connection. Some refer to the pool or the client.
-_IGNORED = NEUTRAL_SETTINGS - {"socket_timeout", "encoding", "encoding_errors", "parser_class"} | {
+# Settings without an effect on a binding. Some refer to the pool or the client.
+_IGNORED = NEUTRAL_SETTINGS - {"socket_timeout", "retry", "encoding", "encoding_errors", "parser_class"} | {
     "connection_pool", "redis_connect_func", "valkey_connect_func", "response_callbacks",
 }  # fmt: skip
 _CALLBACKS = ("credential_provider", "redis_connect_func", "valkey_connect_func")

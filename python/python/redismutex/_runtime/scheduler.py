@@ -7,13 +7,12 @@ import heapq
 import itertools
 import queue
 import threading
-import time
 from functools import partial
 from typing import Any, Callable, Optional
 
 from .._log import now
 from .shutdown import at_exit
-from .threads import ProcessLocal, new_queue, start
+from .threads import ProcessLocal, new_queue, sleep, start
 
 #: A job's function. It returns the seconds until its next run, or `None` when it has finished.
 Work = Callable[[], Optional[float]]
@@ -87,7 +86,7 @@ class Scheduler:
         """Waits briefly until all jobs have ended."""
         until = now() + _DRAIN_TIMEOUT_SECONDS
         while self._live and self._started and now() < until:
-            time.sleep(0.001)
+            sleep(0.001)
 
     def _run(self) -> None:
         number = itertools.count()

@@ -10,6 +10,7 @@ import _thread
 import contextlib
 import os
 import queue
+import select
 import socket
 import sys
 import threading
@@ -24,6 +25,7 @@ from .. import _core
 
 T = TypeVar("T")
 
+_LIBRARIES = ("gevent", "eventlet")
 _POLL_SECONDS = 0.005
 # A lock's timeout has a limit, which depends on the system.
 _LONGEST_WAIT_SECONDS = 86400.0
@@ -38,8 +40,32 @@ def _greenlet_library() -> Optional[str]:
     if module == "socket":
         return None
     library = module.partition(".")[0]
-    alone = library in ("gevent", "eventlet") and isinstance(threading.get_ident, BuiltinFunctionType)
+    alone = library in _LIBRARIES and isinstance(threading.get_ident, BuiltinFunctionType)
     return library if alone else None
+
+
+def sleep(seconds: float) -> None:
+    """`time.sleep`, but other greenlets go on even if their library has not patched that."""
+    library = socket.socket.__module__.partition(".")[0]
+    if library in _LIBRARIES and isinstance(time.sleep, BuiltinFunctionType):
+        import_module(library).sleep(seconds)
+    else:
+        time.sleep(seconds)
+
+
+def only_sleep_switches() -> bool:
+    """Whether gevent or eventlet has patched `time.sleep`, but not the sockets. A program may then
+    hold a lock in one greenlet while another waits for it, so a wait has to sleep."""
+    return _is_green(time.sleep) and not _is_green(socket.socket)
+
+
+def can_read_in_background() -> bool:
+    """Whether work from `start` can wait for a socket with redis-py, without blocking the rest."""
+    return not starts_greenlets() or (_is_green(socket.socket) and _is_green(select.select))
+
+
+def _is_green(function: object) -> bool:
+    return str(getattr(function, "__module__", None)).startswith(_LIBRARIES)
 
 
 def starts_greenlets() -> bool:
@@ -102,10 +128,10 @@ class _Queue(Generic[T]):
     """Replaces the `SimpleQueue` that is written in C. Before Python 3.13, its `get` waits forever
     if the timeout passes while a signal handler runs, or while the thread is preempted."""
 
-    def __init__(self) -> None:
+    def __init__(self, polls: bool = False) -> None:
         self._items: deque[T] = deque()
         # If `threading` is unpatched, a wait for its lock would block all greenlets.
-        self._polls = _greenlet_library() is not None
+        self._polls = polls or _greenlet_library() is not None
         # Each `put` releases this lock, which wakes a `get`.
         self._unchanged = threading.Lock()
 
@@ -131,7 +157,7 @@ class _Queue(Generic[T]):
             if left <= 0:
                 raise queue.Empty
             if self._polls:
-                time.sleep(_POLL_SECONDS)
+                sleep(_POLL_SECONDS)
             else:
                 self._unchanged.acquire(timeout=min(left, _LONGEST_WAIT_SECONDS))
 
@@ -150,7 +176,7 @@ class Wakeup:
     signal handler's exception into a different one."""
 
     def __init__(self) -> None:
-        self._signals = new_queue()
+        self._signals = _Queue[None](polls=True) if only_sleep_switches() else new_queue()
 
     def wake(self) -> None:
         self._signals.put(None)
@@ -185,7 +211,7 @@ class ProcessLocal(Generic[T]):
     def __call__(self) -> T:
         made = self._made
         sockets = socket.socket.__module__
-        kind = (os.getpid(), threading.local, sockets != "socket" and sockets.startswith(("gevent", "eventlet")))
+        kind = (os.getpid(), threading.local, sockets != "socket" and sockets.startswith(_LIBRARIES))
         if made is None or made[0] != kind:
             # If two threads race to create the object, the first to store it wins.
             fresh = (kind, self._make())

@@ -8,11 +8,9 @@ from typing import Any, Callable, Optional
 
 from .. import _core
 from .._redis_py import detection
+from .._redis_py.patience import LOCK_REPLY_TIMEOUT_SECONDS
 from .._runtime.wait_log import M, wait_log
 from .._types import NativeSettings, ServerConfig
-
-#: The `socket_timeout` of redis-py's `from_url`, whose lock `Lock` replaces.
-LOCK_REPLY_TIMEOUT_SECONDS = 5.0
 
 
 class SharedConnections:

@@ -9,13 +9,12 @@ from __future__ import annotations
 import contextlib
 import os
 import threading
-import time
 import weakref
 from functools import partial
 from typing import Any, Optional
 
 from ... import _log
-from ..._runtime.threads import ProcessLocal, after_fork_in_child, start
+from ..._runtime.threads import ProcessLocal, after_fork_in_child, sleep, start
 from .waiters import wait_queues
 
 # An unused subscription is closed after this time, since a program may make a client per request.
@@ -78,7 +77,7 @@ class PushListener:
             self._set_subscribed(pool, False)
             if self._stop_if_idle(pool, 0.0):
                 return
-            time.sleep(_RECONNECT_SECONDS)
+            sleep(_RECONNECT_SECONDS)
 
     def _listen(self, client: Any) -> None:
         """Reads messages until the listener is idle. Any error closes the connection."""

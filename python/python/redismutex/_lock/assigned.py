@@ -1,0 +1,109 @@
+"""Lets a switched lock see what a program has assigned to redis-py's class, such as a mock.
+
+Our class comes first in the method resolution order of a switched lock, and would hide it.
+"""
+
+from __future__ import annotations
+
+import inspect
+from functools import cache, wraps
+from operator import attrgetter
+from typing import Any, Callable
+
+from .. import _log
+from .._redis_py import patches
+from . import hooks
+from .base import BaseLock
+
+_METHODS = (
+    "acquire", "release", "extend", "reacquire", "locked", "owned", "register_scripts", *hooks.METHODS,
+    "__enter__", "__exit__", "__aenter__", "__aexit__",
+)  # fmt: skip
+_ACTIONS = ("release", "extend", "reacquire")
+_texts_of = attrgetter(*(f"LUA_{action.upper()}_SCRIPT" for action in _ACTIONS))
+_scripts_of = attrgetter(*(f"lua_{action}" for action in _ACTIONS))
+# The functions of `redirect_methods` by their id, because a mock need not be hashable.
+_redirects: dict[int, object] = {}
+# What had replaced `acquire` before the patch, and so cannot call a function of `redirect_methods`.
+_earlier_wrappers: dict[int, object] = {}
+_EARLIER_WRAPPER = (
+    "redis-py's Lock.acquire was replaced before patch_redis_py, so locks may have no order, fence or "
+    "protection against failovers: call patch_redis_py first"
+)
+
+
+class _Forwarder:
+    """A method of a switched lock: the program's if redis-py's class has one, and otherwise ours.
+    It looks at each use, because a test may mock the class long after the lock was made."""
+
+    def __init__(self, original: type) -> None:
+        self._members = vars(original)
+        self._library = original.__module__.partition(".")[0]
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        # `owner` has only our class and redis-py's as its bases.
+        self._ours = owner.__bases__[0]
+        self._name = name
+
+    def __get__(self, lock: object, owner: type) -> Any:
+        found = self._members.get(self._name)
+        if id(found) in _redirects or found is None or patches.is_defined_in(found, self._library):
+            found = getattr(self._ours, self._name)
+        elif id(found) in _earlier_wrappers:
+            _log.once(_log.logger, _EARLIER_WRAPPER)
+        bind = getattr(type(found), "__get__", None)
+        return found if bind is None else bind(found, lock, owner)
+
+
+def forwarders(original: type) -> dict[str, _Forwarder]:
+    """The methods of a class whose bases are ours and `original`."""
+    return {name: _Forwarder(original) for name in _METHODS if name in vars(original)}
+
+
+def redirect_methods(original: type) -> None:
+    """Makes the methods of `original` run ours for a switched lock. A wrapper or a spy calls the
+    method that it has replaced, and would otherwise get a lock without any protection."""
+    for name in _METHODS:
+        method = vars(original).get(name)
+        if inspect.isfunction(method) and method.__globals__["__name__"] == original.__module__:
+            redirect = _redirect(method, name)
+            _redirects[id(redirect)] = redirect
+            setattr(original, name, redirect)
+        elif name == "acquire" and not patches.is_mock(method):
+            _earlier_wrappers[id(method)] = method
+
+
+def _redirect(method: Callable[..., Any], name: str) -> Callable[..., Any]:
+    def call(self: Any, *args: Any, **kwargs: Any) -> Any:
+        origin = getattr(type(self), "_origin", None) if isinstance(self, BaseLock) else None
+        chosen = method if origin is None else getattr(origin[1], name)
+        return chosen(self, *args, **kwargs)
+
+    # `mock.patch` makes an `AsyncMock` only for a coroutine function.
+    async def awaited(self: Any, *args: Any, **kwargs: Any) -> Any:
+        return await call(self, *args, **kwargs)
+
+    return wraps(method)(awaited if inspect.iscoroutinefunction(method) else call)
+
+
+def copy_scripts(original: type, lock: Any) -> None:
+    """Gives `lock` the scripts that a program has assigned to `original`, unless it has its own."""
+    texts = _released_texts(original)
+    scripts = _scripts_of(original)
+    if scripts == (None, None, None) and _texts_of(original) == texts:
+        return
+    for action, released, text, script in zip(_ACTIONS, texts, _texts_of(original), scripts):
+        # redis-py caches its own scripts in the class, where they would pass for replaced ones.
+        is_cached = script is None or getattr(script, "script", None) == released
+        if (text == released and is_cached) or hooks.replaced_script(lock, action):
+            continue
+        if is_cached:
+            setattr(lock, f"LUA_{action.upper()}_SCRIPT", text)
+        else:
+            setattr(lock, f"lua_{action}", script)
+
+
+@cache
+def _released_texts(original: type) -> tuple[str, ...]:
+    texts: tuple[str, ...] = _texts_of(hooks.original_lock(original.__module__))
+    return texts
