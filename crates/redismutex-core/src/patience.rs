@@ -62,7 +62,12 @@ impl ClientRetries {
     pub fn go_on_after(&mut self, now: Instant, fault: &Fault) -> bool {
         let since = match &*fault.code {
             "LOADING" => *self.loads_since.get_or_insert(now),
-            "" if fault.may_pass() && !fault.is_timeout() => self.started,
+            // With these codes, a Sentinel service or a cluster has no primary to connect to.
+            "" | "READONLY" | "MASTERDOWN" | "UNCONFIRMED" | "CLUSTERDOWN"
+                if fault.may_pass() && !fault.is_timeout() =>
+            {
+                self.started
+            }
             _ => return false,
         };
         let is_within = |since: Instant, ms: u16| now < since + Duration::from_millis(ms.into());
@@ -91,6 +96,13 @@ mod tests {
         assert!(call.go_on_after(at(39), &loading) && call.go_on_after(at(59), &loading));
         assert!(!call.go_on_after(at(60), &loading));
         assert!(!retries(1000).go_on_after(at(60), &down));
+    }
+
+    #[test]
+    fn failover_is_retried_like_a_refused_connection() {
+        for code in ["READONLY", "UNCONFIRMED", "CLUSTERDOWN"] {
+            assert!(retries(40).go_on_after(at(1), &Fault::of_server(code)), "{code}");
+        }
     }
 
     #[test]

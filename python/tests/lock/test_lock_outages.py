@@ -23,6 +23,7 @@ from redis.backoff import ConstantBackoff, NoBackoff
 
 from redismutex import Lock, MutexUnavailableError, RedisMutex, aio
 from support.relay import Relay
+from support.servers import port_of
 from support.waiting import PATIENCE, done, end_other_tasks, eventually, eventually_async
 
 pytestmark = pytest.mark.timed
@@ -255,3 +256,13 @@ def test_renewed_lease_that_ends_during_its_release_is_no_loss(own_server, timeo
         server.kill()
         threading.Timer(5, server.start).start()
     assert not redis.Redis(HOST, server.port).exists("key")
+
+
+def test_cluster_client_retries_while_the_cluster_is_down(cluster):
+    client = redis.RedisCluster(HOST, port_of(cluster), retry=redis.retry.Retry(NoBackoff(), 40))
+    lock = Lock(client, "key", HOUR, after_failover="grant_at_once")
+    cluster.execute_command("CLUSTER", "DELSLOTS", 0)
+    eventually(lambda: b"cluster_state:fail" in cluster.execute_command("CLUSTER", "INFO", NEVER_DECODE=True))
+    threading.Timer(1, cluster.execute_command, ["CLUSTER", "ADDSLOTS", 0]).start()
+    assert lock.acquire(blocking=False)
+    client.close()

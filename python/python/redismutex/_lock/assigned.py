@@ -6,6 +6,8 @@ Our class comes first in the method resolution order of a switched lock, and wou
 from __future__ import annotations
 
 import inspect
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cache, wraps
 from operator import attrgetter
 from typing import Any, Callable
@@ -24,6 +26,9 @@ _texts_of = attrgetter(*(f"LUA_{action.upper()}_SCRIPT" for action in _ACTIONS))
 _scripts_of = attrgetter(*(f"lua_{action}" for action in _ACTIONS))
 # The functions of `redirect_methods` by their id, because a mock need not be hashable.
 _redirects: dict[int, object] = {}
+# The scripts that redis-py's own constructor has cached in its class. That of a mocked client
+# would otherwise pass for one that the program has assigned.
+_cached_scripts: dict[int, object] = {}
 # What had replaced `acquire` before the patch, and so cannot call a function of `redirect_methods`.
 _earlier_wrappers: dict[int, object] = {}
 _EARLIER_WRAPPER = (
@@ -86,6 +91,16 @@ def _redirect(method: Callable[..., Any], name: str) -> Callable[..., Any]:
     return wraps(method)(awaited if inspect.iscoroutinefunction(method) else call)
 
 
+@contextmanager
+def noting_cached_scripts(original: type) -> Iterator[None]:
+    """Surrounds the constructor of `original`."""
+    before = _scripts_of(original)
+    yield
+    for earlier, script in zip(before, _scripts_of(original)):
+        if earlier is None:
+            _cached_scripts[id(script)] = script
+
+
 def copy_scripts(original: type, lock: Any) -> None:
     """Gives `lock` the scripts that a program has assigned to `original`, unless it has its own."""
     texts = _released_texts(original)
@@ -94,7 +109,7 @@ def copy_scripts(original: type, lock: Any) -> None:
         return
     for action, released, text, script in zip(_ACTIONS, texts, _texts_of(original), scripts):
         # redis-py caches its own scripts in the class, where they would pass for replaced ones.
-        is_cached = script is None or getattr(script, "script", None) == released
+        is_cached = script is None or id(script) in _cached_scripts or getattr(script, "script", None) == released
         if (text == released and is_cached) or hooks.replaced_script(lock, action):
             continue
         if is_cached:

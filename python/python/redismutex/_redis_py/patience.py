@@ -12,6 +12,8 @@ from . import topology
 LOCK_REPLY_TIMEOUT_SECONDS = 5.0
 # Keeps `2**failures` within a float.
 _MOST_RETRIES = 600
+# A cluster client ignores the backoff of its `retry`, and sleeps this long while the cluster is down.
+_CLUSTER_BACKOFF_SECONDS = 0.25
 
 
 def patience_of(client: Any, failover: FailoverSettings, is_native: bool) -> Optional[Patience]:
@@ -25,15 +27,19 @@ def patience_of(client: Any, failover: FailoverSettings, is_native: bool) -> Opt
     retry = settings.get("retry")
     # `Retry` has no public way to read these in every version.
     count = getattr(retry, "_retries", 0)
-    has_retries = bool(count) or (_cluster_retries(client) if is_cluster else _has_implied_retry(settings))
+    has_retries = bool(count or (_cluster_retries(client) if is_cluster else _has_implied_retry(settings)))
     reply_timeout = failover["reply_timeout"]
     timeout = settings.get("socket_timeout")
     is_short = isinstance(timeout, (int, float)) and 0 < timeout < LOCK_REPLY_TIMEOUT_SECONDS
     silence = timeout if is_short and not has_retries and reply_timeout is None else None
-    # A cluster client counts its retries, but does not sleep between them.
-    retries = _longest_backoff(retry, count) if is_native and not is_cluster else 0.0
-    if not _retries_connection_errors(retry, settings):
-        retries = min(retries, reply_timeout or LOCK_REPLY_TIMEOUT_SECONDS)
+    if not is_native:
+        retries = 0.0
+    elif is_cluster:
+        retries = _cluster_retries(client) * _CLUSTER_BACKOFF_SECONDS
+    elif _retries_connection_errors(retry, settings):
+        retries = _longest_backoff(retry, count)
+    else:
+        retries = min(_longest_backoff(retry, count), reply_timeout or LOCK_REPLY_TIMEOUT_SECONDS)
     return Patience(retries, reply_timeout or _core.LONGEST_RETRIES, silence)
 
 
@@ -44,9 +50,9 @@ def _has_implied_retry(settings: dict[str, Any]) -> bool:
     )
 
 
-def _cluster_retries(client: Any) -> bool:
-    attempts = getattr(client, "cluster_error_retry_attempts", 1)
-    return attempts > 1 or bool(getattr(getattr(client, "retry", None), "_retries", 0))
+def _cluster_retries(client: Any) -> int:
+    count = getattr(getattr(client, "retry", None), "_retries", 0)
+    return max(int(count), int(getattr(client, "cluster_error_retry_attempts", 1)) - 1)
 
 
 def _retries_connection_errors(retry: Any, settings: dict[str, Any]) -> bool:
