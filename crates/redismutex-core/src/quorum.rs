@@ -210,8 +210,13 @@ impl Ballot {
             (None, Some(first)) => (*first).clone(),
             (kind, _) => Fault::new(kind.unwrap_or(FaultKind::Unknown), message),
         });
-        let is_timeout = !faults.is_empty() && faults.iter().all(|fault| fault.is_timeout());
-        self.answered(self.begun, Err(if is_timeout { fault.timed_out() } else { fault }))
+        let are_all = |is: fn(&Fault) -> bool| !faults.is_empty() && faults.iter().copied().all(is);
+        let fault = match (are_all(Fault::is_timeout), are_all(Fault::is_wrong_setting)) {
+            (true, _) => fault.timed_out(),
+            (false, true) => fault.of_wrong_setting(),
+            (false, false) => fault,
+        };
+        self.answered(self.begun, Err(fault))
     }
 
     fn count_inspection(&mut self, mut answered: Response) -> Option<Response> {

@@ -24,6 +24,8 @@ pub const SHORTEST_EXPIRY: Duration = Duration::from_millis(10);
 pub const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// The time that a grant may take to reach its caller, who then begins to count `min_hold`.
 const MIN_HOLD_MARGIN: Duration = Duration::from_secs(1);
+/// For how long a caller that can do without its lock waits for a silent server.
+const OPTIONAL_SILENCE: Duration = Duration::from_secs(1);
 /// Limits the label, because it is sent with every acquire and stored for each waiter.
 const LONGEST_LABEL_BYTES: usize = 1024;
 
@@ -65,6 +67,9 @@ pub struct Settings {
     pub wait_for_release: bool,
     /// The behaviour of `get_or_compute` without its server.
     pub on_unavailable: OnUnavailable,
+    /// Whether the caller's work goes on without the lock if the server is unavailable. No call
+    /// waits for such a server then. Set it with [`make_optional`](Self::make_optional).
+    pub is_optional: bool,
     /// Whether the first waiter polls, for programs that release a lock with `DEL`.
     pub notices_del: bool,
     /// Whether faults are retried for the block time only once the server has replied. Until then
@@ -98,6 +103,7 @@ impl Default for Settings {
             share: ShareSettings::default(),
             wait_for_release: true,
             on_unavailable: OnUnavailable::Fail,
+            is_optional: false,
             notices_del: false,
             needs_first_reply: false,
             patience: Patience::default(),
@@ -166,6 +172,12 @@ impl Settings {
             ));
         }
         Ok(())
+    }
+
+    /// Lets the caller's work go on without the lock.
+    pub fn make_optional(&mut self) {
+        self.is_optional = true;
+        self.patience = Patience::new(Duration::ZERO, Duration::ZERO, Some(OPTIONAL_SILENCE));
     }
 
     /// The lease that an acquisition asks for. It covers `min_hold`, in case the holder is killed.

@@ -60,6 +60,15 @@ pub enum EventKind {
     Unavailable(Fault),
     /// Single flights compute without their locks. Reported once for each outage.
     ComputesWithoutLock(Fault),
+    /// A call works without its lock, because the server is unavailable.
+    RunsWithoutLock {
+        /// The cause.
+        fault: Fault,
+        /// Whether this event is to be logged, as the first of an outage is.
+        is_news: bool,
+    },
+    /// A call has got its lock after others have worked without theirs.
+    LocksAgain,
     /// The lock was released.
     Released,
     /// A release was refused or got no reply. The watchdog retries.

@@ -12,6 +12,7 @@ mod once;
 mod release;
 mod repeat;
 mod round_trip;
+mod skip_log;
 
 pub use acquire::{
     Acquisition, Failure, GrantedLease, Message, Requester, Step, Subscription, WaiterId,
@@ -27,6 +28,7 @@ pub use once::{ONCE_BACKOFF, Once, OnceStep};
 pub use release::{Release, ReleaseOutcome, ReleaseStep};
 pub use repeat::{AttemptOutcome, HolderWatch, JobRules, Repeat};
 pub use round_trip::RoundTrip;
+pub use skip_log::SkipLog;
 
 use crate::protocol::{Fault, Value};
 use crate::{ConnectionId, Instant};

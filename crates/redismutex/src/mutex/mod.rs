@@ -8,6 +8,7 @@ pub(crate) mod detached;
 pub(crate) mod flight;
 pub(crate) mod inner;
 pub(crate) mod leader;
+pub(crate) mod optional;
 pub(crate) mod requests;
 
 #[cfg(doc)]
@@ -160,9 +161,8 @@ impl RedisMutex {
     /// a read lock.
     ///
     /// ```no_run
-    /// # async fn run(mutex: redismutex::RedisMutex, report: impl AsyncFn() -> bool) -> Result<(), redismutex::Error> {
-    /// use redismutex::Once;
-    /// use std::time::Duration;
+    /// # async fn run(mutex: redismutex::RedisMutex, report: impl AsyncFn() -> bool) -> Result<(),
+    /// redismutex::Error> { use redismutex::Once; use std::time::Duration;
     ///
     /// match mutex.once("report", Duration::from_secs(3600)).await? {
     ///     Once::Run(turn) => {

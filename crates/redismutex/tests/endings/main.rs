@@ -61,6 +61,21 @@ fn row(ending: Ending) {
     assert!(failed.is_empty(), "these cells failed: {failed:?}");
 }
 
+/// Only the children of the other tests install a recorder.
+#[tokio::test]
+async fn calls_without_a_lock_are_all_counted_and_logged_once() {
+    telemetry::install();
+    let server = Server::start();
+    server.kill9();
+    let mutex = redismutex::RedisMutex::builder(server.url()).build().unwrap();
+    let mutex = redismutex::unstable::OptionalMutex::new(mutex);
+    for _ in 0..3 {
+        assert!(mutex.acquire(b"key").await.unwrap().is_none());
+    }
+    assert_eq!(["ran_without_lock_total", "unavailable_total"].map(telemetry::count), [3, 3]);
+    assert_eq!(telemetry::logged(&["WARN", "without the lock"]).len(), 1);
+}
+
 #[test]
 fn error_of_the_work_is_returned_and_releases() {
     row(Ending::Error);

@@ -1,11 +1,10 @@
 //! Drives the acquisition of a single flight, which ends with the lock or with the result.
 
 use super::{AcquireCall, AcquireError, FailureEvent, acquire_error, acquire_in_one_round};
-use crate::engine::servers::dispatch::DetachedRequest;
-use crate::engine::{Env, HeldLock, Lane, Role, Servers, within};
+use crate::engine::{Env, HeldLock, Role, Servers, within};
 use crate::machine::Failure;
-use crate::protocol::{Fault, LockKeys, Request};
-use crate::{Instant, OnUnavailable, Settings};
+use crate::protocol::LockKeys;
+use crate::{OnUnavailable, Settings};
 use std::sync::Arc;
 
 /// How a single flight continues for one caller.
@@ -52,11 +51,12 @@ pub async fn join_flight<E: Env>(
         }
     };
     let skips_outage = settings.on_unavailable == OnUnavailable::Compute;
-    let call = AcquireCall { leader, ..AcquireCall::new(servers, keys, settings, started) };
-    let mut watched = WatchedCall { call, skips_outage };
-    let call = &mut watched.call;
+    let mut joined = AcquireCall::new(servers, keys, settings, started);
+    joined.leader = leader;
+    joined.skips_outage = skips_outage;
+    let call = &mut joined;
     let failure = loop {
-        if skips_outage && let Some(fault) = known_outage(servers, keys) {
+        if skips_outage && let Some(fault) = servers.known_outage(keys) {
             break Failure::Unavailable(fault);
         }
         match (acquire_in_one_round(call, settings, token.clone()).await, &call.leader) {
@@ -76,44 +76,15 @@ pub async fn join_flight<E: Env>(
                 let why = "get_or_compute needs scripts and the keys beside the lock";
                 break Failure::Permanent(fault.at(why));
             }
-            // A fault with a code is a reply, for which no caller has to wait.
-            (Err(Failure::Unavailable(fault)), _) if skips_outage && fault.code.is_empty() => {
-                servers.node(keys).outage.begin(fault.clone(), env.now());
+            (Err(Failure::Unavailable(fault)), _) if skips_outage => {
+                servers.note_unavailable(keys, &fault);
                 break Failure::Unavailable(fault);
             }
             (Err(failure), _) => break failure,
         }
     };
-    drop(watched);
+    drop(joined);
     let is_expected = skips_outage && matches!(failure, Failure::Unavailable(_));
     let event = if is_expected { FailureEvent::Omitted } else { FailureEvent::Reported };
     Err(acquire_error(env, keys, settings, started, failure, event))
-}
-
-/// Notes how long a cancelled call had waited for a reply. If every caller's deadline is shorter
-/// than the timeout, no call ever fails, and the outage would go unnoticed.
-struct WatchedCall<'a, E: Env> {
-    call: AcquireCall<'a, E>,
-    skips_outage: bool,
-}
-
-impl<E: Env> Drop for WatchedCall<'_, E> {
-    fn drop(&mut self) {
-        let AcquireCall { servers, keys, asked_at, is_asking, .. } = self.call;
-        if self.skips_outage && is_asking {
-            servers.node(keys).outage.unanswered(asked_at, servers.env().now());
-        }
-    }
-}
-
-/// The fault of the lock's server, if that is known to be down. The watchdog then probes it, so
-/// that no caller waits to learn of its return.
-fn known_outage<E: Env>(servers: &Servers<E>, keys: &Arc<LockKeys>) -> Option<Fault> {
-    let now = servers.env().now();
-    let (fault, needs_probe) = servers.node(keys).outage.check(now)?;
-    if needs_probe {
-        let ask = servers.ask(Lane::Background, Request::probe(keys.clone()), Instant::NEVER);
-        servers.detached.push(DetachedRequest { ask, release: None }, now);
-    }
-    Some(fault)
 }

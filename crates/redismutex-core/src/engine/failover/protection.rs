@@ -10,7 +10,7 @@
 //! | the primary must be confirmed | no | no | without `acknowledged_by` | no |
 
 use crate::protocol::Request;
-use crate::{AfterFailover, Deployment};
+use crate::{AfterFailover, DEFAULT_EXPIRY, Deployment};
 use std::time::Duration;
 
 /// The kind of a server, which [`Route::choose`](crate::engine::Route::choose) takes from the URL.
@@ -138,8 +138,16 @@ impl Protection {
 
     /// The pause to ask the server for. No lease raises it beyond `longest_lease`, because no
     /// holder relies on a reply for longer.
+    ///
+    /// A mutex that skips the pause begins it only for the sake of others. So it asks for no more
+    /// than their default lease, and those who need more raise it. Asking for less would be worse
+    /// than not asking: a new client trusts a pause that is over.
     pub(super) fn pause_for(&self, request: &Request) -> Duration {
         let expiry = request.lease().map_or(Duration::ZERO, |(_, expiry)| expiry);
-        expiry.min(self.longest.length).max(self.shortest_pause)
+        let pause = expiry.min(self.longest.length).max(self.shortest_pause);
+        match self.grants_at_once && !self.longest.is_declared {
+            true => pause.min(DEFAULT_EXPIRY),
+            false => pause,
+        }
     }
 }

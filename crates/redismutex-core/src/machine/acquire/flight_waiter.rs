@@ -10,8 +10,6 @@ const NEWER_CALLER_GAP: Duration = Duration::from_millis(50);
 /// failed computation to the waiter with the newest caller, so it needs that caller's age.
 #[derive(Debug)]
 pub(super) struct FlightWaiter {
-    /// Whether the caller computes without the lock if the server is unavailable.
-    pub(super) fails_fast: bool,
     /// When the newest caller began.
     newest_caller: Instant,
     /// Whether the server knows that. Each report makes it look newer by the request's delay.
@@ -19,8 +17,8 @@ pub(super) struct FlightWaiter {
 }
 
 impl FlightWaiter {
-    pub(super) fn new(now: Instant, fails_fast: bool) -> Self {
-        Self { fails_fast, newest_caller: now, has_reported_caller: false }
+    pub(super) fn new(now: Instant) -> Self {
+        Self { newest_caller: now, has_reported_caller: false }
     }
 
     /// Adds a caller that began at `started`. Returns whether the server should hear of it.
