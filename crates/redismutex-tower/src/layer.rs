@@ -2,7 +2,8 @@
 
 use crate::refusal::Refusal;
 use http::{Request, Response, StatusCode};
-use redismutex::RedisMutex;
+use redismutex::unstable::OptionalMutex;
+use redismutex::{Lease, RedisMutex};
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -18,9 +19,9 @@ use tower_service::Service;
 /// The lock is held until the service has made its response, and the next request may have it when
 /// the client sees that response. A body that is streamed after that is not covered.
 ///
-/// The request's extensions hold the [`redismutex::Lease`], which has the fencing token. Behind
+/// The request's extensions hold the [`Lease`], which has the fencing token. Behind
 /// several layers, it is that of the innermost. A task that the service spawns should stop at
-/// [`Lease::ended`](redismutex::Lease::ended).
+/// [`Lease::ended`].
 ///
 /// A refused request gets an empty response. Its extensions hold the [`redismutex::Error`] in an
 /// `Arc`, for a layer that writes logs or bodies:
@@ -29,18 +30,32 @@ use tower_service::Service;
 /// - 503 and `Retry-After`, if the Redis server does not answer, is full or in a failover pause
 /// - 500, if the lock is lost (then the service's future was dropped), or if the settings, the key
 ///   or the permissions are wrong
+///
+/// To serve requests while the server is unavailable, set [`on_unavailable`](Self::on_unavailable).
 #[derive(Clone)]
 pub struct MutexLayer<K> {
     mutex: RedisMutex,
     pub(crate) key: K,
     refusal: Refusal,
+    on_unavailable: OnUnavailable,
+}
+
+/// What a [`MutexLayer`] does while the Redis server is down, full or in a failover pause.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnUnavailable {
+    /// Refuse the request with 503.
+    #[default]
+    Refuse,
+    /// Serve the request without its lock.
+    Run,
 }
 
 impl<K> MutexLayer<K> {
     /// `key` returns the lock key of a request, or `None` if the request needs no lock.
     pub fn new(mutex: RedisMutex, key: K) -> Self {
         let mutex = mutex.with_block_time(Duration::ZERO);
-        Self { mutex, key, refusal: Refusal::DEFAULT }
+        Self { mutex, key, refusal: Refusal::DEFAULT, on_unavailable: OnUnavailable::Refuse }
     }
 
     /// How long a request queues for its lock before it is refused; zero unless set.
@@ -61,6 +76,21 @@ impl<K> MutexLayer<K> {
     #[must_use]
     pub fn busy_status(self, busy_status: StatusCode) -> Self {
         Self { refusal: Refusal { busy_status, ..self.refusal }, ..self }
+    }
+
+    /// With [`OnUnavailable::Run`], a request is served without its lock while the server is down,
+    /// full or in a failover pause. That suits a rate limit, or a lock that only saves work.
+    ///
+    /// **Such a request can run beside a holder of the lock, in every process at once.** It has no
+    /// [`Lease`], so handlers take `Option<Extension<Lease>>`. A request that has begun is neither
+    /// stopped nor failed by the loss of its lock.
+    ///
+    /// A busy lock is still refused. A wrong password or setting still gives 500, and so does
+    /// `acknowledged_by`, which contradicts this option. Only the first requests of an outage wait
+    /// for the server, for about a second. The mutex's own `on_unavailable` has no effect here.
+    #[must_use]
+    pub fn on_unavailable(self, on_unavailable: OnUnavailable) -> Self {
+        Self { on_unavailable, ..self }
     }
 }
 
@@ -92,7 +122,8 @@ impl<S: Clone, K> MutexService<S, K> {
         // Only `self.inner` was polled ready, so use it and leave the clone for the next request.
         let next = self.inner.clone();
         let inner = std::mem::replace(&mut self.inner, next);
-        Call { inner, mutex: self.layer.mutex.clone(), refusal: self.layer.refusal }
+        let MutexLayer { refusal, on_unavailable, .. } = self.layer;
+        Call { inner, mutex: self.layer.mutex.clone(), refusal, on_unavailable }
     }
 }
 
@@ -101,6 +132,7 @@ pub(crate) struct Call<S> {
     inner: S,
     mutex: RedisMutex,
     refusal: Refusal,
+    on_unavailable: OnUnavailable,
 }
 
 impl<S> Call<S> {
@@ -113,7 +145,23 @@ impl<S> Call<S> {
     where
         S: Service<Request<B>, Response = Response<R>>,
     {
-        let Self { mut inner, mutex, refusal } = self;
+        let Self { mut inner, mutex, refusal, on_unavailable } = self;
+        if on_unavailable == OnUnavailable::Run {
+            let guard = match OptionalMutex::new(mutex).acquire(key.as_bytes()).await {
+                Ok(guard) => guard,
+                Err(error) => return Ok(refusal.response(error)),
+            };
+            let Some(guard) = guard else {
+                // The lease of an outer layer would pass for that of this lock.
+                request.extensions_mut().remove::<Lease>();
+                return inner.call(request).await;
+            };
+            request.extensions_mut().insert(guard.lease());
+            let served = inner.call(request).await;
+            // The library has logged a loss or a failure, and the response stands.
+            let _ = guard.release().await;
+            return served;
+        }
         let serve = |lease| {
             request.extensions_mut().insert(lease);
             inner.call(request)

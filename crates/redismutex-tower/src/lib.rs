@@ -12,7 +12,7 @@ mod refusal;
 
 #[cfg(feature = "axum")]
 pub use extract::{ExtractedKey, LockKey};
-pub use layer::{MutexLayer, MutexService};
+pub use layer::{MutexLayer, MutexService, OnUnavailable};
 #[cfg(feature = "axum")]
 #[allow(deprecated, reason = "programs still use it")]
 pub use locked::Locked;

@@ -4,6 +4,7 @@
 
 #[cfg(unix)]
 mod replicas;
+mod without_lock;
 
 use axum::body::Body;
 use axum::extract::{FromRef, FromRequestParts, Path, Request, State};
