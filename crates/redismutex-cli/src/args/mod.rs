@@ -45,6 +45,7 @@ pub(crate) enum Command {
     /// When `lead` gets the lock after it has logged a wait, a loss or an outage, it logs a line
     /// such as `acquired scheduler after 2h 10m`. So a standby's log shows when it took over.
     #[command(
+        mut_arg("on_unavailable", |option| option.hide(true)),
         override_usage = "redismutex lead [OPTIONS] KEY [--] CMD [ARGS]...\n       redismutex lead [OPTIONS] KEY -c STR"
     )]
     Lead(Box<RunArgs>),

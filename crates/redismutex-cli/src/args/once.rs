@@ -20,6 +20,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 #[command(
     after_help = exit::table(),
     mut_arg("also", hidden),
+    mut_arg("on_unavailable", hidden),
     mut_arg("limit", hidden),
     mut_arg("permits", hidden),
     mut_arg("shared", hidden),

@@ -82,9 +82,12 @@ pub(crate) struct RunArgs {
     /// Treat the lock as lost after this time, even if it could be renewed.
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
     pub(crate) max_hold: Option<Duration>,
-    /// What to do to the command when the lock is lost.
-    #[arg(long, value_enum, default_value_t = OnLost::Term)]
-    pub(crate) on_lost: OnLost,
+    /// What to do to the command when the lock is lost [default: term]
+    #[arg(long, value_enum)]
+    pub(crate) on_lost: Option<OnLost>,
+    /// What to do if the server is down, full or in a failover pause.
+    #[arg(long, value_enum, value_name = "ACTION", default_value_t = OnUnavailable::Fail)]
+    pub(crate) on_unavailable: OnUnavailable,
     /// Send KILL this long after TERM. If a signal ends the command, its remaining child processes
     /// are also killed after this time.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
@@ -136,6 +139,27 @@ impl RunArgs {
     pub(crate) fn keys(&self) -> impl Iterator<Item = &OsString> {
         std::iter::once(&self.key).chain(&self.also)
     }
+
+    /// Whether the command runs without the lock if the server is unavailable.
+    pub(crate) fn is_optional(&self) -> bool {
+        self.on_unavailable == OnUnavailable::Run
+    }
+
+    /// A command that may start without the lock is not stopped by its loss.
+    pub(crate) fn on_lost(&self) -> OnLost {
+        self.on_lost.unwrap_or(if self.is_optional() { OnLost::Warn } else { OnLost::Term })
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum OnUnavailable {
+    /// Wait for the server as for the lock, and then exit with 69.
+    #[default]
+    Fail,
+    /// After about a second, run the command without the lock, perhaps beside a holder and on every
+    /// host at once. REDISMUTEX_FENCE and REDISMUTEX_VALUE are unset then. A loss only prints a
+    /// warning. A busy lock is still busy. `once` and `lead` refuse this.
+    Run,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

@@ -31,6 +31,10 @@ pub(crate) enum Event<'a> {
         cause: Option<String>,
         quiet: bool,
     },
+    /// The server is unavailable, and `--on-unavailable run` starts the command.
+    RunsWithoutLock {
+        message: &'a str,
+    },
     /// The run that is due has already been started, on this host or another.
     HadTurn {
         key: &'a OsStr,
@@ -142,6 +146,9 @@ impl Event<'_> {
                     if has_remedy { ": to keep waiting, pass --signal-command-only" } else { "" };
                 Some(self.detail()? + remedy)
             }
+            Self::RunsWithoutLock { message } => {
+                Some(format!("warning: running without the lock: {message}"))
+            }
             Self::Warning { message } => Some(format!("warning: {message}")),
             Self::Lost { on_lost, was_signalled, reason } => {
                 let done = match on_lost {
@@ -235,6 +242,9 @@ impl Event<'_> {
             }),
             // No JSON is needed, because the events `exited` and `done` carry the exit code.
             Self::RunFailed { .. } => Value::Null,
+            Self::RunsWithoutLock { message } => {
+                json!({"event": "without_lock", "message": message})
+            }
             Self::Warning { message } => json!({"event": "warning", "message": message}),
             Self::Interrupted { number } => json!({"event": "interrupted", "signal": number}),
             Self::Lost { reason, .. }

@@ -12,6 +12,7 @@ use crate::report::{Event, Reporter, take_logged_setback, wait_status};
 use crate::signals::Signals;
 use crate::{identity, text};
 use redismutex::blocking::{RedisMutex, interruptible};
+use redismutex::unstable::allows_running;
 use redismutex::{Error, LastRun, Once, Schedule};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -33,6 +34,8 @@ pub(crate) enum AcquireOutcome {
         left: Duration,
     },
     Busy,
+    /// The server is unavailable, and the command is to run all the same.
+    Skipped,
     Interrupted(i32),
 }
 
@@ -109,6 +112,13 @@ pub(crate) fn acquire(
             Ok(AcquireOutcome::Busy)
         }
         (Err(Error::Interrupted), Some(number)) => Ok(AcquireOutcome::Interrupted(number)),
+        (Err(error), None) if args.is_optional() && allows_running(&error) => {
+            report.emit(&Event::RunsWithoutLock { message: &Failure::from(error).message });
+            Ok(AcquireOutcome::Skipped)
+        }
+        (Err(error), Some(number)) if args.is_optional() && allows_running(&error) => {
+            Ok(AcquireOutcome::Interrupted(number))
+        }
         (Err(error), _) => Err(error.into()),
     }
 }

@@ -65,6 +65,9 @@ impl<'a> RunAttempt<'a> {
         };
         let lock = match acquire(args, periods, &mutex, signals, report, began, caught.is_some())? {
             AcquireOutcome::Held(lock) => lock,
+            AcquireOutcome::Skipped => {
+                return self.run_without_lock(&program, &guardian, signals, &hooks);
+            }
             AcquireOutcome::HadTurn { left } => return Ok(RunOutcome::HadTurn(left)),
             AcquireOutcome::Busy if args.quiet_busy => return Ok(RunOutcome::Exit(0)),
             AcquireOutcome::Busy => return Ok(RunOutcome::Exit(args.busy.conflict_exit_code)),
@@ -75,7 +78,8 @@ impl<'a> RunAttempt<'a> {
             return interrupted(signal);
         }
         let loss = LossContext::new(args, &mutex, lock.lease());
-        let ended = supervise::run(&program, &guardian, &lock, signals, &loss, &hooks, report);
+        let held = Some((&lock, &loss));
+        let ended = supervise::run(args, &program, &guardian, held, signals, &hooks, report);
         let CommandExit { status, lost, left_orphans } = match ended {
             Ok(ended) => ended,
             Err(failure) => {
@@ -105,9 +109,23 @@ impl<'a> RunAttempt<'a> {
             }
             _ => lost || self.release(lock, code, signals, &loss, &mutex) == ReleaseOutcome::Lost,
         };
-        let is_fatal_loss = lost && args.on_lost != OnLost::Warn;
+        let is_fatal_loss = lost && args.on_lost() != OnLost::Warn;
         let end = if is_fatal_loss { RunOutcome::Lost } else { RunOutcome::Ran(code) };
         Ok(self.finish(end, &hooks, signals))
+    }
+
+    fn run_without_lock(
+        &self,
+        program: &Program,
+        guardian: &Guardian,
+        signals: &Signals,
+        hooks: &Hooks<'_>,
+    ) -> Result<RunOutcome, Failure> {
+        let ended = supervise::run(self.args, program, guardian, None, signals, hooks, self.report);
+        let ended = ended.inspect_err(|failure| _ = hooks.at_end(failure.code, signals))?;
+        let Some(status) = ended.status else { return Ok(RunOutcome::Lost) };
+        self.report.emit(&Event::Exited { status });
+        Ok(self.finish(RunOutcome::Ran(exit::of_status(status)), hooks, signals))
     }
 
     /// Starts the guardian and connects in parallel, as both take about equally long.
@@ -116,7 +134,7 @@ impl<'a> RunAttempt<'a> {
         let builder = builder(args, &program.name)?;
         let restarts = caught.is_some();
         let policy = StopPolicy {
-            on_lost: args.on_lost,
+            on_lost: args.on_lost(),
             kill_after: args.kill_after,
             restarts,
             command_only: args.signal_command_only,

@@ -45,6 +45,10 @@ pub(super) fn connect(
     if let Some(kept) = kept {
         kept.get_or_init(|| mutex.clone());
     }
+    if args.is_optional() {
+        // The acquisition connects, and gives up sooner than `connect` would.
+        return Ok(redismutex::unstable::optional(args.share.apply(mutex)));
+    }
     loop {
         let error = match redismutex::unstable::connect(&mutex) {
             Err(error)

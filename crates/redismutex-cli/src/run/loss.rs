@@ -22,7 +22,7 @@ pub(super) struct LossContext<'a> {
     pub(super) args: &'a RunArgs,
     mutex: &'a RedisMutex,
     held_since: Instant,
-    lease: Lease,
+    pub(super) lease: Lease,
 }
 
 impl<'a> LossContext<'a> {

@@ -61,6 +61,7 @@ pub(crate) fn run(args: &RunArgs) -> u8 {
 pub(crate) fn once(args: &OnceArgs) -> u8 {
     match args
         .check()
+        .and_then(|()| validate::require_lock(&args.run, "once", "run the job"))
         .and_then(|()| args.schedule())
         .map(|schedule| OnceSchedule::new(args, schedule))
     {

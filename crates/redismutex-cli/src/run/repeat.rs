@@ -17,6 +17,7 @@ use std::rc::Rc;
 /// `lead`. Acquires the lock again after each loss, until the command exits, a signal arrives or an
 /// error is permanent.
 pub(crate) fn lead(args: &RunArgs) -> Result<u8, Failure> {
+    super::validate::require_lock(args, "lead", "be the leader")?;
     // It does not start again if the lock was lost while the command was shutting down.
     run_repeatedly(args, None, &Repeat::leader().into(), Signals::is_terminating)
 }

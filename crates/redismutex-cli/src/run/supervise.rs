@@ -9,12 +9,15 @@ use super::hooks::Hooks;
 use super::interrupt::reap;
 use super::loss::LossContext;
 use super::program::{Program, environment, not_started};
+use crate::args::RunArgs;
+use crate::env;
 use crate::exit::{Failure, OTHER};
 use crate::process::{POLL_INTERVAL, Refusal, linux};
 use crate::report::{Event, LossReason, Reporter};
 use crate::signals::{self, DefaultAction, Signals, default_action};
 use nix::libc::{SIGCHLD, SIGTERM};
 use redismutex::Lease;
+use redismutex_core::LONGEST;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::AsFd as _;
@@ -39,28 +42,30 @@ const SHORTEST_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// How often the thread that waits for a loss checks whether the lock was released, so it can exit.
 const RELEASE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Starts the command and supervises it until it exits.
+/// Starts the command and supervises it until it exits. Without `held`, it runs without a lock.
 pub(super) fn run(
+    args: &RunArgs,
     program: &Program,
     guardian: &Guardian,
-    lock: &HeldLock,
+    held: Option<(&HeldLock, &LossContext<'_>)>,
     signals: &Signals,
-    loss: &LossContext<'_>,
     hooks: &Hooks<'_>,
     report: &Reporter,
 ) -> Result<CommandExit, Failure> {
     let notices = guardian.notices()?;
-    let lease = lock.lease();
-    let mut requests: Vec<Request> =
-        environment(loss.args, lock).into_iter().map(variable).collect();
-    let lease_end = end_of(&lease, loss.margin());
+    let loss = held.map(|(_, loss)| loss);
+    let mut requests: Vec<Request> = match held {
+        Some((lock, _)) => environment(args, lock).into_iter().map(variable).collect(),
+        None => without_lock(args),
+    };
+    let lease_end = loss.map_or(BootInstant::now().after(LONGEST), end_of);
     requests.push(Request::Start(lease_end));
     let requested = CommandState::Requested(Instant::now());
     let command = if guardian.send(&requests) { requested } else { CommandState::Absent };
     let watch = Supervisor {
+        args,
         program,
         guardian,
-        lease,
         signals,
         loss,
         hooks,
@@ -81,11 +86,12 @@ pub(super) fn run(
 /// This process's state while the command runs. It reports signals and lease renewals to the
 /// guardian, the child process that starts the command and terminates it if the lock is lost.
 struct Supervisor<'a> {
+    args: &'a RunArgs,
     program: &'a Program,
     guardian: &'a Guardian,
-    lease: Lease,
     signals: &'a Signals,
-    loss: &'a LossContext<'a>,
+    /// `None` if the command runs without a lock.
+    loss: Option<&'a LossContext<'a>>,
     hooks: &'a Hooks<'a>,
     report: &'a Reporter,
     notices: MessageReader,
@@ -109,7 +115,8 @@ impl Supervisor<'_> {
             self.wait();
             self.pass_signals();
             // If the check is late by half a lease, this process was stopped, as by Ctrl-Z.
-            let is_late = self.check_at.after(self.loss.renewal_validity() / 2).left().is_zero();
+            let late_at = self.loss.map(|loss| self.check_at.after(loss.renewal_validity() / 2));
+            let is_late = late_at.is_some_and(|it| it.left().is_zero());
             self.stopped |= is_late && !self.lost;
             let Some(notices) = self.notices.read() else { return Err(self.end_orphans()) };
             for notice in notices {
@@ -123,19 +130,19 @@ impl Supervisor<'_> {
 
     /// Waits for a signal, a notice or the next lease check. Sends a renewed lease to the guardian.
     fn wait(&mut self) {
-        if self.lost {
+        let Some(loss) = self.loss.filter(|_| !self.lost) else {
             self.signals.wait(Some(self.notices.socket().as_fd()), None);
             return;
-        }
+        };
         let timeout = (self.lease_end.left() / LEASE_CHECK_DIVISOR).max(SHORTEST_CHECK_INTERVAL);
         let polls = self.has_lease_thread == Some(false);
         let timeout = if polls { timeout.min(POLL_INTERVAL) } else { timeout };
         self.check_at = BootInstant::now().after(timeout);
         self.signals.wait(Some(self.notices.socket().as_fd()), Some(timeout));
         if self.check_at.left().is_zero() {
-            self.watch_lease();
-            if self.lease.is_valid() {
-                self.lease_end = end_of(&self.lease, self.loss.margin());
+            self.watch_lease(&loss.lease);
+            if loss.lease.is_valid() {
+                self.lease_end = end_of(loss);
                 self.guardian.send(&[Request::Lease(self.lease_end)]);
             } else if polls {
                 let _ = self.guardian.alarm().map(|alarm| alarm());
@@ -147,7 +154,7 @@ impl Supervisor<'_> {
     /// runs on that refuses the signals.
     fn end_orphans(&self) -> Failure {
         let mut tree = self.guardian.orphans(self.command);
-        let kill_at = Instant::now() + self.loss.args.kill_after;
+        let kill_at = Instant::now() + self.args.kill_after;
         tree.terminate();
         let mut was_refused = false;
         let runs_on = loop {
@@ -157,7 +164,7 @@ impl Supervisor<'_> {
                 self.report_refusal(&refusal);
                 was_refused = true;
             }
-            if !runs_on || is_killed && !self.lease.is_valid() {
+            if !runs_on || is_killed && !self.loss.is_some_and(|it| it.lease.is_valid()) {
                 break runs_on;
             }
             thread::sleep(POLL_INTERVAL);
@@ -178,11 +185,11 @@ impl Supervisor<'_> {
 
     /// Starts a thread that tells the guardian at once if a renewal finds the lock lost. It is
     /// started only at the first lease check, because most commands exit before that.
-    fn watch_lease(&mut self) {
+    fn watch_lease(&mut self, lease: &Lease) {
         if self.has_lease_thread.is_some() {
             return;
         }
-        let lease = self.lease.clone();
+        let lease = lease.clone();
         let alarm = self.guardian.alarm();
         let watch = move || {
             while !lease.lost_within(RELEASE_CHECK_INTERVAL) {
@@ -224,7 +231,7 @@ impl Supervisor<'_> {
             }
             GuardianMessage::Lost(was_signalled) => {
                 self.lost = true;
-                let on_lost = self.loss.args.on_lost;
+                let on_lost = self.args.on_lost();
                 let reason = self.reason();
                 self.report.emit(&Event::Lost { on_lost, was_signalled, reason });
             }
@@ -252,9 +259,17 @@ impl Supervisor<'_> {
     }
 
     fn reason(&self) -> LossReason {
-        let fault = self.lease.renewal_fault().map(|fault| fault.to_string());
-        self.loss.reason(self.lease.lost_key(), self.lease_end, self.stopped, fault)
+        let Some(loss) = self.loss else { return LossReason::Stopped };
+        let fault = loss.lease.renewal_fault().map(|fault| fault.to_string());
+        loss.reason(loss.lease.lost_key(), self.lease_end, self.stopped, fault)
     }
+}
+
+/// Hides the fence and the token of an outer lock, which would pass for those of this one.
+fn without_lock(args: &RunArgs) -> Vec<Request> {
+    let inherited = [env::VALUE, env::FENCE, env::FENCES, env::EXPIRES_AT];
+    let unset = inherited.into_iter().map(|name| Request::Environment(name.into()));
+    unset.chain([variable((env::KEY, args.key.clone()))]).collect()
 }
 
 fn variable((name, value): (&str, OsString)) -> Request {
@@ -264,9 +279,9 @@ fn variable((name, value): (&str, OsString)) -> Request {
     Request::Environment(pair)
 }
 
-/// The guardian's deadline: `margin` before the end of the lease, to allow for a busy machine. The
+/// The guardian's deadline: a margin before the end of the lease, to allow for a busy machine. The
 /// clock is read first, so a stall between the two reads makes the deadline early, never late.
-fn end_of(lease: &Lease, margin: Duration) -> BootInstant {
+fn end_of(loss: &LossContext<'_>) -> BootInstant {
     let now = BootInstant::now();
-    now.after(lease.valid_for().saturating_sub(margin))
+    now.after(loss.lease.valid_for().saturating_sub(loss.margin()))
 }

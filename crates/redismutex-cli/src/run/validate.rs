@@ -1,6 +1,6 @@
 //! Rejects options that cannot work, before the lock is requested.
 
-use crate::args::RunArgs;
+use crate::args::{OnLost, RunArgs};
 use crate::env::HELD;
 use crate::exit::Failure;
 use crate::report::holders::is_held_by;
@@ -29,6 +29,7 @@ pub(super) fn check_options(args: &RunArgs) -> Result<(), Failure> {
              fewer --also, or one key that stands for them all"
         )));
     }
+    check_optional(args)?;
     match (args.min_hold, args.max_hold) {
         (Some(least), Some(most)) if least > most => Err(Failure::usage(format!(
             "--min-hold ({}) is longer than --max-hold ({}): the lock would be released too early",
@@ -36,6 +37,27 @@ pub(super) fn check_options(args: &RunArgs) -> Result<(), Failure> {
             text::span(most)
         ))),
         _ => Ok(()),
+    }
+}
+
+fn check_optional(args: &RunArgs) -> Result<(), Failure> {
+    let contradiction = match args.is_optional() {
+        true if args.on_lost() != OnLost::Warn => {
+            "never stops a command for its lock: leave out --on-lost"
+        }
+        true if args.busy.wait_out_pause => "does not wait for a pause: leave out --wait-out-pause",
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(format!("--on-unavailable run {contradiction}")))
+}
+
+/// Refuses `--on-unavailable run` for `subcommand`, which promises that only one host does `what`.
+pub(super) fn require_lock(args: &RunArgs, subcommand: &str, what: &str) -> Result<(), Failure> {
+    match args.is_optional() {
+        true => Err(Failure::usage(format!(
+            "`{subcommand}` has no --on-unavailable run, because every host would then {what}. If that does no harm, use `redismutex run`"
+        ))),
+        false => Ok(()),
     }
 }
 

@@ -46,3 +46,4 @@ mod signals;
 mod terminal;
 mod tls;
 mod topologies;
+mod without_lock;

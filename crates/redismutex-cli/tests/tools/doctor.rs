@@ -60,6 +60,23 @@ fn sentinels_that_name_different_primaries_fail_the_check() {
 }
 
 #[test]
+fn a_server_that_is_set_up_as_a_cache_gets_the_cost_and_the_choices() {
+    let server = Server::start();
+    let doctor = |query: &str| call(&format!("{}{query}", server.url()), &["doctor"]);
+    let output = doctor("?longest_lease=15");
+    assert_eq!((output.code, &*level(&output, "cache")), (0, "warning"), "{output:?}");
+    let words = output.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(words.contains("acquired for 15s") && words.contains("after_failover=grant_at_once"));
+    assert_eq!(level(&doctor("?after_failover=grant_at_once"), "cache"), "ok");
+
+    server.admin().config_set("save", "3600 1");
+    assert!(!doctor("").stdout.contains("cache"));
+    server.admin().config_set("maxmemory", "100mb");
+    server.admin().config_set("maxmemory-policy", "allkeys-lru");
+    assert_eq!(level(&doctor(""), "cache"), "warning");
+}
+
+#[test]
 fn an_append_only_file_is_persistence() {
     let server = Server::start();
     server.admin().config_set("appendonly", "yes");

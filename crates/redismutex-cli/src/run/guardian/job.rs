@@ -17,7 +17,7 @@ pub(super) struct CommandSpec {
     /// `argv[0]`.
     pub(super) name: OsString,
     pub(super) args: Vec<OsString>,
-    pub(super) environment: Vec<(OsString, OsString)>,
+    pub(super) environment: Vec<(OsString, Option<OsString>)>,
     pub(super) input: Option<OwnedFd>,
 }
 
@@ -36,7 +36,13 @@ impl RunningCommand {
         let leads_group = !has_procfs() && !has_terminal();
         let input = spec.input.take();
         let spawn = |command: &mut Command| {
-            command.args(&spec.args).envs(spec.environment.iter().cloned());
+            command.args(&spec.args);
+            for (name, value) in &spec.environment {
+                match value {
+                    Some(value) => command.env(name, value),
+                    None => command.env_remove(name),
+                };
+            }
             if let Some(input) = &input {
                 command.stdin(input.try_clone()?);
             }

@@ -124,11 +124,11 @@ fn until_start(
     }
 }
 
-fn variable(pair: &OsString) -> (OsString, OsString) {
+fn variable(pair: &OsString) -> (OsString, Option<OsString>) {
     let pair = pair.as_bytes();
     let at = pair.iter().position(|byte| *byte == b'=').unwrap_or(pair.len());
     let arg = |bytes: &[u8]| OsString::from_vec(bytes.to_vec());
-    (arg(&pair[..at]), arg(pair.get(at + 1..).unwrap_or_default()))
+    (arg(&pair[..at]), pair.get(at + 1..).map(arg))
 }
 
 /// The guardian's state while the command runs: it forwards signals, and applies `policy` if the

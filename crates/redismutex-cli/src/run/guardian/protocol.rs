@@ -33,7 +33,7 @@ impl BootInstant {
 pub(crate) enum Request {
     /// One word of the command line: first the executable, then `argv[0]`, then each argument.
     Argument(OsString),
-    /// `NAME=value`, for the environment of the command.
+    /// `NAME=value`, for the environment of the command, or `NAME` to remove that variable.
     Environment(OsString),
     /// Start the command. The lease lasts until this instant.
     Start(BootInstant),

@@ -1,5 +1,6 @@
 //! `redismutex doctor`: checks whether locks work on this server for this user.
 
+mod cache;
 mod commands;
 mod failover;
 mod info;
