@@ -3,6 +3,7 @@
 use crate::callback::{call, call_method};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
+use redismutex::unstable::allows_running;
 use redismutex::{Error, Key};
 
 /// An instance of the exception `name` from `redismutex.errors`.
@@ -40,6 +41,8 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
         Error::Unavailable { cause, .. } => {
             let unavailable = exception(py, "_unavailable", error.to_string(), error.key());
             let unavailable = with_detail(py, unavailable, "_code", cause.code());
+            let unavailable =
+                with_detail(py, unavailable, "_allows_running", allows_running(error));
             return with_detail(py, unavailable, "_is_timeout", cause.fault().is_timeout());
         }
         Error::Lost { .. } => "LockLost",

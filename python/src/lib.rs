@@ -13,6 +13,7 @@ mod private_server;
 mod repeat;
 mod settings;
 mod signals;
+mod skip_log;
 
 use pyo3::prelude::*;
 
@@ -63,6 +64,8 @@ mod _core {
         FenceRetention, check_seconds, check_share, flight_block_time, sets_reply_timeout,
         unquote_url, url_address, url_longest_lease,
     };
+    #[pymodule_export]
+    use super::skip_log::SkipLog;
 
     /// A new owner token: a version 4 UUID.
     #[pyfunction]
@@ -96,6 +99,7 @@ mod _core {
         for (name, time) in seconds {
             module.add(name, time.as_secs_f64())?;
         }
+        module.add("OPTIONAL_AND_ACKNOWLEDGED", redismutex::unstable::OPTIONAL_AND_ACKNOWLEDGED)?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 }

@@ -169,7 +169,8 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
         let lock = item!(dict["lock"] as Option<(Option<Seconds>, bool, Option<Patience>)>);
         let is_lock = lock.is_some();
         let (handed, hands_expiry_at_first, patience) = lock.unwrap_or_default();
-        let values = redismutex_core::Settings {
+        let on_unavailable = item!(dict["on_unavailable"] as String);
+        let mut values = redismutex_core::Settings {
             block_time: item!(dict["block_time"] as Seconds).0,
             has_block_time: true,
             delay: Some(item!(dict["delay"] as Seconds).0),
@@ -182,16 +183,20 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
             wait_for_release: item!(dict["wait_for_release"] as bool),
             fence_retention: item!(dict["fence_retention"] as Option<Seconds>)
                 .map_or(redismutex_core::DEFAULT_FENCE_RETENTION, |it| it.0),
+            is_optional: false,
             notices_del: is_lock,
             needs_first_reply: is_lock,
             patience: patience.map(Into::into).unwrap_or_default(),
             handed_expiry: handed.map(|it| it.0),
             hands_expiry_at_first,
-            on_unavailable: match item!(dict["on_unavailable"] as String).as_str() {
+            on_unavailable: match on_unavailable.as_str() {
                 "compute" => OnUnavailable::Compute,
                 _ => OnUnavailable::Fail,
             },
         };
+        if on_unavailable == "run" {
+            values.make_optional();
+        }
         Ok(Self { values, expiry })
     }
 }

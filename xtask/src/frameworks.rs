@@ -15,6 +15,7 @@ const STEPS: &[(&str, Step)] = &[
     ("transactions", transactions),
     ("neighbours", neighbours),
     ("faults", faults),
+    ("rates", rates),
 ];
 
 /// The job queues of `docs/integrations/job-queues.md`: each one's heading there, and its package.
@@ -113,4 +114,13 @@ fn faults(venv: &Venv) -> Result {
          python/tests/patterns/test_flight_in_web_servers.py",
     );
     run::run(pytest.env("REDISMUTEX_TEST_JOBS", "1000").env("REDISMUTEX_TEST_LOAD_SECONDS", "30"))
+}
+
+/// Runs the examples of a rate limit for axum and FastAPI through outages of their server.
+fn rates(venv: &Venv) -> Result {
+    let example = ["build", "--quiet", "-p", "redismutex-tower", "--example", "rate_limit"];
+    run::run(run::cargo().args(example))?;
+    let service = run::built()?.join("debug/examples/rate_limit");
+    let mut pytest = venv.command("pytest -q -n 2 -rP python/tests/slow/rate_limits.py");
+    run::run(pytest.env("REDISMUTEX_TEST_RATE_LIMIT", service))
 }

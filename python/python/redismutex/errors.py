@@ -124,6 +124,8 @@ class MutexUnavailableError(MutexError, ConnectionError):
     _code: Optional[str] = None
     # Whether the server said nothing until a time limit ended.
     _is_timeout = False
+    # Whether `on_unavailable="run"` applies, which it does not to a wrong password or certificate.
+    _allows_running = False
 
 
 class MutexPausedError(MutexUnavailableError):
@@ -138,6 +140,7 @@ class MutexPausedError(MutexUnavailableError):
     """
 
     retry_after: float
+    _allows_running = True
 
     def __init__(self, message: str = "", key: Optional[Key] = None, retry_after: float = 0.0) -> None:
         super().__init__(message, key)

@@ -67,7 +67,11 @@ class _Instruments:
         self.unavailable = meter.create_counter(
             "redismutex.unavailable", description="acquisitions that found the server unavailable"
         )
+        self.skipped = meter.create_counter("redismutex.ran_without_lock", description="calls that had no lock")
         self._labels: set[str] = set()
+
+    def count_skip(self, label: str) -> None:
+        self.skipped.add(1, self._attributes(label))
 
     def _attributes(self, label: str) -> Attributes:
         label = _without_task_id(label)
@@ -191,4 +195,6 @@ def measure(meter_provider: Optional[MeterProvider] = None) -> None:
         meter_provider: The OpenTelemetry provider that receives the metrics. The default is the
             global one.
     """
-    _log.meter = _Instruments(meter_provider).acquisition
+    instruments = _Instruments(meter_provider)
+    _log.meter = instruments.acquisition
+    _log.count_skip = instruments.count_skip

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 import redis
 
-from redismutex import RedisMutex
+from redismutex import MutexConfigError, RedisMutex
+from redismutex.django import with_cache_lock
 from support.celery_worker import Worker
 from support.django_project import Project
 from support.host import ROOT
@@ -92,6 +93,11 @@ for name in ("timeout", "blocking_timeout"):
         print(error)
 """
     assert re.findall(r"pass (\w+)=", project.script(script)) == ["expiry", "block_time"]
+
+
+def test_running_without_the_lock_is_refused_beside_a_transaction():
+    with pytest.raises(MutexConfigError, match=r"atomic.*on_unavailable"):
+        with_cache_lock("key", atomic=True, on_unavailable="run")
 
 
 def test_command_locks_on_the_lock_server(project, conn, key):

@@ -15,7 +15,16 @@ from celery import Celery
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
-from redismutex import BlockTimeExceedError, LockLost, MutexConfigError, RedisMutex, _log, aio, telemetry
+from redismutex import (
+    BlockTimeExceedError,
+    LockLost,
+    MutexConfigError,
+    RedisMutex,
+    _log,
+    aio,
+    telemetry,
+    with_redismutex,
+)
 from redismutex.celery import MutexTask
 from support.processes import run_script
 from support.servers import Server
@@ -207,6 +216,14 @@ def test_celery_task_has_one_series(conn: redis.StrictRedis, points: Read) -> No
         feed.apply(task_id=task_id).get()
     feed()
     assert [(point.attributes, point.count) for point in points("redismutex.hold")] == [({"label": "feed"}, 4)]
+
+
+def test_calls_without_a_lock_are_counted(own_server, read):
+    server = own_server()
+    server.kill()
+    call = with_redismutex(server.url, "key", on_unavailable="run")(lambda: "done")
+    assert [call() for _ in range(3)] == ["done"] * 3
+    assert (read("redismutex.ran_without_lock"), read("redismutex.unavailable")) == (3, 3)
 
 
 def test_denied_user_counts_as_unavailable(own_server: Callable[..., Server], transport: str, read: Read) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import gc
+import re
 import threading
 import time
 from collections.abc import Callable
@@ -14,7 +16,9 @@ import redis.asyncio
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
+import redismutex
 from redismutex import Lock, MutexPausedError, aio
+from support.locks import pause
 from support.servers import Server
 from support.waiting import PATIENCE, Stopwatch, done
 
@@ -77,3 +81,30 @@ async def test_new_lock_of_a_url_notices_an_empty_restart(quiet_server: Server, 
     quiet_server.start()
     with pytest.raises(MutexPausedError):
         await use()
+
+
+@both_classes
+async def test_refusal_in_a_pause_is_logged_once_with_a_remedy_that_works(quiet_server, kind, caplog):
+    pause(quiet_server)
+    for _ in range(3):
+        assert not await done(kind(quiet_server.url, "key", HOUR).acquire(blocking=False))
+    assert caplog.text.count("acquire returned False") == 1
+    (remedy,) = re.findall(r"lock_class=(.*\)) \(logged", caplog.text)
+    lock_class = eval(remedy, {"functools": functools, "redismutex": redismutex})
+    client = (redis if kind is Lock else redis.asyncio).from_url(quiet_server.url)
+    assert await done(client.lock("key", HOUR, lock_class=lock_class).acquire(blocking=False))
+
+
+@pytest.mark.timed
+def test_lock_that_skips_the_pause_does_not_lengthen_it(quiet_server):
+    hasty = Lock(quiet_server.url, "saves work", HOUR, after_failover="grant_at_once")
+    careful = redismutex.RedisMutex(quiet_server.url)
+    with hasty, careful.acquire("key"):
+        pass
+    quiet_server.kill()
+    quiet_server.start()
+    # The lock that only saves work comes first, and begins the pause.
+    assert hasty.acquire()
+    with pytest.raises(MutexPausedError) as caught:
+        careful.try_acquire("key")
+    assert caught.value.retry_after <= 7

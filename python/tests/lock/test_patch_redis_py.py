@@ -13,6 +13,7 @@ import redis.lock
 import redismutex
 from redismutex import MutexConfigError
 from support.host import unix_only
+from support.locks import pause
 from support.processes import run_script
 from support.servers import port_of
 from support.waiting import LIMITS, PATIENCE
@@ -467,4 +468,29 @@ def test_pattern_for_all_names_turns_the_patch_off(run):
 patch_redis_py()
 patch_redis_py(patterns={"*": "plain"})
 assert is_plain(conn.lock(KEY)) and works(conn.lock(KEY))
+""")
+
+
+def test_refusal_in_a_pause_names_the_remedy_of_the_patch(run, quiet_server):
+    pause(quiet_server)
+    output = run(
+        """
+patch_redis_py()
+assert not conn.lock(KEY).acquire(blocking=False) and not conn.lock(KEY).acquire(blocking=False)
+patch_redis_py(patterns={"test:*": "no_pause"})
+assert works(conn.lock(KEY))
+patch_redis_py(after_failover="grant_at_once")
+assert works(conn.lock(KEY))
+""",
+        quiet_server.url,
+    )
+    assert output.count('"no_pause"} to patch_redis_py') == 1
+
+
+def test_script_that_a_mocked_client_has_left_in_the_class_does_not_run(run):
+    run("""
+from unittest.mock import MagicMock
+patch_redis_py()
+redis.lock.Lock(MagicMock(), KEY)
+assert works(conn.lock(KEY, timeout=LONG_LEASE)) and not conn.exists(KEY)
 """)

@@ -16,6 +16,8 @@ Seconds = Union[SupportsFloat, timedelta]
 OnLost = Literal["raise", "log"]
 #: The action of `get_or_compute` if the server is down, full or paused.
 OnUnavailable = Literal["raise", "compute"]
+#: The same argument of `with_redismutex`.
+WorkOnUnavailable = Literal["raise", "run"]
 #: The action of a decorated function or task whose lock is busy.
 OnBusy = Literal["raise", "skip", "retry", "requeue"]
 #: Whether a restarted server waits for earlier leases to end before granting locks.
@@ -100,6 +102,17 @@ def string(name: str, value: Any) -> str:
     if not isinstance(value, str):
         raise TypeError(f"{name} is a str, not {value!r}")
     return value
+
+
+def mutex_on_unavailable(value: Any) -> OnUnavailable:
+    """Checks `on_unavailable` for a mutex or a single flight."""
+    if value == "run":
+        raise MutexConfigError(
+            "on_unavailable='run' is only for with_redismutex and with_cache_lock, because a guard, a leader "
+            "and a run of once always need their lock. For a single flight, write 'compute'"
+        )
+    checked: OnUnavailable = choice(OnUnavailable, "on_unavailable", value)
+    return checked
 
 
 def choice(choices: Any, name: str, value: Any) -> Any:

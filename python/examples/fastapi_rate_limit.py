@@ -1,0 +1,24 @@
+"""A FastAPI service that allows five requests a second across all its processes, and serves every
+request while Redis is unavailable.
+
+    REDIS_URL=redis://localhost:6379/1 uvicorn fastapi_rate_limit:app
+"""
+
+import os
+
+from fastapi import FastAPI, Request, Response
+
+from redismutex import MutexLockError, with_redismutex
+
+app = FastAPI()
+
+
+@app.exception_handler(MutexLockError)
+async def too_many_requests(request: Request, error: MutexLockError) -> Response:
+    return Response(status_code=429)
+
+
+@app.get("/search")
+@with_redismutex(os.environ["REDIS_URL"], "rate:search", blocking=False, limit=5, min_hold=1, on_unavailable="run")
+async def search() -> str:
+    return "found"

@@ -1,0 +1,121 @@
+"""`on_unavailable="run"`: a decorated function runs without its lock while the server is unavailable."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Any, Callable, Optional
+
+from .. import _core, _log
+from .._holding.blocks import single_guards
+from .._mutex import lockless
+from .._mutex.base import BaseMutex
+from .._redis_py import topology
+from .._runtime.steps import Action
+from .._runtime.threads import ProcessLocal
+from ..errors import LockLost, MutexConfigError, MutexError, MutexUnavailableError
+
+# By `detection.lock_place`.
+_logs: ProcessLocal[dict[object, _core.SkipLog]] = ProcessLocal(dict)
+
+
+def checked_settings(on_busy: str, settings: Mapping[str, Any]) -> dict[str, Any]:
+    """The settings of the decorator's mutex. Refuses those that contradict the option."""
+    if settings.get("acknowledged_by"):
+        raise MutexConfigError(_core.OPTIONAL_AND_ACKNOWLEDGED)
+    if on_busy in ("retry", "requeue"):
+        raise MutexConfigError(
+            f"on_busy={on_busy!r} keeps a task for when it gets the lock, and on_unavailable='run' does not: "
+            "remove one of them"
+        )
+    if settings.get("on_lost", "log") != "log":
+        raise MutexConfigError("with on_unavailable='run', a loss never fails the work: remove on_lost")
+    return {**settings, "on_lost": "log"}
+
+
+def make_optional(mutex: BaseMutex) -> None:
+    """Makes `mutex` wait for no server that is unavailable."""
+    mutex._frozen = replace(mutex._frozen, on_unavailable="run")
+
+
+class OptionalCall:
+    """One call of a decorated function. `acquire` and `release` are generators of actions."""
+
+    def __init__(self, mutex: Any, keys: list[Any], function_name: str) -> None:
+        self._mutex = mutex
+        self._keys = keys
+        self._function_name = function_name
+        self._place, self._name = mutex._lock_id(mutex._prefixed_name(keys[0]))
+
+    def acquire(self, acquire: Callable[[], Any]) -> Generator[Action, Any, Any]:
+        """The guard, or `None` if the function is to run without one."""
+        outage = self._outage()
+        if outage is not None and not outage.admits_call():
+            self._log_skip("the server has not answered")
+            return None
+        asked_at = _log.now()
+        try:
+            guard = yield acquire
+        except MutexError as error:
+            if not _allows_running(error):
+                if outage is not None:
+                    outage.end()
+                raise
+            if self._mutex.transport == "client":
+                yield from self._after_failure_of_client(error, asked_at)
+            self._log_skip(str(error))
+            return None
+        if outage is not None:
+            outage.end()
+        if (log := _logs().get(self._place)) is not None and log.locked(self._name):
+            _log.logger.warning("running %s with its lock again", self._function_name)
+        return guard
+
+    def release(self, guard: Any) -> Generator[Action, Any, None]:
+        """Releases `guard`. The work is done, so no failure of that is raised."""
+        outage = self._outage()
+        if outage is not None and outage.is_ongoing:
+            for one in single_guards(guard):
+                one._give_back()
+            return
+        try:
+            yield guard.release
+        except LockLost:
+            # The guard has logged it.
+            pass
+        except MutexError as error:
+            _log.logger.info("the release after %s goes on in the background: %s", self._function_name, error)
+
+    def _outage(self) -> Optional[lockless.Outage]:
+        """A native connection probes its server itself. The client transport cannot."""
+        outage = lockless.outages().get(self._place)
+        return outage if outage is not None and self._mutex.transport == "client" else None
+
+    def _after_failure_of_client(self, error: MutexError, asked_at: float) -> Generator[Action, Any, None]:
+        """Raises the error of a key that is busy, as the native `acquire_all` does by itself."""
+        has_replied = getattr(error, "_code", None) is not None
+        if not has_replied:
+            lockless.outages().setdefault(self._place, lockless.Outage()).skip_server(asked_at)
+        if len(self._keys) > 1 and (has_replied or topology.is_cluster(self._mutex.redis)):
+            for key in self._keys:
+                try:
+                    unused = yield partial(self._mutex.acquire, key, blocking=False)
+                    unused._grant.keep_for(0.0)
+                    yield unused.release
+                except MutexError as other:
+                    if not _allows_running(other):
+                        raise
+
+    def _log_skip(self, why: str) -> None:
+        if _log.count_skip is not None:
+            _log.count_skip(self._mutex.label)
+        if _logs().setdefault(self._place, _core.SkipLog()).skipped(self._name):
+            _log.logger.warning(
+                "running %s without its lock until the server grants locks: %s", self._function_name, why
+            )
+
+
+def _allows_running(error: MutexError) -> bool:
+    """A loss is that of one key during the wait for another, or of a lock that is re-entered."""
+    return isinstance(error, LockLost) or (isinstance(error, MutexUnavailableError) and error._allows_running)

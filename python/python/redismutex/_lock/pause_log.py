@@ -1,0 +1,48 @@
+"""Explains why `acquire` has returned `False` for a free lock, once for each failover pause."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from .. import _log
+from .._keys import quoted
+from .._runtime.threads import ProcessLocal
+from ..errors import MutexPausedError
+
+if TYPE_CHECKING:
+    from .base import BaseLock
+
+# Two replies name the end of one pause with less than this difference, in seconds.
+_SAME_END = 1.5
+# The ends of the pauses that were logged, by server and by whether the lock was a switched one.
+_logged: ProcessLocal[dict[tuple[object, bool], list[float]]] = ProcessLocal(dict)
+
+
+def report(lock: BaseLock, pause: MutexPausedError) -> None:
+    now = _log.now()
+    end = now + pause.retry_after
+    is_switched = hasattr(type(lock), "_origin")
+    ends = _logged().setdefault((lock._mutex._lock_id(lock._mutex._prefixed_name(lock.name))[0], is_switched), [])
+    if any(abs(end - known) < _SAME_END for known in ends):
+        return
+    ends[:] = [*(known for known in ends if known > now), end]
+    _log.logger.warning(
+        "acquire returned False for %s although it may be free: after a restart or a failover, no new lock can be "
+        "acquired for %.0f s more. If a second holder would only repeat work, %s (logged once for each pause)",
+        quoted(pause.key or ""),
+        pause.retry_after,
+        _remedy(lock, is_switched),
+    )
+
+
+def _remedy(lock: BaseLock, is_switched: bool) -> str:
+    is_acknowledged = bool(lock._mutex._frozen.failover["acknowledged_by"])
+    if is_switched:
+        for_all = "" if is_acknowledged else ', or after_failover="grant_at_once" for the locks of every package'
+        return f'pass patterns={{PATTERN: "no_pause"}} to patch_redis_py, with a pattern of its name{for_all}'
+    instead = " instead of acknowledged_by" if is_acknowledged else ""
+    kind = "redismutex.Lock" if lock._replaced_module == "lock" else "redismutex.aio.Lock"
+    return (
+        f'pass after_failover="grant_at_once" to {kind}{instead}. In conn.lock(), write '
+        f'lock_class=functools.partial({kind}, after_failover="grant_at_once")'
+    )

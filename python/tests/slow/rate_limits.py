@@ -1,0 +1,83 @@
+"""The examples of a rate limit for FastAPI and for axum go through outages of their server.
+
+It takes two minutes, so it is not in the gate. `pytest -s` prints the figures.
+"""
+
+import os
+import subprocess
+import sys
+import threading
+import time
+import urllib.error
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from support.host import ROOT
+from support.processes import end
+from support.servers import free_port, listens
+from support.waiting import PATIENCE, eventually
+
+SERVICES = {
+    "FastAPI": [sys.executable, "-m", "uvicorn", "--log-level", "error", "fastapi_rate_limit:app", "--port"],
+    "axum": [os.environ.get("REDISMUTEX_TEST_RATE_LIMIT", ROOT / "target/debug/examples/rate_limit")],
+}
+REQUESTS_PER_SECOND = 40
+# The whole pause after an empty restart is the default lease.
+PAUSE = 7
+
+
+def fetch(port):
+    began = time.monotonic()
+    try:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/search", timeout=PATIENCE) as answer:
+            status = answer.status
+    except urllib.error.HTTPError as error:
+        with error:
+            status = error.code
+    return began, time.monotonic() - began, status
+
+
+@pytest.mark.parametrize("service", SERVICES)
+def test_every_request_is_answered_and_the_limit_returns(own_server, service):
+    server, port, is_over = own_server(), free_port(), threading.Event()
+
+    def send(pool):
+        sent = []
+        while not is_over.wait(1 / REQUESTS_PER_SECOND):
+            sent.append(pool.submit(fetch, port))
+        return [one.result() for one in sent]
+
+    def outage(begin, seconds, finish, pause):
+        time.sleep(4)
+        begin()
+        down = time.monotonic()
+        time.sleep(seconds)
+        finish()
+        back = time.monotonic() + pause
+        time.sleep(pause + 4)
+        return down, back
+
+    environment = {**os.environ, "REDIS_URL": server.url}
+    process = subprocess.Popen([*SERVICES[service], str(port)], cwd=ROOT / "python/examples", env=environment)
+    with ThreadPoolExecutor(100) as pool:
+        try:
+            eventually(lambda: listens(port))
+            replies = pool.submit(send, pool)
+            outages = {
+                "a minute down": outage(server.kill, 60, server.start, PAUSE),
+                "a stall": outage(lambda: server.signal("SIGSTOP"), 10, lambda: server.signal("SIGCONT"), 0),
+                "an empty restart": outage(server.kill, 0.2, server.start, PAUSE),
+            }
+        finally:
+            is_over.set()
+        replies = replies.result()
+    end(process)
+    assert {status for *_, status in replies} == {200, 429}
+    for name, (down, back) in outages.items():
+        slowest = max(took for began, took, _ in replies if down - 0.1 < began < back + 4)
+        later = max(took for began, took, _ in replies if down + 1.5 < began < back + 4)
+        limited = min(began for began, _, status in replies if began > down + 1.5 and status == 429) - back
+        print(f"\n{service}, {name}: slowest {slowest:.2f} s, later {later:.2f} s, limited after {limited:.2f} s")
+        assert slowest < 1.7 and later < 0.5 and limited < 3
