@@ -86,6 +86,20 @@ async def test_busy_lock_is_still_busy_and_a_wrong_password_is_an_error(own_serv
             await done(call())
 
 
+@pytest.mark.timed
+async def test_outage_does_not_hide_a_wrong_password(own_server, optional):
+    server = own_server("--requirepass", "new")
+    server.kill()
+    call = optional(server, login={"password": "old"})
+    assert await done(call()) == "done"
+    server.start()
+    began = time.monotonic()
+    with pytest.raises(MutexConfigError):
+        while time.monotonic() - began < PATIENCE:
+            await done(call())
+            await asyncio.sleep(0.05)
+
+
 async def test_full_server_lets_the_work_run_unless_a_key_is_busy(own_server, optional):
     server = own_server(patient=True)
     server.client().set("b", "somebody")

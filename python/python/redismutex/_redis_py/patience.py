@@ -12,7 +12,7 @@ from . import topology
 LOCK_REPLY_TIMEOUT_SECONDS = 5.0
 # Keeps `2**failures` within a float.
 _MOST_RETRIES = 600
-# A cluster client ignores the backoff of its `retry`, and sleeps this long while the cluster is down.
+# A cluster client ignores the backoff of its `retry`, and sleeps this long in an outage.
 _CLUSTER_BACKOFF_SECONDS = 0.25
 
 
