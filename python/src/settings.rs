@@ -184,6 +184,7 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
             fence_retention: item!(dict["fence_retention"] as Option<Seconds>)
                 .map_or(redismutex_core::DEFAULT_FENCE_RETENTION, |it| it.0),
             is_optional: false,
+            may_reuse_token: false,
             notices_del: is_lock,
             needs_first_reply: is_lock,
             patience: patience.map(Into::into).unwrap_or_default(),

@@ -70,6 +70,8 @@ pub struct Settings {
     /// Whether the caller's work goes on without the lock if the server is unavailable. No call
     /// waits for such a server then. Set it with [`make_optional`](Self::make_optional).
     pub is_optional: bool,
+    /// Whether the caller has chosen the owner token, and so may use it again.
+    pub may_reuse_token: bool,
     /// Whether the first waiter polls, for programs that release a lock with `DEL`.
     pub notices_del: bool,
     /// Whether faults are retried for the block time only once the server has replied. Until then
@@ -104,6 +106,7 @@ impl Default for Settings {
             wait_for_release: true,
             on_unavailable: OnUnavailable::Fail,
             is_optional: false,
+            may_reuse_token: false,
             notices_del: false,
             needs_first_reply: false,
             patience: Patience::default(),

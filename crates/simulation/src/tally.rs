@@ -30,6 +30,8 @@ pub struct Tally {
     pub block_restores: u64,
     /// Restores that were sent with the extension of a timed lock.
     pub heartbeat_restores: u64,
+    /// Extensions by the owner token alone that succeeded.
+    pub token_extensions: u64,
     /// Computations of single flights that began.
     pub computations: u64,
     /// Calls of `get_or_compute` that got the result of another call.
@@ -115,7 +117,7 @@ impl Tally {
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
         sum!(planned, proved, overdue, outsider_acquisitions, long_acquisitions, status_reads);
         sum!(shares, joined, downgrades, several_keys);
-        sum!(timed_locks, block_restores, heartbeat_restores);
+        sum!(timed_locks, block_restores, heartbeat_restores, token_extensions);
         sum!(computations, results, passed, invalidations, overtaken);
         for (own, more) in self.old_scripts.iter_mut().zip(other.old_scripts) {
             *own += more;
@@ -156,6 +158,9 @@ impl fmt::Display for Tally {
                 "{timed_locks} timed locks: {block_restores} restores in blocks, \
                  {heartbeat_restores} by heartbeats"
             )?;
+        }
+        if self.token_extensions > 0 {
+            writeln!(f, "{} extensions by token", self.token_extensions)?;
         }
         if self.computations > 0 {
             let Self { computations, results, passed, invalidations, overtaken, .. } = self;

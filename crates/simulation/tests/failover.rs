@@ -75,6 +75,20 @@ fn simulated_late_clients_keep_locks_exclusive() {
 }
 
 #[test]
+fn simulated_holders_of_a_token_alone_stay_exclusive() {
+    use FaultMix::{Failovers, Quorum, Restarts, Rough, Slots};
+    for weather in [Rough, Restarts, Failovers, Quorum, Slots] {
+        let mut all = Tally::default();
+        for seed in 190..196 {
+            let outcome = run(&Plan::of(seed).under(weather));
+            assert_eq!(outcome.verdict, None, "{weather:?}, seed {seed}");
+            all.add(&outcome.tally);
+        }
+        assert!(all.token_extensions > 0, "{weather:?}: {all:?}");
+    }
+}
+
+#[test]
 fn simulated_timed_locks_stay_exclusive_and_are_restored_only_while_in_use() {
     for weather in [FaultMix::Restarts, FaultMix::Failovers, FaultMix::Quorum, FaultMix::Slots] {
         let mut all = Tally::default();

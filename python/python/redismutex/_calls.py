@@ -12,6 +12,7 @@ from typing import Callable, NamedTuple, Optional, Protocol, TypeVar, Union
 from ._keys import Name
 from ._types import (
     AsyncGrant,
+    ByToken,
     ComputedResult,
     DoneRecord,
     Grant,
@@ -104,12 +105,16 @@ class JoinFlight(NamedTuple):
         raise NotImplementedError
 
 
+#: For how long a release or a new lease is retried, in seconds.
+RETRY_SECONDS = 2.0
+
+
 class Write(NamedTuple):
     """`None`, or `LockLost` if the token of `change` does not hold the lock."""
 
     key: Name
     #: `None` invalidates the stored result.
-    change: Union[ComputedResult, NewLease, OwnRelease, None]
+    change: Union[ComputedResult, NewLease, ByToken, OwnRelease, None]
     #: For how many seconds to retry while the server is unavailable.
     timeout: float
     #: The holder's fence, which a change of its lease carries to the servers of a quorum.

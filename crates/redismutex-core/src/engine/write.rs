@@ -32,6 +32,11 @@ pub async fn write<E: Env>(
     fence_retention: Duration,
 ) -> Result<(), Error> {
     let env = servers.env();
+    let reused = write.reused_token.take();
+    if let Some((key, token)) = reused.as_ref().filter(|_| !write.is_release()) {
+        let earlier = servers.outwait_releases(key, token, env.now()).await;
+        earlier.map_err(|fault| Error::Fault { key: key.clone(), fault })?;
+    }
     write.set_fence_retention(fence_retention);
     let fence = servers.carried_fence(write.fence);
     let retry = write.retry.take().map(|retry| PendingRelease { fence, ..retry });
@@ -45,9 +50,10 @@ pub async fn write<E: Env>(
             Step::Ask(request) => {
                 let deadline = write.reply_deadline(env.now(), env.limits());
                 let released = request.released_token().cloned();
-                let response =
-                    servers.ask(Lane::Callers, request.with_fence(fence), deadline).await;
-                released.inspect(|token| servers.released_by_token(token));
+                let ask = servers.ask(Lane::Callers, request.with_fence(fence), deadline);
+                let is_final = released.is_some() && reused.is_some();
+                let response = if is_final { ask.ending_at_decision() } else { ask }.await;
+                released.filter(|_| !is_final).inspect(|token| servers.released_by_token(token));
                 write.answered(env.now(), response.reply);
             }
             Step::Wait(sleep) => env.sleep_until(env.now() + sleep).await,

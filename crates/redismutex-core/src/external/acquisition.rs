@@ -260,8 +260,11 @@ impl Acquisition {
     }
 
     /// Returns the cleanup for any lock or queue entry of this acquisition, including a grant that
-    /// never reached the user. `None` if there is neither.
+    /// never reached the user. `None` if there is neither, or for an adoption under the same token.
     pub fn cleanup(&self, now: Instant) -> Option<Cleanup> {
+        if self.requester.previous_token.as_ref() == Some(&self.requester.token) {
+            return None;
+        }
         if let Some(grant) = &self.granted {
             return Some(grant.release(now).cleanup());
         }

@@ -3,8 +3,8 @@
 use super::{Cleanup, Error, Reply, Step, keys_of};
 use crate::machine::{CallTimer, PendingRelease};
 use crate::protocol::flight::{MAX_RESULT_BYTES, check_ttl};
-use crate::protocol::{Command, Effect, Fault, LockKeys, OwnerReply, Request, Value};
-use crate::{ClientRetries, Fence, Instant, Patience, ReplyDeadline, TimeLimits};
+use crate::protocol::{Command, Effect, Fault, Key, LockKeys, OwnerReply, Request, Value};
+use crate::{ClientRetries, Fence, Instant, Patience, ReplyDeadline, Settings, TimeLimits};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub struct RetriedWrite {
     /// What goes on in the background if this release fails.
     pub(crate) retry: Option<PendingRelease>,
     pub(crate) fence: Option<Fence>,
+    /// The owner token of a [`by_token`](Self::by_token), which its caller may use again.
+    pub(crate) reused_token: Option<(Key, Arc<str>)>,
     outcome: Option<Result<(), Error>>,
 }
 
@@ -92,6 +94,33 @@ impl RetriedWrite {
             return Ok(Self { timeout_at, ..Self::extend(keys, token, expiry, None) });
         }
         Ok(Self::new(Request { keys, command: Command::release_by_token(token) }, timeout_at))
+    }
+
+    /// [`Self::set_lease`] for a caller who may use `token` again, so nothing is sent once the call
+    /// is over.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for an invalid key or `expiry`, or an empty token.
+    pub fn by_token(
+        key: &[u8],
+        token: &str,
+        expiry: Option<Duration>,
+        timeout_at: Instant,
+    ) -> Result<Self, Error> {
+        if token.is_empty() {
+            return Err(Error::Invalid { message: "the owner token is empty".into() });
+        }
+        if let Some(expiry) = expiry {
+            let settings = Settings { expiry, ..Settings::default() };
+            settings.check_values().map_err(|message| Error::Invalid { message })?;
+        }
+        let write = Self::set_lease(key, token, expiry, timeout_at)?;
+        Ok(Self { reused_token: Some((write.request.keys.lock.clone(), token.into())), ..write })
+    }
+
+    /// Whether this write releases a lock.
+    pub(crate) fn is_release(&self) -> bool {
+        self.request.effect() == Effect::Releases
     }
 
     /// [`Self::set_lease`] for the engine, where [`Self::reply_deadline`] limits the retries.
@@ -167,6 +196,7 @@ impl RetriedWrite {
             may_have_run: false,
             retry: None,
             fence: None,
+            reused_token: None,
             outcome,
         }
     }
@@ -206,7 +236,7 @@ impl RetriedWrite {
     /// Handles the reply to the last request.
     pub fn answered(&mut self, now: Instant, reply: Reply) {
         let key = self.request.keys.lock.clone();
-        let is_release = self.request.effect() == Effect::Releases;
+        let is_release = self.is_release();
         self.may_have_run |= reply.as_ref().is_err_and(Fault::may_have_run);
         if let (Command::Extend { seen_end, .. }, Ok(Value::Int(end @ 2..))) =
             (&mut self.request.command, &reply)

@@ -1,9 +1,10 @@
 //! The methods that connect and take a lock.
 
 use super::{Builder, Guard, MultiGuard, RedisMutex};
-use crate::Error;
 use crate::mutex::acquire_all::{acquire_all, try_acquire_all};
 use crate::mutex::builder::BuilderConfig;
+use crate::{Address, Error};
+use std::time::Duration;
 
 impl RedisMutex {
     /// Connects with the default settings: `block_time` 5 s, `delay` 0.5 s, `expiry` 7 s, renewal
@@ -17,7 +18,12 @@ impl RedisMutex {
 
     /// Returns a builder with the default settings.
     pub fn builder(url: impl Into<String>) -> Builder {
-        Builder(BuilderConfig::new(url.into()))
+        Builder(BuilderConfig::new(Ok(url.into())))
+    }
+
+    /// Returns a builder for servers that your configuration has in fields instead of a URL.
+    pub fn builder_for(address: &Address) -> Builder {
+        Builder(BuilderConfig::new(address.to_url()))
     }
 
     /// Acquires the lock of `key`, queueing for up to `block_time`.
@@ -69,6 +75,31 @@ impl RedisMutex {
     /// As [`crate::RedisMutex::adopt`].
     pub fn adopt(&self, key: impl AsRef<[u8]>, value: impl AsRef<str>) -> Result<Guard, Error> {
         self.wait(self.0.adopt(key.as_ref(), value.as_ref())).map(Guard)
+    }
+
+    /// Sets the lease of the lock that `token` holds to `expiry` from now. Never releases the lock.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::extend_by_token`].
+    pub fn extend_by_token(
+        &self,
+        key: impl AsRef<[u8]>,
+        token: impl AsRef<str>,
+        expiry: Duration,
+    ) -> Result<(), Error> {
+        self.wait(self.0.by_token(key.as_ref(), token.as_ref(), Some(expiry)))
+    }
+
+    /// Releases the lock that `token` holds. The release is not retried after the call.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::release_by_token`].
+    pub fn release_by_token(
+        &self,
+        key: impl AsRef<[u8]>,
+        token: impl AsRef<str>,
+    ) -> Result<(), Error> {
+        self.wait(self.0.by_token(key.as_ref(), token.as_ref(), None))
     }
 
     /// Acquires the lock, runs `work`, and releases the lock. Losing the lock cannot stop `work`,

@@ -74,6 +74,7 @@ impl Guard {
     ///
     /// # Errors
     /// As [`crate::Guard::note_end`].
+    #[doc(hidden)]
     pub fn note_end(&self, exit_code: u8) -> Result<(), Error> {
         self.note_end_with(exit_code, true)
     }

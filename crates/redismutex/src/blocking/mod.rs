@@ -24,6 +24,7 @@ mod server;
 pub use guard::{Guard, Turn};
 pub use multi_guard::MultiGuard;
 pub use repeat::Turns;
+#[doc(hidden)]
 pub use server::Server;
 
 use crate::inspect::all::inspect_all;

@@ -104,9 +104,8 @@ pub(crate) use guard_getters;
 /// [`run`](Self::run) stops work when the lock is lost. To do that by hand:
 ///
 /// ```no_run
-/// # async fn run(mutex: redismutex::RedisMutex, work: impl Future<Output = ()>) -> Result<(), redismutex::Error> {
-/// let guard = mutex.acquire("import").await?;
-/// tokio::select! {
+/// # async fn run(mutex: redismutex::RedisMutex, work: impl Future<Output = ()>) -> Result<(),
+/// redismutex::Error> { let guard = mutex.acquire("import").await?; tokio::select! {
 ///     biased; // Check for a loss before each step of the work.
 ///     () = guard.lost() => eprintln!("lost the lock: stopped"),
 ///     () = work => guard.release().await?,
@@ -241,6 +240,7 @@ impl Guard {
     ///
     /// # Cancel safety
     /// If cancelled, the exit code may or may not be recorded.
+    #[doc(hidden)]
     pub async fn note_end(&self, exit_code: u8) -> Result<(), Error> {
         self.note_end_with(exit_code, true).await
     }

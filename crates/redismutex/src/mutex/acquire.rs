@@ -2,7 +2,8 @@
 
 use super::acquire_all::{acquire_all, try_acquire_all};
 use super::builder::{Builder, BuilderConfig};
-use crate::{Error, Guard, MultiGuard, RedisMutex};
+use crate::{Address, Error, Guard, MultiGuard, RedisMutex};
+use std::time::Duration;
 
 impl RedisMutex {
     /// Connects with the default settings: `block_time` 5 s, `delay` 0.5 s, `expiry` 7 s, renewal
@@ -22,7 +23,12 @@ impl RedisMutex {
     ///
     /// `rediss` in place of `redis` turns on TLS. [`Builder::node`] makes a quorum.
     pub fn builder(url: impl Into<String>) -> Builder {
-        Builder(BuilderConfig::new(url.into()))
+        Builder(BuilderConfig::new(Ok(url.into())))
+    }
+
+    /// Returns a builder for servers that your configuration has in fields instead of a URL.
+    pub fn builder_for(address: &Address) -> Builder {
+        Builder(BuilderConfig::new(address.to_url()))
     }
 
     /// Acquires the lock of `key`, queueing for up to `block_time`.
@@ -121,13 +127,58 @@ impl RedisMutex {
     /// [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
-    /// If cancelled, the lock may have been released.
+    /// If the call fails or is cancelled, the lock may have been released. The exception is a new
+    /// token that equals the old one, as in `with_value(token).adopt(key, token)`.
     pub async fn adopt(
         &self,
         key: impl AsRef<[u8]>,
         value: impl AsRef<str>,
     ) -> Result<Guard, Error> {
         self.0.adopt(key.as_ref(), value.as_ref()).await.map(Guard)
+    }
+
+    /// Sets the lease of the lock that `token` holds to `expiry` from now, for a program that keeps
+    /// the owner token instead of a guard. The token comes from [`Guard::into_value`], or is the
+    /// one that you gave to [`with_value`](Self::with_value).
+    ///
+    /// Count the lease from before the call. With [`Builder::acknowledged_by`], the call waits for
+    /// the replicas. Nothing restores such a lock if the server forgets it, and nothing but this
+    /// call tells you of a loss. [The page on switching](crate::guide::switching) has an example.
+    ///
+    /// # Errors
+    /// [`Error::Lost`] if `token` does not hold the lock. After [`Error::Unavailable`], the lock
+    /// has either its old lease or the new one. [`Error::Denied`] and [`Error::Config`] as for
+    /// [`acquire`](Self::acquire).
+    ///
+    /// # Cancel safety
+    /// The call never releases the lock, whether it fails or is cancelled.
+    pub async fn extend_by_token(
+        &self,
+        key: impl AsRef<[u8]>,
+        token: impl AsRef<str>,
+        expiry: Duration,
+    ) -> Result<(), Error> {
+        self.0.by_token(key.as_ref(), token.as_ref(), Some(expiry)).await
+    }
+
+    /// Releases the lock that `token` holds, and hands it to the next waiter. `min_hold` does not
+    /// apply.
+    ///
+    /// The release is never retried after the call has returned or was dropped, so you may use the
+    /// token again.
+    ///
+    /// # Errors
+    /// As for [`extend_by_token`](Self::extend_by_token). After [`Error::Unavailable`], the lock
+    /// may stay until its lease ends, unless you call this again.
+    ///
+    /// # Cancel safety
+    /// If cancelled, the lock may or may not have been released.
+    pub async fn release_by_token(
+        &self,
+        key: impl AsRef<[u8]>,
+        token: impl AsRef<str>,
+    ) -> Result<(), Error> {
+        self.0.by_token(key.as_ref(), token.as_ref(), None).await
     }
 
     /// Acquires the lock, runs `work` until it is done or the lock is lost, and releases the lock.

@@ -92,9 +92,13 @@ macro_rules! mutex_settings {
         /// A job that is restarted after a crash may use its old token, and gets its lock back at
         /// once.
         ///
-        /// A try that fails uses the token up too, as when `try_acquire` finds the lock busy. The
-        /// next try has a random token, because a late clean-up of the first could otherwise
-        /// release its lock.
+        /// A try that fails uses the token up too, as when `try_acquire` finds the lock busy, and
+        /// the next try has a random token. A try that fails or is cancelled releases whatever its
+        /// token holds, so a holder must extend its lock instead of trying again.
+        ///
+        /// If you give the same token again, the call first waits for the releases that this mutex
+        /// and its clones still have to send for it. After a request without a reply that can take
+        /// one lease, and meanwhile the call fails with [`Error::Unavailable`].
         #[must_use]
         pub fn with_value(self, value: impl Into<String>) -> Self {
             Self(self.0.with_value(value.into().into()))
@@ -125,6 +129,7 @@ macro_rules! mutex_settings {
         ///
         /// # Errors
         /// [`Error::Config`] if `expiry` is shorter than 10 ms or longer than ten years.
+        #[doc(hidden)]
         pub fn check_expiry(&self, expiry: Duration) -> Result<(), Error> {
             $crate::guard::inner::check_expiry(expiry)
         }

@@ -1,7 +1,7 @@
 //! Implements the engine's `Env` trait with real connections, the system's clock and the timer.
 
 use super::telemetry;
-use crate::net::config::{AccessConfig, Address, Endpoint, HostPort};
+use crate::net::config::{AccessConfig, Endpoint, HostPort, ServerAddress};
 use crate::net::connection::{ActiveReader, Connection};
 use crate::net::connector::Connector;
 use crate::net::connector::warnings::Warnings;
@@ -193,7 +193,7 @@ impl Env for OsEnv {
         let host = if host.is_empty() { here.host.clone() } else { host.to_owned() };
         let endpoint = Endpoint::Tcp(HostPort { host, port: port.parse().unwrap_or(here.port) });
         let access = AccessConfig { is_announced: true, ..near.access.clone() };
-        let there = Address { endpoint, access };
+        let there = ServerAddress { endpoint, access };
         self.with_target(DialTarget::Node(Arc::new(there), members.clone()))
     }
 
@@ -207,7 +207,7 @@ impl Env for OsEnv {
         let endpoint =
             Endpoint::Tcp(HostPort { host: host.into(), port: port.parse().unwrap_or(0) });
         let access = AccessConfig { accepts_replica: true, ..access.clone() };
-        self.with_target(DialTarget::Server(Arc::new(Address { endpoint, access })))
+        self.with_target(DialTarget::Server(Arc::new(ServerAddress { endpoint, access })))
     }
 
     fn client_name(&self) -> String {

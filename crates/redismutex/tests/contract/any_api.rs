@@ -182,6 +182,29 @@ impl AnyMutex {
         }
     }
 
+    pub(crate) async fn extend_by_token(
+        &self,
+        key: &str,
+        token: &str,
+        expiry: Duration,
+    ) -> Result<(), Error> {
+        match self {
+            Self::Async(mutex) => mutex.extend_by_token(key, token, expiry).await,
+            Self::Blocking(mutex) => {
+                tokio::task::block_in_place(|| mutex.extend_by_token(key, token, expiry))
+            }
+        }
+    }
+
+    pub(crate) async fn release_by_token(&self, key: &str, token: &str) -> Result<(), Error> {
+        match self {
+            Self::Async(mutex) => mutex.release_by_token(key, token).await,
+            Self::Blocking(mutex) => {
+                tokio::task::block_in_place(|| mutex.release_by_token(key, token))
+            }
+        }
+    }
+
     pub(crate) async fn inspect(&self, key: &str) -> Inspection {
         match self.clone() {
             Self::Async(mutex) => mutex.inspect(key).await.unwrap(),

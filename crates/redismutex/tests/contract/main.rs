@@ -5,6 +5,7 @@
 
 mod any_api;
 mod bad_input;
+mod by_token;
 mod client_costs;
 mod details;
 mod fence;
@@ -101,6 +102,7 @@ contract! {
         expiry_frees_the_lock_of_the_dead, renewal_outlives_expiry, max_hold_ends_it,
         deleting_the_key_is_a_loss, lost_comes_before_the_next_holder, leak_leaves_it_to_the_expiry
     };
+    by_token { only_the_owner_token_extends_and_releases, release_by_token_hands_the_lock_on };
     fence { fences_grow, fences_grow_after_flushall };
     inspection {
         the_record_is_the_plain_token, odd_keys_are_kept_verbatim, release_by_force_hands_on,

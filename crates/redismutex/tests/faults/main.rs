@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod acquiring;
+mod by_token;
 mod chaos;
 mod connections;
 mod holding;

@@ -1,5 +1,6 @@
 //! The code that runs inside simulated processes.
 
+mod by_token;
 mod connection;
 mod dial;
 pub(crate) mod env;

@@ -56,6 +56,10 @@ impl Worker {
             return self.hold_reader(&reader, held).await;
         }
         let may_be_timed = !settings.renew && settings.max_hold.is_none();
+        if env.draw(|rng, plan| may_be_timed && plan.has_token_holders && rng.chance(0.5)) {
+            self.hold_by_token(*key, held).await;
+            return env.ends_attempt(*key, token, true);
+        }
         let is_leaked = match env.draw(|_, plan| may_be_timed && plan.has_timed_locks) {
             true => self.hold_timed(*key, held).await,
             false => self.hold(*key, held).await,

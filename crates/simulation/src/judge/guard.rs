@@ -4,6 +4,7 @@ use redismutex_core::engine::Lease;
 use redismutex_core::external::Grant;
 use redismutex_core::machine::LossReason;
 use redismutex_core::{Fence, Instant};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,9 @@ pub(crate) enum Guard {
     Engine(Arc<Lease>),
     /// A `Grant` and its owner token.
     External(Rc<Grant>, Arc<str>),
+    /// An owner token without a guard, and the deadline that its holder counts from its last
+    /// extension; `None` once it no longer relies on that extension.
+    Token(Arc<str>, Rc<Cell<Option<Instant>>>),
 }
 
 /// An instant before every deadline. If a `Grant` is invalid at this instant, it has not merely
@@ -24,7 +28,7 @@ impl Guard {
     pub(super) fn token(&self) -> &Arc<str> {
         match self {
             Self::Engine(lease) => &lease.token,
-            Self::External(_, token) => token,
+            Self::External(_, token) | Self::Token(token, _) => token,
         }
     }
 
@@ -32,6 +36,7 @@ impl Guard {
         match self {
             Self::Engine(lease) => lease.fence,
             Self::External(grant, _) => grant.fence(),
+            Self::Token(..) => None,
         }
     }
 
@@ -39,6 +44,7 @@ impl Guard {
         match self {
             Self::Engine(lease) => lease.is_valid(now),
             Self::External(grant, _) => grant.is_valid(now),
+            Self::Token(_, deadline) => deadline.get().is_some_and(|it| now < it),
         }
     }
 
@@ -47,6 +53,7 @@ impl Guard {
         match self {
             Self::Engine(lease) => lease.is_held(),
             Self::External(grant, _) => grant.is_valid(EPOCH),
+            Self::Token(_, deadline) => deadline.get().is_some(),
         }
     }
 
@@ -55,6 +62,7 @@ impl Guard {
         match self {
             Self::Engine(lease) => lease.deadline(),
             Self::External(grant, _) => EPOCH + grant.remaining(EPOCH),
+            Self::Token(_, deadline) => deadline.get().unwrap_or(EPOCH),
         }
     }
 
@@ -64,14 +72,15 @@ impl Guard {
         match self {
             Self::Engine(lease) => lease.loss(),
             Self::External(grant, _) => grant.loss(now),
+            Self::Token(..) => None,
         }
     }
 
-    /// The current lease length; `None` for a `Grant`, which does not expose it.
+    /// The current lease length; `None` unless the engine holds the lock.
     pub(super) fn expiry(&self) -> Option<Duration> {
         match self {
             Self::Engine(lease) => Some(lease.expiry()),
-            Self::External(..) => None,
+            Self::External(..) | Self::Token(..) => None,
         }
     }
 }

@@ -167,8 +167,8 @@ impl Judge {
         let process = &world.processes[holder.process];
         let end = process.clock.when(holder.guard.deadline());
         let able = end.max(process.paused_until) + REPORTED_WITHIN;
-        // Only the foreign client's guards lack a fence, and they have no deadline timer.
-        // A timed lock does not report its loss either.
+        // Only bare tokens and the foreign client's guards lack a fence, and they have no deadline
+        // timer. A timed lock does not report its loss either.
         let is_timed = self.timed.contains_key(holder.guard.token());
         let has_timer = holder.guard.fence().is_some() && !is_timed;
         if world.now.min(end) > holder.hold_until {

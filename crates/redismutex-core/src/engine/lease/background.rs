@@ -4,7 +4,9 @@ use super::Lease;
 use crate::Instant;
 use crate::engine::sync::lock;
 use crate::machine::PendingRelease;
+use crate::protocol::Key;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::Duration;
@@ -31,6 +33,8 @@ struct ScheduleState {
     due: BTreeMap<u64, Instant>,
     last_id: u64,
     pending_releases: usize,
+    /// How many of those there are for each lock and owner token that may be used again.
+    reusable: BTreeMap<(Key, Arc<str>), usize>,
     /// When the watchdog's timer fires; `None` while the watchdog runs.
     sleeps_until: Option<Instant>,
     /// When to check the releases that callers sent without awaiting the reply.
@@ -45,6 +49,16 @@ impl ScheduleState {
     fn new_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
+    }
+
+    /// Counts a release, and returns the id of its job.
+    fn add_release(&mut self, pending: &PendingRelease) -> u64 {
+        self.pending_releases += 1;
+        if pending.may_reuse_token {
+            let holder = (pending.keys.lock.clone(), pending.token.clone());
+            *self.reusable.entry(holder).or_default() += 1;
+        }
+        self.new_id()
     }
 }
 
@@ -76,17 +90,19 @@ impl JobSchedule {
     /// Schedules a release, which is retried until the server confirms it or the lease has expired.
     pub fn schedule_release(&self, pending: PendingRelease, when: Instant) {
         let mut state = lock(&self.0);
-        state.pending_releases += 1;
-        let id = state.new_id();
+        let id = state.add_release(&pending);
         state.jobs.insert((when, id), Job::Release(pending.into()));
         unlock_and_wake(state, when);
     }
 
     /// Counts a release that a caller has sent, and returns a job id for its retries.
-    pub(crate) fn track_release(&self) -> u64 {
-        let mut state = lock(&self.0);
-        state.pending_releases += 1;
-        state.new_id()
+    pub(crate) fn track_release(&self, pending: &PendingRelease) -> u64 {
+        lock(&self.0).add_release(pending)
+    }
+
+    /// Whether a release of this lock is scheduled or in flight for a token that may be reused.
+    pub(crate) fn is_releasing(&self, key: &Key, token: &Arc<str>) -> bool {
+        lock(&self.0).reusable.contains_key(&(key.clone(), token.clone()))
     }
 
     /// Makes the watchdog check, at `when`, the requests whose reply no caller awaits.
@@ -174,9 +190,18 @@ impl JobSchedule {
         drop(listed);
     }
 
-    pub(crate) fn released(&self, given_up: bool) {
+    pub(crate) fn released(&self, pending: &PendingRelease, given_up: bool) {
         let mut state = lock(&self.0);
         state.pending_releases -= 1;
+        if pending.may_reuse_token
+            && let Entry::Occupied(mut count) =
+                state.reusable.entry((pending.keys.lock.clone(), pending.token.clone()))
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
         state.given_up += u64::from(given_up);
     }
 

@@ -32,6 +32,8 @@ pub struct QuorumRequest<E: Env> {
     /// Ends the wait for the remaining servers after a split vote, and the length of that wait.
     split_timeout: Option<(E::Sleep, Duration)>,
     pub(crate) split_wait: Option<Arc<SplitWait>>,
+    /// Whether the requests that are in flight at the decision go on.
+    pub(crate) detaches_outvoted: bool,
 }
 
 impl<E: Env> QuorumRequest<E> {
@@ -56,6 +58,7 @@ impl<E: Env> QuorumRequest<E> {
             env: voters[0].env().clone(),
             split_timeout: None,
             split_wait: None,
+            detaches_outvoted: true,
         }
     }
 
@@ -141,7 +144,9 @@ impl<E: Env> QuorumRequest<E> {
         for mut rest in std::mem::take(&mut self.pending) {
             self.was_written |= rest.written_on().is_some();
             rest.outvoted();
-            detach(rest, self.begun);
+            if self.detaches_outvoted {
+                detach(rest, self.begun);
+            }
         }
         if decided.reply.is_ok() {
             self.in_doubt.drain(..).for_each(|mut late| late.outvoted());

@@ -6,14 +6,42 @@ use crate::Instant;
 use crate::engine::transport::route::Route;
 use crate::engine::{Connection as _, Env, Event, EventKind, Lane, lock};
 use crate::machine::{AFTER_LEASE, LossReason, PendingRelease, Response};
+use crate::protocol::{Fault, Key};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 /// The capacity of `Servers::leaked`, whose locks may expire or be released by another process.
 const MAX_LEAKED: usize = 1000;
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl<E: Env> Servers<E> {
+    /// Waits for the releases that earlier calls with a reused `token` have left to the watchdog,
+    /// because those would free the lock under its new holder. Waits until `timeout_at`, or for as
+    /// long as a release is retried if that is longer.
+    pub(crate) async fn outwait_releases(
+        &self,
+        key: &Key,
+        token: &Arc<str>,
+        timeout_at: Instant,
+    ) -> Result<(), Fault> {
+        let background = &self.inbox.background;
+        let until = timeout_at.max(self.env.now() + self.env.limits().retry_window());
+        while background.is_releasing(key, token) {
+            if self.env.now() >= until {
+                return Err(Fault::not_sent(
+                    "an earlier call with this owner token is still being undone, for at most one \
+                     lease: try again later, or use a new token",
+                ));
+            }
+            background.check_now();
+            self.env.sleep_until(self.env.now() + RELEASE_POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
     pub(crate) fn leaked_in_doubt(&self, pending: PendingRelease) {
         let mut leaked = lock(&self.leaked);
         leaked.truncate(MAX_LEAKED - 1);
@@ -56,7 +84,7 @@ impl<E: Env> Servers<E> {
             }
             Poll::Pending => {
                 let is_awaited = self.is_quorum() && pending.guard.is_some();
-                let release = Some((background.track_release(), pending));
+                let release = Some((background.track_release(&pending), pending));
                 self.detached.push(DetachedRequest { ask, release }, now);
                 if is_awaited {
                     // Check at once: waiters are already notified, so a retry must not be delayed.

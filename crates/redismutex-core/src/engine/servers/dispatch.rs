@@ -83,6 +83,16 @@ impl<E: Env> Dispatch<E> {
         self
     }
 
+    /// Drops the requests that are in flight when a quorum has decided, so that none is written
+    /// after the caller has gone on.
+    #[must_use]
+    pub(crate) fn ending_at_decision(mut self) -> Self {
+        if let Self::Votes(votes, _) = &mut self {
+            votes.detaches_outvoted = false;
+        }
+        self
+    }
+
     /// Makes a quorum's ballot one of the acquisition that has `split_wait`.
     #[must_use]
     pub(crate) fn sharing(mut self, split_wait: Option<&Arc<SplitWait>>) -> Self {

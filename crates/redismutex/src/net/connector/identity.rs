@@ -4,7 +4,7 @@
 //! The hosts of the URL define which deployment is meant.
 
 use super::warnings::Warnings;
-use crate::net::config::{Address, Endpoint, HostPort};
+use crate::net::config::{Endpoint, HostPort, ServerAddress};
 use crate::net::connection::Connection;
 use redismutex_core::engine::handshake::replies::{optional_text, sent, text, unless_refused};
 use redismutex_core::engine::{Connection as _, Reply, lock};
@@ -34,7 +34,7 @@ impl ExpectedServer<'_> {
     pub(crate) async fn verify(
         &self,
         connection: &Connection,
-        address: &Address,
+        address: &ServerAddress,
         answer: Option<Reply>,
         warnings: &Warnings,
     ) -> Result<(), Fault> {
@@ -60,7 +60,7 @@ impl ExpectedServer<'_> {
 
     /// A hint about the source of an announced address, for error messages. `None` if the URL names
     /// the address.
-    pub(crate) fn origin(&self, address: &Address) -> Option<&'static str> {
+    pub(crate) fn origin(&self, address: &ServerAddress) -> Option<&'static str> {
         match self {
             Self::Primary(_) => Some(
                 "the Sentinels announce this address; if that server runs, check `sentinel \
@@ -126,7 +126,7 @@ impl ClusterMembers {
         Self { seeds, known: Mutex::default() }
     }
 
-    fn seed_at(&self, address: &Address) -> Option<&HostPort> {
+    fn seed_at(&self, address: &ServerAddress) -> Option<&HostPort> {
         self.seeds
             .iter()
             .find(|seed| matches!(&address.endpoint, Endpoint::Tcp(host) if host == *seed))
@@ -135,7 +135,7 @@ impl ClusterMembers {
     async fn verify(
         &self,
         nodes: Reply,
-        address: &Address,
+        address: &ServerAddress,
         warnings: &Warnings,
     ) -> Result<(), Fault> {
         let nodes = sent(nodes).await;

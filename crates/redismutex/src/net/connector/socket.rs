@@ -6,7 +6,7 @@ mod unix;
 mod windows;
 
 use super::{Connector, unreachable};
-use crate::net::config::Address;
+use crate::net::config::ServerAddress;
 use crate::sys::limits::with_remedy;
 use crate::sys::socket::detect_dead_peer;
 use redismutex_core::protocol::Fault;
@@ -21,7 +21,7 @@ impl Connector {
     pub(super) async fn socket(
         &self,
         socket_addr: &SockAddr,
-        address: &Address,
+        address: &ServerAddress,
     ) -> Result<OwnedFd, Fault> {
         let limit = self.limits().one_address();
         let opened = self.within(limit, self.open_socket(socket_addr)).await;

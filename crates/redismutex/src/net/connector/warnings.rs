@@ -1,6 +1,6 @@
 //! Warnings that a guarantee is weaker because the server lacks or refuses a command.
 
-use crate::net::config::Address;
+use crate::net::config::ServerAddress;
 use redismutex_core::engine::lock;
 use redismutex_core::protocol::Fault;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ impl Warnings {
         Self { report: Box::new(report), reported: Mutex::default() }
     }
 
-    pub(crate) fn once(&self, warning: &'static str, address: &Address) {
+    pub(crate) fn once(&self, warning: &'static str, address: &ServerAddress) {
         let is_new = lock(&self.reported).insert(warning);
         if is_new {
             (self.report)(Fault::not_sent(warning).at(address));

@@ -2,7 +2,7 @@
 
 pub(crate) mod attempt;
 
-use super::config::{Address, Endpoint, HostPort, Login};
+use super::config::{Endpoint, HostPort, Login, ServerAddress};
 use super::connection::Connection;
 use super::connector::handshake::{self, Handshake, HandshakeLevel};
 use super::connector::identity::{ClusterMembers, ExpectedServer};
@@ -24,8 +24,8 @@ const UNKNOWN_ENDPOINT: &str = "the cluster announces no endpoint for this node:
 /// The server to connect to, or the source of its address.
 #[derive(Clone)]
 pub(crate) enum DialTarget {
-    Server(Arc<Address>),
-    Node(Arc<Address>, Arc<ClusterMembers>),
+    Server(Arc<ServerAddress>),
+    Node(Arc<ServerAddress>, Arc<ClusterMembers>),
     Sentinel(Arc<SentinelClient>),
 }
 
@@ -47,7 +47,7 @@ pub(super) type DialResult = Result<Arc<Connection>, Fault>;
 
 /// The address to connect to, the login to use, and the server to expect there.
 struct Destination<'a> {
-    address: &'a Address,
+    address: &'a ServerAddress,
     login: &'a Login,
     identity: ExpectedServer<'a>,
 }

@@ -38,7 +38,7 @@ fn each_weaker_guarantee_is_reported_once() {
         let warnings = Warnings::new(move |fault| report.send(fault.message).unwrap());
         let connector = Connector::new(&threads, Arc::new(warnings), patient_link(), Lane::Callers);
         let host = HostPort { host: "127.0.0.1".into(), port: server.address().port() };
-        let address = Address { endpoint: Endpoint::Tcp(host), access: Default::default() };
+        let address = ServerAddress { endpoint: Endpoint::Tcp(host), access: Default::default() };
         let (target, options) = (DialTarget::Server(Arc::new(address)), options());
         for _ in 0..2 {
             let until = clock::now() + Duration::from_secs(30);
@@ -71,7 +71,7 @@ mod timed {
         let connector =
             Connector::new(&threads, Arc::new(Warnings::new(drop)), Arc::default(), Lane::Callers);
         let address =
-            Address { endpoint: Endpoint::Unix("unused".into()), access: Default::default() };
+            ServerAddress { endpoint: Endpoint::Unix("unused".into()), access: Default::default() };
         let (options, login) = (options(), Login::default());
         let peer = Destination { address: &address, login: &login, identity: ExpectedServer::Any };
         let open = |socket_addrs| {
@@ -94,7 +94,7 @@ fn idle_connection_is_probed_more_often_than_a_nat_forgets_it() {
     let connector =
         Connector::new(&threads, Arc::new(Warnings::new(drop)), patient_link(), Lane::Callers);
     let host = HostPort { host: "127.0.0.1".into(), port: server.address().port() };
-    let address = Address { endpoint: Endpoint::Tcp(host), access: Default::default() };
+    let address = ServerAddress { endpoint: Endpoint::Tcp(host), access: Default::default() };
     let (socket_addr, inbox) = (server.address().into(), Arc::default());
     let opened = connector.connect(&socket_addr, &address, &inbox);
     let (connection, _open) =

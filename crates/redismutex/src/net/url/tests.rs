@@ -5,7 +5,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-fn address(url: &str) -> Address {
+fn address(url: &str) -> ServerAddress {
     match Topology::parse(url) {
         Ok(Topology::Standalone(address)) => address,
         Ok(_) => panic!("{url} is one server"),
@@ -468,7 +468,7 @@ fn settings_of(theirs: &redis::ConnectionInfo) -> Told {
     (settings.db(), text(settings.username()), text(settings.password()))
 }
 
-fn told(ours: &Address) -> Told {
+fn told(ours: &ServerAddress) -> Told {
     let Login { user, password } = ours.access.login.clone();
     (ours.access.database.into(), user, password)
 }
