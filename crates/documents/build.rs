@@ -17,7 +17,12 @@ fn main() {
     let root = Path::new("../..");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets it"));
     println!("cargo::rerun-if-changed=../../docs");
-    let pages = ["../../docs/**/*.md", "../../crates/*/README.md", "../../README.md"];
+    let pages = [
+        "../../docs/**/*.md",
+        "../../crates/*/README.md",
+        "../../crates/*/guide/*.md",
+        "../../README.md",
+    ];
     let pages = pages.into_iter().flat_map(|it| glob::glob(it).expect("the pattern is valid"));
     let mut modules = String::new();
     for page in pages.map(|page| page.expect("the directory is readable")) {

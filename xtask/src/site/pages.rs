@@ -13,6 +13,10 @@ const INDEX: &str = "docs/README.md";
 const RENAMED: &[(&str, &str)] = &[
     ("README.md", "index.md"),
     ("crates/redismutex/README.md", "rust.md"),
+    ("crates/redismutex/guide/model.md", "rust/model.md"),
+    ("crates/redismutex/guide/recipes.md", "rust/recipes.md"),
+    ("crates/redismutex/guide/rare-conditions.md", "rust/rare-conditions.md"),
+    ("crates/redismutex/guide/switching.md", "switching/rust.md"),
     ("crates/redismutex-tower/README.md", "tower.md"),
     (INDEX, "contents.md"),
     ("compat/README.md", "internals/compat.md"),
