@@ -94,11 +94,11 @@ macro_rules! mutex_settings {
         ///
         /// A try that fails uses the token up too, as when `try_acquire` finds the lock busy, and
         /// the next try has a random token. A try that fails or is cancelled releases whatever its
-        /// token holds, so a holder must extend its lock instead of trying again.
+        /// token holds, so a holder must extend or [adopt](Self::adopt) its lock instead.
         ///
         /// If you give the same token again, the call first waits for the releases that this mutex
-        /// and its clones still have to send for it. After a request without a reply that can take
-        /// one lease, and meanwhile the call fails with [`Error::Unavailable`].
+        /// and its clones still have to send for it. If the server was silent, that can take one
+        /// lease. Meanwhile the call fails with [`Error::Unavailable`], after at least 2 s.
         #[must_use]
         pub fn with_value(self, value: impl Into<String>) -> Self {
             Self(self.0.with_value(value.into().into()))
