@@ -29,6 +29,11 @@ impl Dialect {
         self.0.has_queue()
     }
 
+    #[getter]
+    fn has_run_scripts(&self) -> bool {
+        self.0.has_run_scripts()
+    }
+
     /// Returns a warning if a refusal has forced a fallback to simpler commands. Each warning is
     /// returned only once.
     fn take_warning(&self) -> Option<String> {

@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+import redis
 
 from redismutex import MutexLockError, MutexUnavailableError, RedisMutex
 from support.host import unix_only
@@ -363,3 +364,31 @@ def test_sigterm_hands_over_before_the_lease_ends(replicas: Replicas, quiet_serv
     print(f"hand-over: {took * 1000:.0f} ms")
     assert took < PATIENCE and leader.wait(PATIENCE) == 0
     replicas.check()
+
+
+@pytest.mark.timed
+def test_standby_that_has_worked_outlasts_a_password_rotation(own_server, transport):
+    class Rotating(redis.CredentialProvider):
+        password = "old"
+
+        def get_credentials(self):
+            return (self.password,)
+
+    server, login, stop = own_server("--requirepass", "old"), Rotating(), threading.Event()
+    admin = redis.Redis(port=server.port, db=1, password="old", single_connection_client=True)
+    admin.set("key", "other")
+    mutex = RedisMutex(redis.from_url(server.url, credential_provider=login), transport=transport)
+    with ThreadPoolExecutor() as pool:
+        standby = pool.submit(mutex.lead, "key", lambda guard: "led", stop=stop)
+        try:
+            eventually(lambda: admin.keys("*:queue"))
+            admin.config_set("requirepass", "new")
+            for kind in "normal", "pubsub":
+                admin.client_kill_filter(_type=kind, skipme=True)
+            eventually(lambda: "errorstat_WRONGPASS" in admin.info("errorstats"))
+            time.sleep(1)
+            login.password = "new"
+            admin.delete("key")
+            assert standby.result(PATIENCE) == "led"
+        finally:
+            stop.set()

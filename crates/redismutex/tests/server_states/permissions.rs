@@ -265,3 +265,18 @@ fn key_that_becomes_something_else_is_a_loss(kind: Kind) {
     assert!(matches!(outcome, Err(Error::Lost { .. })), "{outcome:?}");
     assert_eq!(bench.admin.cmd(&["LLEN", "k"]).int(), Some(1));
 }
+
+#[test]
+fn refusal_of_the_era_record_is_remembered_by_reads() {
+    let server = Server::start();
+    let admin = server.admin();
+    admin.acl_setuser("reader", &["on", ">secret", "~k", "~redismutex:{k}*", "+@all"]);
+    let sentinel = redismutex_testkit::ManualSentinel::start(server.address());
+    let url = sentinel.url().replace("://", "://reader:secret@");
+    let mutex = redismutex::blocking::RedisMutex::connect(url).unwrap();
+    let denials = || admin.info("errorstats", "errorstat_NOPERM");
+    mutex.inspect("k").unwrap();
+    let before = denials();
+    mutex.inspect("k").unwrap();
+    assert!(before.is_some() && denials() == before, "{before:?}");
+}

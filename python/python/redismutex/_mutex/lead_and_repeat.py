@@ -11,7 +11,7 @@ import threading
 import weakref
 from collections.abc import Generator, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Union
+from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Union, cast
 
 from .. import _calls, _core, _log
 from .._keys import Key, KeyLike, Name, quoted
@@ -19,6 +19,7 @@ from .._runtime.steps import Action
 from .._runtime.threads import sleep
 from .._runtime.wait_log import wait_log
 from .._settings import WHOLE_LOCK, Seconds, count, seconds
+from .._transport.client.base import BaseClientTransport
 from .._types import DoneRecord, NativeSettings, Schedule
 from ..errors import LockLost, MutexConfigError, MutexUnavailableError
 from ..guard import Guard, Holder, Holding
@@ -77,13 +78,20 @@ class Attempts:
         except Exception as error:
             # Also after a permanent error, for a caller that only logs it.
             self._ask_after(self._machine.unavailable())
-            if not isinstance(error, MutexUnavailableError):
+            if not (isinstance(error, MutexUnavailableError) or self._is_rotation(error)):
                 _log.logger.error("cannot wait for %r: %s", self.key, error)
                 raise
             self._on_outage(error)
             _log.logger.warning("%r: asking again in %.0f s: %s", self.key, self.delay_left(), error)
 
-    def _on_outage(self, error: MutexUnavailableError) -> None:
+    def _is_rotation(self, error: Exception) -> bool:
+        """Whether a login that has worked is refused. A native connection reports that as an outage."""
+        if not isinstance(error, MutexConfigError) or error._code not in ("NOAUTH", "WRONGPASS"):
+            return False
+        transport = cast(Any, self._mutex)._transport()
+        return isinstance(transport, BaseClientTransport) and transport.has_worked
+
+    def _on_outage(self, error: Exception) -> None:
         """A leader has nothing to record, because its acquisition outlasts an outage."""
 
     def _ask_after(self, delay: Optional[float]) -> None:
@@ -214,7 +222,7 @@ class Job(Attempts):
         # Weak, so that a turn that is dropped after `break` releases its lock.
         self._turn: Optional[weakref.ref[Holding]] = None
 
-    def _on_outage(self, error: MutexUnavailableError) -> None:
+    def _on_outage(self, error: Exception) -> None:
         self._has_fault = True
         wait_log().reported(self, self._mutex._wait_id(self.name), str(error))
 

@@ -42,6 +42,17 @@ impl<E: Env> Servers<E> {
         Ok(())
     }
 
+    /// Whether a release is still on its way to any server, even one that a quorum has outvoted. If
+    /// so, the watchdog looks for the replies now.
+    pub fn has_releases_in_flight(&self) -> bool {
+        let background = &self.inbox.background;
+        let has_any = background.pending_releases() > 0 || self.detached.has_outvoted_releases();
+        if has_any {
+            background.check_now();
+        }
+        has_any
+    }
+
     pub(crate) fn leaked_in_doubt(&self, pending: PendingRelease) {
         let mut leaked = lock(&self.leaked);
         leaked.truncate(MAX_LEAKED - 1);

@@ -42,11 +42,17 @@ pub(crate) struct DetachedRequest<E: Env> {
 pub struct DetachedQueue<E: Env> {
     background: Arc<JobSchedule>,
     detached: Mutex<Vec<DetachedRequest<E>>>,
+    /// Each outvoted release holds a clone until it ends.
+    outvoted_releases: Arc<()>,
 }
 
 impl<E: Env> DetachedQueue<E> {
     pub(super) fn new(background: Arc<JobSchedule>) -> Self {
-        Self { background, detached: Mutex::default() }
+        Self { background, detached: Mutex::default(), outvoted_releases: Arc::default() }
+    }
+
+    pub(super) fn has_outvoted_releases(&self) -> bool {
+        Arc::strong_count(&self.outvoted_releases) > 1
     }
 
     pub(crate) fn take(&self) -> Vec<DetachedRequest<E>> {
@@ -171,7 +177,8 @@ impl<E: Env> Future for Dispatch<E> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response> {
         match self.get_mut() {
             Self::One(exchange) => Pin::new(exchange).poll(cx),
-            Self::Votes(votes, handover) => votes.poll(cx, |outvoted, begun| {
+            Self::Votes(votes, handover) => votes.poll(cx, |mut outvoted, begun| {
+                outvoted.hold_if_release(&handover.outvoted_releases);
                 handover.push(DetachedRequest { ask: Self::One(outvoted), release: None }, begun);
             }),
         }

@@ -17,6 +17,8 @@ use std::fmt;
 use std::sync::Arc;
 
 const NO_RESP3: &str = "the server does not speak RESP3: waiters poll";
+const NO_INFO_IN_SCRIPTS: &str = "scripts may not call INFO: after a failover or a restart a lock \
+                                  may be granted twice, in spite of longest_lease";
 const UNKNOWN_ENDPOINT: &str = "the cluster announces no endpoint for this node: set \
                                 cluster-announce-hostname on it, or \
                                 cluster-preferred-endpoint-type ip";
@@ -138,6 +140,9 @@ async fn open_at(
                     .await?;
             }
             connector.link.measured(shaken.round_trip);
+            if shaken.scripts_lack_info {
+                connector.warnings.once(NO_INFO_IN_SCRIPTS, address);
+            }
             identity.verify(&connection, address, shaken.answer, &connector.warnings).await
         };
         let hint = address.access.tls.as_ref().map(
