@@ -12,6 +12,7 @@ mod local;
 mod login_hint;
 mod parse;
 mod process;
+mod releases;
 mod report;
 mod run;
 mod server;

@@ -46,6 +46,7 @@ pub(crate) enum Command {
     /// such as `acquired scheduler after 2h 10m`. So a standby's log shows when it took over.
     #[command(
         mut_arg("on_unavailable", |option| option.hide(true)),
+        mut_arg("wait_for_server", |option| option.hide(true)),
         override_usage = "redismutex lead [OPTIONS] KEY [--] CMD [ARGS]...\n       redismutex lead [OPTIONS] KEY -c STR"
     )]
     Lead(Box<RunArgs>),
@@ -316,12 +317,25 @@ fn warning_of(key: &OsString) -> Option<String> {
 }
 
 fn key_parser() -> impl TypedValueParser<Value = OsString> {
-    OsStringValueParser::new().try_map(|key| match UrlSummary::parse(&key.to_string_lossy()) {
-        _ if key.is_empty() => Err("the key must not be empty"),
+    OsStringValueParser::new().try_map(|key| match key.to_string_lossy() {
+        text if text.is_empty() => Err("the key must not be empty"),
         // A URL used as a key would show its password to anyone who runs `redismutex ls`.
-        Ok(url) if url.has_password => Err("this is a server's URL"),
+        text if has_url_with_password(&text) => Err("this is a server's URL"),
         _ => Ok(key),
     })
+}
+
+/// Whether `text` is a server's URL with a password, or a list with one, valid or not.
+fn has_url_with_password(text: &str) -> bool {
+    let has_password = |word: &str| match UrlSummary::parse(word) {
+        Ok(url) => url.has_password,
+        Err(_) => {
+            let has_login = word.contains('@') || word.to_lowercase().contains("password=");
+            text::is_server_url(word) && has_login
+        }
+    };
+    let is_whole = UrlSummary::parse(text).is_ok_and(|url| url.has_password);
+    is_whole || text.split_whitespace().any(has_password)
 }
 
 /// Refuses a misplaced URL here, because a later error would repeat its password.

@@ -3,7 +3,7 @@
 use super::{RunArgs, no_url, positive_span};
 use crate::exit::{self, Failure};
 use clap::{Arg, Args};
-use redismutex::Schedule;
+use redismutex::{LastRun, Schedule};
 use redismutex_core::parse_duration;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -49,6 +49,10 @@ pub(crate) struct OnceArgs {
     /// fit into the period [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires_all = ["repeat", "retry"])]
     retry_delay: Option<Duration>,
+    /// If this period's run has failed and no try is left, exit with that run's code instead of 0,
+    /// or with 79 if its host has died. A scheduler's retry then does not hide the failure.
+    #[arg(long, conflicts_with = "repeat")]
+    inherit_exit_code: bool,
     /// Keep running until a signal arrives, and run the command in each period. For hosts without
     /// cron, such as containers.
     #[arg(long, conflicts_with_all = ["nonblock", "wait"])]
@@ -77,6 +81,12 @@ impl OnceArgs {
             )),
             false => Ok(()),
         }
+    }
+
+    /// The exit code that `--inherit-exit-code` takes from `last`, the run of this period.
+    pub(crate) fn inherited_exit_code(&self, last: &LastRun) -> Option<u8> {
+        let has_ended = !last.is_missed() && !last.is_running;
+        (self.inherit_exit_code && has_ended).then(|| last.exit_code.unwrap_or(exit::LOST))
     }
 
     pub(crate) fn schedule(&self) -> Result<Schedule, Failure> {

@@ -7,6 +7,8 @@ use redismutex_core::{LONGEST, SHORTEST_DELAY, parse_duration};
 use std::ffi::OsString;
 use std::time::Duration;
 
+const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Acquire a lock, run a command, release the lock.
 ///
 /// The command inherits standard input, output and the terminal, and signals are forwarded to it.
@@ -36,9 +38,10 @@ use std::time::Duration;
 /// ended, but not after a loss or past --max-hold. `lead` and `once --repeat` wait for its end
 /// before they start the command again.
 ///
-/// If the server does not answer the release, redismutex waits for 3 s or a signal and exits with
-/// the command's code, and the lock expires. `once` tries to record its result until the lease
-/// ends.
+/// If the server does not answer the release, redismutex waits for 3 s or a signal. Before any exit
+/// it waits up to 2 s more, or until a second signal, for releases that are still on their way, as
+/// to a distant server of a quorum. It then exits with the command's code, and the lock expires.
+/// `once` tries to record its result until the lease ends.
 #[derive(Args, Default)]
 #[command(
     after_help = exit::table(),
@@ -63,6 +66,11 @@ pub(crate) struct RunArgs {
     pub(crate) share: ShareArgs,
     #[command(flatten)]
     pub(crate) busy: BusyArgs,
+    /// Keep trying to connect for this long, even with --nonblock, as for a pod whose network comes
+    /// up late. With --password-file, a refused password is retried too [default: --wait, none with
+    /// --nonblock, and otherwise 5s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) wait_for_server: Option<Duration>,
     /// Exit with 0 and print nothing if the lock is busy.
     #[arg(long, conflicts_with = "conflict_exit_code")]
     pub(crate) quiet_busy: bool,
@@ -138,6 +146,12 @@ impl RunArgs {
     /// KEY and each `--also`, in the order of the command line.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &OsString> {
         std::iter::once(&self.key).chain(&self.also)
+    }
+
+    /// How long to retry connecting.
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        let default = if self.busy.nonblock { Duration::ZERO } else { SERVER_RESTART_TIMEOUT };
+        self.wait_for_server.or(self.busy.wait).unwrap_or(default)
     }
 
     /// Whether the command runs without the lock if the server is unavailable.

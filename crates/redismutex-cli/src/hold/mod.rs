@@ -19,8 +19,8 @@ use crate::env::{HOLD_FOR, is_background_hold};
 use crate::exit::{self, Failure, OTHER};
 use crate::identity::current_exe;
 use crate::process::{Process, has_procfs, session_id};
-use crate::run;
 use crate::signals::{Signals, restore_for_children};
+use crate::{releases, run};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::ffi::OsString;
@@ -104,6 +104,8 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
         // A signal ended the wait. Return its exit code, so that `hold` can make `eval` fail.
         Err(signal) => {
             let _ = kill(Pid::from_raw(run.id().cast_signed()), RELEASE_SIGNAL);
+            // The background run may not outlive this process, as in a container.
+            releases::wait_while(|| matches!(run.try_wait(), Ok(None)));
             return Ok(exit::of_signal(signal));
         }
     };

@@ -10,6 +10,8 @@ use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use redismutex::Error;
 use redismutex::blocking::{Guard, RedisMutex};
+use redismutex::unstable::is_quorum;
+use redismutex_core::external::RetriedWrite;
 use std::fs;
 use std::io;
 use std::sync::mpsc;
@@ -113,10 +115,16 @@ pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8,
 /// Releases the lock if it is held by this owner token. Returns whether it was.
 pub(crate) fn release_of(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<bool, Error> {
     match mutex.adopt(key, value).and_then(Guard::release) {
-        Ok(()) => Ok(true),
-        Err(Error::Lost { .. }) => Ok(false),
-        Err(error) => Err(error),
+        Ok(()) => {}
+        Err(Error::Lost { .. }) => return Ok(false),
+        Err(error) => return Err(error),
     }
+    if is_quorum(mutex) {
+        // The adoption has ended at a majority, so a distant server may still have the old token.
+        // The others answer that they lack it.
+        let _ = mutex.write(RetriedWrite::set_lease(key, value, None, redismutex::clock::now())?);
+    }
+    Ok(true)
 }
 
 fn holder_from_env(value: &str) -> Option<Pid> {

@@ -4,7 +4,7 @@ use super::Reporter;
 use super::holders::{HolderView, held_by, tokens};
 use crate::text;
 use redismutex::blocking::RedisMutex;
-use redismutex::{Error, Inspection};
+use redismutex::{Cause, Error, Inspection};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(crate) fn updater(
         while let Some((key, inspection)) = awaited(&mutex, &keys, token.as_deref()) {
             let name = text::clean(&String::from_utf8_lossy(key));
             let line = WaitStatus::of(&name, token.as_deref(), &inspection);
-            let line = line.with(mutex.wait_trouble(key).map(|cause| cause.to_string()));
+            let line = mutex.wait_trouble(key).iter().fold(line, WaitStatus::with_cause);
             if !report.waiting(&line) {
                 return;
             }
@@ -110,26 +110,28 @@ impl WaitStatus {
         Self { place, waiting: inspection.waiting, ..line }
     }
 
-    /// Shows `refusal` as the reason for the wait, unless a holder or another reason is known.
-    fn with(self, refusal: Option<String>) -> Self {
-        match refusal.filter(|_| self.holder.is_none() && self.error_text.is_none()) {
-            Some(why) => Self {
-                state: why.clone(),
-                without_times: why.clone(),
-                error_text: Some(why),
-                ..self
-            },
-            None => self,
+    /// Shows `why` as the reason for the wait, unless a holder or another reason is known.
+    fn with(self, why: String, without_times: String) -> Self {
+        match self.holder.is_none() && self.error_text.is_none() {
+            true => Self { state: why.clone(), without_times, error_text: Some(why), ..self },
+            false => self,
         }
+    }
+
+    /// A server that cannot be reached fails in changing words, which are one outage in the log.
+    fn with_cause(self, cause: &Cause) -> Self {
+        let without_times = cause.code().map_or("unreachable".to_owned(), |_| cause.to_string());
+        self.with(cause.to_string(), without_times)
     }
 
     /// The status when the lock could not be inspected.
     pub(crate) fn unknown(name: &str, error: &Error) -> Self {
-        let error_text = match error {
-            Error::Unavailable { cause, .. } => cause.to_string(),
-            error => format!("the holder is unknown: {error}"),
-        };
-        Self { key: name.to_owned(), ..Self::default() }.with(Some(error_text))
+        let status = Self { key: name.to_owned(), ..Self::default() };
+        if let Error::Unavailable { cause, .. } = error {
+            return status.with_cause(cause);
+        }
+        let why = format!("the holder is unknown: {error}");
+        status.with(why.clone(), why)
     }
 
     fn held(name: &str, turn: String, holder: Option<String>, held: Option<Duration>) -> Self {

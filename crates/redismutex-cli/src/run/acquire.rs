@@ -6,7 +6,7 @@ use super::pause::WaitBudget;
 use super::periods::OnceSchedule;
 use super::validate::check_nesting;
 use crate::args::RunArgs;
-use crate::exit::Failure;
+use crate::exit::{self, Failure};
 use crate::report::holders::{held_by, obstacle};
 use crate::report::{Event, Reporter, take_logged_setback, wait_status};
 use crate::signals::Signals;
@@ -32,6 +32,7 @@ pub(crate) enum AcquireOutcome {
     /// A host has already started this period's run. The next is due after `left`.
     HadTurn {
         left: Duration,
+        last: LastRun,
     },
     Busy,
     /// The server is unavailable, and the command is to run all the same.
@@ -88,6 +89,7 @@ pub(crate) fn acquire(
             report_last_run(args, periods, &last, next, report);
             Ok(AcquireOutcome::HadTurn {
                 left: next.duration_since(server_time).unwrap_or_default(),
+                last,
             })
         }
         (Ok(Ok(lock)), None) => {
@@ -112,6 +114,9 @@ pub(crate) fn acquire(
             Ok(AcquireOutcome::Busy)
         }
         (Err(Error::Interrupted), Some(number)) => Ok(AcquireOutcome::Interrupted(number)),
+        (Err(Error::Interrupted), None) => {
+            Err(Failure::new(exit::OTHER, wait.refused_login.take().unwrap_or_default()))
+        }
         (Err(error), None) if args.is_optional() && allows_running(&error) => {
             report.emit(&Event::RunsWithoutLock { message: &Failure::from(error).message });
             Ok(AcquireOutcome::Skipped)
@@ -123,7 +128,7 @@ pub(crate) fn acquire(
     }
 }
 
-/// Called regularly during the wait. Returns whether a signal has ended it.
+/// Called regularly during the wait. Returns whether the wait is to end.
 type OnTick = Rc<dyn Fn() -> bool>;
 
 /// One wait for the lock, which may take several requests.
@@ -135,6 +140,8 @@ struct Wait<'a> {
     started: Instant,
     /// The signal that has ended the wait.
     interrupted: Rc<Cell<Option<i32>>>,
+    /// The error that has ended a standby's wait, which only a new password could mend.
+    refused_login: Rc<Cell<Option<String>>>,
     budget: Rc<WaitBudget>,
 }
 
@@ -146,15 +153,18 @@ impl<'a> Wait<'a> {
             token: identity::token(),
             started: Instant::now(),
             interrupted: Rc::default(),
+            refused_login: Rc::default(),
             budget: Rc::new(WaitBudget::new(args.busy.timeout(), began)),
         }
     }
 
-    /// The callback that notices signals and failover pauses, and starts the status line.
+    /// The callback that notices signals, pauses and refused logins, and starts the status line.
     fn on_tick(&self, signals: &Rc<Signals>, report: &Reporter, is_standby: bool) -> OnTick {
         let Self { args, mutex, started, .. } = *self;
         let keys: BTreeSet<_> = args.keys().map(|key| key.as_bytes().to_vec()).collect();
         let interrupted = self.interrupted.clone();
+        let refused_login = self.refused_login.clone();
+        let retries_login = !is_standby || args.server.can_read_new_password();
         let budget = self.budget.clone();
         let signals = signals.clone();
         let token = self.token.clone();
@@ -176,7 +186,11 @@ impl<'a> Wait<'a> {
             if let Some(start) = line.borrow_mut().take_if(|_| started.elapsed() >= MESSAGE_AFTER) {
                 start();
             }
-            interrupted.get().is_some()
+            let mut faults =
+                keys.iter().filter(|_| !retries_login).filter_map(|key| mutex.wait_trouble(key));
+            let refusal = faults.find(|fault| matches!(fault.code(), Some("WRONGPASS" | "NOAUTH")));
+            refused_login.set(refusal.as_ref().map(ToString::to_string));
+            interrupted.get().is_some() || refusal.is_some()
         })
     }
 

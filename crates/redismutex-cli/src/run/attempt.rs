@@ -21,8 +21,6 @@ use redismutex::blocking::RedisMutex;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// How long to retry connecting if there is no `--wait`.
-const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 const IN_BACKGROUND: &str = "the command has exited, and the processes that it left run on \
     without the lock: start the service in the foreground";
 
@@ -68,7 +66,10 @@ impl<'a> RunAttempt<'a> {
             AcquireOutcome::Skipped => {
                 return self.run_without_lock(&program, &guardian, signals, &hooks);
             }
-            AcquireOutcome::HadTurn { left } => return Ok(RunOutcome::HadTurn(left)),
+            AcquireOutcome::HadTurn { left, last } => {
+                let inherited = periods.and_then(|it| it.args.inherited_exit_code(&last));
+                return Ok(inherited.map_or(RunOutcome::HadTurn(left), RunOutcome::Exit));
+            }
             AcquireOutcome::Busy if args.quiet_busy => return Ok(RunOutcome::Exit(0)),
             AcquireOutcome::Busy => return Ok(RunOutcome::Exit(args.busy.conflict_exit_code)),
             AcquireOutcome::Interrupted(signal) => return interrupted(signal),
@@ -107,7 +108,7 @@ impl<'a> RunAttempt<'a> {
                 lock.decline();
                 true
             }
-            _ => lost || self.release(lock, code, signals, &loss, &mutex) == ReleaseOutcome::Lost,
+            _ => lost || self.release(lock, code, signals, &loss) == ReleaseOutcome::Lost,
         };
         let is_fatal_loss = lost && args.on_lost() != OnLost::Warn;
         let end = if is_fatal_loss { RunOutcome::Lost } else { RunOutcome::Ran(code) };
@@ -140,10 +141,7 @@ impl<'a> RunAttempt<'a> {
             command_only: args.signal_command_only,
         };
         // `lead` and `once --repeat` (which set `caught`) retry by themselves, with a backoff.
-        let timeout = match caught.is_none() && !args.busy.nonblock {
-            true => args.busy.wait.unwrap_or(SERVER_RESTART_TIMEOUT),
-            false => Duration::ZERO,
-        };
+        let timeout = if caught.is_none() { args.connect_timeout() } else { Duration::ZERO };
         let (hooks, output) =
             Hooks::new(args, report).map_err(|error| Failure::no_thread(&error))?;
         let (guardian, mutex) = std::thread::scope(|scope| {
@@ -165,21 +163,12 @@ impl<'a> RunAttempt<'a> {
         code: u8,
         signals: &Rc<Signals>,
         loss: &LossContext<'_>,
-        mutex: &RedisMutex,
     ) -> ReleaseOutcome {
         if let HeldLock::Turn(turn) = &lock {
             record_exit(turn, code, signals, self.report);
         }
         let rest = self.args.min_hold.unwrap_or_default().saturating_sub(loss.held_for());
-        let outcome = release(lock, rest, signals, loss, self.report);
-        if self.caught.is_none()
-            && matches!(outcome, ReleaseOutcome::Released | ReleaseOutcome::Interrupted)
-        {
-            // The process is about to exit, so leak a handle: dropping the last one would join the
-            // library's threads and contact the server once more.
-            std::mem::forget(mutex.clone());
-        }
-        outcome
+        release(lock, rest, signals, loss, self.report)
     }
 
     /// Runs the end hook.

@@ -5,7 +5,7 @@ use crate::args::RunArgs;
 use crate::exit::Failure;
 use crate::report::Reporter;
 use crate::report::wait_status::WaitStatus;
-use crate::{identity, server, text};
+use crate::{identity, releases, server, text};
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
 use std::ffi::OsStr;
@@ -42,6 +42,9 @@ pub(super) fn connect(
     let earlier = kept.and_then(KeptMutex::get);
     // One mutex makes all tries, so that it begins the pause if it has found the server down.
     let mutex = earlier.cloned().map_or_else(|| builder.clone().build(), Ok)?;
+    if earlier.is_none() {
+        releases::watch(&mutex);
+    }
     if let Some(kept) = kept {
         kept.get_or_init(|| mutex.clone());
     }
@@ -76,21 +79,23 @@ pub(super) fn connect(
 /// The error that ends the process, if `error` is a refusal that waiting cannot cure.
 ///
 /// A mutex that has logged in before takes every refusal for an outage, because the password may be
-/// in rotation. But only `--password-file` can supply a new one. So a new mutex judges the refusal.
+/// in rotation. If no new one can be read, a new mutex judges the refusal.
 fn lasting_refusal(args: &RunArgs, builder: &Builder, error: &Error) -> Option<Error> {
     let has_replied = matches!(error, Error::Unavailable { cause, .. } if cause.code().is_some());
-    if !has_replied || args.server.password_file.is_some() {
+    if !has_replied || args.server.can_read_new_password() {
         return None;
     }
     builder.clone().connect().err()
 }
 
-/// Whether connecting again may help. A refused password is retried only with `--wait` and
-/// `--password-file`, because the file may be about to get the server's new password.
+/// Whether connecting again may help. A refused password is retried only if the user has asked for
+/// a wait.
 fn is_transient(args: &RunArgs, error: &Error) -> bool {
     match error {
         Error::Unavailable { .. } => true,
-        Error::Denied { .. } => args.busy.wait.is_some() && args.server.password_file.is_some(),
+        Error::Denied { .. } => {
+            args.busy.wait.or(args.wait_for_server).is_some() && args.server.can_read_new_password()
+        }
         _ => false,
     }
 }

@@ -4,6 +4,7 @@ use super::guardian::BootInstant;
 use super::held::HeldLock;
 use super::interrupt::interrupting_signal;
 use super::loss::LossContext;
+use crate::releases::SIGNAL_GRACE;
 use crate::report::{Event, Reporter};
 use crate::signals::{self, Signals};
 use redismutex::Error;
@@ -12,19 +13,13 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// A signal interrupts the release only after this time, which is enough for a healthy server.
-/// Otherwise the Ctrl-C that ended the command would also cancel the release.
-const SIGNAL_GRACE: Duration = Duration::from_millis(200);
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReleaseOutcome {
     Released,
-    /// The request failed or timed out, so the lease will expire.
+    /// The request failed, timed out or was interrupted, so the lease may have to expire.
     Unconfirmed,
     /// The lock had already been lost.
     Lost,
-    /// A signal interrupted the release, so the process should exit without further waiting.
-    Interrupted,
 }
 
 /// Releases the lock. The library keeps the key for the `rest` of `--min-hold`.
@@ -59,7 +54,7 @@ pub(super) fn release(
     // The work was done under the lock. A failed release only delays the next waiter until the
     // lease ends.
     report.emit(&Event::NotReleased { message: &message });
-    wait.signal.get().map_or(ReleaseOutcome::Unconfirmed, |_| ReleaseOutcome::Interrupted)
+    ReleaseOutcome::Unconfirmed
 }
 
 /// Stores the exit code of a scheduled run. Without it, the run counts as one whose host died.

@@ -35,6 +35,12 @@ fn run_repeatedly(
     machine: &RefCell<Repeat>,
     is_ended: fn(&Signals) -> bool,
 ) -> Result<u8, Failure> {
+    if args.wait_for_server.is_some() {
+        return Err(Failure::usage(
+            "`lead` and `once --repeat` wait for the server without limit: leave out \
+             --wait-for-server",
+        ));
+    }
     // The caller's signal mask is restored for each attempt, so that every command inherits it.
     let mask = SigSet::thread_get_mask();
     let signals = Rc::new(Signals::catch_all()?);

@@ -46,6 +46,9 @@ fn check_optional(args: &RunArgs) -> Result<(), Failure> {
             "never stops a command for its lock: leave out --on-lost"
         }
         true if args.busy.wait_out_pause => "does not wait for a pause: leave out --wait-out-pause",
+        true if args.wait_for_server.is_some() => {
+            "does not wait for the server: leave out --wait-for-server"
+        }
         _ => return Ok(()),
     };
     Err(Failure::usage(format!("--on-unavailable run {contradiction}")))
@@ -55,7 +58,8 @@ fn check_optional(args: &RunArgs) -> Result<(), Failure> {
 pub(super) fn require_lock(args: &RunArgs, subcommand: &str, what: &str) -> Result<(), Failure> {
     match args.is_optional() {
         true => Err(Failure::usage(format!(
-            "`{subcommand}` has no --on-unavailable run, because every host would then {what}. If that does no harm, use `redismutex run`"
+            "`{subcommand}` has no --on-unavailable run, because every host would then {what}. If \
+             that does no harm, use `redismutex run`"
         ))),
         false => Ok(()),
     }

@@ -84,6 +84,7 @@ pub(crate) fn connect(args: &ServerArgs) -> Result<RedisMutex, Failure> {
 pub(crate) fn connect_quietly(args: &ServerArgs) -> Result<RedisMutex, Failure> {
     let mutex = inspection_builder(args)?.build()?;
     mutex.servers()?;
+    crate::releases::watch(&mutex);
     Ok(mutex)
 }
 

@@ -14,7 +14,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _, Read};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
-use std::sync::{Mutex, Once};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The size limit of the file. Access tokens take a few KiB.
 const MAX_BYTES: usize = 64 * 1024;
@@ -23,11 +24,15 @@ const PIPE_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 
 pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failure> {
     let name = describe_file("--password-file", file);
-    let content = peek(file).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
+    // A service comes here for each attempt, and its file may be missing during a rotation.
+    static WAS_READABLE: AtomicBool = AtomicBool::new(false);
+    let content = match WAS_READABLE.load(Ordering::Relaxed) {
+        true => None,
+        false => peek(file).map_err(|error| Failure::usage(format!("{name}: {error}")))?,
+    };
+    WAS_READABLE.store(true, Ordering::Relaxed);
     if content.is_some_and(|it| it.trim().is_empty()) {
-        static WARNED: Once = Once::new();
-        WARNED
-            .call_once(|| warn(&format!("{name} is empty: logging in without a password"), false));
+        warn(&format!("{name} is empty: logging in without a password"), false);
     }
     let file = file.to_owned();
     let probe = builder.clone();

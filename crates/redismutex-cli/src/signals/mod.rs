@@ -20,7 +20,7 @@ use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,12 @@ pub(crate) const RELOAD_SIGNALS: [i32; 3] = [SIGHUP, SIGUSR1, SIGUSR2];
 const HANDLED: [i32; 8] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGALRM, SIGUSR1, SIGUSR2, SIGCHLD];
 
 static SURVIVES_RELOADS: AtomicBool = AtomicBool::new(false);
+static TERMINATIONS: AtomicU32 = AtomicU32::new(0);
+
+/// How many signals have asked this process to end, in all of its [`Signals`].
+pub(crate) fn terminations() -> u32 {
+    TERMINATIONS.load(Ordering::Relaxed)
+}
 
 /// From now on, [`RELOAD_SIGNALS`] do not end this process, even while it has no [`Signals`]. They
 /// get a handler, because the command would inherit an ignored signal.
@@ -145,6 +151,7 @@ impl Signals {
         pending.retain(|number| Self::is_wanted(*number));
         for number in pending.iter().filter(|number| is_termination(**number)) {
             self.got_termination_signal.set(true);
+            TERMINATIONS.fetch_add(1, Ordering::Relaxed);
             match *number {
                 SIGTERM => self.was_terminated.set(true),
                 // SIGHUP does not count as a shutdown, as it may only ask for a reload.

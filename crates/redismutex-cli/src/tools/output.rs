@@ -24,7 +24,7 @@ impl Write for Stdout {
 
 fn exit_on_broken_pipe<T>(written: io::Result<T>) -> io::Result<T> {
     if matches!(&written, Err(error) if error.kind() == ErrorKind::BrokenPipe) {
-        std::process::exit(0);
+        crate::exit::early();
     }
     written
 }

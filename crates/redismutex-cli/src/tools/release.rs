@@ -9,6 +9,7 @@ use crate::hold::release::{release_local, release_of};
 use crate::report::holders::held_by;
 use crate::server::{connect, summaries, voters};
 use redismutex::blocking::RedisMutex;
+use redismutex::unstable::is_quorum;
 use redismutex::unstable::pause::ignore_pauses;
 use redismutex_core::DEFAULT_REPLY_TIMEOUT;
 use redismutex_core::external::ForcedRelease;
@@ -60,10 +61,6 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
             return Ok(NOT_RELEASED);
         }
         if release_token(&mutex, key, &holder.value)? {
-            // A quorum's release ends at a majority, before it has reached a distant server.
-            for vote in votes_of(args)?.iter().filter(|vote| vote.token == holder.value) {
-                let _ = release_of(&vote.voter, key, &vote.token);
-            }
             writeln!(out, "released {name}, held by {owner}")?;
             return Ok(0);
         }
@@ -109,23 +106,13 @@ fn stray_votes(args: &ReleaseArgs, mutex: &RedisMutex) -> Result<Vec<Vote>, Fail
     let key = args.key.as_bytes();
     let has_holder =
         || mutex.inspect_for(key, Question::Agreement).is_ok_and(|seen| seen.holder.is_some());
-    if summaries(&args.server)?.len() == 1 || has_holder() {
+    if !is_quorum(mutex) || has_holder() {
         return Ok(Vec::new());
     }
     // Without a majority, the votes may be those of a holder that cannot be released as a whole.
     mutex.inspect(key)?;
-    votes_of(args)
-}
-
-/// The votes for the lock at the servers that answer. Only a quorum has any.
-fn votes_of(args: &ReleaseArgs) -> Result<Vec<Vote>, Failure> {
-    let key = args.key.as_bytes();
-    let voters = voters(&args.server)?;
     let mut votes = Vec::new();
-    if voters.len() == 1 {
-        return Ok(votes);
-    }
-    for voter in voters {
+    for voter in voters(&args.server)? {
         let voter = voter.build()?;
         // As the client of a single server, it would record a pause by that server's rules.
         ignore_pauses(&voter);

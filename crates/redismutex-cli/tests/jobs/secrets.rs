@@ -184,3 +184,24 @@ fn endless_files_are_refused() {
         output(command).code(2).stderr_has("/dev/zero").stderr_has("larger than");
     }
 }
+
+#[test]
+fn key_that_is_a_list_of_urls_with_passwords_is_refused_without_them() {
+    let bench = crate::support::Bench::new("list");
+    for list in [
+        "redis://:hunter2@a redis://:hunter2@b",
+        "redis://a,redis://b?password=hunter2",
+        "\"redis://a\" \"redis://:hunter2@b\"",
+        "redis://:hunter2@a/not-a-database",
+    ] {
+        for words in
+            [&["run", list, "true"][..], &["run", "--also", list, "k", "true"], &["inspect", list]]
+        {
+            let output = crate::support::call(&bench.url(), words).code(2);
+            assert!(!format!("{output:?}").contains("hunter2"), "{output:?}");
+        }
+    }
+    for key in ["redis://a?db=1 redis://b", "mail:joe@example.org"] {
+        crate::support::call(&bench.url(), &["run", key, "true"]).code(0);
+    }
+}

@@ -128,6 +128,9 @@ fn cases_of_locks_and_jobs() -> Vec<Case> {
     let after = exporter(NEW, SECOND_HOUR) + &at(NEW, &[(success, job, "_x61 3600x60")]);
     let no_expiry = [("locks_without_expiry", board, ALWAYS), ("waiters", board, ALWAYS)];
     let timeouts = [("busy_total", "", "0+1x120"), ("wait_seconds_sum", "", "0+5x120")];
+    let first_timeouts =
+        [("busy_total", "", "_x9 40x110"), ("wait_seconds_sum", "", "_x9 200x110")];
+    let first_tries = [("busy_total", "", "_x9 40x110"), ("wait_seconds_sum", "", "_x9 1x110")];
     vec![
         one("short waits", "longest_wait_seconds", board, "3x120", &["ConstantWaiting"]),
         one("a long wait", "longest_wait_seconds", board, "0+60x120", &["LongWait"]),
@@ -144,6 +147,8 @@ fn cases_of_locks_and_jobs() -> Vec<Case> {
             alerts: &["LockWithoutExpiry"],
         },
         Case { name: "waits time out", series: with(&timeouts), alerts: &["Timeouts"] },
+        Case { name: "the first timeouts", series: with(&first_timeouts), alerts: &["Timeouts"] },
+        Case { name: "the first tries", series: with(&first_tries), alerts: &[] },
         Case { name: "a job runs after the exporter moved", series: before + &after, alerts: &[] },
     ]
 }

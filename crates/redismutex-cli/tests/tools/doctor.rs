@@ -284,6 +284,8 @@ fn proxy_that_closes_at_unknown_commands_needs_no_remedy() {
     let Some(proxy) = RealProxy::twemproxy(&server) else { return };
     let output = call(&proxy.url(), &["doctor"]);
     assert_eq!((output.code, &*level(&output, "release")), (0, "ok"), "{output:?}");
+    assert_eq!(level(&output, "unplanned"), "warning", "{output:?}");
+    assert!(output.stdout.contains("goes unnoticed"), "{output:?}");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use crate::support::{
     CommandOutput, Logged, call, doctor_without_a_trace, plant_foreign_era, program_at, until,
 };
 use redismutex::blocking::RedisMutex;
+use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Cluster, ManualSentinel, PATIENCE, Sentinels, Server, patient};
 use std::time::Duration;
 
@@ -315,4 +316,44 @@ fn doctor_finds_the_shard_of_a_cluster_that_grants_no_lock() {
         assert!(row(&output, "acquire").contains(&full.address().to_string()), "{output:?}");
         full.admin().config_set("maxmemory", "0");
     }
+}
+
+#[test]
+fn advice_is_the_same_while_a_replica_is_down() {
+    let sentinels = Sentinels::builder().replicas(2).start();
+    let urls = [sentinels.url(), sentinels.url() + "?acknowledged_by=1"];
+    let advice = || urls.each_ref().map(|url| row(&call(url, &["doctor"]), "url").to_owned());
+    let words =
+        |rows: [String; 2]| rows.map(|it| it.split_whitespace().collect::<Vec<_>>().join(" "));
+    let before = words(advice());
+    sentinels.replicas()[0].kill9();
+    let admin = sentinels.primary().admin();
+    until("one is left", || admin.info("replication", "connected_slaves").as_deref() == Some("1"));
+    assert_eq!(words(advice()), before);
+}
+
+#[test]
+fn new_acknowledged_by_is_told_of_its_first_pause() {
+    let primary = Server::start();
+    let replicas = [(); 2].map(|()| Server::replica_of(&primary));
+    primary.admin().cmd(&["SET", "warm-up", ""]);
+    replicas.iter().for_each(|replica| replica.wait_until_caught_up(&primary));
+    let output = call(&(primary.url() + "?acknowledged_by=1&longest_lease=15"), &["doctor"]);
+    assert!(row(&output, "pause").contains("a pause of 15s begins"), "{output:?}");
+    assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
+}
+
+#[test]
+fn scripts_without_info_are_warned_of_at_first_use_with_longest_lease() {
+    let server = Server::start();
+    let url = server.url() + "?longest_lease=15";
+    call(&url, &["run", "key", "true"]).code(0).stderr_is("");
+    // Clients may still call INFO, because the proxy answers only the scripts that name it.
+    let proxy = redismutex_testkit::Proxy::start(server.address());
+    let calls_info = |args: &[Vec<u8>]| {
+        args[0] == b"EVAL" && String::from_utf8_lossy(&args[1]).contains("'INFO'")
+    };
+    proxy.rule(Rule::when(Matcher::test(calls_info)).then(Action::Answer("")));
+    let url = proxy.url() + "?longest_lease=15";
+    call(&url, &["run", "key", "true"]).code(0).stderr_has("may be granted twice");
 }

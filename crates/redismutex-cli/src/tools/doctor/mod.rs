@@ -102,7 +102,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let pause = failover::pause(&args.server, &mutex, pause_left);
     // During a whole pause no lock is granted, so none is tried. A short one is no warning.
     let tries_lock = pause.as_ref().is_none_or(|it| it.level == Severity::Ok);
-    findings.extend(pause);
+    findings.extend(pause.or_else(|| failover::first_pause(&args.server, &mutex)));
     if tries_lock {
         // An ordinary acquire would store this client's pause length, and might begin a pause.
         let tester = connect_quietly(&args.server)?;

@@ -31,7 +31,7 @@ pub(super) fn recommended(
         own => own.max(majority),
     };
     let needs_slack = urls.iter().any(|url| {
-        let has_majority = majority.is_some() && acknowledged_by(url) >= majority;
+        let has_majority = acknowledged_by(url) >= majority.or(Some(1));
         has_sentinels(url) && !has_majority
     });
     let slack = if needs_slack { SENTINEL_SLACK } else { Duration::ZERO };
