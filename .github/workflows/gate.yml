@@ -22,6 +22,7 @@ jobs:
     runs-on: ${{ matrix.os }}
     steps:
       - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
@@ -38,6 +39,7 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
       - uses: Swatinem/rust-cache@v2
       - run: sudo apt-get update
       - run: sudo -E env "PATH=$PATH" cargo xtask platforms
@@ -47,6 +49,7 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
       - uses: Swatinem/rust-cache@v2
       - run: sudo apt-get update && sudo apt-get install -y redis-server
       - run: cargo xtask lowest
@@ -59,6 +62,7 @@ jobs:
         shell: bash
     steps:
       - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
@@ -78,6 +82,7 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
       - uses: Swatinem/rust-cache@v2
       - run: sudo apt-get update
       - run: sudo apt-get install --yes gcc-mingw-w64-x86-64-posix redis-server wine wine64
@@ -89,6 +94,7 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
       - uses: Swatinem/rust-cache@v2
       - run: cargo xtask release
 
@@ -106,6 +112,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           fetch-depth: 0
+      - uses: ./.github/actions/setup
       - uses: taiki-e/install-action@cargo-semver-checks
       - name: Compare with the last release in compat/README.md
         run: |

@@ -31,6 +31,7 @@ jobs:
       FIRST_SEED: ${{ github.run_number }}000000
     steps:
       - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
       - uses: Swatinem/rust-cache@v2
       - if: matrix.command == 'fuzz'
         run: cargo install --locked cargo-fuzz

@@ -24,6 +24,7 @@ jobs:
       url: ${{ steps.publish.outputs.page_url }}
     steps:
       - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
       - run: cargo xtask site
       - uses: actions/upload-pages-artifact@v5
         with:

@@ -12,6 +12,8 @@ permissions:
   contents: read
 
 env:
+  # As in .github/actions/setup, which does not reach maturin's containers.
+  RUST: 1.95.0
   CARGO_PROFILE_RELEASE_LTO: thin
   # maturin packs the files in this directory as scripts.
   SCRIPTS: redismutex._core.data/scripts
@@ -40,12 +42,14 @@ jobs:
       - name: Build the command line
         uses: PyO3/maturin-action@v1
         with:
+          rust-toolchain: ${{ env.RUST }}
           target: ${{ env.TARGET }}
           manylinux: ${{ matrix.libc }}
           args: --release --locked --bindings bin -m crates/redismutex-cli/Cargo.toml --out program
       - run: mkdir -p "$SCRIPTS" && unzip -j program/*.whl '*.data/scripts/redismutex' -d "$SCRIPTS"
       - uses: PyO3/maturin-action@v1
         with:
+          rust-toolchain: ${{ env.RUST }}
           target: ${{ env.TARGET }}
           manylinux: ${{ matrix.libc }}
           # One wheel for all from 3.9 on, whichever interpreter makes it; free-threaded Python
@@ -113,11 +117,13 @@ jobs:
       - name: Build the command line
         uses: PyO3/maturin-action@v1
         with:
+          rust-toolchain: ${{ env.RUST }}
           target: ${{ matrix.arch }}-apple-darwin
           args: --release --locked --bindings bin -m crates/redismutex-cli/Cargo.toml --out program
       - run: mkdir -p "$SCRIPTS" && unzip -j program/*.whl '*.data/scripts/redismutex' -d "$SCRIPTS"
       - uses: PyO3/maturin-action@v1
         with:
+          rust-toolchain: ${{ env.RUST }}
           target: ${{ matrix.arch }}-apple-darwin
           args: --release --locked --out dist -i python3.13 python3.14t python3.15t
       - name: Install and import it
@@ -157,6 +163,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: PyO3/maturin-action@v1
         with:
+          rust-toolchain: ${{ env.RUST }}
           command: sdist
           args: --out dist
       - uses: actions/upload-artifact@v7
