@@ -126,11 +126,16 @@ groups:
     rules:
       # A try that does not wait counts as busy too, so the rule also asks for half a second of
       # waiting for each such failure.
+      # A new series counts in full, because `increase` alone would miss its first value.
       - alert: RedismutexTimeouts
         expr: |
-          sum by (job, label) (increase(redismutex_busy_total[5m])) > 0
-          and sum by (job, label) (increase(redismutex_wait_seconds_sum[5m]))
-            > 0.5 * sum by (job, label) (increase(redismutex_busy_total[5m]))
+          0 < sum by (job, label) (
+            (redismutex_busy_total unless redismutex_busy_total offset 5m)
+            or increase(redismutex_busy_total[5m])
+          ) < 2 * sum by (job, label) (
+            (redismutex_wait_seconds_sum unless redismutex_wait_seconds_sum offset 5m)
+            or increase(redismutex_wait_seconds_sum[5m])
+          )
         labels:
           severity: warning
         annotations:

@@ -80,7 +80,7 @@ Long runs:
   partitions              real network cuts, compared with a plain lock (needs root, ip and nft)
   alerts                  a real Prometheus scrapes real exporters, and raises the right alerts
   frameworks              real Python software on our locks, with kill -9; redis-py's own tests
-    --only STEP             queues, packages, clients, transactions, neighbours or faults
+    --only STEP             queues, packages, clients, transactions, neighbours, faults or rates
   simulate                every topology of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)
     --failovers N           only runs with failovers, until there were that many
