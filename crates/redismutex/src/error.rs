@@ -312,7 +312,7 @@ impl Error {
     /// if let Err(error) = mutex.acquire("import").await
     ///     && let Some(left) = error.retry_after()
     /// {
-    ///     println!("the server grants free locks again in {left:?}");
+    ///     println!("the server grants new locks again in {left:?}");
     /// }
     /// # }
     /// ```

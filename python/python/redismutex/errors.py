@@ -129,7 +129,7 @@ class MutexUnavailableError(MutexError, ConnectionError):
 
 
 class MutexPausedError(MutexUnavailableError):
-    """The server is in a failover pause: after a failover or a restart, it grants no free lock for
+    """The server is in a failover pause: after a failover or a restart, it grants no new lock for
     a while.
 
     Args:

@@ -59,8 +59,8 @@ SERVICES = ("once --repeat", "lead")
 DATABASES = 256
 SERVER_OPTIONS = ("--databases", str(DATABASES))
 SHORT_PAUSE_SECONDS = 3
-# The whole pause lasts for LONG_LEASE.
-WHOLE_PAUSE_SECONDS = LONG_LEASE - 10
+# The full pause lasts for LONG_LEASE.
+FULL_PAUSE_SECONDS = LONG_LEASE - 10
 # Outlasts the short pause, and a new client's wait at a server that has just started.
 WATCH_SECONDS = 4
 POLL_SECONDS = 0.2
@@ -71,7 +71,7 @@ class Outcome(Enum):
     UNDECIDED = "no pause and no grant"
     TWO_HOLDERS = "two holders"
     AFTER_SHORT_PAUSE = "two holders after the short pause"
-    WHOLE_PAUSE = "the whole pause"
+    FULL_PAUSE = "the full pause"
     SHORT_PAUSE = "the short pause"
 
 
@@ -194,7 +194,7 @@ class Table:
         return cells
 
     def expect(self, of_defaults: Outcome, *, excuses_late_holders: bool = False) -> None:
-        """With `longest_lease` in all clients, every restart makes the whole pause.
+        """With `longest_lease` in all clients, every restart makes the full pause.
 
         Without it, P15 covers older data only if the holder "reaches the server during the short
         pause". A busy machine can prevent that, which `excuses_late_holders` allows for.
@@ -205,7 +205,7 @@ class Table:
         assert time.monotonic() - self._held_since < LONG_LEASE, "the frozen holders' leases have ended"
         wrong = []
         for cell, outcome in self._outcomes.items():
-            expected = of_defaults if cell.longest_lease is None else Outcome.WHOLE_PAUSE
+            expected = of_defaults if cell.longest_lease is None else Outcome.FULL_PAUSE
             if outcome is Outcome.AFTER_SHORT_PAUSE and excuses_late_holders and cell.longest_lease is None:
                 print(f"excused: {describe(cell)}")
             elif outcome is not expected:
@@ -247,8 +247,8 @@ def outcome_of(era: Optional[bytes], grant: Optional[bytes], frozen_at: float, b
         return Outcome.TWO_HOLDERS if is_taken else Outcome.UNDECIDED
     over, since = (int(field) / 1e6 for field in era.split()[1:3])
     if not is_taken:
-        return Outcome.WHOLE_PAUSE if over - since >= WHOLE_PAUSE_SECONDS else Outcome.SHORT_PAUSE
-    if before in (Outcome.WHOLE_PAUSE, Outcome.TWO_HOLDERS) or granted_at < since + SHORT_PAUSE_SECONDS:
+        return Outcome.FULL_PAUSE if over - since >= FULL_PAUSE_SECONDS else Outcome.SHORT_PAUSE
+    if before in (Outcome.FULL_PAUSE, Outcome.TWO_HOLDERS) or granted_at < since + SHORT_PAUSE_SECONDS:
         return Outcome.TWO_HOLDERS
     return Outcome.AFTER_SHORT_PAUSE
 
@@ -314,7 +314,7 @@ def test_empty_restart_makes_the_whole_pause(
     server.start()
     wait_until_loaded(server)
     table.compete()
-    table.expect(of_defaults=Outcome.WHOLE_PAUSE)
+    table.expect(of_defaults=Outcome.FULL_PAUSE)
 
 
 def test_crash_to_an_older_snapshot_makes_the_whole_pause(
@@ -331,7 +331,7 @@ def test_crash_to_an_older_snapshot_makes_the_whole_pause(
     server.start()
     wait_until_loaded(server)
     table.compete()
-    table.expect(of_defaults=Outcome.WHOLE_PAUSE, excuses_late_holders=True)
+    table.expect(of_defaults=Outcome.FULL_PAUSE, excuses_late_holders=True)
 
 
 def test_slow_load_of_an_older_snapshot_makes_the_whole_pause(
@@ -355,7 +355,7 @@ def test_slow_load_of_an_older_snapshot_makes_the_whole_pause(
     command(server, "CONFIG", "SET", "key-load-delay", 0)
     wait_until_loaded(server)
     table.compete()
-    table.expect(of_defaults=Outcome.WHOLE_PAUSE, excuses_late_holders=True)
+    table.expect(of_defaults=Outcome.FULL_PAUSE, excuses_late_holders=True)
 
 
 def test_promotion_of_a_replica_that_has_just_started_makes_the_whole_pause(
@@ -377,4 +377,4 @@ def test_promotion_of_a_replica_that_has_just_started_makes_the_whole_pause(
     wait_until_loaded(server)
     command(server, "REPLICAOF", "NO", "ONE")
     table.compete()
-    table.expect(of_defaults=Outcome.WHOLE_PAUSE)
+    table.expect(of_defaults=Outcome.FULL_PAUSE)

@@ -85,7 +85,7 @@ class Project:
         return bool(self.conn.exists(f"redismutex:{{{key}}}:grant"))
 
     def is_paused(self) -> bool:
-        """Whether a whole pause runs, since a try sleeps through a short one."""
+        """Whether a full pause runs, since a try sleeps through a short one."""
         try:
             RedisMutex(self.conn).try_acquire("free").release()
         except MutexPausedError:
@@ -169,7 +169,7 @@ def test_redbeat_hands_over_when_stopped(project: Project) -> None:
 
 
 def test_redbeat_and_eventlet_worker_go_on_after_clean_restart(project: Project) -> None:
-    """The whole pause would outlast PATIENCE. The leader is killed and its lock deleted, so that the
+    """The full pause would outlast PATIENCE. The leader is killed and its lock deleted, so that the
     test does not depend on whether it meets the outage."""
     leader, standby = start_beats(project, timeout=10 * LONG_LEASE, reply_timeout=PATIENCE)
     worker = project.celery(EVENTLET_WORKER)

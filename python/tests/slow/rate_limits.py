@@ -24,7 +24,7 @@ SERVICES = {
     "axum": [os.environ.get("REDISMUTEX_TEST_RATE_LIMIT", ROOT / "target/debug/examples/rate_limit")],
 }
 REQUESTS_PER_SECOND = 40
-# The whole pause after an empty restart is the default lease.
+# The full pause after an empty restart is the default lease.
 PAUSE = 7
 
 

@@ -95,7 +95,7 @@ const EXAMPLES: &[(&str, &[Example])] = &[
                 "redismutex pause --prove",
                 "after a planned failover, before restarting the former primary",
             ),
-            ("redismutex pause --end", "grant free locks now, after confirmation"),
+            ("redismutex pause --end", "grant new locks now, after confirmation"),
             ("redismutex pause --set-length 20s", "after lowering longest_lease in all clients"),
         ],
     ),

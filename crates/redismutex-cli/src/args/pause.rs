@@ -5,7 +5,7 @@ use clap::{ArgGroup, Args};
 use redismutex_core::LONGEST;
 use std::time::Duration;
 
-/// Show or end the pause in which a server grants no free lock after a failover or a restart.
+/// Show or end the pause in which a server grants no new lock after a failover or a restart.
 ///
 /// Without options, shows the pause of each primary and changes nothing. Exits with 1 if a server
 /// or a cluster slot is in a failover pause, or may begin one at the next acquire. Exits with 69 or
@@ -13,8 +13,8 @@ use std::time::Duration;
 ///
 /// The cause is `failover`, `restart`, `flush`, `eviction`, or `acknowledged_by` for the first
 /// client with that setting. It is `unknown` if an older client began the failover pause. At a
-/// single server, `kind` says whether the pause is short or whole. With `longest_lease` in the URL,
-/// the command shows the whole pause that such a client makes.
+/// single server, `kind` says whether the pause is short or full. With `longest_lease` in the URL,
+/// the command shows the full pause that such a client makes.
 ///
 /// A node of a cluster cannot tell a restart or a failover from a slot that has arrived. There the
 /// line adds "or a slot move", and `cause` in JSON is `restart` or `failover`.

@@ -196,7 +196,7 @@ pub(crate) struct BusyArgs {
     /// Give up after this time [default: wait for as long as it takes]
     #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
-    /// With --nonblock or --wait, do not count the time in which the server grants no free lock
+    /// With --nonblock or --wait, do not count the time in which the server grants no new lock
     /// after a failover or a restart. Without this, a wait that ends in that pause exits with 69.
     #[arg(long)]
     pub(crate) wait_out_pause: bool,

@@ -283,7 +283,7 @@ fn record(
     let before = periods.record(due);
     if let Some(first) = before.and_then(|it| periods.after(it)).filter(|first| *first < due) {
         let message = format!(
-            "{}: this host left out the runs due from {} until before {}: it was busy or waiting",
+            "{}: this host skipped the runs due from {} until before {}: it was busy or waiting",
             text::clean_key(args.key.as_bytes()),
             text::time(first),
             text::time(due)

@@ -42,7 +42,7 @@ pub(super) enum JsonRecord {
         last_run: last_run::LastRunJson,
         server_time_ms: u64,
     },
-    /// `ls`: the server grants no free lock for `settles_ms`, as it may have forgotten holders.
+    /// `ls`: the server grants no new lock for `settles_ms`, as it may have forgotten holders.
     Settling { settles_ms: u64 },
     /// `inspect`: a lock, held or not.
     Inspected {

@@ -195,7 +195,7 @@ fn set_length(
     let mut answers = survey.answers.iter();
     let raises = answers.any(|(primary, seen)| length > seen.length.unwrap_or(primary.declared()));
     let risk =
-        format!("after each crash or restart, no free lock will be granted for {}", span(length));
+        format!("after each crash or restart, no new lock can be acquired for {}", span(length));
     if raises && !is_confirmed && !agrees(survey, &risk, "Raise the length?")? {
         return Ok(Err("nothing was changed".into()));
     }
@@ -265,7 +265,7 @@ fn pause_kind(primary: &Primary, status: &PauseStatus) -> Option<&'static str> {
     (primary.has_short_pause() && !status.left.is_zero()).then_some(match status.is_short {
         true => "short: the server has its data, and no client has reported a lost write",
         false => {
-            "whole: the server may have lost data, or a client has longest_lease or an older version"
+            "full: the server may have lost data, or a client has longest_lease or an older version"
         }
     })
 }
@@ -289,7 +289,7 @@ pub(super) fn mixed_settings(primary: &Primary, status: &PauseStatus) -> Vec<Str
         // Without longest_lease in this URL, the stored length may be just another client's expiry.
         if primary.has_short_pause() {
             return format!(
-                "a whole pause lasts for {}, the longest lease of {setter}",
+                "a full pause lasts for {}, the longest lease of {setter}",
                 span(length)
             );
         }

@@ -152,5 +152,5 @@ fn repeat_logs_a_failed_run_and_pauses_before_it_retries() {
 fn repeat_logs_periods_that_went_by_during_a_run() {
     let bench = Bench::new("overrun");
     let _host = repeat(&bench, &["--every", "200ms"], "test -e ran || sleep 0.5; touch ran");
-    assert!(eventually(|| logged(&bench, "left out the runs") > 0));
+    assert!(eventually(|| logged(&bench, "skipped the runs") > 0));
 }

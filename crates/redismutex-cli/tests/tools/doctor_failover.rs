@@ -178,7 +178,7 @@ fn doctor_says_that_a_crash_without_a_spare_replica_waits_for_a_new_one() {
     let _first = Server::replica_of(&primary);
     assert!(unplanned().ends_with("wait for a new replica, and then for 15s"), "{}", unplanned());
     let _second = Server::replica_of(&primary);
-    assert!(unplanned().ends_with("free locks wait for 15s"), "{}", unplanned());
+    assert!(unplanned().ends_with("new locks wait for 15s"), "{}", unplanned());
 }
 
 #[test]

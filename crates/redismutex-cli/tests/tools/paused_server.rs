@@ -41,7 +41,7 @@ fn restart_with_data_delays_a_job_and_the_tools_name_each_pause() {
     server.restart_empty();
     assert!(mutex.try_acquire("free").is_err());
     drop(mutex);
-    assert!(call(&url, &["pause"]).stdout.contains("kind    whole"));
+    assert!(call(&url, &["pause"]).stdout.contains("kind    full"));
     assert_eq!(call(&url, &["pause", "--end", "--yes"]).code, 0);
 
     server.admin().cmd(&["SAVE"]);
@@ -55,7 +55,7 @@ fn restart_with_data_delays_a_job_and_the_tools_name_each_pause() {
     assert!(doctor.stdout.contains(" acquire "), "{doctor:?}");
     // Nobody has set longest_lease, and doing so would end the short pauses.
     assert!(!shown.stdout.contains("longest_lease"), "{shown:?}");
-    assert!(doctor.stdout.contains("makes every pause whole"), "{doctor:?}");
+    assert!(doctor.stdout.contains("makes every pause full"), "{doctor:?}");
     let job = call(&url, &["run", "-n", "job", "true"]);
     assert!(job.code == 0 && job.stderr.contains("short pause"), "{job:?}");
 }
@@ -68,7 +68,7 @@ fn doctor_says_when_snapshots_alone_make_a_clean_restart_whole() {
     let said = doctor(&server.url());
     let facts = ["redis-cli --rdb", "idle for ten minutes", REMEDY];
     assert!(facts.iter().all(|fact| said.contains(fact)), "{said}");
-    // With `longest_lease`, every pause is whole anyway.
+    // With `longest_lease`, every pause is full anyway.
     assert!(!doctor(&format!("{}?longest_lease=15", server.url())).contains(REMEDY));
     assert!(!doctor(&Server::builder().persist(true).start().url()).contains(REMEDY));
 }
@@ -82,7 +82,7 @@ fn replica_makes_a_restart_whole_only_without_an_append_only_file() {
         drop(Server::replica_of(&server));
         server.admin().cmd(&["SAVE"]);
         server.restart();
-        // A try waits for the end of the short pause, and fails in the whole one.
+        // A try waits for the end of the short pause, and fails in the full one.
         let tried = mutex.try_acquire("after");
         assert_eq!(tried.is_ok(), has_aof, "{tried:?}");
     }

@@ -53,12 +53,12 @@ pub struct Repeat {
     /// When the period of the last run ends.
     period_end: Instant,
     backoff: Duration,
-    /// When a leader stands again after a failure; `None` stops it.
+    /// When a leader campaigns again after a failure; `None` stops it.
     after_failure: Option<Duration>,
 }
 
 impl Repeat {
-    /// A leader, which stands again after each loss and stops when its work ends.
+    /// A leader, which campaigns again after each loss and stops when its work ends.
     pub fn leader() -> Self {
         Self {
             job: None,
@@ -69,7 +69,7 @@ impl Repeat {
         }
     }
 
-    /// A leader that also stands again after a failure of its work, if `retry_delay` is given.
+    /// A leader that also campaigns again after a failure of its work, if `retry_delay` is given.
     pub fn retrying_leader(retry_delay: Option<Duration>) -> Self {
         Self { after_failure: retry_delay, ..Self::leader() }
     }

@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 impl RedisMutex {
-    /// Runs `work` in one process at a time, and stands again whenever the lock is lost. See
+    /// Runs `work` in one process at a time, and campaigns again whenever the lock is lost. See
     /// [`crate::RedisMutex::lead`].
     ///
     /// Nothing can stop a thread from outside, so `work` has to return when its lock is lost; it is
@@ -45,7 +45,7 @@ impl RedisMutex {
         self.lead_with_retry(key, Duration::ZERO, |guard| Ok::<_, Infallible>(work(guard)))
     }
 
-    /// Like [`lead`](Self::lead), but stands again `retry_delay` after an error of `work`. See
+    /// Like [`lead`](Self::lead), but campaigns again `retry_delay` after an error of `work`. See
     /// [`crate::RedisMutex::lead_with_retry`].
     ///
     /// # Errors

@@ -146,7 +146,7 @@ pub struct Inspection {
     pub waiters: Vec<Waiter>,
     /// The last run, if the key is used with [`once`](crate::RedisMutex::once).
     pub last_run: Option<LastRun>,
-    /// How much longer the server refuses to grant free locks, because it may have forgotten locks
+    /// How much longer the server refuses to grant new locks, because it may have forgotten locks
     /// in a failover or restart. `None` if there is no such pause, or if no client has noticed the
     /// failover or restart yet.
     pub settles: Option<Duration>,

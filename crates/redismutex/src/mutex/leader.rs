@@ -11,7 +11,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 impl RedisMutex {
-    /// Runs `work` in one process at a time, and stands again whenever the lock is lost.
+    /// Runs `work` in one process at a time, and campaigns again whenever the lock is lost.
     ///
     /// Call this in every replica. It waits for the lock without limit and renews it, whatever
     /// `block_time` and `renew` say. If the lock is lost, the future of `work` is dropped, and
@@ -22,9 +22,9 @@ impl RedisMutex {
     ///
     /// ```no_run
     /// # async fn publish_outbox(_: Option<redismutex::Fence>) {}
-    /// # async fn run(mutex: redismutex::RedisMutex, shutdown: impl Future<Output = ()>) -> Result<(), redismutex::Error> {
-    /// let leading = mutex.lead("outbox", async |lease| publish_outbox(lease.fence()).await);
-    /// tokio::select! {
+    /// # async fn run(mutex: redismutex::RedisMutex, shutdown: impl Future<Output = ()>) ->
+    /// Result<(), redismutex::Error> { let leading = mutex.lead("outbox", async |lease|
+    /// publish_outbox(lease.fence()).await); tokio::select! {
     ///     ended = leading => ended?,
     ///     () = shutdown => {}
     /// }
@@ -45,7 +45,7 @@ impl RedisMutex {
     /// `max_hold` also applies to a leader. A term that reaches it ends as a loss.
     ///
     /// # Errors
-    /// Only those that waiting does not mend: [`Error::Config`], [`Error::Denied`] and
+    /// Only those that waiting does not fix: [`Error::Config`], [`Error::Denied`] and
     /// [`Error::Forked`].
     ///
     /// # Cancel safety
@@ -164,7 +164,7 @@ impl<'a> Candidate<'a> {
         self.mutex.client.env().report(Event { key, label, kind });
     }
 
-    /// Releases the lock. Returns the `value` of the work, unless the candidate stands again.
+    /// Releases the lock. Returns the `value` of the work, unless the candidate campaigns again.
     pub(crate) async fn end_term<T>(&mut self, guard: GuardInner, value: Option<T>) -> Option<T> {
         let outcome = match guard.is_valid() && guard.release_after_work().await.is_ok() {
             true if value.is_some() => AttemptOutcome::Ended,

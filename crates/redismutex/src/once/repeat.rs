@@ -60,7 +60,7 @@ impl Turns {
     /// [`wait_trouble`](RedisMutex::wait_trouble).
     ///
     /// # Errors
-    /// Only those that waiting does not mend: [`Error::Config`] for an invalid key or schedule and
+    /// Only those that waiting does not fix: [`Error::Config`] for an invalid key or schedule and
     /// on a quorum, [`Error::Denied`] and [`Error::Forked`].
     ///
     /// # Cancel safety

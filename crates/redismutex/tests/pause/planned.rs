@@ -200,7 +200,7 @@ fn dropping_the_mutex_ends_the_search_for_a_proof() {
     let service = Service::start();
     // Connections may stay for one lease after the drop.
     let mutex = crate::builder(service.sentinel.url()).expiry(RENEWED_LEASE).connect().unwrap();
-    // The former primary never becomes a replica, so the search would last for the whole pause.
+    // The former primary never becomes a replica, so the search would last for the full pause.
     service.lose_a_grant(&mutex, "lost");
     assert_paused(&mutex, "lost");
     drop(mutex);

@@ -212,7 +212,7 @@ fn newcomer_asks_a_server_that_came_back_with_old_data() {
     let _guard = far.acquire("key").unwrap();
     proxy.accept_and_hang();
     server.restart();
-    // The holder is cut off, so only the whole pause protects it.
+    // The holder is cut off, so only the full pause protects it.
     let tried = crate::connect(server.url()).try_acquire("key");
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
 }

@@ -12,7 +12,7 @@ use redismutex_testkit::{BEYOND_PATIENCE, LONG_LEASE, PATIENCE, Proxy, Server, e
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A mutex without failover settings, whose whole pause outlasts every wait of a test.
+/// A mutex without failover settings, whose full pause outlasts every wait of a test.
 fn builder(url: String) -> Builder {
     RedisMutex::builder(url).expiry(LONG_LEASE).block_time(PATIENCE).reply_timeout(PATIENCE)
 }
@@ -76,7 +76,7 @@ fn emptied_server_makes_the_whole_pause_even_with_an_append_only_file() {
         save(&server);
         server.restart_empty();
         let error = mutex.try_until_answered("free").unwrap_err();
-        assert!(error.to_string().contains("the whole pause"), "{flavor:?}: {error}");
+        assert!(error.to_string().contains("the full pause"), "{flavor:?}: {error}");
     }
 }
 

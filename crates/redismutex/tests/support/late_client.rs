@@ -22,7 +22,7 @@ pub(super) fn use_once(client: Builder, primary: &Server, replicas: &[&Server]) 
     replicas.iter().for_each(|replica| replica.wait_until_caught_up(primary));
 }
 
-/// Asserts that a new client waits for a whole pause, which outlasts every forgotten lease.
+/// Asserts that a new client waits for a full pause, which outlasts every forgotten lease.
 #[track_caller]
 pub(super) fn assert_whole_pause(client: Builder) {
     let asked = Instant::now();

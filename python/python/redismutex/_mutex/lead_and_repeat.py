@@ -151,7 +151,7 @@ class Candidate(Attempts, Generic[H]):
         if failure is not None and not is_lost and not self.returned:
             self._ask_after(self._machine.failed())
             then = (
-                "leads no more: see retry_delay" if self.is_over else f"stands again in {self.delay_left():.1f} s"
+                "stops leading: see retry_delay" if self.is_over else f"campaigns again in {self.delay_left():.1f} s"
             )
             _log.logger.error(
                 "the leader's work for %r has failed, and this process %s", self.key, then, exc_info=failure
@@ -163,7 +163,7 @@ class Candidate(Attempts, Generic[H]):
             _log.logger.warning("the term as leader of %r has ended with %r", self.key, failure)
         self._ask_after(self._machine.lost() if is_lost else self._machine.ended())
         if self.is_over:
-            _log.logger.info("the leader's work for %r has returned, and this process leads no more", self.key)
+            _log.logger.info("the leader's work for %r has returned, and this process stops leading", self.key)
 
     def checked(self, result: Any, is_async: bool) -> Any:
         """Validates what the call of the work has returned."""

@@ -1,4 +1,4 @@
-//! Recognizes a server that is set up as a cache, where restarts cost the whole pause.
+//! Recognizes a server that is set up as a cache, where restarts cost the full pause.
 
 use super::Finding;
 use super::info::InfoReply;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const CHECK: &str = "cache";
 
-/// `pause` is the shortest whole pause, and `None` if this URL skips it.
+/// `pause` is the shortest full pause, and `None` if this URL skips it.
 pub(super) fn examine(server: &Server, pause: Option<Duration>) -> Option<Finding> {
     let sign = sign_of_cache(server)?;
     let Some(pause) = pause else {

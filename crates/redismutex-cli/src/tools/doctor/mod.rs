@@ -100,7 +100,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let pause_left =
         LockFinder::new(mutex.clone(), None).locks().ok().and_then(|seen| seen.pause_left);
     let pause = failover::pause(&args.server, &mutex, pause_left);
-    // During a whole pause no lock is granted, so none is tried. A short one is no warning.
+    // During a full pause no lock is granted, so none is tried. A short one is no warning.
     let tries_lock = pause.as_ref().is_none_or(|it| it.level == Severity::Ok);
     findings.extend(pause.or_else(|| failover::first_pause(&args.server, &mutex)));
     if tries_lock {

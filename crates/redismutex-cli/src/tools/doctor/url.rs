@@ -65,7 +65,7 @@ pub(super) fn recommended(
         text += &format!(": set expiry to {expiry} s in programs, and pass `--expiry {expiry}`");
     }
     if has_short_pause {
-        text += ". That is safer than your URL, but makes every pause whole, even after a clean \
+        text += ". That is safer than your URL, but makes every pause full, even after a clean \
                  restart";
     }
     let mut findings = vec![Finding::ok(CHECK, text)];

@@ -15,7 +15,7 @@ const REPORTED_LEASES: usize = 32;
 /// Leases that are never released would fill the memory. Between this many and twice as many stay.
 const KEPT_LEASES: usize = 1024;
 /// A renewed lease may be this much too short without counting as lost, so that a slow request
-/// costs no whole pause. That is safe because the watchdog renews it again at once.
+/// costs no full pause. That is safe because the watchdog renews it again at once.
 const RENEWAL_TOLERANCE: Duration = Duration::from_secs(1);
 
 /// A lock and an owner token. A token that the user has chosen may hold several locks.

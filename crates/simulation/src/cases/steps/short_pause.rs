@@ -11,14 +11,14 @@ pub(super) const CASES: &[(&str, Case)] = &[
     ("a server skips the short pause before it is a minute old", pauses_while_young),
     ("a server that is over a minute old makes a short pause", grants_at_once_when_old),
     ("a short lease cuts the short pause for longer ones", begins_a_cut_pause_again),
-    ("a second restart cuts a whole pause", keeps_a_whole_pause),
+    ("a second restart cuts a full pause", keeps_a_whole_pause),
 ];
 
 const MINUTE: Duration = ms(60_000);
 
 impl ScriptFixture {
     /// Restarts the server with its data, `seconds` before the next request. Returns the former
-    /// replication id. A backlog keeps the uptime from shortening the whole pause.
+    /// replication id. A backlog keeps the uptime from shortening the full pause.
     fn reloads(&mut self, seconds: u64) -> String {
         let known = self.checks_era("");
         self.now += 10 * SECOND;
@@ -71,7 +71,7 @@ fn begins_a_cut_pause_again(fixture: &mut ScriptFixture) -> bool {
     fixture.has_short_pause()
 }
 
-/// The second client has not met the whole pause, so only the era record tells of it.
+/// The second client has not met the full pause, so only the era record tells of it.
 fn keeps_a_whole_pause(fixture: &mut ScriptFixture) -> bool {
     let known = fixture.reloads(0);
     fixture.send(check_era(ERA, MINUTE, &known, ReplicaConfirmation::NotNeeded, EraScope::Server));

@@ -6,7 +6,7 @@ use redismutex_testkit::SimulatedServer;
 
 pub(super) const LOADED_KEYS: &str = "rdb_last_load_keys_loaded:5\r\n";
 
-/// The kind of a pause, with the ms that it has left. A whole pause has 1 ms more for rounding.
+/// The kind of a pause, with the ms that it has left. A full pause has 1 ms more for rounding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pause {
     Short(i64),

@@ -27,7 +27,7 @@ pub struct BusyReply {
     pub server_us: u64,
     /// The waiter's position in the queue. The reply to its first attempt has none.
     pub place: Option<QueuePosition>,
-    /// The rest of the failover pause, during which the server grants no free lock.
+    /// The rest of the failover pause, during which the server grants no new lock.
     pub pause_left: Option<Duration>,
 }
 
@@ -138,7 +138,7 @@ pub struct Inspection {
     pub waiters: Vec<(Waiter, u64)>,
     /// The last run of `once`, if any.
     pub last_run: Option<LastRun>,
-    /// The rest of the failover pause, during which the server grants no free lock.
+    /// The rest of the failover pause, during which the server grants no new lock.
     pub pause_left: Option<Duration>,
     /// The holders, if they are shares instead of a mutex.
     pub shares: Option<Shares>,
