@@ -118,7 +118,7 @@ fn host_that_asks_for_tls_never_gets_a_plain_connection() {
     ] {
         match parsed(&address) {
             Ok(mut topology) => {
-                assert!(topology.access_mut().sentinel_tls.is_some(), "{address:?}")
+                assert!(topology.access_mut().sentinel_tls.is_some(), "{address:?}");
             }
             Err(why) => assert!(!HAS_TLS && why.contains("tls-rustls"), "{why}"),
         }
