@@ -3,7 +3,7 @@
 use crate::settings::{SHORTEST_EXPIRY, check_range};
 use std::time::Duration;
 
-/// The default failover pause, during which a server that may have lost grants refuses free locks.
+/// The default failover pause, during which a server that may have lost grants refuses new locks.
 pub(crate) const DEFAULT_LONGEST_LEASE: Duration = Duration::from_secs(60);
 
 /// The policy after a restart of a standalone server, which may have lost its locks.
@@ -19,7 +19,8 @@ pub enum AfterRestart {
 }
 
 impl AfterRestart {
-    /// The default: free locks pause until every lease that the server may have lost has ended.
+    /// The default: new locks are blocked until every lease that the server may have lost has
+    /// ended.
     // A constant, because a new variant would break a released program's exhaustive `match`.
     #[allow(non_upper_case_globals, reason = "it is used like a variant")]
     pub const Pause: Self = Self::Settle;

@@ -159,6 +159,6 @@ REASONS = {
     "[Size the lease](../concepts/leases.md#how-long-an-outage-a-holder-survives) for your longest stall.",
     "deleted_key": "The waiters of `RedisMutex` are silent until a message comes or the lease ends. Release with "
     "`redismutex release --force`, or use `Lock`, whose first waiter polls.",
-    "flush_under_sentinel": "The flush has also deleted locks whose holders still work, so free locks "
-    "[pause](../concepts/two-holders.md). `after_failover=grant_at_once` gives up that protection.",
+    "flush_under_sentinel": "The flush has also deleted locks whose holders still work, so new locks are "
+    "[blocked](../concepts/pause.md). `after_failover=grant_at_once` gives up that protection.",
 }

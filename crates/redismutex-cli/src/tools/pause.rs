@@ -163,7 +163,7 @@ fn agrees(survey: &mut Survey<'_>, risk: &str, question: &str) -> Result<bool, F
 
 fn end(survey: &mut Survey<'_>, is_confirmed: bool) -> Result<Outcome, Failure> {
     let (risk, question, done) = match survey.pauses() {
-        true => (RISK.into(), "End it?", "the pause is ended: free locks are granted"),
+        true => (RISK.into(), "End it?", "the pause is ended: new locks can be acquired"),
         false => (
             format!("no pause is known, but a client from before a restart may begin one; {RISK}"),
             "Prevent it?",

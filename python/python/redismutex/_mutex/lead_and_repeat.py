@@ -151,7 +151,9 @@ class Candidate(Attempts, Generic[H]):
         if failure is not None and not is_lost and not self.returned:
             self._ask_after(self._machine.failed())
             then = (
-                "stops leading: see retry_delay" if self.is_over else f"campaigns again in {self.delay_left():.1f} s"
+                "stops leading: see retry_delay"
+                if self.is_over
+                else f"campaigns again in {self.delay_left():.1f} s"
             )
             _log.logger.error(
                 "the leader's work for %r has failed, and this process %s", self.key, then, exc_info=failure

@@ -135,7 +135,7 @@ impl Metrics {
         if let Some(is_grantable) = self.is_grantable {
             let grantable = Gauge::<i64>::default();
             grantable.set(is_grantable.into());
-            registry.register("grantable", "Whether a free lock would be granted", grantable);
+            registry.register("grantable", "Whether a new lock can be acquired", grantable);
         }
         // Unless the last scan succeeded, the gauges are stale and so are omitted.
         if self.status == ScanStatus::Scanned {
