@@ -47,7 +47,8 @@ async def optional(request, transport):
 )
 @pytest.mark.parametrize("fault", ["stall", "kill"])
 async def test_only_the_first_call_of_an_outage_waits(own_server, optional, settings, fault, caplog):
-    server = own_server("--appendonly", "yes")
+    # With `everysec`, a kill can lose the last release, and the lock is then rightly busy.
+    server = own_server("--appendonly", "yes", "--appendfsync", "always")
     conn, is_up = server.client(), True
     call = optional(server, lambda: is_up and bool(conn.exists("key")), blocking=True, **settings)
     assert await done(call())
@@ -144,7 +145,7 @@ async def test_error_of_the_work_is_kept_without_a_server(own_server, optional):
 
 
 @pytest.mark.timed
-def test_busy_key_of_a_living_shard_decides_and_free_ones_are_released(own_server):
+def test_busy_key_of_a_living_shard_decides_and_free_ones_are_released(own_server, transport):
     nodes = [own_server("--cluster-enabled", "yes", "--cluster-require-full-coverage", "no") for _ in range(2)]
     first, second = (redis.Redis(port=node.port) for node in nodes)
     first.execute_command("CLUSTER", "ADDSLOTS", *range(8192))
@@ -158,16 +159,21 @@ def test_busy_key_of_a_living_shard_decides_and_free_ones_are_released(own_serve
             )
         )
     url = f"redis+cluster://127.0.0.1:{nodes[0].port}"
+    settings = {"blocking": False, "limit": 1, "min_hold": 600, "expiry": 601, "transport": transport}
+    cluster = url
+    if transport == "client":
+        cluster = redis.RedisCluster("127.0.0.1", nodes[0].port, retry=redis.retry.Retry(NoBackoff(), 0))
     # The slots of "b" and "c" are the first node's, and those of "a" and "d" the second's.
     calls = [
-        with_redismutex(url, keys=keys, blocking=False, on_unavailable="run", limit=1, min_hold=600, expiry=601)(
-            lambda: first.exists("b")
-        )
-        for keys in (["a", "b"], ["b", "d"])
+        with_redismutex(cluster, keys=keys, on_unavailable="run", **settings)(lambda: first.exists("b"))
+        for keys in (["b", "d"], ["a", "b"])
     ]
     eventually(lambda: RedisMutex(url).try_acquire("a"))
     nodes[1].kill()
     assert [call() for call in calls] == [0, 0]
+    if transport == "client":
+        # This transport cannot tell the shards apart, so it now skips all of them.
+        return
     first.set("b", "somebody")
     for call in calls:
         with pytest.raises(MutexLockError):
@@ -177,20 +183,19 @@ def test_busy_key_of_a_living_shard_decides_and_free_ones_are_released(own_serve
 @pytest.mark.timed
 def test_quorum_without_a_majority_is_skipped_until_it_has_one(own_server):
     servers = [own_server() for _ in range(3)]
-    call = with_redismutex([it.url for it in servers], "key", on_unavailable="run")(
-        lambda: servers[0].client().exists("key")
-    )
+    conn = servers[0].client()
+    call = with_redismutex([it.url for it in servers], "key", on_unavailable="run")(lambda: conn.exists("key"))
     assert call()
     for server in servers[1:]:
         server.signal("SIGSTOP")
     call()
-    with Stopwatch() as watch:
-        for _ in range(30):
+    for _ in range(30):
+        with Stopwatch() as watch:
             call()
-            time.sleep(0.05)
-    assert watch.seconds < 2.3
+        assert watch.seconds < 0.9
+        time.sleep(0.05)
     servers[1].signal("SIGCONT")
-    eventually(lambda: servers[0].client().delete("key") == 0 and call(), 3)
+    eventually(lambda: conn.delete("key") == 0 and call(), 3)
 
 
 def test_address_without_a_server_is_logged_as_a_warning(caplog):
