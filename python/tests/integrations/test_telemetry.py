@@ -221,7 +221,7 @@ def test_celery_task_has_one_series(conn: redis.StrictRedis, points: Read) -> No
 def test_calls_without_a_lock_are_counted(own_server, read):
     server = own_server()
     server.kill()
-    call = with_redismutex(server.url, "key", on_unavailable="run")(lambda: "done")
+    call = with_redismutex(server.url, "key", label="import", on_unavailable="run")(lambda: "done")
     assert [call() for _ in range(3)] == ["done"] * 3
     assert (read("redismutex.ran_without_lock"), read("redismutex.unavailable")) == (3, 3)
 

@@ -194,7 +194,7 @@ def test_reacquire_with_a_timeout_of_0_keeps_the_lock(conn, key, token):
 
 @pytest.mark.parametrize("fault", ["outage", "loss"])
 async def test_failed_release_does_not_replace_a_cancellation(own_server, key, fault, monkeypatch):
-    monkeypatch.setattr("redismutex._lock.base._RETRY_SECONDS", 0.0)
+    monkeypatch.setattr("redismutex._calls.RETRY_SECONDS", 0.0)
     server = own_server(patient=True)
 
     async def work():

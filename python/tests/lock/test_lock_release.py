@@ -36,7 +36,7 @@ def test_another_event_loop_releases_a_renewed_lock(server, conn, key, transport
 
 @pytest.mark.parametrize(("kind", "library"), [(Lock, redis), (aio.Lock, redis.asyncio)])
 async def test_release_that_meets_a_restart_is_retried(own_server, transport, kind, library, monkeypatch):
-    monkeypatch.setattr("redismutex._lock.base._RETRY_SECONDS", 0.0)
+    monkeypatch.setattr("redismutex._calls.RETRY_SECONDS", 0.0)
     server = own_server(patient=True)
     conn, client = server.client(), library.from_url(server.url)
     settings = {"user's": {}, "assigned": {}, "script": {}, "ended": {}, "extended": {}, "plain": {}}

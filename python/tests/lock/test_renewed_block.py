@@ -32,7 +32,8 @@ async def block(lock):
 
 async def end_of(conn, key):
     """When the key expires. Its lease is short all the while."""
-    while (left := conn.pttl(key)) > 0:
+    # At 0, the key exists for the rest of that millisecond.
+    while (left := conn.pttl(key)) >= 0:
         assert left <= LEASE * 1000 + 1
         await asyncio.sleep(0.02)
     return time.monotonic()

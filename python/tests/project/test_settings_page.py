@@ -18,6 +18,7 @@ OTHER_FLAGS = [
     "--exclusive",
     "--conflict-exit-code",
     "--quiet-busy",
+    "--wait-for-server",
     "--signal-command-only",
     "--quiet",
     "--verbose",
