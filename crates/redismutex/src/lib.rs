@@ -10,21 +10,21 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | work under a lock, and stop on its loss | [`RedisMutex::acquire`] and [`Guard::run`], or
-//! [`with_redismutex`] | | protect a store from a late write | [`Lease::fence`] and [`Fence`] | |
-//! lock a route of axum or tower | `MutexLayer` in the crate `redismutex-tower` | | let one replica
-//! lead, or follow the leader | [`RedisMutex::lead`], [`RedisMutex::next_holder`] | | run a job
-//! once in each period, on one replica | [`RedisMutex::repeat`], or [`RedisMutex::once`] under your
-//! own scheduler | | allow several holders, or a rate | [`RedisMutex::with_limit`],
-//! [`RedisMutex::with_shared`], [`Builder::min_hold`] | | compute a value once for all callers |
-//! [`RedisMutex::get_or_compute`] | | lock several keys | [`RedisMutex::acquire_all`] | | hand the
-//! locks on at shutdown | [`RedisMutex::flush`] | | test against a private server | `TestServer`,
-//! with the feature `testing` | | set a prefix, a label, the login or TLS | [`Builder`] | | reach
-//! Sentinel, a cluster or a quorum | [`RedisMutex::builder`] with a URL, or an [`Address`] | | keep
-//! an owner token instead of a guard | [`RedisMutex::extend_by_token`],
-//! [`RedisMutex::release_by_token`] | | find out who holds a lock, or why a wait lasts |
-//! [`RedisMutex::inspect`], [`RedisMutex::wait_trouble`] | | do all this without `.await` |
-//! [`blocking`] |
+//! | work under a lock, and stop on its loss | [`RedisMutex::acquire`] and [`Guard::run`], or [`with_redismutex`] |
+//! | protect a store from a late write | [`Lease::fence`] and [`Fence`] |
+//! | lock a route of axum or tower | `MutexLayer` in the crate `redismutex-tower` |
+//! | let one replica lead, or follow the leader | [`RedisMutex::lead`], [`RedisMutex::next_holder`] |
+//! | run a job once in each period, on one replica | [`RedisMutex::repeat`], or [`RedisMutex::once`] under your own scheduler |
+//! | allow several holders, or a rate | [`RedisMutex::with_limit`], [`RedisMutex::with_shared`], [`Builder::min_hold`] |
+//! | compute a value once for all callers | [`RedisMutex::get_or_compute`] |
+//! | lock several keys | [`RedisMutex::acquire_all`] |
+//! | hand the locks on at shutdown | [`RedisMutex::flush`] |
+//! | test against a private server | `TestServer`, with the feature `testing` |
+//! | set a prefix, a label, the login or TLS | [`Builder`] |
+//! | reach Sentinel, a cluster or a quorum | [`RedisMutex::builder`] with a URL, or an [`Address`] |
+//! | keep an owner token instead of a guard | [`RedisMutex::extend_by_token`], [`RedisMutex::release_by_token`] |
+//! | find out who holds a lock, or why a wait lasts | [`RedisMutex::inspect`], [`RedisMutex::wait_trouble`] |
+//! | do all this without `.await` | [`blocking`] |
 //!
 #![cfg_attr(not(doctest), doc = include_str!("../guide/model.md"))]
 #![cfg_attr(docsrs, feature(doc_cfg))]

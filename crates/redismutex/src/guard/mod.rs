@@ -104,8 +104,9 @@ pub(crate) use guard_getters;
 /// [`run`](Self::run) stops work when the lock is lost. To do that by hand:
 ///
 /// ```no_run
-/// # async fn run(mutex: redismutex::RedisMutex, work: impl Future<Output = ()>) -> Result<(),
-/// redismutex::Error> { let guard = mutex.acquire("import").await?; tokio::select! {
+/// # async fn run(mutex: redismutex::RedisMutex, work: impl Future<Output = ()>) -> Result<(), redismutex::Error> {
+/// let guard = mutex.acquire("import").await?;
+/// tokio::select! {
 ///     biased; // Check for a loss before each step of the work.
 ///     () = guard.lost() => eprintln!("lost the lock: stopped"),
 ///     () = work => guard.release().await?,

@@ -22,9 +22,9 @@ impl RedisMutex {
     ///
     /// ```no_run
     /// # async fn publish_outbox(_: Option<redismutex::Fence>) {}
-    /// # async fn run(mutex: redismutex::RedisMutex, shutdown: impl Future<Output = ()>) ->
-    /// Result<(), redismutex::Error> { let leading = mutex.lead("outbox", async |lease|
-    /// publish_outbox(lease.fence()).await); tokio::select! {
+    /// # async fn run(mutex: redismutex::RedisMutex, shutdown: impl Future<Output = ()>) -> Result<(), redismutex::Error> {
+    /// let leading = mutex.lead("outbox", async |lease| publish_outbox(lease.fence()).await);
+    /// tokio::select! {
     ///     ended = leading => ended?,
     ///     () = shutdown => {}
     /// }

@@ -166,8 +166,9 @@ impl RedisMutex {
     /// a read lock.
     ///
     /// ```no_run
-    /// # async fn run(mutex: redismutex::RedisMutex, report: impl AsyncFn() -> bool) -> Result<(),
-    /// redismutex::Error> { use redismutex::Once; use std::time::Duration;
+    /// # async fn run(mutex: redismutex::RedisMutex, report: impl AsyncFn() -> bool) -> Result<(), redismutex::Error> {
+    /// use redismutex::Once;
+    /// use std::time::Duration;
     ///
     /// match mutex.once("report", Duration::from_secs(3600)).await? {
     ///     Once::Run(turn) => {
