@@ -36,6 +36,10 @@ impl Patience {
         (self.silence_ms > 0).then(|| Duration::from_millis(self.silence_ms.into()))
     }
 
+    pub(crate) fn has_retries(self) -> bool {
+        self.retries_ms > 0
+    }
+
     /// Whether `fault` ends the call, although the call has time left for retries.
     pub(crate) fn gives_up_at(self, fault: &Fault) -> bool {
         self.silence_ms > 0 && fault.is_timeout()

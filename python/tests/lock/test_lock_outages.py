@@ -181,6 +181,17 @@ def test_retries_begin_anew_when_the_server_starts_to_load(own_server):
     assert min(outcome.seconds for outcome in outcomes.values()) > 7.2
 
 
+@pytest.mark.parametrize("down", [2.2, 3.6, 4.2, 5])
+def test_wait_for_a_turn_to_connect_is_no_silence(own_server, down):
+    """The server is down, and then loads for 4 s, in which it answers only once."""
+    server = own_server("--appendonly", "yes")
+    server.client().eval("for i = 1, 30 do redis.call('set', i, i) end", 0)
+    server.client().bgrewriteaof()
+    eventually(lambda: server.client().info()["aof_base_size"] > 200)
+    server.options += ("--key-load-delay", "100000")
+    assert not failures(through(restart(server, down), table(server, ["long"], [5], ["acquire"])))
+
+
 @pytest.mark.parametrize("kind", [Lock, aio.Lock])
 async def test_every_call_of_a_stall_is_short_on_both_transports(own_server, transport, kind):
     server = own_server()

@@ -26,11 +26,21 @@ pub(super) struct SilenceTimer<E: Env> {
     sleep: Option<E::Sleep>,
     /// Whether the connection was read after `sleep` had ended.
     has_read: bool,
+    /// Whether the server has been down while this request waited for a connection.
+    follows_refusal: bool,
 }
 
 impl<E: Env> SilenceTimer<E> {
     pub(super) fn new(begun: Instant, deadline: ReplyDeadline) -> Self {
-        Self { deadline, begun, heard: None, replacement: None, sleep: None, has_read: false }
+        Self {
+            deadline,
+            begun,
+            heard: None,
+            replacement: None,
+            sleep: None,
+            has_read: false,
+            follows_refusal: false,
+        }
     }
 
     pub(super) fn keep_connection(&mut self) {
@@ -68,6 +78,9 @@ impl<E: Env> Exchange<E> {
         if self.timer.deadline.until == Instant::NEVER {
             return Poll::Pending;
         }
+        if let Phase::Connecting(connecting) = &self.phase {
+            self.timer.follows_refusal |= connecting.follows_refusal();
+        }
         if self.poll_replacement(cx).is_ready() {
             return Poll::Ready(None);
         }
@@ -87,7 +100,9 @@ impl<E: Env> Exchange<E> {
         }
         self.note_replies();
         let now = self.target.node.env().now();
-        let until = self.timer.deadline.after(self.timer.heard).min(self.end_of_patience(now));
+        let own = self.timer.deadline.after(self.timer.heard);
+        let until =
+            self.end_of_retry().map_or(own, |end| own.max(end)).min(self.end_of_patience(now));
         if now >= until {
             return Poll::Ready(Some(self.timed_out()));
         }
@@ -110,27 +125,42 @@ impl<E: Env> Exchange<E> {
         }
     }
 
-    /// When the user's own client would time out. Its timeout is for the server's replies, so it
-    /// does not run during a name lookup, a query to a Sentinel or a wait for replicas.
+    /// When the user's own client would time out.
     fn end_of_patience(&self, now: Instant) -> Instant {
+        let Some(silence) = self.timer.deadline.patience.silence() else { return Instant::NEVER };
+        self.silent_since().unwrap_or(now) + silence
+    }
+
+    /// When the user's own client would give up on a server that has just come back. Each of its
+    /// retries has a whole timeout, however long the call has waited to connect.
+    fn end_of_retry(&self) -> Option<Instant> {
+        let deadline = &self.timer.deadline;
+        if !(self.timer.follows_refusal && deadline.patience.has_retries()) {
+            return None;
+        }
+        let timeout = self.target.node.env().limits().reply_timeout;
+        Some((self.silent_since()? + timeout).min(deadline.cap))
+    }
+
+    /// Since when the server owes a reply. `None` during a name lookup, a query to a Sentinel or a
+    /// wait for replicas, in which the timeout of the user's own client does not run.
+    fn silent_since(&self) -> Option<Instant> {
         let timer = &self.timer;
-        let Some(silence) = timer.deadline.patience.silence() else { return Instant::NEVER };
         let awaited_since = match &self.phase {
             Phase::Connecting(connecting) => match connecting.stage() {
-                DialStage::Handshake(since) => Some(since),
-                DialStage::Delayed | DialStage::Opening => None,
+                DialStage::Handshake(since) => since,
+                DialStage::Delayed | DialStage::Opening => return None,
             },
             Phase::Called(..) | Phase::Sent(..) | Phase::Probing(..) | Phase::Mapping(..) => {
-                Some(self.target.sent)
+                self.target.sent
             }
             Phase::Failover(_, CheckPhase::CheckingEra(..) | CheckPhase::Restoring(_)) => {
-                Some(self.target.sent)
+                self.target.sent
             }
-            Phase::Seeking(_) | Phase::Failover(..) => None,
+            Phase::Seeking(_) | Phase::Failover(..) => return None,
         };
         let replacement = timer.replacement.as_ref().and_then(Connecting::last_reply);
-        let heard = timer.heard.max(replacement).unwrap_or(timer.begun);
-        awaited_since.unwrap_or(now).max(heard) + silence
+        Some(awaited_since.max(timer.heard.max(replacement).unwrap_or(timer.begun)))
     }
 
     /// Begins to replace a connection that has been silent for too long. Returns when to check
