@@ -134,7 +134,7 @@ pub(crate) fn partitions() -> Result {
         return Err(format!("needs `{tool}`: install the package {package}"));
     }
     let head = "| cut | servers | clients | lock | grants | two holders at once | lost locks \
-                | longest time without a free lock |\n|---|---|---|---|--:|---|--:|--:|\n";
+                | longest time without a new lock |\n|---|---|---|---|--:|---|--:|--:|\n";
     let rows = failover_rows("partitions::", 0)?;
     run::publish("internals/testing.md", "partitions", &format!("{head}{rows}"))
 }
@@ -162,7 +162,7 @@ fn failover_rows(name: &str, count: u64) -> Result<String> {
 fn failover_table(first_column: &str, rows: &str) -> String {
     format!(
         "| {first_column} | lock | contended grants | two holders at once \
-         | longest time without a free lock | failed acquires |\n|---|---|--:|---|--:|--:|\n{rows}"
+         | longest time without a new lock | failed acquires |\n|---|---|--:|---|--:|--:|\n{rows}"
     )
 }
 
