@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -11,11 +12,12 @@ from pathlib import Path
 import pytest
 import redis
 
+from redismutex import RedisMutex
 from support.locks import leftovers
 from support.processes import end, run_program, run_script
 from support.runtimes import PATCH, SPAWN
 from support.servers import Server
-from support.waiting import LIMITS, PATIENCE, eventually
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, eventually
 
 MAKE = (
     LIMITS
@@ -254,3 +256,22 @@ PARTS = ("socket", "select", "thread", "time")
 def test_lock_works_with_each_subset_of_the_patches(server, key, library, parts):
     ran = run_program([sys.executable, "-c", PARTLY_PATCHED, server.url, key, library, parts], PATIENCE)
     assert ran.stdout == "done\n", ran.stderr
+
+
+POLLS_IN_VAIN = """
+import sys, gevent.monkey
+gevent.monkey.patch_time()
+from redismutex import BlockTimeExceedError, RedisMutex
+try:
+    RedisMutex(sys.argv[1]).acquire(sys.argv[2], block_time=1)
+except BlockTimeExceedError as error:
+    print(error.holder, error)
+"""
+
+
+def test_error_of_a_polling_waiter_has_the_whole_wait(server, key):
+    with RedisMutex(server.url, label="rival", expiry=LONG_LEASE).acquire(key):
+        ran = run_program([sys.executable, "-c", POLLS_IN_VAIN, server.url, key], PATIENCE)
+    waited = re.search(r"^rival .*wait of ([\d.]+)s", ran.stdout)
+    assert waited, ran
+    assert float(waited[1]) >= 1

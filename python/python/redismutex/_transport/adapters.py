@@ -11,7 +11,7 @@ from .._keys import Name
 from .._redis_py import overrides, proxies
 from .._settings import remember
 from .._types import NativeSettings
-from ..errors import MutexPausedError, MutexUnavailableError
+from ..errors import BlockTimeExceedError, MutexPausedError, MutexUnavailableError
 
 
 class KeyMappedTransport:
@@ -42,7 +42,8 @@ class PollingTransport:
         # A token of the caller's is good for one try only.
         if not isinstance(call, Acquire) or not call.waits or call.token is not None:
             return self._transport.call(call, settings)
-        until = _log.now() + settings["block_time"]
+        began = _log.now()
+        until = began + settings["block_time"]
         retries_faults = settings["lock"] is None
         while (left := until - _log.now()) > 0:
             try:
@@ -55,7 +56,12 @@ class PollingTransport:
             if call.check_stop is not None:
                 call.check_stop()
             time.sleep(min(left, settings["delay"]))
-        return self._transport.call(call._replace(waits=False), settings)
+        try:
+            return self._transport.call(call._replace(waits=False), settings)
+        except BlockTimeExceedError as error:
+            # The core has seen only the last try, and would describe that as the whole wait.
+            error.args = (f"after a wait of {_log.now() - began:.1f}s, {error._without_wait}",)
+            raise
 
 
 class ProxyTransport:
