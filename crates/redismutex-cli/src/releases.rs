@@ -10,7 +10,7 @@ use redismutex_core::engine::lock;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// Enough to connect to a distant server. A silent one costs all of it.
+/// Enough to connect to a distant server.
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 /// A signal interrupts a release only after this time, which is enough for a healthy server.
 /// Otherwise the Ctrl-C that ended the command would also cancel the release.

@@ -61,6 +61,9 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
             return Ok(NOT_RELEASED);
         }
         if release_token(&mutex, key, &holder.value)? {
+            if is_quorum(&mutex) {
+                remove_votes_for(args, &holder.value)?;
+            }
             writeln!(out, "released {name}, held by {owner}")?;
             return Ok(0);
         }
@@ -111,6 +114,12 @@ fn stray_votes(args: &ReleaseArgs, mutex: &RedisMutex) -> Result<Vec<Vote>, Fail
     }
     // Without a majority, the votes may be those of a holder that cannot be released as a whole.
     mutex.inspect(key)?;
+    votes_of(args)
+}
+
+/// The votes for the lock at the servers of a quorum that answer.
+fn votes_of(args: &ReleaseArgs) -> Result<Vec<Vote>, Failure> {
+    let key = args.key.as_bytes();
     let mut votes = Vec::new();
     for voter in voters(&args.server)? {
         let voter = voter.build()?;
@@ -119,6 +128,16 @@ fn stray_votes(args: &ReleaseArgs, mutex: &RedisMutex) -> Result<Vec<Vote>, Fail
         votes.extend(Vote::read(voter, key));
     }
     Ok(votes)
+}
+
+/// Gives each server its whole `reply_timeout`. A release through the quorum gives up on an
+/// outvoted server after about a second of silence, and the vote there may never expire.
+fn remove_votes_for(args: &ReleaseArgs, token: &str) -> Result<(), Failure> {
+    for vote in votes_of(args)?.iter().filter(|vote| vote.token == token) {
+        // A majority has released the lock, so a failure here changes no result.
+        let _ = release_of(&vote.voter, args.key.as_bytes(), token);
+    }
+    Ok(())
 }
 
 /// Removes those of `votes` that are still there after `reply_timeout`. By then, an acquire that

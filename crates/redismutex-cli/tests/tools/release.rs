@@ -66,12 +66,13 @@ fn stray_vote_is_removed_beside_a_far_or_a_dead_server() {
     assert!(!servers[0].admin().exists("job"));
 }
 
-/// A majority answers before a new process has connected to the far server.
+/// A majority answers before a new process has connected to the far server. One round trip there
+/// takes longer than a quorum waits for an outvoted server, but less than `reply_timeout`.
 #[test]
 fn forced_release_reaches_a_far_server() {
     let servers = [(); 3].map(|()| Server::start());
     let far = Proxy::start(servers[2].address());
-    far.delay_all(Duration::from_millis(100));
+    far.delay_all(Duration::from_millis(700));
     let urls = [servers[0].url(), servers[1].url(), far.url()].map(patient).join(" ");
     for server in &servers {
         server.admin().cmd(&["SET", "job", "token", "PX", "3600000"]);
