@@ -132,10 +132,16 @@ impl ReleasedClient {
     /// Subscribes and queues. Returns the connection that gets the grant.
     pub(crate) fn enqueue(&self, server: &Server) -> Admin {
         let subscriber = self.subscribe(server);
+        assert_eq!(self.acquire_as_waiter(), None);
+        subscriber
+    }
+
+    /// The request of [`enqueue`](Self::enqueue). A share repeats it when a mutex has handed it the
+    /// lock, which admits the shares behind it.
+    pub(crate) fn acquire_as_waiter(&self) -> Option<u64> {
         // The digits before the last 14 are a block time, here of an hour.
         let id = if self.release >= Release::V2_1_0 { 360_000_000_000_000_001 } else { 1 };
-        assert_eq!(self.acquire(Some(&self.entry(id))), None);
-        subscriber
+        self.acquire(Some(&self.entry(id)))
     }
 
     /// Queues a subscribed waiter that already has a ticket, as after a failover.

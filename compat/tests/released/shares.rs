@@ -110,7 +110,9 @@ fn released_and_current_readers_are_admitted_together_and_hand_over_to_a_writer(
         let (reader, next_writer) = (enqueue(&writer.clone().shared()), enqueue(&writer));
 
         first_writer.release().unwrap();
-        let (fence, reader) = (pushed_fence(&subscriber), reader.join().unwrap());
+        let fence = pushed_fence(&subscriber);
+        assert!(released.acquire_as_waiter().is_some(), "{release:?}");
+        let reader = reader.join().unwrap();
         let seen = writer.inspect(KEY).unwrap();
         assert_eq!((seen.shares.unwrap().count, seen.waiting), (2, 1));
         reader.release().unwrap();
