@@ -7,12 +7,17 @@ use std::time::Duration;
 
 const FORCE: [&str; 4] = ["release", "--force", "--yes", "job"];
 
-/// A quorum whose first server has a vote. The URLs keep the default `reply_timeout`, because the
-/// command waits that long.
+/// The `reply_timeout` outlasts a stall, but is not `PATIENCE`, because the command waits that long
+/// before it removes a stray vote.
+fn quorum_url(urls: [String; 3]) -> String {
+    urls.map(|url| format!("{url}?reply_timeout=8")).join(" ")
+}
+
+/// A quorum whose first server has a vote.
 fn quorum_with_a_stray_vote() -> ([Server; 3], String) {
     let servers = [(); 3].map(|()| Server::start());
     servers[0].admin().cmd(&["SET", "job", "stray"]);
-    let urls = servers.each_ref().map(Server::url).join(" ");
+    let urls = quorum_url(servers.each_ref().map(Server::url));
     (servers, urls)
 }
 
@@ -56,7 +61,7 @@ fn stray_vote_is_removed_beside_a_far_or_a_dead_server() {
     let (servers, _) = quorum_with_a_stray_vote();
     let far = Proxy::start(servers[2].address());
     far.delay_all(Duration::from_millis(100));
-    let urls = [servers[0].url(), servers[1].url(), far.url()].join(" ");
+    let urls = quorum_url([servers[0].url(), servers[1].url(), far.url()]);
     call(&urls, &FORCE).code(0);
     assert!(!servers[0].admin().exists("job"));
 
