@@ -123,6 +123,41 @@ fn last_renewal_does_not_move_the_deadline_forward() {
     assert_eq!(lease.deadline(), hold_until);
 }
 
+/// Other clients count on `expiry` as the longest lease, for example in a pause. In some of these
+/// cases, a renewal falls so that the rest of `max_hold` fits only without its drift margin.
+#[test]
+fn no_lease_is_longer_than_expiry_wherever_max_hold_ends() {
+    let expiry = SECOND * 6;
+    for millis in 5_000..12_000 {
+        for replaces in [false, true] {
+            let hold_until = START + Duration::from_millis(millis);
+            let mut lease = lease(expiry, Some(hold_until));
+            let mut now = lease.renewal_due(START);
+            while let Some(renewal) = lease.renew(now, replaces) {
+                assert!(renewal.length <= expiry, "{:?} with {millis} ms", renewal.length);
+                let result = lease.on_response(now, &renewal, reply(now, 1, 1));
+                let ExtensionResult::Extended(next) = result else { panic!("{result:?}") };
+                assert!(lease.length_to_restore(now) <= expiry + Duration::from_micros(1));
+                now = next;
+            }
+            assert_eq!((lease.deadline(), now), (hold_until, hold_until));
+            assert_eq!(lease.loss(hold_until), Some(LossReason::MaxHold));
+        }
+    }
+}
+
+#[test]
+fn last_renewal_before_max_hold_does_not_outlast_the_latest_end() {
+    let latest_end = START + SECOND * 7;
+    for millis in 6_900..7_100 {
+        let mut lease = lease(SECOND * 6, Some(START + Duration::from_millis(millis)));
+        lease.renew_until(latest_end);
+        let now = lease.renewal_due(START);
+        let renewal = lease.renew(now, false).unwrap();
+        assert!(now + renewal.length <= latest_end, "{:?} with {millis} ms", renewal.length);
+    }
+}
+
 #[test]
 fn renewal_under_way_does_not_undo_an_extension() {
     let mut lease = lease(SECOND * 7, None);
