@@ -96,7 +96,10 @@ pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8,
     let Some(holder) = holder else {
         // `value` is empty if the script passed an unset variable to `--value`.
         return match !value.is_empty() && release_of(mutex, key, value)? {
-            true => Ok(0),
+            true => {
+                release_outvoted(mutex, key, value)?;
+                Ok(0)
+            }
             false if own_token(mutex, key)?.is_some() => Err(Failure::new(LOST, OTHER_TOKEN)),
             false => Err(Failure::new(LOST, "--value: the lock is not held with this token")),
         };
@@ -115,16 +118,19 @@ pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8,
 /// Releases the lock if it is held by this owner token. Returns whether it was.
 pub(crate) fn release_of(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<bool, Error> {
     match mutex.adopt(key, value).and_then(Guard::release) {
-        Ok(()) => {}
-        Err(Error::Lost { .. }) => return Ok(false),
-        Err(error) => return Err(error),
+        Ok(()) => Ok(true),
+        Err(Error::Lost { .. }) => Ok(false),
+        Err(error) => Err(error),
     }
+}
+
+/// The adoption in [`release_of`] ends at a quorum's majority, so a distant server may still have
+/// the old token. The others answer that they lack it.
+fn release_outvoted(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<(), Error> {
     if is_quorum(mutex) {
-        // The adoption has ended at a majority, so a distant server may still have the old token.
-        // The others answer that they lack it.
         let _ = mutex.write(RetriedWrite::set_lease(key, value, None, redismutex::clock::now())?);
     }
-    Ok(true)
+    Ok(())
 }
 
 fn holder_from_env(value: &str) -> Option<Pid> {
