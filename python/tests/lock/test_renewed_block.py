@@ -31,12 +31,14 @@ async def block(lock):
 
 
 async def end_of(conn, key):
-    """When the key expires. Its lease is short all the while."""
+    """When the key was last seen, and when it was gone. Its lease is short all the while."""
+    seen = asked = time.monotonic()
     # At 0, the key exists for the rest of that millisecond.
     while (left := conn.pttl(key)) >= 0:
         assert left <= LEASE * 1000 + 1
         await asyncio.sleep(0.02)
-    return time.monotonic()
+        seen, asked = asked, time.monotonic()
+    return seen, time.monotonic()
 
 
 @both
@@ -66,12 +68,15 @@ async def test_lease_is_that_of_a_lock_without_a_timeout(quiet_server, quiet_con
     ],
 )
 async def test_living_holder_loses_the_lock_where_redis_py_would(server, conn, key, kind, change, settings, end):
+    begin = time.monotonic()
     with pytest.raises(LockNotOwnedError):
         async with block(kind(server.url, key, 4, renew=True, expiry=LEASE, **settings)) as lock:
-            begin = time.monotonic()
             await asyncio.sleep(2)
             assert await done(change(lock))
-            assert end - 0.1 < await end_of(conn, key) - begin < end + 0.6
+            # The end counts from the grant or from the change, and either may have been late.
+            delay = time.monotonic() - begin - 2
+            seen, gone = await end_of(conn, key)
+            assert gone - begin > end - 0.1 and seen - begin < end + delay + 0.6
 
 
 @pytest.mark.timed

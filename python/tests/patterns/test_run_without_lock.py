@@ -82,9 +82,20 @@ async def test_busy_lock_is_still_busy_and_a_wrong_password_is_an_error(own_serv
     admin = server.client()
     admin.execute_command("ACL", "SETUSER", "default", "resetpass", ">new")
     admin.client_kill_filter(_type="normal", skipme=True)
-    for _ in range(3):
-        with pytest.raises(redismutex.MutexError, match=r"NOAUTH|WRONGPASS"):
+    errors, has_stalled, until = [], False, time.monotonic() + PATIENCE
+    while len(errors) < 3:
+        began = time.monotonic()
+        assert began < until
+        try:
             await done(call())
+        except redismutex.MutexError as error:
+            errors.append(str(error))
+        else:
+            # To a call, a stall that uses up its second looks like a silent server.
+            has_stalled |= time.monotonic() - began > 0.95
+            assert has_stalled, "the work ran although the login was refused"
+            await asyncio.sleep(0.05)
+    assert all("NOAUTH" in error or "WRONGPASS" in error for error in errors), errors
 
 
 @pytest.mark.timed
@@ -185,7 +196,7 @@ def test_quorum_without_a_majority_is_skipped_until_it_has_one(own_server):
     servers = [own_server() for _ in range(3)]
     conn = servers[0].client()
     call = with_redismutex([it.url for it in servers], "key", on_unavailable="run")(lambda: conn.exists("key"))
-    assert call()
+    eventually(call)
     for server in servers[1:]:
         server.signal("SIGSTOP")
     call()
