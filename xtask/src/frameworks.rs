@@ -85,7 +85,8 @@ fn clients(venv: &Venv) -> Result {
 }
 
 /// Runs the tests of transactions on each version, because `atomic=` reads Django's private
-/// attributes and `transaction_lock` hooks SQLAlchemy's private `Session._is_clean`.
+/// attributes and `transaction_lock` hooks SQLAlchemy's private `Session._is_clean`. The tests of
+/// Django's tenants run on each version too.
 fn transactions(venv: &Venv) -> Result {
     let tests =
         |prefix| format!("pytest -q -n 3 -o python_files={prefix}*.py python/tests/integrations");
