@@ -12,6 +12,7 @@ mod local;
 mod login_hint;
 mod parse;
 mod process;
+mod relay;
 mod releases;
 mod report;
 mod run;
@@ -49,7 +50,7 @@ fn dispatch(command: Command) -> u8 {
     }
     if matches!(command, Command::Run(_) | Command::Once(_) | Command::Lead(_) | Command::Hold(_)) {
         let json = command.has_json_errors();
-        redismutex::unstable::set_refusal_handler(move |message| report::warn(message, json));
+        redismutex::unstable::set_refusal_handler(move |it| report::queue_warning(it, json));
     }
     let outcome = match command {
         Command::Run(args) => return run::run(&args),

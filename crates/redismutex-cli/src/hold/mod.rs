@@ -19,6 +19,8 @@ use crate::env::{HOLD_FOR, is_background_hold};
 use crate::exit::{self, Failure, OTHER};
 use crate::identity::current_exe;
 use crate::process::{Process, has_procfs, session_id};
+use crate::relay::Relay;
+use crate::report::WRITE_TIMEOUT_AT_END;
 use crate::signals::{Signals, restore_for_children};
 use crate::{releases, run};
 use nix::sys::signal::{Signal, kill};
@@ -29,7 +31,7 @@ use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const HOLDER: &str = "__holder";
 /// The holder's process name, by which `redismutex release` finds it.
@@ -41,6 +43,7 @@ const END_MARK: u8 = 0;
 const KILL_AFTER: Duration = Duration::from_secs(5);
 /// Extra time for the holder to kill the shell and print the reason, before it is killed itself.
 const HOLDER_MARGIN: Duration = Duration::from_secs(5);
+const RELAY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const BACKGROUND: &str = "a background process of `hold`";
 const WHICH_SHELL: &str = "cannot find the calling shell without /proc: use `hold --pid $$`";
 
@@ -87,14 +90,14 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     // The background run gets a pipe for its standard error, because a caller that reads ours to
     // EOF would block until the release. This process copies the pipe, and later the holder reads
     // it.
-    let (mut errors, theirs) = io::pipe()?;
+    let (errors, theirs) = io::pipe()?;
     command.stdin(errors.try_clone()?).stderr(theirs);
     let signals = Signals::catch()?;
     // The holder learns of a loss and of a release by these signals, whatever the script ignores.
     [Signal::SIGTERM, RELEASE_SIGNAL]
         .into_iter()
         .try_for_each(|it| restore_for_children(it as i32))?;
-    let relay = thread::Builder::new().spawn(move || io::copy(&mut errors, &mut io::stderr()));
+    let relay = Relay::start(errors, io::stderr(), |_| {});
     let relay = relay.map_err(|error| Failure::no_thread(&error))?;
     let mut run = command.spawn().map_err(|error| Failure::cannot_start(BACKGROUND, &error))?;
     // Close the write ends of the pipes that `command` still owns, or EOF would never come.
@@ -110,6 +113,7 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
         }
     };
     if output.pop() == Some(END_MARK) {
+        await_messages(&relay);
         if let Err(error) = io::stdout().write_all(&output) {
             // The shell cannot learn that it holds the lock, so release it.
             let _ = kill(Pid::from_raw(run.id().cast_signed()), RELEASE_SIGNAL);
@@ -129,8 +133,17 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
         return Ok(0);
     }
     let status = run.wait()?;
-    let _ = relay.join();
+    relay.join();
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(OTHER))
+}
+
+/// Waits until the messages of the acquisition are relayed. The exit would lose them, or leave them
+/// in the pipe, where the holder would take them for the reason of a loss.
+fn await_messages(relay: &Relay) {
+    let began = Instant::now();
+    while !relay.is_drained() && began.elapsed() < WRITE_TIMEOUT_AT_END {
+        thread::sleep(RELAY_POLL_INTERVAL);
+    }
 }
 
 /// Reads the holder's output up to its end mark, or returns the signal that came first.

@@ -29,8 +29,8 @@ use writer::BackgroundWriter;
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest that erasing the status line may delay the start of the command.
 const WRITE_TIMEOUT_AT_START: Duration = Duration::from_millis(100);
-/// How long a slow reader may delay the exit. The lock is released by then.
-const WRITE_TIMEOUT_AT_END: Duration = Duration::from_secs(1);
+/// How long a slow reader may delay the exit.
+pub(crate) const WRITE_TIMEOUT_AT_END: Duration = Duration::from_secs(1);
 
 /// Belongs to the process, because each attempt of `lead` has a new [`Reporter`] but the same log.
 static HAS_LOGGED_SETBACK: AtomicBool = AtomicBool::new(false);
@@ -43,12 +43,20 @@ pub(crate) fn take_logged_setback() -> bool {
 
 /// Prints a warning straight to standard error, for callers without a [`Reporter`].
 pub(crate) fn warn(message: &str, json: bool) {
+    let _ = io::stderr().write_all(warning_line(message, json).as_bytes());
+}
+
+/// Like [`warn`], but never blocks. [`Reporter::finish`] waits until the warning is written.
+pub(crate) fn queue_warning(message: &str, json: bool) {
+    BackgroundWriter::stderr().emit(warning_line(message, json));
+}
+
+fn warning_line(message: &str, json: bool) -> String {
     let event = Event::Warning { message };
-    let line = match json {
-        true => escape_controls(&event.json().to_string()),
-        false => format!("redismutex: {}", event.sentence().unwrap_or_default()),
-    };
-    let _ = writeln!(io::stderr(), "{line}");
+    match json {
+        true => escape_controls(&event.json().to_string()) + "\n",
+        false => format!("redismutex: {}\n", event.sentence().unwrap_or_default()),
+    }
 }
 
 /// The outputs of a [`Reporter`], and the state of the status line that is shown during a wait.
@@ -73,7 +81,7 @@ pub(crate) struct Reporter(Arc<Mutex<ReporterState>>);
 impl Reporter {
     pub(crate) fn open(json: bool, status_fd: Option<u32>, verbose: bool) -> Result<Self, Failure> {
         let status = status_fd.map(descriptor::open).transpose()?.map(BackgroundWriter::new);
-        let errors = BackgroundWriter::new(Arc::new(io::stderr()));
+        let errors = BackgroundWriter::stderr();
         let is_interactive = !json && text::is_interactive(&io::stderr());
         let drawn = false;
         let last_status = None;
@@ -198,7 +206,7 @@ impl ReporterState {
             return;
         }
         let line = escape_controls(&object.to_string()) + "\n";
-        if let Some(status) = &mut self.status {
+        if let Some(status) = &self.status {
             status.emit(line.clone());
         }
         if self.json {

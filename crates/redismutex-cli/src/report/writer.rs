@@ -4,8 +4,8 @@
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, write};
 use std::os::fd::AsFd;
-use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, channel, sync_channel};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -20,24 +20,35 @@ enum WriterRequest {
 
 pub(super) type Destination = Arc<dyn AsFd + Send + Sync>;
 
+/// A handle to a writer thread. Its clones share the thread and its queue.
+#[derive(Clone)]
 pub(super) struct BackgroundWriter {
     out: Destination,
-    /// `None` until a message has started the writer thread.
-    writer: Option<SyncSender<WriterRequest>>,
+    /// Empty until a message has started the writer thread.
+    writer: Arc<OnceLock<SyncSender<WriterRequest>>>,
     /// Whether [`Self::finish`] has timed out once, after which it no longer waits.
     has_timed_out: bool,
 }
 
 impl BackgroundWriter {
     pub(super) fn new(out: Destination) -> Self {
-        Self { out, writer: None, has_timed_out: false }
+        Self { out, writer: Arc::default(), has_timed_out: false }
     }
 
-    pub(super) fn emit(&mut self, text: String) {
-        if self.writer.is_none() {
-            self.writer = start(self.out.clone());
+    /// Standard error has one queue, so its lines keep their order and one wait covers them all.
+    pub(super) fn stderr() -> Self {
+        static STDERR: LazyLock<BackgroundWriter> =
+            LazyLock::new(|| BackgroundWriter::new(Arc::new(std::io::stderr())));
+        STDERR.clone()
+    }
+
+    pub(super) fn emit(&self, text: String) {
+        if self.writer.get().is_none()
+            && let Some(writer) = start(self.out.clone())
+        {
+            let _ = self.writer.set(writer);
         }
-        match &self.writer {
+        match self.writer.get() {
             Some(writer) => drop(writer.try_send(WriterRequest::Text(text))),
             // A limit on threads must not hide the error that it causes.
             None if has_room(&self.out) => write_all(&self.out, text.as_bytes()),
@@ -48,7 +59,7 @@ impl BackgroundWriter {
     /// Waits up to `timeout` for all queued text to be written. Returns whether it was.
     pub(super) fn wait(&self, timeout: Duration) -> bool {
         let (done, written) = channel();
-        self.writer.as_ref().is_none_or(|writer| {
+        self.writer.get().is_none_or(|writer| {
             writer.try_send(WriterRequest::Flush(done)).is_ok()
                 && written.recv_timeout(timeout).is_ok()
         })

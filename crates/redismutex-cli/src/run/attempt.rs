@@ -14,6 +14,7 @@ use super::release::{ReleaseOutcome, record_exit, release};
 use super::supervise::{self, CommandExit};
 use super::validate::check_options;
 use crate::args::{OnLost, RunArgs};
+use crate::env::is_background_hold;
 use crate::exit::{self, Failure};
 use crate::report::{Event, Reporter};
 use crate::signals::{Signals, block_uncommon, survive_reloads};
@@ -74,6 +75,10 @@ impl<'a> RunAttempt<'a> {
             AcquireOutcome::Busy => return Ok(RunOutcome::Exit(args.busy.conflict_exit_code)),
             AcquireOutcome::Interrupted(signal) => return interrupted(signal),
         };
+        if is_background_hold() {
+            // `hold` stops relaying our messages once the holder has started.
+            report.finish();
+        }
         if let Some(signal) = interrupting_signal(signals) {
             lock.decline();
             return interrupted(signal);

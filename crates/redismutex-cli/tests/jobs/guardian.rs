@@ -3,14 +3,12 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, ENDLESS, Logged, Running, SHORT_LEASE, binary, eventually, is_alive, output, parent,
-    patience, read, start,
+    Bench, ENDLESS, Logged, Running, SHORT_LEASE, binary, eventually, full_pipe, is_alive, output,
+    parent, patience, read, start,
 };
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use std::fs::File;
-use std::io::Write as _;
-use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -167,21 +165,6 @@ fn job_that_was_stopped_as_a_whole_ends_when_it_goes_on() {
     output(bench.run(&["-w", patience()], &["true"])).code(0);
     nix::sys::signal::killpg(group, Signal::SIGCONT).unwrap();
     run.end().code(79);
-}
-
-/// A pipe that nobody reads and that is full.
-fn full_pipe() -> (OwnedFd, File) {
-    use nix::fcntl::{FcntlArg, OFlag, fcntl};
-    let (reader, writer) = nix::unistd::pipe().unwrap();
-    for end in [&reader, &writer] {
-        fcntl(end, FcntlArg::F_SETFD(nix::fcntl::FdFlag::FD_CLOEXEC)).unwrap();
-    }
-    let mut writer = File::from(writer);
-    fcntl(&writer, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
-    while writer.write(&[b'x'; 4096]).is_ok() {}
-    while writer.write(b"x").is_ok() {}
-    fcntl(&writer, FcntlArg::F_SETFL(OFlag::empty())).unwrap();
-    (reader, writer)
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::{CommandOutput, eventually, read};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use redismutex_testkit::PATIENCE;
-use std::io::Read as _;
+use std::io::{PipeReader, PipeWriter, Read as _, Write as _};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
@@ -74,6 +74,16 @@ fn so_far(pipe: Option<impl std::io::Read + std::os::fd::AsFd>) -> String {
         let _ = pipe.read_to_end(&mut bytes);
     }
     String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// A pipe that is full, so that a write blocks until the test reads.
+pub(crate) fn full_pipe() -> (PipeReader, PipeWriter) {
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    fcntl(&writer, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
+    while writer.write(&[b'x'; 4096]).is_ok() {}
+    while writer.write(b"x").is_ok() {}
+    fcntl(&writer, FcntlArg::F_SETFL(OFlag::empty())).unwrap();
+    (reader, writer)
 }
 
 /// A process whose standard error can be read while it runs.

@@ -16,19 +16,15 @@ type Handler = Box<dyn Fn(&str) + Send + Sync>;
 static HANDLER: OnceLock<Handler> = OnceLock::new();
 
 /// Passes each warning to `handler`, instead of keeping it for [`take_refusal_warnings`].
+///
+/// `handler` must not block, because it may run on the thread that renews leases.
 pub fn set_refusal_handler(handler: impl Fn(&str) + Send + Sync + 'static) {
     let _ = HANDLER.set(Box::new(handler));
 }
 
 pub(super) fn record(fault: &Fault) {
     if let Some(handler) = HANDLER.get() {
-        let message = fault.message.clone();
-        if super::keeps_time() {
-            // The handler may block, as on a full pipe.
-            let _ = std::thread::Builder::new().spawn(move || handler(&message));
-        } else {
-            handler(&message);
-        }
+        handler(&fault.message);
     } else if let Some(mut unread) = UNREAD.try_lock().ok().filter(|it| it.len() < MOST_UNREAD) {
         unread.push(fault.message.clone());
         HAS_UNREAD.store(true, Ordering::Relaxed);
