@@ -2,7 +2,7 @@
 
 use crate::support::{Bench, Kind, acquire_requests, ms};
 use redismutex::{Error, Guard, RedisMutex};
-use redismutex_testkit::proxy::{Action, Matcher, Rule};
+use redismutex_testkit::proxy::{Action, Matcher, Rule, RuleHandle};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually};
 use std::time::{Duration, Instant};
 
@@ -40,46 +40,61 @@ async fn assert_kept(bench: &Bench, mutex: &RedisMutex) {
     assert_eq!(bench.admin.get("k").as_deref(), Some(OWNER));
 }
 
+/// How a call ends whose request a rule of the proxy has caught.
+#[derive(Clone, Copy, PartialEq)]
+enum Ending {
+    Fails,
+    IsCancelled,
+}
+
+impl Ending {
+    async fn of<T>(self, call: impl Future<Output = Result<T, Error>>, rule: &RuleHandle) {
+        let caught = async {
+            while rule.fired() == 0 {
+                tokio::time::sleep(ms(1)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = call => assert!(matches!(outcome, Err(Error::Unavailable { .. }))),
+            () = caught, if self == Self::IsCancelled => {}
+        }
+        assert!(rule.wait_fired(PATIENCE));
+    }
+}
+
 mod timed {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn extension_or_adoption_that_fails_or_is_cancelled_releases_nothing() {
-        let bench = Bench::new(Kind::Async);
-        let mutex = builder(bench.proxy.url()).build().unwrap();
-        take(&mutex).await;
-        for (action, timeout) in [(Action::DropReply, PATIENCE), (Action::DropReply, ms(50))] {
-            let rule = bench.proxy.rule(Rule::when(Matcher::any()).then(action));
-            let extension = mutex.extend_by_token("k", OWNER, LONG_LEASE);
+        for ending in [Ending::Fails, Ending::IsCancelled] {
+            let bench = Bench::new(Kind::Async);
+            let mutex = builder(bench.proxy.url()).build().unwrap();
+            take(&mutex).await;
+            let rule = bench.proxy.rule(Rule::when(Matcher::any()).then(Action::DropReply));
             let same_token = mutex.clone().with_value(OWNER);
-            let (extended, adopted) = tokio::join!(
-                tokio::time::timeout(timeout, extension),
-                tokio::time::timeout(timeout, same_token.adopt("k", OWNER)),
+            tokio::join!(
+                ending.of(mutex.extend_by_token("k", OWNER, LONG_LEASE), &rule),
+                ending.of(same_token.adopt("k", OWNER), &rule),
             );
-            assert!(matches!(extended, Err(_) | Ok(Err(Error::Unavailable { .. }))));
-            assert!(matches!(adopted, Err(_) | Ok(Err(Error::Unavailable { .. }))));
             rule.remove();
             bench.proxy.close_all();
             assert_kept(&bench, &mutex).await;
+            assert_eq!(bench.proxy.requests_matching(&release_requests()), 0);
+            drop(same_token.adopt("k", OWNER).await.unwrap());
+            assert!(bench.is_released("k"), "an adoption that succeeds gives an ordinary guard");
         }
-        assert_eq!(bench.proxy.requests_matching(&release_requests()), 0);
-        drop(mutex.clone().with_value(OWNER).adopt("k", OWNER).await.unwrap());
-        assert!(bench.is_released("k"), "an adoption that succeeds gives an ordinary guard");
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn release_that_fails_or_is_cancelled_is_not_sent_again() {
-        let bench = Bench::new(Kind::Async);
-        let mutex = builder(bench.proxy.url()).build().unwrap();
-        take(&mutex).await;
-        for timeout in [PATIENCE, ms(50)] {
+        for ending in [Ending::Fails, Ending::IsCancelled] {
+            let bench = Bench::new(Kind::Async);
+            let mutex = builder(bench.proxy.url()).build().unwrap();
+            take(&mutex).await;
             let rule = bench.proxy.rule(Rule::when(release_requests()).then(Action::DropRequest));
-            let released = tokio::time::timeout(timeout, mutex.release_by_token("k", OWNER)).await;
-            assert!(
-                matches!(released, Err(_) | Ok(Err(Error::Unavailable { .. }))),
-                "{released:?}"
-            );
-            assert!(rule.wait_fired(PATIENCE));
+            ending.of(mutex.release_by_token("k", OWNER), &rule).await;
             rule.remove();
             bench.proxy.close_all();
             assert_kept(&bench, &mutex).await;
