@@ -54,6 +54,8 @@ def free_port() -> int:
             for number in (port, port + 10000):
                 with socket.socket() as probe:
                     probe.bind(("127.0.0.1", number))
+                    # A child that another thread forks now keeps the probe open until its exec.
+                    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         except OSError:
             claim.close()
         else:
