@@ -58,7 +58,8 @@ pub(super) fn run(
         Some((lock, _)) => environment(args, lock).into_iter().map(variable).collect(),
         None => without_lock(args),
     };
-    let lease_end = loss.map_or(BootInstant::now().after(LONGEST), end_of);
+    let began = BootInstant::now();
+    let lease_end = loss.map_or(began.after(LONGEST), end_of);
     requests.push(Request::Start(lease_end));
     let requested = CommandState::Requested(Instant::now());
     let command = if guardian.send(&requests) { requested } else { CommandState::Absent };
@@ -74,7 +75,7 @@ pub(super) fn run(
         lease_end,
         command,
         status: None,
-        check_at: lease_end,
+        check_at: began,
         lost: false,
         left_orphans: false,
         stopped: false,
@@ -103,7 +104,7 @@ struct Supervisor<'a> {
     check_at: BootInstant,
     lost: bool,
     left_orphans: bool,
-    /// Whether this process was stopped for a large part of the lease.
+    /// Whether an earlier check was [overdue](is_overdue).
     stopped: bool,
     /// Whether the thread of [`Self::watch_lease`] runs; `None` before the attempt to start it.
     has_lease_thread: Option<bool>,
@@ -114,10 +115,6 @@ impl Supervisor<'_> {
         loop {
             self.wait();
             self.pass_signals();
-            // If the check is late by half a lease, this process was stopped, as by Ctrl-Z.
-            let late_at = self.loss.map(|loss| self.check_at.after(loss.renewal_validity() / 2));
-            let is_late = late_at.is_some_and(|it| it.left().is_zero());
-            self.stopped |= is_late && !self.lost;
             let Some(notices) = self.notices.read() else { return Err(self.end_orphans()) };
             for notice in notices {
                 if self.handle(notice)? {
@@ -137,7 +134,9 @@ impl Supervisor<'_> {
         let timeout = (self.lease_end.left() / LEASE_CHECK_DIVISOR).max(SHORTEST_CHECK_INTERVAL);
         let polls = self.has_lease_thread == Some(false);
         let timeout = if polls { timeout.min(POLL_INTERVAL) } else { timeout };
-        self.check_at = BootInstant::now().after(timeout);
+        // The old check is judged after the new one is set, so that no stop falls between them.
+        let previous = std::mem::replace(&mut self.check_at, BootInstant::now().after(timeout));
+        self.stopped |= is_overdue(previous, loss);
         self.signals.wait(Some(self.notices.socket().as_fd()), Some(timeout));
         if self.check_at.left().is_zero() {
             self.watch_lease(&loss.lease);
@@ -261,8 +260,15 @@ impl Supervisor<'_> {
     fn reason(&self) -> LossReason {
         let Some(loss) = self.loss else { return LossReason::Stopped };
         let fault = loss.lease.renewal_fault().map(|fault| fault.to_string());
-        loss.reason(loss.lease.lost_key(), self.lease_end, self.stopped, fault)
+        let stopped = self.stopped || is_overdue(self.check_at, loss);
+        loss.reason(loss.lease.lost_key(), self.lease_end, stopped, fault)
     }
+}
+
+/// Whether the lease check for `check_at` is late by half a lease. This process was then stopped,
+/// as by Ctrl-Z.
+fn is_overdue(check_at: BootInstant, loss: &LossContext<'_>) -> bool {
+    check_at.after(loss.renewal_validity() / 2).left().is_zero()
 }
 
 /// Hides the fence and the token of an outer lock, which would pass for those of this one.
