@@ -39,15 +39,17 @@ fn release_by_force_is_meant_or_does_not_happen() {
 }
 
 #[test]
-fn stray_vote_is_removed_after_confirmation() {
-    let (servers, urls) = quorum_with_a_stray_vote();
+fn library_takes_a_stray_vote_for_no_holder() {
+    let (servers, _) = quorum_with_a_stray_vote();
     let [first, second, third] = servers.each_ref().map(|it| patient(it.url()));
     let mutex = RedisMutex::builder(first).node(second).node(third).connect().unwrap();
     // The library stops at a majority that shows no holder. It may meet the vote before that.
     assert!(!mutex.release_by_force("job").unwrap());
-    drop(mutex);
-    servers[0].admin().cmd(&["SET", "job", "other"]);
+}
 
+#[test]
+fn stray_vote_is_removed_after_confirmation() {
+    let (servers, urls) = quorum_with_a_stray_vote();
     call(&urls, &["release", "--force", "job"]).code(2).stderr_has("--yes");
     assert!(servers[0].admin().exists("job"));
     call(&urls, &FORCE).code(0).stdout_has(&servers[0].url());
