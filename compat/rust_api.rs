@@ -1392,6 +1392,89 @@ mod tower_service {
     fn service<S, K>(_: MutexService<S, K>) {}
 }
 
+mod address {
+    type It = redismutex::Address;
+
+    fn single(a: impl AsRef<str>) -> It {
+        It::single(a)
+    }
+    fn sentinel(a: impl IntoIterator<Item = impl AsRef<str>>, b: impl Into<String>) -> It {
+        It::sentinel(a, b)
+    }
+    fn cluster(a: impl IntoIterator<Item = impl AsRef<str>>) -> It {
+        It::cluster(a)
+    }
+    fn unix(a: impl Into<std::path::PathBuf>) -> It {
+        It::unix(a)
+    }
+    fn fields(it: It, a: u16, b: u32, c: bool) -> It {
+        it.port(a).database(b).tls(c).sentinel_tls(c)
+    }
+    fn login<'a>(it: It, a: impl Into<Option<&'a str>>, b: impl Into<Option<&'a str>>) -> It {
+        It::login(it, a, b)
+    }
+    fn sentinel_login<'a>(
+        it: It,
+        a: impl Into<Option<&'a str>>,
+        b: impl Into<Option<&'a str>>,
+    ) -> It {
+        It::sentinel_login(it, a, b)
+    }
+    fn builders(it: &It) -> (redismutex::Builder, redismutex::blocking::Builder) {
+        (redismutex::RedisMutex::builder_for(it), redismutex::blocking::RedisMutex::builder_for(it))
+    }
+    fn traits(it: It) -> impl Clone + std::fmt::Debug + Send + Sync {
+        it
+    }
+}
+
+mod by_token {
+    use super::*;
+    use redismutex::{RedisMutex, blocking};
+
+    async fn extend(
+        it: &RedisMutex,
+        a: impl AsRef<[u8]>,
+        b: impl AsRef<str>,
+        c: Duration,
+    ) -> Result<(), Error> {
+        it.extend_by_token(a, b, c).await
+    }
+    async fn release(
+        it: &RedisMutex,
+        a: impl AsRef<[u8]>,
+        b: impl AsRef<str>,
+    ) -> Result<(), Error> {
+        it.release_by_token(a, b).await
+    }
+    fn blocking_extend(
+        it: &blocking::RedisMutex,
+        a: impl AsRef<[u8]>,
+        b: impl AsRef<str>,
+        c: Duration,
+    ) -> Result<(), Error> {
+        it.extend_by_token(a, b, c)
+    }
+    fn blocking_release(
+        it: &blocking::RedisMutex,
+        a: impl AsRef<[u8]>,
+        b: impl AsRef<str>,
+    ) -> Result<(), Error> {
+        it.release_by_token(a, b)
+    }
+}
+
+mod tower_on_unavailable {
+    use redismutex_tower::{MutexLayer, OnUnavailable};
+
+    fn on_unavailable<K>(it: MutexLayer<K>, a: OnUnavailable) -> MutexLayer<K> {
+        it.on_unavailable(a)
+    }
+    fn values() -> [impl Copy + std::fmt::Debug + Default + Eq; 2] {
+        [OnUnavailable::Refuse, OnUnavailable::Run]
+    }
+}
+
 #[allow(unused_imports, reason = "resolving the names is the check")]
 mod root_names {
     use redismutex::{AfterRestart, Cause, Key, LastRun, Loss, Once, Turn, Value};

@@ -29,10 +29,12 @@ pub enum Release {
     V2_4_0,
     /// The first release with the short pause.
     V2_5_0,
+    /// The first release in which an extension names its end on the server's clock.
+    V2_6_0,
 }
 
 impl Release {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::V2_0_0A,
         Self::V2_0_0B,
         Self::V2_0_0C,
@@ -41,6 +43,7 @@ impl Release {
         Self::V2_3_0,
         Self::V2_4_0,
         Self::V2_5_0,
+        Self::V2_6_0,
     ];
 
     /// `first` and all later releases. Prints each, so that a failure shows which one it was.
@@ -116,6 +119,7 @@ impl Release {
             Self::V2_3_0 => include_str!("../../../compat/scripts/2.3.0.lua"),
             Self::V2_4_0 => include_str!("../../../compat/scripts/2.4.0.lua"),
             Self::V2_5_0 => include_str!("../../../compat/scripts/2.5.0.lua"),
+            Self::V2_6_0 => include_str!("../../../compat/scripts/2.6.0.lua"),
         }
     }
 }

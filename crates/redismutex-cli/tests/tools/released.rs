@@ -63,6 +63,7 @@ const CALLS: &[&str] = &[
 /// The same for a server in its failover pause, which the first call begins.
 const CALLS_IN_PAUSE: &[&str] = &[
     "run --json -n paused true",
+    "run --json -n --on-unavailable run paused true",
     "ls --json",
     "inspect --json paused",
     "wait -w 0.1 paused",

@@ -147,22 +147,10 @@ fn generate_restart(rng: &mut Rng) -> State {
     state
 }
 
-/// The deliberate difference from 2.5.0: an extension may name its end on the server's clock.
-const EXTENSION_END: [(&str, &str); 2] = [
-    (
-        "local needed = tonumber(args[at + 6])",
-        "local needed, needed_end = string.match(args[at + 6], '^(%d+)@?(%d*)$')
-         needed = tonumber(needed)
-         local left = lease_left(args[at + 3], args[at + 4], args[at + 5], now)
-         local is_slow = needed_end ~= '' and now / 1000 + left >= tonumber(needed_end)",
-    ),
-    ("if needed > 0 and", "if needed > 0 and not (is_slow and needed - left <= 3000) and"),
-];
-
 #[test]
-fn short_pauses_and_marks_are_decided_as_in_2_5() {
+fn short_pauses_and_marks_are_decided_as_in_2_6() {
     let mut machine = SimulatedServer::new();
-    let released = machine.load(&released_source(Release::V2_5_0, &EXTENSION_END));
+    let released = machine.load(&released_source(Release::V2_6_0, &[]));
     let current = machine.load(&current_source());
     let mut short_pauses = 0;
     let mut early_pauses = 0;
@@ -174,7 +162,7 @@ fn short_pauses_and_marks_are_decided_as_in_2_5() {
         };
         let expected = state.run(&machine, released);
         let actual = state.run(&machine, current);
-        assert!(expected == actual, "{seed}: {state:#?}\n2.5: {expected:#?}\nnow: {actual:#?}");
+        assert!(expected == actual, "{seed}: {state:#?}\n2.6: {expected:#?}\nnow: {actual:#?}");
         let (reply, keys) = actual;
         // An early pause is reported as unconfirmed, but not stored so.
         let is_stored_as = |state| keys.iter().any(|it| it.starts_with(ERA) && it.contains(state));
