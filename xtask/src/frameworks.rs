@@ -14,6 +14,8 @@ const STEPS: &[(&str, Step)] = &[
     ("clients", clients),
     ("transactions", transactions),
     ("neighbours", neighbours),
+    ("tenants", tenants),
+    ("retries", retries),
     ("faults", faults),
     ("rates", rates),
 ];
@@ -48,6 +50,9 @@ const AGENTS: &[&str] = &["ddtrace==4.16.1", "elastic-apm==6.26.3", "newrelic==1
 const OLDER_DJANGO: &[&str] = &["django==4.2.30", "django==5.0.14", "django==5.1.15"];
 const NEWER_DJANGO: &[&str] = &["django==6.0.11", "django==6.1.4"];
 const OLDER_SQLALCHEMY: &str = "sqlalchemy==2.0.59";
+
+/// The oldest asgiref that a supported Django accepts. The gate has the newest.
+const OLDEST_ASGIREF: &[&str] = &["django==4.2.30", "asgiref==3.6.0"];
 
 pub(crate) fn command(only: Option<&str>) -> Result {
     let steps = run::select(STEPS, only)?;
@@ -105,6 +110,18 @@ fn transactions(venv: &Venv) -> Result {
 fn neighbours(venv: &Venv) -> Result {
     servers::fetch_postgres()?;
     venv.test_with(DJANGO_NEIGHBOURS, "pytest -q -s python/tests/slow/django_neighbours.py")
+}
+
+/// Runs the whole table of Django's tenants, with the newest asgiref and the oldest.
+fn tenants(venv: &Venv) -> Result {
+    let line = "pytest -q -n 2 -rP python/tests/slow/django_tenants.py";
+    run::run(&mut venv.command(line))?;
+    venv.test_with(OLDEST_ASGIREF, line)
+}
+
+/// Compares how long `Lock` and the client's own lock keep trying in an outage.
+fn retries(venv: &Venv) -> Result {
+    run::run(&mut venv.command("pytest -q -s python/tests/slow/lock_patience.py"))
 }
 
 /// Runs the fault tests of Celery and APScheduler with 1 000 jobs each, and those of single flight
