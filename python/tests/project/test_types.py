@@ -10,11 +10,11 @@ PACKAGE = ROOT / "python/python/redismutex"
 WRONG_CALL = ("Inspect(self._lookup_name", "ReleaseByForce(self._lookup_name", 'incompatible type "bool"')
 # For each file: the right text, the mistake that replaces it, and a part of mypy's error.
 MISTAKES = {
-    "_lock/base.py": [
-        ("guard.leak()", "guard.laek()", '"laek"'),
+    "_lock/acquire.py": [("guard.leak()", "guard.laek()", '"laek"')],
+    "_lock/extend.py": [('["holders"]', '["holdres"]', '"holdres"')],
+    "_lock/state.py": [
         ("_frozen.min_hold", "_min_hlod", '"_min_hlod"'),
-        ('["holders"]', '["holdres"]', '"holdres"'),
-        ("self.local.grant", "self.local.grnat", '"grnat"'),
+        ("lock.local.grant", "lock.local.grnat", '"grnat"'),
     ],
     "_mutex/lead_and_repeat.py": [
         ("self.guard._give_back()", "self.guard._give_bakc()", '"_give_bakc"'),

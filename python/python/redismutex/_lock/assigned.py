@@ -1,6 +1,16 @@
 """Lets a switched lock see what a program has assigned to redis-py's class, such as a mock.
 
 Our class comes first in the method resolution order of a switched lock, and would hide it.
+
+A wrapper from before the patch calls redis-py's own method, and no later change can redirect it:
+
+| method           | what redis-py's code costs | who warns                    |
+|------------------|----------------------------|------------------------------|
+| `acquire`        | all protection             | `_Forwarder`                 |
+| `__enter__`      | the restoring in a block   | `block.warn_unless_entered`  |
+| a `do_…` method  | the restoring              | `hooked.py`, as for any hook |
+| the constructor  | nothing: it is not called  | `warn_of_skipped_wrappers`   |
+| any other method | nothing                    |                              |
 """
 
 from __future__ import annotations
@@ -8,14 +18,15 @@ from __future__ import annotations
 import inspect
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import cache, wraps
+from functools import cache, partial, wraps
 from operator import attrgetter
 from typing import Any, Callable
 
 from .. import _log
 from .._redis_py import patches
-from . import hooks
+from . import hooked, hooks
 from .base import BaseLock
+from .block import warn_unless_entered
 
 _METHODS = (
     "acquire", "release", "extend", "reacquire", "locked", "owned", "register_scripts", *hooks.METHODS,
@@ -31,10 +42,9 @@ _redirects: dict[int, object] = {}
 _cached_scripts: dict[int, object] = {}
 # What had replaced `acquire` before the patch, and so cannot call a function of `redirect_methods`.
 _earlier_wrappers: dict[int, object] = {}
-_EARLIER_WRAPPER = (
-    "redis-py's Lock.acquire was replaced before patch_redis_py, so locks may have no order, fence or "
-    "protection against failovers: call patch_redis_py first"
-)
+# The methods of each class whose earlier wrappers do not run for a switched lock.
+_skipped_wrappers: dict[type, list[str]] = {}
+_ENTRIES = ("__enter__", "__aenter__")
 
 
 class _Forwarder:
@@ -55,9 +65,37 @@ class _Forwarder:
         if id(found) in _redirects or found is None or patches.is_defined_in(found, self._library):
             found = getattr(self._ours, self._name)
         elif id(found) in _earlier_wrappers:
-            _log.once(_log.logger, _EARLIER_WRAPPER)
-        bind = getattr(type(found), "__get__", None)
-        return found if bind is None else bind(found, lock, owner)
+            _log.once(_log.logger, hooked.PLAIN_ACQUIRE)
+        elif self._name in _ENTRIES:
+            found = _checked_entry(self._name, partial(_bound, found))
+        return _bound(found, lock, owner)
+
+
+def _bound(member: Any, lock: object, owner: type) -> Any:
+    bind = getattr(type(member), "__get__", None)
+    return member if bind is None else bind(member, lock, owner)
+
+
+def _checked_entry(name: str, find: Callable[[BaseLock, type], Any]) -> Callable[..., Any]:
+    """The method `name` of `_ENTRIES`. It runs what `find` returns, and warns if that bypasses ours."""
+
+    def enter(self: BaseLock, *args: Any, **kwargs: Any) -> Any:
+        entered = find(self, type(self))(*args, **kwargs)
+        warn_unless_entered(self)
+        return entered
+
+    async def aenter(self: BaseLock, *args: Any, **kwargs: Any) -> Any:
+        entered = await find(self, type(self))(*args, **kwargs)
+        warn_unless_entered(self)
+        return entered
+
+    return enter if name == "__enter__" else aenter
+
+
+def check_entry_of(switched: type[Any]) -> None:
+    """For the switched class of a subclass, whose override may call redis-py's code or none."""
+    name = "__aenter__" if switched.__redismutex_mutex_class__._is_async else "__enter__"
+    setattr(switched, name, _checked_entry(name, lambda lock, _: getattr(super(switched, lock), name)))
 
 
 def forwarders(original: type) -> dict[str, _Forwarder]:
@@ -68,9 +106,15 @@ def forwarders(original: type) -> dict[str, _Forwarder]:
 def redirect_methods(original: type) -> None:
     """Makes the methods of `original` run ours for a switched lock. A wrapper or a spy calls the
     method that it has replaced, and would otherwise get a lock without any protection."""
+    skipped = _skipped_wrappers[original] = []
+    if _is_wrapper(vars(original)["__init__"], original):
+        skipped.append("__init__")
     for name in _METHODS:
         method = vars(original).get(name)
         if inspect.isfunction(method) and method.__globals__["__name__"] == original.__module__:
+            if _is_wrapper(method, original):
+                # A proxy of the wrapt library poses as the method that it wraps.
+                skipped.append(name)
             redirect = _redirect(method, name)
             _redirects[id(redirect)] = redirect
             setattr(original, name, redirect)
@@ -78,9 +122,24 @@ def redirect_methods(original: type) -> None:
             _earlier_wrappers[id(method)] = method
 
 
+def _is_wrapper(method: object, original: type) -> bool:
+    """Whether `method` is the program's, and neither a tracer's nor a mock."""
+    library = original.__module__.partition(".")[0]
+    return not patches.is_defined_in(method, library) and not patches.is_mock(method)
+
+
+def warn_of_skipped_wrappers(original: type) -> None:
+    for name in _skipped_wrappers[original]:
+        message = (
+            f"{original.__module__}.Lock.{name} was wrapped before patch_redis_py, so that wrapper does not run "
+            "for switched locks: call patch_redis_py first"
+        )
+        _log.once(_log.logger, message)
+
+
 def _redirect(method: Callable[..., Any], name: str) -> Callable[..., Any]:
     def call(self: Any, *args: Any, **kwargs: Any) -> Any:
-        origin = getattr(type(self), "_origin", None) if isinstance(self, BaseLock) else None
+        origin = getattr(type(self), "__redismutex_origin__", None) if isinstance(self, BaseLock) else None
         chosen = method if origin is None else getattr(origin[1], name)
         return chosen(self, *args, **kwargs)
 

@@ -11,9 +11,15 @@ from .._runtime.steps import Action
 from .._warn import warn_caller
 from . import hooks
 from .hold import Hold, end_guards
+from .state import client_of, fits_plain_lock, not_owned
 
 if TYPE_CHECKING:
     from .base import BaseLock
+
+PLAIN_ACQUIRE = (
+    "Lock.acquire was replaced by code that does not call redismutex's, so locks may have no order, fence or "
+    "protection against failovers: call patch_redis_py first, and call super().acquire() in an override"
+)
 
 
 def uses_do_acquire(lock: BaseLock) -> bool:
@@ -29,7 +35,7 @@ def uses_script(lock: BaseLock, action: str) -> bool:
 
 def can_use(lock: BaseLock, hook: str) -> bool:
     """Whether the lock is just the key `name` of a client, as every hook assumes."""
-    if lock._fits_plain_lock() and not lock._mutex.prefix:
+    if fits_plain_lock(lock) and not lock.__redismutex_mutex__.prefix:
         return True
     warn_caller(f"{hook} is ignored: it needs a client, and no URL, prefix, limit, shared or min_hold")
     return False
@@ -39,6 +45,23 @@ def poll_override(lock: BaseLock, plain: Any) -> None:
     """Makes `plain`, the client's own lock, poll the `do_acquire` of `lock`."""
     plain.do_acquire = lock.do_acquire
     _log.once(type(lock), "do_acquire was replaced: no order, fence, renewal or failover check")
+
+
+def warn_unrestored(lock: BaseLock, replaced: list[str]) -> None:
+    """`replaced`: the hooks because of which `lock` has no guard, if there are any."""
+    if replaced:
+        message = (
+            f"a lock is not restored after a restart or a failover, because the program has replaced its "
+            f"{' and '.join(replaced)}: wrap or override acquire, release, extend and reacquire instead "
+            "(logged once for each class)"
+        )
+        _log.once(type(lock), message)
+
+
+def warn_of_plain_acquire(lock: BaseLock) -> None:
+    """For our `do_acquire`. Unless that is overridden, only another `acquire` than ours calls it."""
+    if not hooks.is_overridden(lock, "do_acquire"):
+        _log.once(_log.logger, PLAIN_ACQUIRE)
 
 
 def release_by_override(lock: BaseLock, token: bytes, own: Optional[Hold]) -> Generator[Action, Any, None]:
@@ -63,5 +86,5 @@ def extend_by_script(
 
 
 def _run_script(lock: BaseLock, action: str, *args: Any) -> Generator[Action, Any, None]:
-    if not (yield partial(hooks.script(lock, action), keys=[lock.name], args=list(args), client=lock.redis)):
-        raise lock._not_owned(action)
+    if not (yield partial(hooks.script(lock, action), keys=[lock.name], args=list(args), client=client_of(lock))):
+        raise not_owned(lock, action)

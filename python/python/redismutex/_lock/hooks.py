@@ -18,10 +18,10 @@ def are_untouched(lock: Any) -> bool:
     """Whether no script and no `do_…` method was assigned. It spares most locks the slower checks
     of each hook, and is not cached, because a program may patch a class at any time."""
     kind = type(lock)
-    if methods_of(kind) != kind._own_methods or not _HOOKS.isdisjoint(lock.__dict__):
+    if methods_of(kind) != kind.__redismutex_own_methods__ or not _HOOKS.isdisjoint(lock.__dict__):
         return False
     for owner in kind.__mro__:
-        if owner is kind._script_owner:
+        if owner is kind.__redismutex_script_owner__:
             break
         if not owner.__dict__.keys().isdisjoint(_SCRIPTS):
             return False
@@ -42,7 +42,7 @@ class DefaultScript:
 
     def __set_name__(self, owner: Any, name: str) -> None:
         self._name = name
-        owner._script_owner = owner
+        owner.__redismutex_script_owner__ = owner
 
     def __get__(self, lock: Any, owner: type) -> Any:
         if self._name.isupper():
@@ -57,10 +57,20 @@ def replaced_script(lock: Any, action: str) -> str:
         for owner in lock, *type(lock).__mro__:
             if name in owner.__dict__:
                 found = owner.__dict__[name]
-                if found is not None and type(found) is not DefaultScript:
+                if found is not None and type(found) is not DefaultScript and not _is_cached(owner, name):
                     return name
                 break
     return ""
+
+
+def _is_cached(owner: object, name: str) -> bool:
+    """Whether redis-py's `register_scripts`, under a wrapper from before `patch_redis_py`, has cached
+    the default script in a switched class."""
+    members = owner.__dict__
+    if "__redismutex_origin__" not in members or name.isupper():
+        return False
+    text: str = getattr(original_lock("redis.lock"), f"{name.upper()}_SCRIPT")
+    return getattr(members[name], "script", None) == text
 
 
 def is_overridden(lock: Any, method: str) -> bool:
@@ -69,10 +79,17 @@ def is_overridden(lock: Any, method: str) -> bool:
     return not origin.get("__name__", "").startswith("redismutex.")
 
 
+def replaced_scripts(lock: Any) -> list[str]:
+    return [name for action in _SCRIPT_NAMES if (name := replaced_script(lock, action))]
+
+
+def replaced_methods(lock: Any) -> list[str]:
+    return [method for method in METHODS if is_overridden(lock, method)]
+
+
 def has_any(lock: Any) -> bool:
     """Whether a script or a `do_…` method was replaced."""
-    has_script = any(replaced_script(lock, action) for action in _SCRIPT_NAMES)
-    return has_script or any(is_overridden(lock, method) for method in METHODS)
+    return bool(replaced_scripts(lock) or replaced_methods(lock))
 
 
 def script(lock: Any, action: str) -> Any:
@@ -80,4 +97,5 @@ def script(lock: Any, action: str) -> Any:
 
 
 def _register(lock: Any, name: str) -> Any:
-    return lock.redis.register_script(getattr(lock, f"{name.upper()}_SCRIPT"))
+    client = getattr(lock, lock.__redismutex_client_name__)
+    return client.register_script(getattr(lock, f"{name.upper()}_SCRIPT"))

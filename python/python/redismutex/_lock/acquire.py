@@ -1,0 +1,201 @@
+"""`Lock.acquire`, which chooses the `Mode` of the hold."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Optional, Union
+
+from .. import _core, _log
+from .._holding.blocks import enclosing_tokens, self_wait_error
+from .._holding.kept_guards import kept_guards
+from .._runtime.steps import Action
+from .._settings import WHOLE_LOCK, Options, Seconds
+from .._types import NewLease, TimedGrant
+from ..errors import (
+    BlockTimeExceedError,
+    LockLost,
+    MutexPausedError,
+    MutexUnavailableError,
+    _SelfWaitError,
+)
+from . import hooked, hooks, pause_log
+from .block import entered
+from .hold import FOREIGN, GUARDED, LEAKED, RENEWED, Hold
+from .plan import Plan, duration, plan_for
+from .retries import back_off
+from .state import (
+    Token,
+    checked_timeout,
+    guard_place,
+    key_of,
+    local_token,
+    lock_error,
+    lock_of_client,
+    write_request,
+)
+
+if TYPE_CHECKING:
+    from .. import aio
+    from ..guard import Guard
+    from .base import BaseLock
+
+    AnyGuard = Union[Guard, aio.Guard]
+
+
+def acquire_steps(
+    lock: BaseLock,
+    sleep: Optional[Seconds],
+    blocking: Optional[bool],
+    wait: Optional[Seconds],
+    token: Optional[Token],
+) -> Generator[Action, Any, bool]:
+    blocking = lock.blocking if blocking is None else blocking
+    wait = lock.blocking_timeout if wait is None else wait
+    wait = _core.LONGEST if wait is None else duration("blocking_timeout", wait)
+    sleep = duration("sleep", lock.sleep if sleep is None else sleep)
+    is_untouched = hooks.are_untouched(lock)
+    is_hooked = not is_untouched and hooked.uses_do_acquire(lock)
+    if token is not None or is_hooked:
+        return (yield from _acquire_plain(lock, sleep, blocking, wait, token, is_hooked))
+    mutex = lock.__redismutex_mutex__
+    began = _log.now()
+    until = began + (wait if blocking else 0.0)
+    renews = not lock.timeout
+    if mutex._frozen.delay != sleep or mutex._frozen.renew != renews:
+        mutex.delay = sleep
+        mutex.renew = renews
+    options = mutex._frozen
+    binding = mutex._binding
+    name = mutex._prefixed_name(lock.name)
+    # Other types may not be hashable.
+    given = lock.timeout if isinstance(lock.timeout, (int, float)) else checked_timeout(lock)
+    # A guard would not know what a hook has done.
+    can_guard = is_untouched or not hooks.has_any(lock)
+    may_renew = lock.__redismutex_renews__ and can_guard and binding.server is not None and entered.get() is lock
+    plan = plan_for(options, os.getpid(), binding.longest_lease, binding.patience, given, wait, may_renew)
+    lease = plan.lease
+    min_remaining = plan.min_remaining
+    retries = None
+    request: Action
+    if not blocking or wait <= 0 or binding.is_quorum:
+        # On a quorum, only a try fails at once if the servers are down.
+        request = partial(mutex.try_acquire, lock.name, expiry=lease)
+        min_remaining = 0.0
+    elif enclosing_tokens(name):
+        request = partial(mutex.acquire, lock.name, block_time=wait, expiry=lease)
+    else:
+        request = partial(mutex._acquire_with, name, plan.settings)
+    while True:
+        guard: Optional[AnyGuard] = None
+        pause = None
+        try:
+            guard = yield request
+            if guard is not None:
+                yield from _keep(lock, guard, plan, can_guard, guard._grant.remaining() >= min_remaining)
+                guard = None
+                return True
+        except _SelfWaitError:
+            raise self_wait_error(key_of(lock), waits=True, can_reenter=False) from None
+        except MutexPausedError as error:
+            pause = error
+        except (BlockTimeExceedError, LockLost):
+            pass
+        except MutexUnavailableError as error:
+            if guard is not None:
+                raise
+            retries = yield from back_off(mutex, error, began, retries)
+            continue
+        finally:
+            if guard is not None and local_token(lock) != guard.value.encode():
+                guard._give_back()
+        left = until - _log.now()
+        if left <= 0:
+            if pause is not None:
+                if lock.__redismutex_on_pause__ == "raise":
+                    raise pause
+                pause_log.report(lock, pause)
+            return False
+        request = partial(mutex.acquire, lock.name, block_time=left, expiry=min(lease, plan.handed))
+        min_remaining = inf
+
+
+def _acquire_plain(
+    lock: BaseLock, sleep: float, blocking: bool, wait: float, token: Optional[Token], is_hooked: bool
+) -> Generator[Action, Any, bool]:
+    plain = lock_of_client(lock, None, sleep)
+    if is_hooked:
+        hooked.poll_override(lock, plain)
+    else:
+        _warn_of_own_token(lock.__redismutex_mutex__._frozen)
+    is_acquired = yield partial(plain.acquire, blocking=blocking, blocking_timeout=wait, token=token)
+    if is_acquired:
+        _replace_hold(lock, Hold(mode=FOREIGN), plain.local.token)
+    return bool(is_acquired)
+
+
+def _keep(
+    lock: BaseLock, guard: AnyGuard, plan: Plan, can_guard: bool, is_fresh: bool
+) -> Generator[Action, Any, None]:
+    """Makes the lock of `guard` outlive this object. `is_fresh`: whether the grant has the lease
+    that the plan asks for, and nearly all of it is left."""
+    grant: Any = guard._grant
+    token = grant.value.encode()
+    options = lock.__redismutex_mutex__._frozen
+    if options.share != WHOLE_LOCK and (earlier := kept_guards.get(local_token(lock))) and earlier[0].is_valid():
+        # Its token would be overwritten, so it would be renewed until the process ends.
+        raise lock_error(lock, "This object already holds a share of the lock: make a Lock for each holder")
+    # The grant tells the transport, because a proxy or a TLS fallback chooses it at each call.
+    timed: Optional[TimedGrant] = grant if can_guard and plan.can_restore and hasattr(grant, "renew_for") else None
+    expiry: Optional[float] = plan.lease if plan.is_renewed and timed is not None else plan.timeout
+    if is_fresh and expiry == plan.lease:
+        expiry = None
+    if expiry is not None:
+        by_token = write_request(lock, NewLease(grant.value, expiry), grant.fence)
+        yield by_token if timed is None else partial(timed.extend_timed, expiry)
+    now = _log.now()
+    lease = grant.remaining() if expiry is None else max(expiry, grant.remaining())
+    hold = Hold(token, grant.fence, now + options.min_hold, now + lease, lease)
+    if timed is not None:
+        hold.mode = GUARDED
+        hold.guard = timed
+        hold.place = guard_place(lock)
+        hold.key = guard.key
+        hold.asked = (now, lease)
+        hold.may_warn = {os.getpid()}
+        timed.set_timed(False)
+        if plan.is_renewed and plan.timeout is not None:
+            hold.renew_for(plan.timeout, options.max_hold)
+            timed.renew_for(plan.timeout)
+    elif lock.timeout:
+        hold.mode = LEAKED
+        if not can_guard and plan.can_restore and hasattr(grant, "renew_for"):
+            hooked.warn_unrestored(lock, hooks.replaced_methods(lock))
+        guard.leak()
+    else:
+        hold.mode = RENEWED
+        kept_guards[token] = guard, lock.__redismutex_guard_home__()
+    _replace_hold(lock, hold, token)
+
+
+def _replace_hold(lock: BaseLock, hold: Hold, token: Token) -> None:
+    earlier = getattr(lock.local, "grant", None)
+    # One statement, because the token finds its hold only if both have changed.
+    lock.local.grant, lock.local.token = hold, token
+    if isinstance(earlier, Hold):
+        earlier.end_guard()
+
+
+def _warn_of_own_token(options: Options) -> None:
+    """Uses the log, because `warnings.warn` would break programs that run with `-W error`."""
+    ignored = [name for name in ("acknowledged_by", "longest_lease") if options.failover.get(name)]
+    if options.wanted == "native":
+        ignored.append('transport="native"')
+    message = (
+        "acquire(token=...) takes a plain lock, which has no queue, no fencing token and no protection against "
+        f"failovers{', and ignores ' if ignored else ''}{' and '.join(ignored)}: omit the token, and read "
+        "lock.local.token afterwards (logged once per process)"
+    )
+    _log.once(_log.logger, message, topic="token")

@@ -1,0 +1,80 @@
+"""The beginning and the end of a `Lock`'s `with` block, inside which the lock is restored."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Optional
+
+from .. import _log
+from .._holding.blocks import keeping_cancellation
+from . import hooked, hooks
+from .hold import LEAKED, RENEWED, Hold
+from .library import errors_of
+from .state import (
+    client_of,
+    last_hold,
+    local_token,
+    own_hold,
+)
+
+if TYPE_CHECKING:
+    from .base import BaseLock
+
+_NOT_ENTERED = (
+    "a with block does not restore its lock after a restart or a failover, because __enter__ or __aenter__ was "
+    "replaced by code that does not call redismutex's: call patch_redis_py first, and call super() in an override "
+    "(logged once for each class)"
+)
+# The lock whose `with` statement is acquiring. Tasks share a lock's `local`, but not their context.
+entered: ContextVar[Optional[BaseLock]] = ContextVar("redismutex_entered", default=None)
+
+
+@contextmanager
+def entering(lock: BaseLock) -> Iterator[None]:
+    """Tells `acquire`, which a subclass may override, that it is for a `with` block."""
+    before = entered.set(lock)
+    try:
+        yield
+    finally:
+        entered.reset(before)
+
+
+def enter_block(lock: BaseLock) -> None:
+    hold = lock.__redismutex_last_block__ = last_hold(lock)
+    hold.blocks += 1
+    if (guard := hold.guard) is not None:
+        guard.set_timed(True)
+        hold.observe_guard()
+    elif hold.mode is LEAKED and lock.__redismutex_mutex__._binding.server and not hooks.are_untouched(lock):
+        # Only in a block: packages such as celery-redbeat replace a script, and leave their users no remedy.
+        hooked.warn_unrestored(lock, hooks.replaced_scripts(lock))
+
+
+def warn_unless_entered(lock: BaseLock) -> None:
+    """Follows an `__enter__` of the program's, which may have acquired without calling ours."""
+    hold = own_hold(lock, local_token(lock))
+    if hold is not None and hold.mode is not RENEWED and hold.blocks <= 0:
+        _log.once(type(lock), _NOT_ENTERED)
+
+
+def hold_of_block(lock: BaseLock) -> Hold:
+    """Call this before the release, during which another task may acquire through this object."""
+    hold = last_hold(lock)
+    if hold.blocks <= 0 and local_token(lock) is None and isinstance(lock.__redismutex_last_block__, Hold):
+        # The block was entered in another thread.
+        return lock.__redismutex_last_block__
+    return hold
+
+
+def failed_exit(lock: BaseLock, failure: Exception, error: Optional[BaseException]) -> None:
+    """Handles the `failure` of `release` at the end of a `with` block. As in redis-py, it
+    replaces the block's `error`, unless that is to stop the caller."""
+    try:
+        with keeping_cancellation(error):
+            raise failure
+    except errors_of(client_of(lock)).LockError:
+        if lock.raise_on_release_error:
+            raise
+        _log.logger.warning("%r was not ours at the end of its block: %s", lock.name, failure)

@@ -1,0 +1,54 @@
+"""`Lock.locked` and `Lock.owned`."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from functools import partial
+from typing import TYPE_CHECKING, Any, Optional, Union
+
+from .. import _calls, _core, _log
+from .._holding.blocks import is_held_under
+from .._runtime.steps import Action
+from .._types import HolderRecord
+from ..errors import (
+    MutexUnavailableError,
+)
+from .retries import back_off
+from .state import (
+    is_releasing,
+    key_of,
+    local_token,
+    lock_of_client,
+    token_for,
+)
+
+if TYPE_CHECKING:
+    from .base import BaseLock
+
+
+def locked_steps(lock: BaseLock) -> Generator[Action, Any, bool]:
+    return (yield from inspect_steps(lock, _calls.Inspect(key_of(lock)))) is not None
+
+
+def owned_steps(lock: BaseLock) -> Generator[Action, Any, bool]:
+    held = local_token(lock)
+    if held is None or is_releasing(lock, held):
+        return False
+    token = token_for(lock, "inspect")
+    if _core.is_generated_token(token):
+        call = _calls.InspectAsOwner(key_of(lock), token.decode())
+        return is_held_under((yield from inspect_steps(lock, call)), [call.token])
+    return bool((yield lock_of_client(lock, token).owned))
+
+
+def inspect_steps(
+    lock: BaseLock, call: Union[_calls.Inspect, _calls.InspectAsOwner]
+) -> Generator[Action, Any, Optional[HolderRecord]]:
+    began = _log.now()
+    retries = None
+    while True:
+        try:
+            holder: Optional[HolderRecord] = yield partial(lock.__redismutex_mutex__._call, call)
+            return holder
+        except MutexUnavailableError as error:
+            retries = yield from back_off(lock.__redismutex_mutex__, error, began, retries)

@@ -1,0 +1,132 @@
+"""What all operations of a `Lock` read: its token, its hold, its key, its client and its errors."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, Optional, Union
+
+from .. import _calls
+from .._keys import Name
+from .._redis_py import detection
+from .._runtime.steps import Action
+from .._settings import WHOLE_LOCK
+from .._types import NewLease, OwnRelease
+from ..errors import MutexConfigError
+from . import hooks
+from .hold import LEAKED, Hold
+from .library import errors_of, library_of
+from .plan import timeout_of
+
+if TYPE_CHECKING:
+    from .base import BaseLock
+
+Token = Union[str, bytes]
+
+
+def local_token(lock: BaseLock) -> Optional[Token]:
+    """`local.token`, which is unset in a thread that has not acquired. The fast path of
+    `release` reads it directly, to save the call."""
+    return getattr(lock.local, "token", None)
+
+
+def last_hold(lock: BaseLock) -> Hold:
+    stored: Union[Hold, tuple[Any, ...]] = getattr(lock.local, "grant", ())
+    if isinstance(stored, Hold):
+        return stored
+    hold = Hold(*stored)
+    if hold.token:
+        hold.mode = LEAKED
+        lock.local.grant = hold
+    return hold
+
+
+def own_hold(lock: BaseLock, token: Optional[Token]) -> Optional[Hold]:
+    """The acquisition for which this object has drawn `token`."""
+    hold = last_hold(lock)
+    return hold if token and hold.token == token else None
+
+
+def is_releasing(lock: BaseLock, token: Token) -> bool:
+    """Whether the background may free the lock at any moment."""
+    own = own_hold(lock, token)
+    return own is not None and own.is_releasing
+
+
+def guard_place(lock: BaseLock) -> object:
+    """Equal for as long as a request by token would go where the guard of this call sends it."""
+    mutex = lock.__redismutex_mutex__
+    server = mutex._binding.server
+    # A proxy or a key mapping may differ from call to call, for example by tenant.
+    varies = server is not None and (server["proxy"] is not None or server["names"] is not None)
+    key = mutex._lock_id(key_of(lock)) if varies else lock.name
+    return mutex._redis, key, lock.__redismutex_guard_home__() if mutex._is_async else None
+
+
+def lease_request(lock: BaseLock, token: bytes, expiry: Optional[float]) -> Action:
+    own = own_hold(lock, token)
+    return write_request(lock, NewLease(token.decode(), expiry), None if own is None else own.fence)
+
+
+def write_request(lock: BaseLock, change: Union[NewLease, OwnRelease], fence: Optional[int]) -> Action:
+    return partial(lock.__redismutex_mutex__._call, _calls.Write(key_of(lock), change, _calls.RETRY_SECONDS, fence))
+
+
+def key_of(lock: BaseLock) -> Name:
+    return lock.__redismutex_mutex__._prefixed_name(lock.name)
+
+
+def checked_timeout(lock: BaseLock) -> Optional[float]:
+    return timeout_of(lock.__redismutex_mutex__._frozen, lock.timeout)
+
+
+def token_for(lock: BaseLock, action: str) -> bytes:
+    token = local_token(lock)
+    if token is None:
+        raise lock_error(lock, f"Cannot {action} an unlocked lock")
+    return token_bytes(token)
+
+
+def fits_plain_lock(lock: BaseLock) -> bool:
+    """Whether the client's own lock could stand in for this one."""
+    client = client_of(lock)
+    mutex = lock.__redismutex_mutex__
+    fits = detection.is_client(client) and detection.is_async_client(client) == mutex._is_async
+    return fits and mutex._frozen.share == WHOLE_LOCK and not mutex._frozen.min_hold
+
+
+def lock_of_client(lock: BaseLock, token: Optional[bytes], sleep: float = 0.1) -> Any:
+    """The client's own lock, for a token that this package has not made. Such a token may not
+    be unique, so its requests must not be retried."""
+    is_async = lock.__redismutex_mutex__._is_async
+    if not fits_plain_lock(lock):
+        client = "an asyncio client" if is_async else "a client"
+        raise MutexConfigError(f"a token of your own needs {client}, and no URL, limit, shared or min_hold")
+    module = "asyncio.lock" if is_async else "lock"
+    kind = hooks.original_lock(f"{library_of(client_of(lock))}.{module}")
+    plain = kind(client_of(lock), key_of(lock), checked_timeout(lock), sleep, thread_local=False)
+    plain.local.token = token
+    return plain
+
+
+def lock_error(lock: BaseLock, message: str, kind: str = "LockError") -> Exception:
+    error: Exception = getattr(errors_of(client_of(lock)), kind)(message)
+    # Assigned, because the constructor of redis-py before 5.0 does not take it.
+    vars(error)["lock_name"] = lock.name
+    return error
+
+
+def not_owned(lock: BaseLock, action: str) -> Exception:
+    return lock_error(lock, f"Cannot {action} a lock that's no longer owned", "LockNotOwnedError")
+
+
+def not_acquired(lock: BaseLock) -> Exception:
+    return lock_error(lock, "Unable to acquire lock within the time specified")
+
+
+def client_of(lock: BaseLock) -> Any:
+    """The client or URL. A subclass of valkey-py's lock may use the name `redis` for itself."""
+    return getattr(lock, lock.__redismutex_client_name__)
+
+
+def token_bytes(token: Token) -> bytes:
+    return token.encode() if isinstance(token, str) else bytes(token)
