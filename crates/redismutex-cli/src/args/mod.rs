@@ -330,12 +330,32 @@ fn has_url_with_password(text: &str) -> bool {
     let has_password = |word: &str| match UrlSummary::parse(word) {
         Ok(url) => url.has_password,
         Err(_) => {
-            let has_login = word.contains('@') || word.to_lowercase().contains("password=");
-            text::is_server_url(word) && has_login
+            let has_parameter = word.to_lowercase().contains("password=");
+            let has_login = word.split("://").skip(1).any(begins_with_password);
+            text::is_server_url(word) && (has_parameter || has_login)
         }
     };
     let is_whole = UrlSummary::parse(text).is_ok_and(|url| url.has_password);
     is_whole || text.split_whitespace().any(has_password)
+}
+
+/// Whether `rest`, which follows a URL's scheme, begins with `USER:PASSWORD@`. The password may have
+/// an unescaped `/`, `?` or `#`. After a host and its port, an `@` is a part of the path.
+fn begins_with_password(rest: &str) -> bool {
+    let Some((before_at, _)) = rest.rsplit_once('@') else { return false };
+    let Some((authority, _)) = before_at.split_once(['/', '?', '#']) else {
+        return before_at.contains(':');
+    };
+    let is_host = |text: &str| match text.rsplit_once(':') {
+        Some((host, port)) => {
+            text.ends_with(']') || !host.is_empty() && port.parse::<u16>().is_ok()
+        }
+        None => true,
+    };
+    match authority.rsplit_once('@') {
+        Some((login, _)) => login.contains(':'),
+        None => !authority.split(',').all(is_host),
+    }
 }
 
 /// Refuses a misplaced URL here, because a later error would repeat its password.

@@ -193,6 +193,10 @@ fn key_that_is_a_list_of_urls_with_passwords_is_refused_without_them() {
         "redis://a,redis://b?password=hunter2",
         "\"redis://a\" \"redis://:hunter2@b\"",
         "redis://:hunter2@a/not-a-database",
+        "redis://app:hunter2/more@a",
+        "redis://a:6379,redis://app:hunter2@b",
+        "redis://a/0&password=hunter2",
+        "redis://:12/hunter2@a",
     ] {
         for words in
             [&["run", list, "true"][..], &["run", "--also", list, "k", "true"], &["inspect", list]]
@@ -201,7 +205,15 @@ fn key_that_is_a_list_of_urls_with_passwords_is_refused_without_them() {
             assert!(!format!("{output:?}").contains("hunter2"), "{output:?}");
         }
     }
-    for key in ["redis://a?db=1 redis://b", "mail:joe@example.org"] {
+    for key in [
+        "redis://a?db=1 redis://b",
+        "mail:joe@example.org",
+        "redis://cache/warm@v2",
+        "redis://cache:6379/warm@v2",
+        "redis://[::1]/warm@v2",
+        "redis://cache/user:joe@example.org",
+        "redis://joe@cache/warm",
+    ] {
         crate::support::call(&bench.url(), &["run", key, "true"]).code(0);
     }
 }
