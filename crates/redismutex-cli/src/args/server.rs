@@ -31,11 +31,6 @@ pub(crate) struct ServerArgs {
 }
 
 impl ServerArgs {
-    /// Whether a refused login is worth retrying, because the password may be in rotation.
-    pub(crate) fn can_read_new_password(&self) -> bool {
-        self.password_file.is_some()
-    }
-
     pub(crate) fn files(&self) -> impl Iterator<Item = &std::path::Path> {
         let files = [&self.password_file, &self.ca_file, &self.cert_file, &self.key_file];
         files.into_iter().flatten().map(PathBuf::as_path)

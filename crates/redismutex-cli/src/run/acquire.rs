@@ -9,6 +9,7 @@ use crate::args::RunArgs;
 use crate::exit::{self, Failure};
 use crate::report::holders::{held_by, obstacle};
 use crate::report::{Event, Reporter, take_logged_setback, wait_status};
+use crate::server::refused_login::RefusedLogin;
 use crate::signals::Signals;
 use crate::{identity, text};
 use redismutex::blocking::{RedisMutex, interruptible};
@@ -140,7 +141,7 @@ struct Wait<'a> {
     started: Instant,
     /// The signal that has ended the wait.
     interrupted: Rc<Cell<Option<i32>>>,
-    /// The error that has ended a standby's wait, which only a new password could mend.
+    /// The error that has ended the wait, which only a new password could mend.
     refused_login: Rc<Cell<Option<String>>>,
     budget: Rc<WaitBudget>,
 }
@@ -164,7 +165,7 @@ impl<'a> Wait<'a> {
         let keys: BTreeSet<_> = args.keys().map(|key| key.as_bytes().to_vec()).collect();
         let interrupted = self.interrupted.clone();
         let refused_login = self.refused_login.clone();
-        let retries_login = !is_standby || args.server.can_read_new_password();
+        let login = RefusedLogin::new(&args.server);
         let budget = self.budget.clone();
         let signals = signals.clone();
         let token = self.token.clone();
@@ -186,11 +187,10 @@ impl<'a> Wait<'a> {
             if let Some(start) = line.borrow_mut().take_if(|_| started.elapsed() >= MESSAGE_AFTER) {
                 start();
             }
-            let mut faults =
-                keys.iter().filter(|_| !retries_login).filter_map(|key| mutex.wait_trouble(key));
-            let refusal = faults.find(|fault| matches!(fault.code(), Some("WRONGPASS" | "NOAUTH")));
-            refused_login.set(refusal.as_ref().map(ToString::to_string));
-            interrupted.get().is_some() || refusal.is_some()
+            let refusal = login.ends_wait(keys.iter().filter_map(|key| mutex.wait_trouble(key)));
+            let gives_up = refusal.is_some();
+            refused_login.set(refusal);
+            interrupted.get().is_some() || gives_up
         })
     }
 

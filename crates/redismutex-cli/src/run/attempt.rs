@@ -2,11 +2,12 @@
 
 use super::RunOutcome;
 use super::acquire::{AcquireOutcome, acquire};
-use super::connect::{KeptMutex, builder, connect};
+use super::connect::{builder, connect};
 use super::guardian::{Guardian, StopPolicy};
 use super::held::HeldLock;
 use super::hooks::Hooks;
 use super::interrupt::interrupting_signal;
+use super::kept_mutex::KeptMutex;
 use super::loss::LossContext;
 use super::periods::OnceSchedule;
 use super::program::Program;
@@ -20,7 +21,7 @@ use crate::report::{Event, Reporter};
 use crate::signals::{Signals, block_uncommon, survive_reloads};
 use redismutex::blocking::RedisMutex;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 const IN_BACKGROUND: &str = "the command has exited, and the processes that it left run on \
     without the lock: start the service in the foreground";
@@ -145,14 +146,12 @@ impl<'a> RunAttempt<'a> {
             restarts,
             command_only: args.signal_command_only,
         };
-        // `lead` and `once --repeat` (which set `caught`) retry by themselves, with a backoff.
-        let timeout = if caught.is_none() { args.connect_timeout() } else { Duration::ZERO };
         let (hooks, output) =
             Hooks::new(args, report).map_err(|error| Failure::no_thread(&error))?;
         let (guardian, mutex) = std::thread::scope(|scope| {
             let connecting = std::thread::Builder::new().spawn_scoped(scope, || {
                 block_uncommon();
-                connect(args, &builder, kept, timeout, report)
+                connect(args, &builder, kept, report)
             });
             let guardian = Guardian::start(program, policy, output);
             (guardian, connecting.map(|thread| thread.join()))

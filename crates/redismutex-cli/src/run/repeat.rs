@@ -1,7 +1,7 @@
 //! The commands that run more than once: `once --repeat` and `lead`.
 
-use super::connect::KeptMutex;
 use super::interrupt::sleep;
+use super::kept_mutex::KeptMutex;
 use super::periods::OnceSchedule;
 use super::{RunOutcome, run_once};
 use crate::args::RunArgs;
@@ -45,7 +45,7 @@ fn run_repeatedly(
     let mask = SigSet::thread_get_mask();
     let signals = Rc::new(Signals::catch_all()?);
     signals.withholds_term.set(periods.is_some_and(|it| it.args.finish_run));
-    let kept = KeptMutex::new();
+    let kept = KeptMutex::new(&args.server);
     loop {
         let _ = mask.map(|mask| mask.thread_set_mask());
         let end = run_once(args, periods, Some(&signals), Some(&kept));
@@ -59,6 +59,11 @@ fn run_repeatedly(
         };
         let delay = outcome.and_then(|it| machine.borrow_mut().after(clock::now(), it));
         let Some(delay) = delay else { return Ok(end.code()) };
+        // The backoff must not put off the try after which a refused login ends the process.
+        let delay = match kept.login.time_left() {
+            Some(left) if !left.is_zero() => delay.min(left),
+            _ => delay,
+        };
         if let Some(number) = sleep(&signals, delay) {
             let exit_code = exit::of_signal(number);
             if !is_deliberate_stop(number)

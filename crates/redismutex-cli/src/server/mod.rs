@@ -1,6 +1,7 @@
 //! Builds a mutex from the server options: URLs, TLS files and password file.
 
 mod password;
+pub(crate) mod refused_login;
 pub(crate) mod shard;
 mod urls;
 

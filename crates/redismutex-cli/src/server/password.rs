@@ -12,7 +12,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags};
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _, Read};
-use std::os::unix::fs::FileTypeExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,6 +21,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const MAX_BYTES: usize = 64 * 1024;
 /// How long to wait for new content when the file is a pipe that was read before: 200 ms.
 const PIPE_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
+
+/// Whether the last read has found a pipe without a writer, or a file that no name leads to.
+static IS_FINAL: AtomicBool = AtomicBool::new(false);
+
+/// Whether a later read of the file may give another password.
+pub(super) fn can_change() -> bool {
+    !IS_FINAL.load(Ordering::Relaxed)
+}
 
 pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failure> {
     let name = describe_file("--password-file", file);
@@ -71,7 +79,12 @@ fn read(file: &Path) -> io::Result<String> {
         Some(last) if !file.is_file() => {
             Some(read_again(file)?).filter(|it| !it.is_empty()).unwrap_or_else(|| last.clone())
         }
-        _ => decode(File::open(file)?)?,
+        _ => {
+            let file = File::open(file)?;
+            // Some shells pass a here-document as a deleted file.
+            IS_FINAL.store(file.metadata()?.nlink() == 0, Ordering::Relaxed);
+            decode(file)?
+        }
     };
     Ok(last.insert(line).clone())
 }
@@ -80,12 +93,14 @@ fn read(file: &Path) -> io::Result<String> {
 fn read_again(file: &Path) -> io::Result<String> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let mut pipe = File::from(rustix::fs::open(file, flags, Mode::empty())?);
-    poll(&mut [PollFd::new(&pipe, PollFlags::IN)], Some(&PIPE_TIMEOUT))?;
+    let is_ready = poll(&mut [PollFd::new(&pipe, PollFlags::IN)], Some(&PIPE_TIMEOUT))? > 0;
     let mut bytes = vec![0; MAX_BYTES];
     let length = match pipe.read(&mut bytes) {
         Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
         read => read?,
     };
+    // A named pipe that waits for its next writer is not ready.
+    IS_FINAL.store(is_ready && length == 0, Ordering::Relaxed);
     decode(&bytes[..length])
 }
 

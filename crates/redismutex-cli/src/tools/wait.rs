@@ -8,6 +8,7 @@ use crate::report::Reporter;
 use crate::report::wait_status::WaitStatus;
 use crate::run::check_nesting;
 use crate::server::connect;
+use crate::server::refused_login::{RefusedLogin, outage_cause};
 use crate::signals::Signals;
 use redismutex::{Error, Inspection};
 use std::os::unix::ffi::OsStrExt as _;
@@ -47,6 +48,7 @@ fn until_free(
     let began = Instant::now();
     let mut last = None::<InspectResult>;
     let mut shown = None::<Instant>;
+    let login = RefusedLogin::new(&args.server);
     loop {
         if let Some(number) = signals.first_pending() {
             return Ok(exit::of_signal(number));
@@ -67,7 +69,13 @@ fn until_free(
             Some(Err(error)) if !matches!(error, Error::Unavailable { .. }) => {
                 return Err(error.into());
             }
-            Some(sample) => last = Some(sample),
+            Some(sample) => {
+                let fault = sample.as_ref().err().and_then(outage_cause).cloned();
+                if let Some(refusal) = login.ends_wait(fault) {
+                    return Err(Failure::new(exit::OTHER, refusal));
+                }
+                last = Some(sample);
+            }
             None => {}
         }
         let is_due = shown.is_none_or(|when| when.elapsed() >= STATUS_INTERVAL);

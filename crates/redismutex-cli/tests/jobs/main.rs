@@ -38,6 +38,7 @@ mod once;
 mod password_rotation;
 mod queue;
 mod quorum;
+mod refused_login;
 mod restarts;
 mod schedules;
 mod secrets;

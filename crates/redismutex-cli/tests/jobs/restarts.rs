@@ -4,9 +4,9 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Logged, long_lease, patience, read, until};
+use crate::support::{Bench, Logged, long_lease, patience, program_at};
 use nix::sys::signal::Signal;
-use redismutex_testkit::Server;
+use redismutex_testkit::{Proxy, Server};
 
 const PAUSE_WARNING: &str = "paused for";
 
@@ -53,17 +53,19 @@ fn former_leader_notices_a_restart_before_it_stands_again() {
     lead.terminate();
 }
 
+/// The old server lives on, and so closes no connection.
 #[test]
-fn repeat_ends_if_the_server_refuses_a_login_that_cannot_change() {
-    let bench = Bench::new("login");
-    let runs = bench.file("runs");
-    std::fs::write(&runs, "").unwrap();
-    let script = format!("echo >> {}", runs.display());
-    let words = ["once", "--repeat", "--every", "1s", &bench.key, "-c", &script];
-    let mut repeat = Logged::start(bench.program(&words));
-    until("it has run", || !read(&runs).is_empty());
-    let admin = bench.server.admin();
-    admin.cmd(&["CONFIG", "SET", "requirepass", "new"]);
-    admin.cmd(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
-    repeat.end().code(70);
+fn services_follow_an_address_that_moves_and_pause_at_its_new_server() {
+    for service in [&["once", "--repeat", "--every", "2s"][..], &["lead", "--expiry", "6s"]] {
+        let (bench, new) = (Bench::new("moved"), Server::start());
+        let proxy = Proxy::start(bench.server.address());
+        let job = if service[0] == "lead" { "sleep 600" } else { "true" };
+        let words = [service, &["--json", &bench.key, "-c", job]].concat();
+        let mut process = Logged::start(program_at(&proxy.url(), &words));
+        process.says(r#""acquired""#);
+        proxy.turn_to(new.address());
+        bench.server.admin().del(&bench.key);
+        process.says(PAUSE_WARNING);
+        process.terminate();
+    }
 }

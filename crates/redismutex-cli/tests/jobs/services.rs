@@ -126,19 +126,6 @@ fn former_leader_outlasts_a_rotation_in_which_the_file_is_missing() {
 }
 
 #[test]
-fn standby_that_cannot_read_a_new_password_exits() {
-    let bench = Bench::new("stuck");
-    let admin = bench.server.admin();
-    admin.cmd(&["SET", "leader-scheduler", "other", "EX", "600"]);
-    rotate(&admin, "old");
-    let url = bench.url().replace("://", "://:old@");
-    let mut standby = Logged::start(program_at(&url, &[&leader_recipe()[..], &["true"]].concat()));
-    standby.says("waiting for");
-    rotate(&admin, "new");
-    assert_eq!(standby.end().code, 70);
-}
-
-#[test]
 fn services_outlast_misrouted_scripts_only_if_those_have_worked() {
     let bench = Bench::new("misrouted");
     let (admin, proxy) = (bench.server.admin(), Proxy::start(bench.server.address()));

@@ -1,0 +1,71 @@
+//! Decides when a command gives up a login that has worked before.
+//!
+//! The library retries such a login without limit. But a command that cannot read a new password
+//! needs a restart, which its supervisor performs only after an exit. So it retries for 10 s, in
+//! which a restarted server may get its ACL users back.
+
+use super::password;
+use crate::args::ServerArgs;
+use redismutex::{Cause, Error};
+use redismutex_core::engine::lock;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+const RETRIED_FOR: Duration = Duration::from_secs(10);
+
+/// Times the refusals that follow each other without any other outcome between them.
+pub(crate) struct RefusedLogin {
+    has_password_file: bool,
+    since: Mutex<Option<Instant>>,
+}
+
+impl RefusedLogin {
+    pub(crate) fn new(args: &ServerArgs) -> Self {
+        Self { has_password_file: args.password_file.is_some(), since: Mutex::default() }
+    }
+
+    /// Takes the outcome of the latest try, and returns whether the command is to give up.
+    pub(crate) fn gives_up(&self, is_refused: bool) -> bool {
+        let can_change = self.has_password_file && password::can_change();
+        let mut since = lock(&self.since);
+        if !is_refused || can_change {
+            *since = None;
+            return false;
+        }
+        since.get_or_insert_with(Instant::now).elapsed() >= RETRIED_FOR
+    }
+
+    /// Takes the faults of a wait, and returns the error's text if the command is to give up.
+    pub(crate) fn ends_wait(&self, faults: impl IntoIterator<Item = Cause>) -> Option<String> {
+        let refusal = faults.into_iter().find(is_about_login);
+        if !self.gives_up(refusal.is_some()) {
+            return None;
+        }
+        refusal.map(|refusal| with_remedy(&refusal.to_string()))
+    }
+
+    /// The time until the command gives up; `None` unless it is being refused.
+    pub(crate) fn time_left(&self) -> Option<Duration> {
+        lock(&self.since).map(|since| RETRIED_FOR.saturating_sub(since.elapsed()))
+    }
+}
+
+/// Why the server is unavailable, if that is what `error` says.
+pub(crate) fn outage_cause(error: &Error) -> Option<&Cause> {
+    match error {
+        Error::Unavailable { cause, .. } => Some(cause),
+        _ => None,
+    }
+}
+
+pub(crate) fn is_about_login(cause: &Cause) -> bool {
+    matches!(cause.code(), Some("WRONGPASS" | "NOAUTH"))
+}
+
+pub(crate) fn with_remedy(refusal: &str) -> String {
+    format!(
+        "{refusal} (refused for {} s; a new password needs a restart, or a --password-file that \
+         can be read again)",
+        RETRIED_FOR.as_secs()
+    )
+}
