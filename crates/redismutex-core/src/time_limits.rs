@@ -9,6 +9,8 @@ pub const DEFAULT_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 const DEFAULT_SOCKET_TIMEOUT: Duration = Duration::from_secs(5);
 /// A reply may take this many round trips, which covers one retransmission of TCP.
 const ROUND_TRIPS_PER_REPLY: u32 = 4;
+/// A new connection has its first reply after this many round trips, one of which is TCP's.
+const ROUND_TRIPS_TO_CONNECT: u32 = 2;
 /// A call whose steps are being answered is given up after this many reply timeouts.
 const REPLY_TIMEOUTS_PER_CALL: u32 = 5;
 
@@ -61,6 +63,12 @@ impl TimeLimits {
     /// After how long a missing reply puts its connection in doubt.
     pub fn late_reply(self) -> Duration {
         self.at_least_one_reply(self.reply_timeout / 3).min(self.one_address())
+    }
+
+    /// How soon a short timeout of the user's client may put a connection in doubt. An earlier
+    /// doubt would replace the healthy connections of a slow link.
+    pub(crate) fn earliest_doubt(self) -> Duration {
+        self.round_trip * ROUND_TRIPS_TO_CONNECT
     }
 
     /// How long one address or one Sentinel may be silent, so that time is left for another.

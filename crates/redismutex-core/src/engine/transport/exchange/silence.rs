@@ -166,7 +166,13 @@ impl<E: Env> Exchange<E> {
     /// Begins to replace a connection that has been silent for too long. Returns when to check
     /// again.
     fn reconnect_if_due(&mut self, now: Instant) -> Instant {
-        let Some(reconnect_at) = self.timer.reconnect_at() else { return Instant::NEVER };
+        let Some(mut reconnect_at) = self.timer.reconnect_at() else { return Instant::NEVER };
+        if self.timer.deadline.patience.silence().is_some() {
+            // Not part of the deadline, which a first call makes before the round trip is measured.
+            let since = self.timer.heard.unwrap_or(self.timer.begun);
+            let doubt_at = since + self.target.node.env().limits().earliest_doubt();
+            reconnect_at = reconnect_at.max(doubt_at);
+        }
         if now < reconnect_at {
             return reconnect_at;
         }
