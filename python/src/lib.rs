@@ -53,7 +53,7 @@ mod _core {
     #[pymodule_export]
     use super::native::teardown::finish_releases;
     #[pymodule_export]
-    use super::patience::ClientRetries;
+    use super::patience::{ClientRetries, Patience};
     #[cfg(unix)]
     #[pymodule_export]
     use super::private_server::{PrivateServer, TestServer};

@@ -7,13 +7,30 @@ use redismutex_core::engine::lock;
 use redismutex_core::protocol::Fault;
 use std::sync::Mutex;
 
-/// Python's `Patience`.
-#[derive(FromPyObject)]
-pub(crate) struct Patience(Seconds, Seconds, Option<Seconds>);
+/// How long the client of a `Lock` goes on in an outage. Each call hashes and reads it, which is
+/// cheaper for an object than for a tuple of floats.
+#[pyclass(frozen, from_py_object, module = "redismutex._core")]
+#[derive(Clone, Copy)]
+pub(crate) struct Patience(redismutex_core::Patience);
+
+#[pymethods]
+impl Patience {
+    #[new]
+    fn new(
+        down: Seconds,
+        loading: Seconds,
+        read_only: Seconds,
+        longest: Seconds,
+        silence: Option<Seconds>,
+    ) -> Self {
+        let patience = redismutex_core::Patience::new(down.0, longest.0, silence.map(|it| it.0));
+        Self(patience.while_loading(loading.0).while_read_only(read_only.0))
+    }
+}
 
 impl From<Patience> for redismutex_core::Patience {
-    fn from(Patience(retries, longest, silence): Patience) -> Self {
-        Self::new(retries.0, longest.0, silence.map(|it| it.0))
+    fn from(patience: Patience) -> Self {
+        patience.0
     }
 }
 

@@ -10,7 +10,9 @@ use std::time::Duration;
 /// The times are milliseconds, because every lease and every request carries a copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Patience {
-    retries_ms: u16,
+    down_ms: u16,
+    loading_ms: u16,
+    read_only_ms: u16,
     longest_ms: u16,
     /// Zero if the client has no timeout of its own.
     silence_ms: u16,
@@ -20,15 +22,29 @@ impl Patience {
     /// No call is retried for longer than this, whatever its client would do.
     pub const LONGEST: Duration = Duration::from_secs(60);
 
-    /// A call is retried for `retries` while the server is down, as long again while it loads, and
-    /// for `longest` in all. It fails without a retry if the server says nothing for `silence`.
+    /// A call is retried for `retries` while the server is down or a replica, as long again while
+    /// it loads, and for `longest` in all. It fails without a retry if the server says nothing for
+    /// `silence`.
     pub fn new(retries: Duration, longest: Duration, silence: Option<Duration>) -> Self {
-        let in_ms = |time: Duration| time.min(Self::LONGEST).as_millis() as u16;
         Self {
-            retries_ms: in_ms(retries),
+            down_ms: in_ms(retries),
+            loading_ms: in_ms(retries),
+            read_only_ms: in_ms(retries),
             longest_ms: in_ms(longest),
             silence_ms: silence.map_or(0, |silence| in_ms(silence).max(1)),
         }
+    }
+
+    /// Gives a server that answers LOADING a limit of its own, which counts from that answer.
+    #[must_use]
+    pub fn while_loading(self, retries: Duration) -> Self {
+        Self { loading_ms: in_ms(retries), ..self }
+    }
+
+    /// Gives a server that answers as a replica a limit of its own.
+    #[must_use]
+    pub fn while_read_only(self, retries: Duration) -> Self {
+        Self { read_only_ms: in_ms(retries), ..self }
     }
 
     /// For how long the server may say nothing, if that is less than `reply_timeout`.
@@ -37,13 +53,17 @@ impl Patience {
     }
 
     pub(crate) fn has_retries(self) -> bool {
-        self.retries_ms > 0
+        self.down_ms > 0 || self.loading_ms > 0
     }
 
     /// Whether `fault` ends the call, although the call has time left for retries.
     pub(crate) fn gives_up_at(self, fault: &Fault) -> bool {
         self.silence_ms > 0 && fault.is_timeout()
     }
+}
+
+fn in_ms(time: Duration) -> u16 {
+    time.min(Patience::LONGEST).as_millis() as u16
 }
 
 /// Decides for one call whether its client would still retry.
@@ -64,19 +84,23 @@ impl ClientRetries {
 
     /// Whether the call goes on after it has met `fault` at `now`.
     pub fn go_on_after(&mut self, now: Instant, fault: &Fault) -> bool {
-        let since = match &*fault.code {
-            "LOADING" => *self.loads_since.get_or_insert(now),
-            // With these codes, a Sentinel service or a cluster has no primary to connect to.
-            "" | "READONLY" | "MASTERDOWN" | "UNCONFIRMED" | "CLUSTERDOWN"
-                if fault.may_pass() && !fault.is_timeout() =>
-            {
-                self.started
+        let patience = self.patience;
+        let from_start_ms = match &*fault.code {
+            "LOADING" => {
+                self.loads_since.get_or_insert(now);
+                0
             }
+            _ if !fault.may_pass() || fault.is_timeout() => return false,
+            // With these codes, a Sentinel service or a cluster has no primary to connect to.
+            "" | "UNCONFIRMED" | "CLUSTERDOWN" => patience.down_ms,
+            "READONLY" | "MASTERDOWN" => patience.read_only_ms,
             _ => return false,
         };
         let is_within = |since: Instant, ms: u16| now < since + Duration::from_millis(ms.into());
-        is_within(since, self.patience.retries_ms)
-            && is_within(self.started, self.patience.longest_ms)
+        // The client's retries of a command also cover a server that goes down again as it loads.
+        let awaits_load = self.loads_since.is_some_and(|at| is_within(at, patience.loading_ms));
+        (awaits_load || is_within(self.started, from_start_ms))
+            && is_within(self.started, patience.longest_ms)
     }
 }
 
@@ -100,6 +124,34 @@ mod tests {
         assert!(call.go_on_after(at(39), &loading) && call.go_on_after(at(59), &loading));
         assert!(!call.go_on_after(at(60), &loading));
         assert!(!retries(1000).go_on_after(at(60), &down));
+    }
+
+    #[test]
+    fn each_outage_has_its_own_limit() {
+        let seconds = Duration::from_secs;
+        let patience = Patience::new(seconds(5), Duration::MAX, None)
+            .while_loading(seconds(10))
+            .while_read_only(seconds(20));
+        for (fault, limit) in [
+            (Fault::not_sent("refused"), 5),
+            (Fault::of_server("LOADING the data"), 10),
+            (Fault::of_server("READONLY a replica"), 20),
+        ] {
+            let mut call = ClientRetries::new(patience, at(0));
+            let end = (0..).find(|second| !call.go_on_after(at(*second), &fault));
+            assert_eq!(end, Some(limit), "{fault}");
+        }
+    }
+
+    #[test]
+    fn server_that_goes_down_as_it_loads_keeps_the_limit_for_loading() {
+        let patience = Patience::new(Duration::ZERO, Duration::MAX, None);
+        let mut call = ClientRetries::new(patience.while_loading(Duration::from_secs(10)), at(0));
+        let down = Fault::not_sent("refused");
+        assert!(!call.go_on_after(at(0), &down));
+        assert!(call.go_on_after(at(1), &Fault::of_server("LOADING the data")));
+        assert!(call.go_on_after(at(10), &down));
+        assert!(!call.go_on_after(at(11), &down));
     }
 
     #[test]
