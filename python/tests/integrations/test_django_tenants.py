@@ -1,9 +1,12 @@
-"""Django's async entries make the cache key in the thread that knows the tenant."""
+"""Django's async entry points find the tenant: a sample of the table, and what the table leaves out."""
+
+import sys
 
 import pytest
 
 from support.celery_worker import Worker
 from support.django_project import Project
+from support.django_tenant_table import check_rows
 from support.waiting import LIMITS, LONG_LEASE, PATIENCE
 
 
@@ -12,16 +15,40 @@ def project(server, tmp_path):
     return Project(tmp_path, server.url)
 
 
+# A row for each step of the rule, and for each kind of mistake that a release has made.
+SAMPLE = [
+    "worker with one task | connection | sync_to_async in a subtask | no leftover",
+    "asyncio.run | connection | the calling thread | a leftover in the shared thread",
+    "asyncio.run | connection | sync_to_async | a leftover in the first thread",
+    "asyncio.run | connection, and the key also has a context variable's language | the task | no leftover",
+    "asyncio.run after a fork | connection | the calling thread | a shared thread without a tenant",
+    "asyncio.run after async_to_sync | connection | the calling thread | no leftover",
+    "WSGI async view | connection | sync middleware | no leftover",
+    "ASGI async view | connection | MiddlewareMixin | no leftover",
+    "ASGI async view | connection | async middleware | no leftover",
+    "ASGI async view | connection | nobody | a leftover in the first thread",
+    "ASGI async view | connection, and the key function raises without a tenant | the task | no leftover",
+    "ASGI sync view, asyncio.run | connection | the task | no leftover",
+    "outliving task, after a query | connection | MiddlewareMixin | no leftover",
+    "outliving task behind sync middleware | connection | sync middleware | no leftover",
+]
+
+
+def test_no_cell_of_the_sample_is_wrong(quiet_server):
+    check_rows(quiet_server.url, first=0, step=97, names=SAMPLE)
+
+
 # Keeps the tenant in `store`, which for django-tenants is the database connection of the thread.
 TENANTS = """
 import asyncio, contextvars, logging, sys, threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
+from asgiref.sync import SyncToAsync, ThreadSensitiveContext, async_to_sync, sync_to_async
 from django.conf import settings
 from django.core.cache import caches
 from django.core.cache.backends.redis import RedisCache
 from django.db import connection
+from django.utils.functional import lazy
 from redismutex import single_flight, with_redismutex
 from redismutex.django import acache_lock, cache_client, cache_lock, cache_single_flight, with_cache_lock
 
@@ -34,15 +61,12 @@ class TenantCache(RedisCache):
     make_key = staticmethod(make_key)
 
 settings.CACHES["subclass"] = {**settings.CACHES["default"], "BACKEND": "__main__.TenantCache"}
+settings.CACHES["lazy"] = {**settings.CACHES["default"], "KEY_PREFIX": lazy(make_key, str)("")}
 for using in ("default", "other", "shards"):
     settings.CACHES[using]["KEY_FUNCTION"] = make_key
 
 def enter(tenant):
     store.tenant = tenant
-
-def under_wsgi(tenant, view):
-    enter(tenant)
-    return async_to_sync(view)()
 
 def under_asgi(tenant, view):
     async def request():
@@ -51,22 +75,12 @@ def under_asgi(tenant, view):
             return await view()
     return asyncio.run(request())
 
-def in_own_loop(tenant, view):
-    return under_asgi(tenant, sync_to_async(lambda: asyncio.run(view())))
-
 def in_own_loop_behind_middleware(tenant, view):
     return under_asgi(tenant, sync_to_async(lambda: async_to_sync(sync_to_async(lambda: asyncio.run(view())))()))
-
-def in_loop_of_a_pool(tenant, view):
-    return under_asgi(tenant, sync_to_async(lambda: asyncio.run(view()), thread_sensitive=False))
 
 def in_script(tenant, view):
     enter(tenant)
     return asyncio.run(view())
-
-def in_plain_thread(tenant, view):
-    with ThreadPoolExecutor(1) as pool:
-        return pool.submit(in_script, tenant, view).result()
 
 def after(step, view):
     async def both():
@@ -74,20 +88,8 @@ def after(step, view):
         return await view()
     return both
 
-def in_script_after_a_query(tenant, view):
-    return in_script(tenant, after(sync_to_async(lambda: None), view))
-
-def in_script_after_async_to_sync(tenant, view):
-    async_to_sync(asyncio.sleep)(0)
-    return in_script(tenant, view)
-
-def entered_through_sync_to_async(tenant, view):
-    return in_plain_thread("public", after(lambda: sync_to_async(enter)(tenant), view))
-
-def entered_in_the_task(tenant, view):
-    async def enter_here():
-        enter(tenant)
-    return in_plain_thread("public", after(enter_here, view))
+def with_two_tenants(view):
+    return in_script("a", after(partial(sync_to_async(enter), "b"), view))
 
 def left_running(tenant, job, has_middleware=True, start=asyncio.create_task):
     async def serve():
@@ -106,32 +108,14 @@ def left_running(tenant, job, has_middleware=True, start=asyncio.create_task):
 async def echo(value=True):
     return value
 """
-STORES = {"connection": "", "threading.local": "store = threading.local()"}
 
 
-@pytest.mark.parametrize("store", STORES)
-@pytest.mark.parametrize(
-    "serve",
-    [
-        "under_wsgi",
-        "under_asgi",
-        "in_own_loop",
-        "in_own_loop_behind_middleware",
-        "in_loop_of_a_pool",
-        "in_script",
-        "in_plain_thread",
-        "in_script_after_a_query",
-        "in_script_after_async_to_sync",
-        "entered_through_sync_to_async",
-        "entered_in_the_task",
-    ],
-)
-def test_async_entries_make_the_key_of_the_tenant(project, key, serve, store):
+@pytest.mark.parametrize("serve", ["under_asgi", "in_own_loop_behind_middleware"])
+def test_each_kind_of_cache_makes_the_key_of_the_tenant(project, key, serve):
     script = f"""
-{STORES[store]}
 serve, KEY = {serve}, {key!r}
 
-for using in ("default", "other", "shards", "subclass"):
+for using in ("default", "other", "shards", "subclass", "lazy"):
     stored = cache_single_flight(KEY + using, using=using, ttl=LONG_LEASE)(echo)
 
     def result(tenant, value, invalidates=False):
@@ -147,7 +131,7 @@ for using in ("default", "other", "shards", "subclass"):
         async with acache_lock(KEY, using=using, **PATIENT) as guard:
             return guard.key
 
-    assert serve("a", name) == "a:" + KEY
+    assert serve("a", name) == ("a::1:" if using == "lazy" else "a:") + KEY
     skip = dict(expiry=LONG_LEASE, blocking=False, on_busy="skip")
     decorators = [with_cache_lock(KEY, using=using, **skip), with_cache_lock(keys=[KEY], using=using, **skip)]
     if using == "shards":
@@ -156,6 +140,7 @@ for using in ("default", "other", "shards", "subclass"):
     with cache_lock(KEY, using=using, **PATIENT):
         for decorator in decorators:
             assert [serve(tenant, decorator(echo)) for tenant in "ab"] == [None, True]
+    enter("public")
 """
     project.script(LIMITS + TENANTS + script)
 
@@ -183,57 +168,29 @@ left_running("a", job, {has_middleware})
     assert "has outlived its request" in line
 
 
-def test_task_that_outlives_its_view_shares_no_result_behind_middleware(project, key):
+@pytest.mark.parametrize("has_middleware", [True, False])
+def test_task_that_outlives_its_view_shares_nothing_until_it_follows_the_warning(project, key, has_middleware):
     script = f"""
 KEY = {key!r}
+logging.basicConfig(stream=sys.stdout)
 stored = cache_single_flight(KEY, ttl=LONG_LEASE)(echo)
-for job in (stored, stored.invalidate, single_flight(cache_client("shards"), KEY)(echo)):
-    try:
-        left_running("a", job)
-    except RuntimeError as error:
-        print(error)
+for flight in (stored, single_flight(cache_client("shards"), KEY, ttl=LONG_LEASE)(echo)):
+    assert [left_running("a", partial(flight, value), {has_middleware}) for value in (1, 2)] == [1, 2]
+    left_running("a", flight.invalidate, {has_middleware})
 
-def follow_remedy(tenant):
+def follow_remedy(tenant, value):
     async def job():
         enter(tenant)
-        return await stored(tenant)
-    return left_running(tenant, job, start=lambda work: contextvars.Context().run(asyncio.create_task, work))
+        return await stored(value)
+    return left_running(tenant, job, {has_middleware}, partial(contextvars.Context().run, asyncio.create_task))
 
-assert list(map(follow_remedy, "ab")) == ["a", "b"]
+assert [follow_remedy("a", 1), follow_remedy("b", 2), follow_remedy("a", 3)] == [1, 2, 1]
 """
-    assert project.script(LIMITS + TENANTS + script).count("contextvars.Context()") == 3
+    (line,) = project.script(LIMITS + TENANTS + script).splitlines()
+    assert "contextvars.Context()" in line
 
 
-def test_task_that_outlives_its_view_keeps_a_tenant_in_a_context_variable(project, key):
-    script = f"""
-from asgiref.local import Local
-store = Local()
-stored = cache_single_flight({key!r}, ttl=LONG_LEASE)(echo)
-assert [left_running(tenant, lambda: stored(tenant), has_middleware=False) for tenant in "ab"] == ["a", "b"]
-"""
-    project.script(LIMITS + TENANTS + script)
-
-
-@pytest.mark.parametrize("serve", ["under_wsgi", "under_asgi", "in_script", "entered_through_sync_to_async"])
-def test_key_function_that_demands_a_tenant(project, key, serve):
-    script = f"""
-def strict_key(key, *_):
-    if getattr(store, "tenant", "public") == "public":
-        raise RuntimeError("no tenant")
-    return make_key(key)
-
-settings.CACHES["default"]["KEY_FUNCTION"] = strict_key
-stored = cache_single_flight({key!r}, ttl=LONG_LEASE)(echo)
-for tenant in ("a", "b", "public"):
-    try:
-        print({serve}(tenant, partial(stored, tenant)))
-    except RuntimeError as error:
-        print(error)
-"""
-    assert project.script(LIMITS + TENANTS + script) == "a\nb\nno tenant\n"
-
-
-def test_tenant_of_the_thread_wins_over_another_with_one_warning(project, key):
+def test_lock_with_two_tenants_takes_that_of_the_thread_and_warns_once(project, key):
     script = f"""
 logging.basicConfig(stream=sys.stdout)
 
@@ -243,23 +200,140 @@ async def name():
 
 assert in_script("a", after(sync_to_async(lambda: None), name)).startswith("a:")
 print("no conflict")
-for tenant in "bc":
-    assert in_script("a", after(partial(sync_to_async(enter), tenant), name)).startswith("a:")
+for _ in range(2):
+    assert with_two_tenants(name).startswith("a:")
 """
     first, second = project.script(LIMITS + TENANTS + script).splitlines()
     assert first == "no conflict" and "two tenants" in second
 
 
-def test_key_does_not_wait_for_a_shared_thread_that_its_caller_has_not_used(project, key):
+def test_flight_with_two_tenants_reads_no_result_and_invalidates_both(project, key):
     script = f"""
-from asgiref.sync import SyncToAsync
-stored = cache_single_flight({key!r}, ttl=LONG_LEASE)(echo)
-has_ended = threading.Event()
-blocker = SyncToAsync.single_thread_executor.submit(has_ended.wait, PATIENCE)
-assert in_script("a", after(stored, stored)) and not blocker.done()
-has_ended.set()
+for using in ("default", "shards"):
+    decorator = cache_single_flight({key!r} + using, using=using, ttl=LONG_LEASE)
+
+    def results(value):
+        return [enter(tenant) or decorator(lambda: value)() for tenant in "abc"]
+
+    results("old")
+    assert with_two_tenants(partial(decorator(echo), "own")) == "own", using
+    assert results("unused") == ["old", "old", "old"], using
+    with_two_tenants(decorator(echo).invalidate)
+    assert results("new") == ["new", "new", "old"], using
 """
     project.script(LIMITS + TENANTS + script)
+
+
+def test_flight_that_shares_nothing_keeps_its_options_and_needs_no_server(own_server, tmp_path, key):
+    script = f"""
+class Serializer:
+    dumps = staticmethod(lambda value: memoryview(value.encode()))
+    loads = staticmethod(lambda data: data.decode().upper())
+
+async def fail():
+    raise KeyError("own")
+
+for mode in ("raise", "compute"):
+    decorator = cache_single_flight({key!r}, serializer=Serializer, ttl=len, on_unavailable=mode)
+    print(with_two_tenants(partial(decorator(echo), mode)))
+    try:
+        with_two_tenants(decorator(fail))
+    except KeyError as error:
+        print(error, error.__context__)
+"""
+    server = own_server()
+    server.kill()
+    output = Project(tmp_path, server.url).script(LIMITS + TENANTS + script)
+    assert output == "RAISE\n'own' None\nCOMPUTE\n'own' None\n"
+
+
+def test_error_of_the_key_function_in_the_thread_of_the_tenant_is_raised(project, key):
+    script = f"""
+def failing_key(key, *_):
+    if hasattr(store, "tenant"):
+        raise LookupError("no such tenant")
+    return make_key(key)
+
+settings.CACHES["default"]["KEY_FUNCTION"] = failing_key
+try:
+    asyncio.run(after(partial(sync_to_async(enter), "a"), cache_single_flight({key!r})(echo))())
+except LookupError as error:
+    print(error)
+"""
+    assert project.script(LIMITS + TENANTS + script) == "no such tenant\n"
+
+
+def test_task_that_the_shared_thread_waits_for_shares_nothing(project, key):
+    script = f"""
+stored = cache_single_flight({key!r}, ttl=LONG_LEASE)(echo)
+
+def job(tenant, loop):
+    enter(tenant)
+    return asyncio.run_coroutine_threadsafe(stored(tenant), loop).result()
+
+async def main():
+    return [await sync_to_async(job)(tenant, asyncio.get_running_loop()) for tenant in "ab"]
+
+assert asyncio.run(main()) == ["a", "b"]
+"""
+    project.script(LIMITS + TENANTS + script)
+
+
+def test_key_waits_for_a_busy_shared_thread_and_says_so(project, key):
+    script = f"""
+from redismutex.django import _threads
+_threads._WARN_AFTER_SECONDS = 0
+has_warned = threading.Event()
+logging.getLogger("redismutex").addFilter(lambda record: "shared thread" in record.msg and has_warned.set())
+
+def job():
+    assert has_warned.wait(PATIENCE)
+    enter("a")
+
+async def name():
+    async with acache_lock({key!r}, **PATIENT) as guard:
+        return guard.key
+
+SyncToAsync.single_thread_executor.submit(job)
+assert asyncio.run(name()).startswith("a:")
+"""
+    project.script(LIMITS + TENANTS + script)
+
+
+FORKS = """
+import os, signal, warnings
+warnings.simplefilter("ignore", DeprecationWarning)
+
+def in_child(function):
+    if not (child := os.fork()):
+        signal.alarm(PATIENCE)
+        os._exit(0 if function() else 1)
+    assert os.waitpid(child, 0)[1] == 0
+"""
+
+
+@pytest.mark.parametrize("executor", ["SyncToAsync.single_thread_executor", "ThreadPoolExecutor(1)"])
+@pytest.mark.parametrize("parent_locks", [False, True])
+def test_forked_child_keeps_a_working_shared_executor(project, key, executor, parent_locks):
+    script = f"""
+executor = SyncToAsync.single_thread_executor = {executor}
+if {parent_locks}:
+    in_script("a", with_cache_lock({key!r}, **PATIENT)(echo))
+in_child(lambda: SyncToAsync.single_thread_executor is executor and asyncio.run(sync_to_async(os.getpid)()))
+"""
+    project.script(LIMITS + TENANTS + FORKS + script)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows which threads a process has")
+def test_key_does_not_wait_for_a_shared_thread_that_uwsgi_left_in_the_parent(project, key):
+    script = f"""
+asyncio.run(sync_to_async(lambda: None)())
+(thread,) = SyncToAsync.single_thread_executor._threads
+# uWSGI forks without Python's hooks, so the child still believes this.
+thread.is_alive = lambda: True
+in_child(lambda: in_script("a", with_cache_lock({key!r}, **PATIENT)(echo)))
+"""
+    project.script(LIMITS + TENANTS + FORKS + script)
 
 
 def test_celery_task_with_its_own_loop_keeps_tenants_apart(server, tmp_path, key):
@@ -288,17 +362,32 @@ def report(tenant):
         assert [worker.send("report", tenant).get(PATIENCE) for tenant in "ab"] == ["a", "b"]
 
 
-def test_cache_without_a_key_function_needs_no_thread(project, key):
+def test_cache_with_default_keys_pays_nothing_for_the_rule(project, key):
     script = f"""
-import asyncio
-from asgiref.sync import SyncToAsync
-from redismutex.django import acache_lock
+import asyncio, sys
+from redismutex.django import acache_lock, cache_single_flight, with_cache_lock
 
-async def main():
-    for using in ("default", "other", "shards"):
-        await (await acache_lock({key!r}, using=using)).release()
+async def work():
+    return 1
 
-del SyncToAsync.__call__
-asyncio.run(main())
+async def main(using):
+    await (await acache_lock({key!r}, using=using, **PATIENT)).release()
+    await with_cache_lock({key!r}, using=using, **PATIENT)(work)()
+    flight = cache_single_flight({key!r}, using=using, **PATIENT)(work)
+    await flight()
+    await flight.invalidate()
+
+def note(frame, event, _):
+    if event == "call":
+        calls.append((frame.f_globals.get("__name__"), frame.f_code.co_name))
+
+for using in ("default", "other", "shards"):
+    calls = []
+    sys.setprofile(note)
+    asyncio.run(main(using))
+    sys.setprofile(None)
+    modules = {{module for module, _ in calls}}
+    assert not modules & {{"asgiref.sync", "redismutex.django._tenants", "redismutex.django._threads"}}
+    assert calls.count(("django.core.cache.backends.base", "default_key_func")) == 4
 """
-    project.script(script)
+    project.script(LIMITS + script)

@@ -111,7 +111,7 @@ def test_task_that_outlives_its_view_locks_but_shares_no_result(start: Callable[
     for tenant in "ab":
         site.get("leave_task", tenant)
         answer = site.get("finish_task", tenant)
-        assert answer.startswith("public:") and "contextvars.Context()" in answer
+        assert answer.startswith("public:") and answer.endswith(f" {tenant}")
     assert site.log.read_text().count("has outlived its request") == 1
 
 

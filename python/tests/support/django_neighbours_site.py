@@ -198,8 +198,7 @@ async def leave_task(request):
     async def job():
         await may_go_on.wait()
         async with acache_lock("order:1", **PATIENT) as guard:
-            (result,) = await asyncio.gather(stored("unused"), return_exceptions=True)
-            return f"{guard.key} {result}"
+            return f"{guard.key} {await stored(request.tenant.schema_name)}"
 
     may_go_on = asyncio.Event()
     left_running.append((may_go_on, asyncio.create_task(job())))

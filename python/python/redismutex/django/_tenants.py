@@ -1,0 +1,139 @@
+"""The rule that finds the tenant of async code, for a cache whose keys may depend on one.
+
+Nothing says where a program keeps its tenant, and each `Place` shows some stores and hides others.
+So the rule compares keys:
+
+1. Make the keys in every place.
+2. Drop those that have no tenant, unless they come from the request's own thread. A request may
+   really have no tenant, while the server's thread still has that of another. If that drops all
+   of them, the caller has no tenant.
+3. If different keys are left, or the caller's sync thread is out of reach, the tenant is in doubt.
+
+|               | without doubt   | in doubt, with one warning                     |
+|---------------|-----------------|------------------------------------------------|
+| single flight | shares a result | computes, and neither reads nor stores one     |
+| `invalidate`  | deletes it      | deletes the result of each key that is left    |
+| lock          | takes the key   | takes the key that is left in the first place  |
+
+`python/tests/support/django_tenant_table.py` checks the rule against each way to run async code.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, IntEnum, auto
+from functools import cache
+from typing import Callable, NamedTuple, Optional, Union
+
+from .._keys import KeyLike
+from .._log import logger
+from . import _threads
+from ._threads import SyncThread
+
+Keys = list[KeyLike]
+# A `KEY_FUNCTION` may raise where it finds no tenant.
+Outcome = Union[Keys, Exception]
+
+
+class Place(IntEnum):
+    """Where the keys are made, in the order in which a lock prefers them."""
+
+    #: The sync thread of the caller's request or `async_to_sync`.
+    REQUEST_THREAD = auto()
+    #: The thread that asgiref starts for the tasks of a request that has ended.
+    LATE_THREAD = auto()
+    #: The thread of the event loop, as the sync code that started the loop sees it.
+    LOOP_THREAD = auto()
+    #: The caller's task, for which Django has database connections of its own.
+    TASK = auto()
+    #: The thread that serves all callers outside a request. It may have an earlier job's tenant.
+    SHARED_THREAD = auto()
+
+
+class Doubt(Enum):
+    """Why the tenant is not known. The value is the warning."""
+
+    OUT_OF_REACH = (
+        "this task has outlived its request, or the sync code that started it still has asgiref's thread, so the "
+        "cache's keys may lack the tenant, and a single flight shares nothing: await the task in the view, or "
+        "start it with contextvars.Context().run(asyncio.create_task, job()) and set the tenant in job()"
+    )
+    TWO_TENANTS = (
+        "async code sees two tenants, or one that cache.aget lacks, so a single flight shares nothing, and a lock "
+        "gets that of the request's thread, or else of the event loop's: set the tenant in one place, in a request "
+        "by sync middleware, and clear it after each job"
+    )
+
+
+class Candidates(NamedTuple):
+    """What the rule leaves."""
+
+    #: The keys of each tenant that the caller may have. A lock takes the first.
+    keys: list[Keys]
+    doubt: Optional[Doubt]
+
+
+async def find_candidates(make: Callable[[], Keys], shares_result: bool) -> Candidates:
+    """Applies the rule to the keys that `make` returns."""
+
+    def attempt() -> Outcome:
+        try:
+            return make()
+        except Exception as error:
+            return error
+
+    # These two come before any `await`, during which another task may change the thread's tenant.
+    outcomes = {Place.LOOP_THREAD: _threads.call_without_loop(attempt), Place.TASK: attempt()}
+    thread, outcome = await _threads.call_in_sync_thread(attempt)
+    if outcome is not None:
+        outcomes[_PLACES[thread]] = outcome
+
+    of_request = outcomes.get(Place.REQUEST_THREAD)
+    if isinstance(of_request, list) and not shares_result:
+        # No other place can change a lock's choice, so a lock saves the thread of step 2.
+        return Candidates([of_request], None)
+
+    keys = await _keys_with_tenant(outcomes, attempt)
+    doubt = None
+    if thread in (SyncThread.LATE, SyncThread.OUT_OF_REACH):
+        doubt = Doubt.OUT_OF_REACH
+    elif len(keys) > 1:
+        doubt = Doubt.TWO_TENANTS
+    if doubt is not None:
+        _warn_once(doubt)
+    return Candidates(keys, doubt)
+
+
+_PLACES = {
+    SyncThread.OWN: Place.REQUEST_THREAD,
+    SyncThread.LATE: Place.LATE_THREAD,
+    SyncThread.SHARED: Place.SHARED_THREAD,
+}
+
+
+async def _keys_with_tenant(outcomes: dict[Place, Outcome], attempt: Callable[[], Outcome]) -> list[Keys]:
+    """Step 2 of the rule. Returns each tenant's keys once, in the order of `Place`."""
+    in_task = outcomes[Place.TASK]
+    if isinstance(in_task, list) and all(outcome == in_task for outcome in outcomes.values()):
+        return [in_task]
+
+    without_tenant = await _threads.call_in_new_thread(attempt)
+    left: list[Keys] = []
+    for place, outcome in sorted(outcomes.items()):
+        if isinstance(outcome, Exception) or outcome in left:
+            continue
+        if outcome != without_tenant or place is Place.REQUEST_THREAD:
+            left.append(outcome)
+    if left:
+        return left
+
+    for place, outcome in sorted(outcomes.items()):
+        # The error may hide a tenant. In the task it is expected, because Django refuses queries there.
+        if isinstance(outcome, Exception) and place is not Place.TASK:
+            raise outcome
+    assert isinstance(without_tenant, list), "the loop's thread made keys, and they were dropped"
+    return [without_tenant]
+
+
+@cache
+def _warn_once(doubt: Doubt) -> None:
+    logger.warning("%s", doubt.value)
