@@ -138,3 +138,18 @@ assert b"gevent" not in pickle.dumps(lock)
 """
     ended = run_script(script, pickle.dumps(Lock(server.url, key, LONG_LEASE)).hex())
     assert ended.returncode == 0, ended.stderr
+
+
+@unix_only
+def test_held_lock_is_deep_copied_with_its_token_under_eventlet(server, key):
+    script = """
+import warnings; warnings.simplefilter("ignore")
+import eventlet; eventlet.monkey_patch(select=False)
+import copy, sys, redis, redismutex
+
+lock = redismutex.Lock(redis.from_url(sys.argv[1]), sys.argv[2], 600)
+assert lock.acquire()
+copy.deepcopy(lock).release()
+"""
+    ended = run_script(script, server.url, key)
+    assert ended.returncode == 0, ended.stderr

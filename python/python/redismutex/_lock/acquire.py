@@ -164,7 +164,7 @@ def _keep(
         hold.place = guard_place(lock)
         hold.key = guard.key
         hold.asked = (now, lease)
-        hold.may_warn = {os.getpid()}
+        hold.may_warn.add(os.getpid())
         timed.set_timed(False)
         if plan.is_renewed and plan.timeout is not None:
             hold.renew_for(plan.timeout, options.max_hold)

@@ -41,6 +41,12 @@ def can_use(lock: BaseLock, hook: str) -> bool:
     return False
 
 
+def register_scripts(lock: BaseLock) -> None:
+    """Calls an override of `register_scripts`, as the constructor of redis-py's lock does."""
+    if hooks.is_overridden(lock, "register_scripts") and can_use(lock, "register_scripts"):
+        lock.register_scripts()
+
+
 def poll_override(lock: BaseLock, plain: Any) -> None:
     """Makes `plain`, the client's own lock, poll the `do_acquire` of `lock`."""
     plain.do_acquire = lock.do_acquire

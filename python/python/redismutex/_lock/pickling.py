@@ -10,10 +10,11 @@ Pickles pass between releases in both directions, and a subclass may have its ow
 
 from __future__ import annotations
 
+import copy
 import copyreg
 from importlib import import_module
 from operator import methodcaller
-from typing import Any
+from typing import Any, NoReturn
 
 from . import names
 
@@ -90,14 +91,31 @@ def _is_thread_local(local: object) -> bool:
     return kind.__module__.partition(".")[0] in _THREAD_LOCALS and kind not in copyreg.dispatch_table
 
 
-def _new_local(local: object) -> _Reduced:
+def _new_local(local: object) -> object:
     """Loads as a new `threading.local` with what a subclass has stored in `local`."""
     kept = {name: value for name, value in local.__dict__.items() if name != "grant"}
     if kept.setdefault("token", None) is not None:
-        raise TypeError(_HELD)
+        return _HeldLocal(local)
     # The class is looked up where the pickle is loaded, because gevent may have replaced it there.
     module = _Reduced(import_module, ("threading",))
     return _Reduced(methodcaller("local"), (module,), (None, kept))
+
+
+class _HeldLocal:
+    """Stands in for a `local` that has a token in this thread."""
+
+    def __init__(self, local: object) -> None:
+        self._local = local
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(_HELD)
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> object:
+        try:
+            # eventlet's `local` can be copied, together with its token.
+            return copy.deepcopy(self._local, memo)
+        except TypeError:
+            raise TypeError(_HELD) from None
 
 
 class _Reduced:
