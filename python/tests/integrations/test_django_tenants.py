@@ -23,6 +23,7 @@ SAMPLE = [
     "asyncio.run | connection, and the key also has a context variable's language | the task | no leftover",
     "asyncio.run after a fork | connection | the calling thread | a shared thread without a tenant",
     "asyncio.run after async_to_sync | connection | the calling thread | no leftover",
+    "run_coroutine_threadsafe | asgiref's Local | the calling thread | no leftover",
     "WSGI async view | connection | sync middleware | no leftover",
     "ASGI async view | connection | MiddlewareMixin | no leftover",
     "ASGI async view | connection | async middleware | no leftover",

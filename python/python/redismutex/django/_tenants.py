@@ -81,6 +81,7 @@ async def find_candidates(make: Callable[[], Keys], shares_result: bool) -> Cand
         except Exception as error:
             return error
 
+    _threads.reveal_inherited_locals()
     # These two come before any `await`, during which another task may change the thread's tenant.
     outcomes = {Place.LOOP_THREAD: _threads.call_without_loop(attempt), Place.TASK: attempt()}
     thread, outcome = await _threads.call_in_sync_thread(attempt)
