@@ -1,6 +1,7 @@
 //! The library's errors as the exceptions of `redismutex.errors`.
 
 use crate::callback::{call, call_method};
+use crate::interpreter::kept;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 use redismutex::unstable::allows_running;
@@ -9,20 +10,15 @@ use redismutex::{Error, Key};
 /// An instance of the exception `name` from `redismutex.errors`.
 pub(crate) fn exception(py: Python<'_>, name: &str, message: String, key: Option<&Key>) -> PyErr {
     let arguments = (message, key.map(|key| key_object(py, key)));
-    let instance = class(py, name).and_then(|class| call(&class, arguments));
+    let instance = kept(py, name).and_then(|class| call(&class, arguments));
     instance.map_or_else(|error| error, PyErr::from_value)
-}
-
-/// Looks the class up each time, because each interpreter in a process (mod_wsgi) has its own.
-fn class<'py>(py: Python<'py>, name: &str) -> PyResult<Bound<'py, PyAny>> {
-    py.import("redismutex.errors")?.getattr(name)
 }
 
 pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
     if let Some(left) = error.retry_after() {
         let key = error.key().map(|key| key_object(py, key));
         let arguments = (error.to_string(), key, left.as_secs_f64());
-        let instance = class(py, "_paused").and_then(|class| call(&class, arguments));
+        let instance = kept(py, "_paused").and_then(|class| call(&class, arguments));
         return instance.map_or_else(|error| error, PyErr::from_value);
     }
     let name = match error {
@@ -30,7 +26,7 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
             let [held_for, free_in] = [held_for, free_in].map(|it| it.map(|it| it.as_secs_f64()));
             let arguments =
                 (error.to_string(), key_object(py, key), holder, held_for, waiting, free_in);
-            let instance = class(py, "BlockTimeExceedError").and_then(|it| call(&it, arguments));
+            let instance = kept(py, "BlockTimeExceedError").and_then(|it| call(&it, arguments));
             let busy = instance.map_or_else(|error| error, PyErr::from_value);
             return with_detail(py, busy, "_without_wait", Some(&error.describe_without_wait()));
         }
@@ -70,7 +66,7 @@ pub(crate) fn log_warnings(py: Python<'_>) -> PyResult<()> {
         ("the server refuses some commands: %s", take_refusal_warnings()),
     ] {
         for message in messages {
-            let logger = py.import("redismutex._log")?.getattr("logger")?;
+            let logger = call_method(&py.import("logging")?, "getLogger", ("redismutex",))?;
             call_method(&logger, "warning", (format, message))?;
         }
     }
@@ -79,7 +75,7 @@ pub(crate) fn log_warnings(py: Python<'_>) -> PyResult<()> {
 
 /// Whether `error` is a `MutexError`.
 pub(crate) fn is_ours(py: Python<'_>, error: &PyErr) -> bool {
-    class(py, "MutexError").is_ok_and(|ours| error.is_instance(py, &ours))
+    kept(py, "MutexError").is_ok_and(|ours| error.is_instance(py, &ours))
 }
 
 /// The error for a lock that was released, or that the parent process holds.

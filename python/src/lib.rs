@@ -6,6 +6,7 @@ mod context_manager;
 mod convert;
 mod errors;
 mod events;
+mod interpreter;
 mod native;
 mod patience;
 #[cfg(unix)]

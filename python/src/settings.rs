@@ -1,8 +1,9 @@
 //! The connection and mutex settings that Python passes in.
 
-use crate::callback::call_method;
+use crate::callback::call;
 use crate::convert::Seconds;
 use crate::errors::exception;
+use crate::interpreter::kept;
 use crate::native::teardown::HelperThread;
 use crate::patience::Patience;
 use pyo3::exceptions::PyValueError;
@@ -124,7 +125,7 @@ fn call_on_thread<T: for<'py> FromPyObjectOwned<'py> + Send + 'static>(
     let started = Python::try_attach(|py| {
         let start = || {
             let arguments = (function, PyCFunction::new_closure(py, None, None, reply)?, arguments);
-            call_method(&py.import("redismutex._runtime.threads")?, "call_on_thread", arguments)
+            call(&kept(py, "call_on_thread")?, arguments)
         };
         start().map(drop).map_err(|error| error.to_string())
     });

@@ -44,11 +44,12 @@ pub(crate) fn interruptible_until<T: Send>(
     check_stop: Option<Py<PyAny>>,
     wait: impl FnOnce() -> Result<T, Error> + Send,
 ) -> PyResult<T> {
-    let is_main_thread = is_main_thread(py)?;
+    // `is_main_thread` comes last, because it registers a foreign thread with `threading`.
+    let can_end = cancelled.is_some() || check_stop.is_some() || is_main_thread(py)?;
     // Shared, so that the last reference is dropped with the GIL.
     let check_stop = check_stop.map(Arc::new);
     let (outcome, interrupt) = py.detach(|| {
-        if !is_main_thread && cancelled.is_none() && check_stop.is_none() {
+        if !can_end {
             return (wait(), None);
         }
         let interrupt = Rc::new(Cell::new(None));

@@ -46,6 +46,9 @@ const DJANGO_NEIGHBOURS: &[&str] =
 /// The tracing agents that are too heavy for the gate.
 const AGENTS: &[&str] = &["ddtrace==4.16.1", "elastic-apm==6.26.3", "newrelic==14.1.0"];
 
+/// The tools that wrap sockets only to watch them.
+const SOCKET_WATCHERS: &[&str] = &["aiocop==1.2.1", "blockbuster==1.5.29"];
+
 /// The supported versions besides those of the gate.
 const OLDER_DJANGO: &[&str] = &["django==4.2.30", "django==5.0.14", "django==5.1.15"];
 const NEWER_DJANGO: &[&str] = &["django==6.0.11", "django==6.1.4"];
@@ -77,13 +80,14 @@ fn packages(venv: &Venv) -> Result {
     run::run(&mut venv.command("pytest -q -s python/tests/slow/django_restart.py"))
 }
 
-/// Runs clients under tracing agents, and the lock tests of the newest redis-py and valkey-py.
-/// Those of valkey-py need a Valkey server.
+/// Runs clients under tracing agents and socket watchers, and the lock tests of the newest redis-py
+/// and valkey-py. Those of valkey-py need a Valkey server.
 fn clients(venv: &Venv) -> Result {
     // ddtrace's pytest plugin would start the agent in pytest itself, where telemetry is not off.
     let line = "pytest -q --disable-plugin-autoload -p timeout -p asyncio \
                 python/tests/slow/tracing_agents.py";
     venv.test_with(AGENTS, line)?;
+    venv.test_with(SOCKET_WATCHERS, "pytest -q -n 3 python/tests/slow/socket_watchers.py")?;
     let mut pytest = venv.command("pytest -q -s python/tests/slow/client_suites.py");
     Suite::Main.choose_server(&mut pytest)?;
     run::run(&mut pytest)

@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Callable, NamedTuple, Optional, Protocol, TypeVar, Union
+from typing import Any, Callable, NamedTuple, Optional, Protocol, TypeVar, Union
 
 from ._keys import Name
 from ._types import (
@@ -178,6 +178,13 @@ Call = Union[
 ]
 #: The types of the outcomes with which an acquisition ends without a lock.
 NO_GRANT = (type(None), dict, bytes)
+
+
+def give_back(found: Any) -> None:
+    """Releases the grants in `found`, the outcome of an acquisition, in the background."""
+    for grant in found if isinstance(found, list) else [found]:
+        if not isinstance(grant, NO_GRANT):
+            grant.give_back()
 
 
 class Transport(Protocol):

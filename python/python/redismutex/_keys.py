@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Union
 
+from ._interpreter import once_per_interpreter
 from ._warn import warn_caller
 from .errors import MutexError
 
@@ -80,6 +81,7 @@ def key_list(keys: Iterable[KeyLike], user: str, single: str) -> list[KeyLike]:
     return list(keys)
 
 
+@once_per_interpreter
 class _PrefixedStr(str):
     """A key that includes its prefix, so a lookup must not add it again. Pickles as a `str`."""
 
@@ -89,6 +91,7 @@ class _PrefixedStr(str):
         return str, (str(self),)
 
 
+@once_per_interpreter
 class _PrefixedBytes(bytes):
     __slots__ = ()
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from functools import cache
 from typing import Any, Optional, Union
+
+from ._interpreter import once_per_interpreter
 
 __all__ = [
     "BlockTimeExceedError",
@@ -19,7 +20,10 @@ __all__ = [
 
 Key = Union[str, bytes, int]
 
+_CLIENT_MODULES = ("redis.exceptions", "valkey.exceptions")
 
+
+@once_per_interpreter
 class MutexError(Exception):
     """The base class of all errors. Each argument of an error, except for `message`, is also its
     attribute.
@@ -40,6 +44,7 @@ class MutexError(Exception):
         return type(self), (str(self), self.key), vars(self)
 
 
+@once_per_interpreter
 class _BusyError(MutexError):
     """The base class of `MutexLockError` and `BlockTimeExceedError`."""
 
@@ -76,19 +81,23 @@ class _BusyError(MutexError):
         self.free_in = free_in
 
 
+@once_per_interpreter
 class MutexLockError(_BusyError):
     """The lock was not acquired: it is busy and `blocking` is off, or the caller holds it
     already."""
 
 
+@once_per_interpreter
 class MutexUnlockError(MutexError):
     """The release failed: no lock was held, or the lock was lost."""
 
 
+@once_per_interpreter
 class LockLost(MutexUnlockError):
     """The lease ended or the lock was taken away. Work done since then was not protected."""
 
 
+@once_per_interpreter
 class BlockTimeExceedError(_BusyError, TimeoutError):
     """The lock stayed busy for all of `block_time`. Retry later, or wait longer.
 
@@ -115,6 +124,7 @@ class BlockTimeExceedError(_BusyError, TimeoutError):
     _without_wait = ""
 
 
+@once_per_interpreter
 class MutexUnavailableError(MutexError, ConnectionError):
     """The server was unreachable or did not execute the request. The lock's state is unknown.
 
@@ -128,6 +138,7 @@ class MutexUnavailableError(MutexError, ConnectionError):
     _allows_running = False
 
 
+@once_per_interpreter
 class MutexPausedError(MutexUnavailableError):
     """The server is in a failover pause: after a failover or a restart, it grants no new lock for
     a while.
@@ -147,6 +158,7 @@ class MutexPausedError(MutexUnavailableError):
         self.retry_after = retry_after
 
 
+@once_per_interpreter
 class MutexConfigError(MutexError, ValueError):
     """Settings, the URL, the key or permissions are invalid: a retry does not help.
 
@@ -192,11 +204,16 @@ def _extended(base: type[MutexError], *also: type[Exception]) -> Any:
 
 
 def _client_errors(name: str = "ConnectionError") -> list[Any]:
-    """The class `name` of each imported client library. Programs for 1.0.0 catch the default."""
-    clients = [sys.modules.get(f"{client}.exceptions") for client in ("redis", "valkey")]
-    return [getattr(client, name) for client in clients if client is not None]
+    """The class `name` of each imported client library. Programs for 1.0.0 catch the default.
+
+    The search does not use `sys.modules`, which may have dropped a library that is still in use."""
+    found = [one for one in Exception.__subclasses__() if one.__module__ in _CLIENT_MODULES]
+    for one in found:
+        found.extend(child for child in one.__subclasses__() if child.__module__ == one.__module__)
+    return list(dict.fromkeys(one for one in found if one.__name__ == name))
 
 
+@once_per_interpreter
 def _unavailable(message: str, key: Optional[Key]) -> MutexUnavailableError:
     """Builds a `MutexUnavailableError` that is also each of `_client_errors`."""
     error: MutexUnavailableError = _extended(MutexUnavailableError, *_client_errors())(message, key)
@@ -209,6 +226,7 @@ def _add_timeout_error(error: MutexError) -> None:
         error.__class__ = _extended(MutexUnavailableError, *_client_errors(), *_client_errors("TimeoutError"))
 
 
+@once_per_interpreter
 def _lost_in_outage(message: str, key: Optional[Key]) -> LockLost:
     """Builds a `LockLost` that the handlers of `_unavailable` catch too."""
     error: LockLost = _extended(LockLost, MutexUnavailableError, *_client_errors())(message)
@@ -216,6 +234,7 @@ def _lost_in_outage(message: str, key: Optional[Key]) -> LockLost:
     return error
 
 
+@once_per_interpreter
 def _paused(message: str, key: Optional[Key], retry_after: float) -> MutexPausedError:
     """Builds a `MutexPausedError` that is also each of `_client_errors`."""
     error: MutexPausedError = _extended(MutexPausedError, *_client_errors())(message, key, retry_after)
@@ -225,6 +244,7 @@ def _paused(message: str, key: Optional[Key], retry_after: float) -> MutexPaused
 _DENIALS = {"NOAUTH": "AuthenticationError", "WRONGPASS": "AuthenticationError", "NOPERM": "NoPermissionError"}
 
 
+@once_per_interpreter
 def _refused(message: str, key: Optional[Key], code: Optional[str]) -> MutexConfigError:
     """Builds a `MutexConfigError` that is also what redis-py raises for the server's `code`."""
     also = _client_errors(_DENIALS.get(code or "", "ResponseError"))
@@ -233,6 +253,7 @@ def _refused(message: str, key: Optional[Key], code: Optional[str]) -> MutexConf
     return error
 
 
+@once_per_interpreter
 class _SelfWaitError(MutexLockError, BlockTimeExceedError):
     """The caller would wait for a lock that it already holds. Also a `BlockTimeExceedError`, so
     that handlers of that error catch it."""
@@ -246,9 +267,11 @@ class _SelfWaitError(MutexLockError, BlockTimeExceedError):
 _SelfWaitError.__name__ = _SelfWaitError.__qualname__ = MutexLockError.__name__
 
 
+@once_per_interpreter
 def _self_wait(*arguments: Any) -> MutexLockError:
     return _SelfWaitError(*arguments)
 
 
+@once_per_interpreter
 class _ForkError(MutexError):
     """Internal: a forked child used a connection of its parent."""

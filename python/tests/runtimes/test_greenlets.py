@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import itertools
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -12,12 +10,11 @@ from pathlib import Path
 import pytest
 import redis
 
-from redismutex import RedisMutex
 from support.locks import leftovers
 from support.processes import end, run_program, run_script
 from support.runtimes import PATCH, SPAWN
 from support.servers import Server
-from support.waiting import LIMITS, LONG_LEASE, PATIENCE, eventually
+from support.waiting import LIMITS, PATIENCE, eventually
 
 MAKE = (
     LIMITS
@@ -212,66 +209,3 @@ def test_timeout_of_gevent_waits_for_no_silent_server(own_server, key, transport
     ended = run_script(script, str(server.port), key, transport, transport, str(server.process.pid))
     assert (ended.stdout, ended.stderr) == ("timeout\nlater\n", "")
     eventually(lambda: leftovers(server.client(), key) == [])
-
-
-PARTLY_PATCHED = (
-    LIMITS
-    + """
-import sys
-library, parts = sys.argv[3], sys.argv[4].split()
-if library == "eventlet":
-    import eventlet as green
-    green.monkey_patch(**dict.fromkeys(parts, True))
-    join = lambda greenlets: [one.wait() for one in greenlets]
-    import redis._parsers.hiredis as parser; parser._HAS_POLL &= "select" not in parts
-else:
-    import gevent as green, gevent.monkey
-    [getattr(gevent.monkey, f"patch_{part}")() for part in parts]
-    join = lambda greenlets: green.joinall(greenlets, raise_error=True)
-import redis, redismutex
-conn, inside = redis.from_url(sys.argv[1]), []
-
-def work(timeout, holds):
-    with redismutex.Lock(conn, sys.argv[2], timeout, blocking_timeout=PATIENCE / 3):
-        assert not inside
-        inside.append(1)
-        green.sleep(holds)
-        inside.pop()
-
-work(LONG_LEASE, 0)
-work(None, 0)
-# Without these two patches nothing lets the holder run, and redis-py's waiter freezes too.
-if "socket" in parts or "time" in parts:
-    join([green.spawn(work, timeout, 0.02) for timeout in (LONG_LEASE, None) * 3])
-print("done")
-"""
-)
-PARTS = ("socket", "select", "thread", "time")
-
-
-@pytest.mark.parametrize("library", ["eventlet", "gevent"])
-@pytest.mark.parametrize(
-    "parts", [" ".join(it) for size in (1, 2, 3) for it in itertools.combinations(PARTS, size)]
-)
-def test_lock_works_with_each_subset_of_the_patches(server, key, library, parts):
-    ran = run_program([sys.executable, "-c", PARTLY_PATCHED, server.url, key, library, parts], PATIENCE)
-    assert ran.stdout == "done\n", ran.stderr
-
-
-POLLS_IN_VAIN = """
-import sys, gevent.monkey
-gevent.monkey.patch_time()
-from redismutex import BlockTimeExceedError, RedisMutex
-try:
-    RedisMutex(sys.argv[1]).acquire(sys.argv[2], block_time=1)
-except BlockTimeExceedError as error:
-    print(error.holder, error)
-"""
-
-
-def test_error_of_a_polling_waiter_has_the_whole_wait(server, key):
-    with RedisMutex(server.url, label="rival", expiry=LONG_LEASE).acquire(key):
-        ran = run_program([sys.executable, "-c", POLLS_IN_VAIN, server.url, key], PATIENCE)
-    waited = re.search(r"^rival .*wait of ([\d.]+)s", ran.stdout)
-    assert waited, ran
-    assert float(waited[1]) >= 1

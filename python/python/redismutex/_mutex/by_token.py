@@ -1,18 +1,50 @@
-"""The calls that extend or release a lock by its owner token."""
+"""The calls that extend or release a lock by its owner token, as generators of actions."""
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Generator
+from functools import partial
+from typing import Callable
+
+from .. import _core
 from .._calls import RETRY_SECONDS, Write
-from .._keys import KeyLike
+from .._keys import KeyLike, Name, as_bytes, is_prefixed
+from .._runtime.steps import Action
 from .._settings import Seconds, seconds
 from .._types import ByToken, NewLease
+from ..errors import LockLost
 from .base import BaseMutex, checked_value
 
+Steps = Generator[Action, object, None]
+Run = Callable[[Write], object]
 
-def extension(mutex: BaseMutex, key: KeyLike, token: str, expiry: Seconds) -> Write:
+
+def extension(mutex: BaseMutex, run: Run, key: KeyLike, token: str, expiry: Seconds) -> Steps:
     lease = NewLease(checked_value(token, "token"), seconds("expiry", expiry, is_lease=True))
-    return Write(mutex._prefixed_name(key), ByToken(lease), RETRY_SECONDS)
+    return _write(run, _names(mutex, key, token), lease)
 
 
-def release(mutex: BaseMutex, key: KeyLike, token: str) -> Write:
-    return Write(mutex._prefixed_name(key), ByToken(NewLease(checked_value(token, "token"), None)), RETRY_SECONDS)
+def release(mutex: BaseMutex, run: Run, key: KeyLike, token: str) -> Steps:
+    lease = NewLease(checked_value(token, "token"), None)
+    return _write(run, _names(mutex, key, token), lease)
+
+
+def _names(mutex: BaseMutex, key: KeyLike, token: str) -> list[Name]:
+    """The names to try, in order. A guard's key that has been through JSON looks like any other, so
+    only the token can tell. A token of the user's cannot, because it may hold several locks."""
+    if not is_prefixed(key) and _core.is_generated_token(as_bytes(token)):
+        return mutex._adoption_names(key)[::-1]
+    return mutex._meant_names(key)
+
+
+def _write(run: Run, names: list[Name], lease: NewLease) -> Steps:
+    first, *others = (partial(run, Write(name, ByToken(lease), RETRY_SECONDS)) for name in names)
+    try:
+        yield first
+    except LockLost:
+        for other in others:
+            with contextlib.suppress(LockLost):
+                yield other
+                return
+        raise

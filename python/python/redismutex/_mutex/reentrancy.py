@@ -13,13 +13,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, NoReturn, Optional, TypeVar
 
 from .. import _core
+from .._calls import give_back
 from .._keys import Key, key_name, quoted
 from .._redis_py import proxies
 from .._runtime.flow import lock_owner
 from .._settings import WHOLE_LOCK
 from .._types import BaseGrant, ShareOptions
 from ..errors import LockLost, MutexLockError, MutexUnlockError
-from ..guard import Guard, Holding, give_back
+from ..guard import Guard, Holding
 
 if TYPE_CHECKING:
     from .base import BaseMutex

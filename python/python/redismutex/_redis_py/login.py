@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import sys
 from dataclasses import dataclass
+from importlib import import_module
 from typing import Any, Optional
 
 
@@ -34,6 +34,6 @@ class LoginEncoding:
         if self.encoding == "utf-8":
             return str(value).encode(errors=self.errors).decode()
         # Only a connection knows, because one that packs with hiredis ignores `encoding`.
-        connection = sys.modules[f"{self.package}.connection"].Connection
+        connection = import_module(f"{self.package}.connection").Connection
         packed = connection(encoding=self.encoding, encoding_errors=self.errors).pack_command("AUTH", value)
         return b"".join(packed).split(b"\r\n", 4)[4][:-2].decode()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from types import GetSetDescriptorType
 from typing import Any
 
@@ -32,7 +31,8 @@ def _unwrap_once(connection: Any) -> Any:
         # Werkzeug's `LocalProxy` (Flask, Quart) or Celery's `Proxy`.
         return connection._get_current_object()
     if _is(connection, "django.utils.functional", "LazyObject"):
-        if connection._wrapped is sys.modules["django.utils.functional"].empty:
+        # Before `_setup`, this is Django's `empty`, a plain `object()`.
+        if type(connection._wrapped) is object:
             connection._setup()
         return connection._wrapped
     if _is(connection, "flask_redis.client", "FlaskRedis"):

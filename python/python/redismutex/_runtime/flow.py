@@ -107,13 +107,17 @@ def pool_call_end(caller: Optional[FrameType]) -> Callable[[], bool]:
     if caller is not None and caller.f_globals.get("__name__", "").partition(".")[0] in ("anyio", "trio"):
         # A worker of anyio or trio called `acquire_lock` directly, so its call ends on return.
         return lambda: True
-    work_item = getattr(sys.modules.get("concurrent.futures.thread"), "_WorkItem", None)
-    pool_call = None if work_item is None else work_item.run.__code__
-    while pool_call is not None and caller is not None:
-        if caller.f_code is pool_call:
+    while caller is not None:
+        if caller.f_code.co_name == "run" and _is_work_item(caller):
             # A weak reference, because the future's result may be the lock. The pool keeps the
             # future until it is done.
             reference = weakref.ref(caller.f_locals["self"].future)
             return lambda: (future := reference()) is None or future.done()
         caller = caller.f_back
     return lambda: False
+
+
+def _is_work_item(frame: FrameType) -> bool:
+    """Uses the frame's own globals, because `sys.modules` may have dropped the pool's module."""
+    names = frame.f_globals
+    return names.get("__name__") == "concurrent.futures.thread" and frame.f_code is names["_WorkItem"].run.__code__

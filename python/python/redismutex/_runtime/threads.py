@@ -18,15 +18,17 @@ import time
 from collections import deque
 from importlib import import_module
 from math import inf
-from types import BuiltinFunctionType
+from types import BuiltinFunctionType, SimpleNamespace
 from typing import Any, Callable, Generic, Optional, TypeVar
 
 from .. import _core
+from .._interpreter import once_per_interpreter
+from . import hubs
 
 T = TypeVar("T")
 
-_LIBRARIES = ("gevent", "eventlet")
-_POLL_SECONDS = 0.005
+#: How often a greenlet looks for what a real thread has done.
+POLL_SECONDS = 0.005
 # A lock's timeout has a limit, which depends on the system.
 _LONGEST_WAIT_SECONDS = 86400.0
 # On Windows, Ctrl-C does not interrupt a wait for a queue, so long waits are cut into slices.
@@ -40,32 +42,27 @@ def _greenlet_library() -> Optional[str]:
     if module == "socket":
         return None
     library = module.partition(".")[0]
-    alone = library in _LIBRARIES and isinstance(threading.get_ident, BuiltinFunctionType)
+    alone = library in hubs.LIBRARIES and isinstance(threading.get_ident, BuiltinFunctionType)
     return library if alone else None
 
 
 def sleep(seconds: float) -> None:
     """`time.sleep`, but other greenlets go on even if their library has not patched that."""
-    library = socket.socket.__module__.partition(".")[0]
-    if library in _LIBRARIES and isinstance(time.sleep, BuiltinFunctionType):
-        import_module(library).sleep(seconds)
-    else:
+    library = hubs.switching_library() if hubs.library_of(time.sleep) is None else None
+    if library is None:
         time.sleep(seconds)
+    else:
+        import_module(library).sleep(seconds)
 
 
-def only_sleep_switches() -> bool:
-    """Whether gevent or eventlet has patched `time.sleep`, but not the sockets. A program may then
-    hold a lock in one greenlet while another waits for it, so a wait has to sleep."""
-    return _is_green(time.sleep) and not _is_green(socket.socket)
+def has_blocking_sockets() -> bool:
+    """Whether gevent or eventlet has patched something, but not the sockets."""
+    return hubs.patching_library() is not None and hubs.library_of(socket.socket) is None
 
 
 def can_read_in_background() -> bool:
     """Whether work from `start` can wait for a socket with redis-py, without blocking the rest."""
-    return not starts_greenlets() or (_is_green(socket.socket) and _is_green(select.select))
-
-
-def _is_green(function: object) -> bool:
-    return str(getattr(function, "__module__", None)).startswith(_LIBRARIES)
+    return not starts_greenlets() or all(map(hubs.library_of, (socket.socket, select.select)))
 
 
 def starts_greenlets() -> bool:
@@ -99,6 +96,18 @@ def start(work: Callable[[], None], name: str) -> None:
         threading.Thread(target=work, name=name, daemon=True).start()
 
 
+def real_threads() -> Any:
+    """The functions of `_thread`, as they were before any patch."""
+    library = hubs.library_of(_thread.start_new_thread)
+    if library == "eventlet":
+        return import_module("eventlet.patcher").original("_thread")
+    if library == "gevent":
+        names = ["start_new_thread", "allocate_lock"]
+        return SimpleNamespace(**dict(zip(names, import_module("gevent.monkey").get_original("_thread", names))))
+    return _thread
+
+
+@once_per_interpreter
 def call_on_thread(
     function: Callable[..., object],
     reply: Callable[[object, Optional[BaseException]], None],
@@ -115,10 +124,8 @@ def call_on_thread(
         else:
             reply(result, None)
 
-    monkey = sys.modules.get("gevent.monkey")
-    start_thread = monkey.get_original("_thread", "start_new_thread") if monkey else _thread.start_new_thread
     try:
-        start_thread(run, ())
+        real_threads().start_new_thread(run, ())
     except RuntimeError:
         # Python 3.12 starts no thread during `atexit`, when a release may still need a connection.
         run()
@@ -157,7 +164,7 @@ class _Queue(Generic[T]):
             if left <= 0:
                 raise queue.Empty
             if self._polls:
-                sleep(_POLL_SECONDS)
+                sleep(POLL_SECONDS)
             else:
                 self._unchanged.acquire(timeout=min(left, _LONGEST_WAIT_SECONDS))
 
@@ -176,7 +183,7 @@ class Wakeup:
     signal handler's exception into a different one."""
 
     def __init__(self) -> None:
-        self._signals = _Queue[None](polls=True) if only_sleep_switches() else new_queue()
+        self._signals = _Queue[None](polls=True) if has_blocking_sockets() else new_queue()
 
     def wake(self) -> None:
         self._signals.put(None)
@@ -211,7 +218,7 @@ class ProcessLocal(Generic[T]):
     def __call__(self) -> T:
         made = self._made
         sockets = socket.socket.__module__
-        kind = (os.getpid(), threading.local, sockets != "socket" and sockets.startswith(_LIBRARIES))
+        kind = (os.getpid(), threading.local, sockets != "socket" and sockets.startswith(hubs.LIBRARIES))
         if made is None or made[0] != kind:
             # If two threads race to create the object, the first to store it wins.
             fresh = (kind, self._make())

@@ -6,17 +6,20 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from .. import _core
+from .._interpreter import once_per_interpreter
 
 # Pickled mutexes pass between releases, and name the module of their defaults.
 _PICKLED_MODULE = "redismutex._settings"
 
 
+@once_per_interpreter
 class UnsetInt(int):
     """An `int` default that the user did not set, so checks for conflicting settings skip it."""
 
     __module__ = _PICKLED_MODULE
 
 
+@once_per_interpreter
 class UnsetFloat(float):
     """The `float` counterpart of `UnsetInt`."""
 
@@ -28,6 +31,7 @@ DEFAULT_DELAY = UnsetFloat(_core.DEFAULT_DELAY)
 DEFAULT_EXPIRY = UnsetInt(_core.DEFAULT_EXPIRY)
 
 
+@once_per_interpreter
 class MutexDefault(Enum):
     """Marks an option that a call did not pass, so the setting of the mutex applies."""
 

@@ -1,17 +1,14 @@
-"""Transport wrappers that reproduce a client's key mapping, follow context-local proxies, or poll."""
+"""Transport wrappers that reproduce a client's key mapping, or follow context-local proxies."""
 
 from __future__ import annotations
 
-import time
 from typing import Any, Callable, Optional
 
-from .. import _log
-from .._calls import Acquire, AcquireAll, Call, TryAcquire
+from .._calls import AcquireAll, Call
 from .._keys import Name
 from .._redis_py import overrides, proxies
 from .._settings import remember
 from .._types import NativeSettings
-from ..errors import BlockTimeExceedError, MutexPausedError, MutexUnavailableError
 
 
 class KeyMappedTransport:
@@ -29,39 +26,6 @@ class KeyMappedTransport:
 
 def with_key_mapping(transport: Any, names: Optional[Callable[[Name], bytes]]) -> Any:
     return transport if names is None else KeyMappedTransport(transport, names)
-
-
-class PollingTransport:
-    """Waits for a lock by tries and `time.sleep`, for a runtime in which only that lets other
-    greenlets run. A native wait would keep the greenlet that holds the lock from releasing it."""
-
-    def __init__(self, transport: Any) -> None:
-        self._transport = transport
-
-    def call(self, call: Call, settings: NativeSettings) -> Any:
-        # A token of the caller's is good for one try only.
-        if not isinstance(call, Acquire) or not call.waits or call.token is not None:
-            return self._transport.call(call, settings)
-        began = _log.now()
-        until = began + settings["block_time"]
-        retries_faults = settings["lock"] is None
-        while (left := until - _log.now()) > 0:
-            try:
-                if (grant := self._transport.call(TryAcquire(call.key, None), settings)) is not None:
-                    return grant
-            except MutexUnavailableError as error:
-                if not retries_faults and not isinstance(error, MutexPausedError):
-                    raise
-            retries_faults = True
-            if call.check_stop is not None:
-                call.check_stop()
-            time.sleep(min(left, settings["delay"]))
-        try:
-            return self._transport.call(call._replace(waits=False), settings)
-        except BlockTimeExceedError as error:
-            # The core has seen only the last try, and would describe that as the whole wait.
-            error.args = (f"after a wait of {_log.now() - began:.1f}s, {error._without_wait}",)
-            raise
 
 
 class ProxyTransport:

@@ -1,0 +1,191 @@
+"""Waits under gevent and eventlet, with each subset of their patches."""
+
+from __future__ import annotations
+
+import itertools
+import sys
+
+import pytest
+
+from support.locks import leftovers
+from support.processes import run_program
+from support.waiting import LIMITS, PATIENCE, eventually
+
+PARTS = ("socket", "select", "thread", "time")
+SUBSETS = [" ".join(it) for size in (1, 2, 3) for it in itertools.combinations(PARTS, size)]
+LIBRARIES = ["eventlet", "gevent"]
+
+PATCHED = (
+    LIMITS
+    + """
+import sys
+url, key, library, parts = sys.argv[1:]
+parts = parts.split()
+if library == "eventlet":
+    import eventlet as green
+    green.monkey_patch(**dict.fromkeys(parts, True))
+    join = lambda greenlets: [one.wait() for one in greenlets]
+    import redis._parsers.hiredis as parser; parser._HAS_POLL &= "select" not in parts
+else:
+    import gevent as green, gevent.monkey
+    [getattr(gevent.monkey, f"patch_{part}")() for part in parts]
+    join = lambda greenlets: green.joinall(greenlets, raise_error=True)
+import os, threading, time, redis
+from redismutex import BlockTimeExceedError, Lock, RedisMutex
+conn = redis.from_url(url)
+mutex = RedisMutex(conn, **PATIENT)
+
+def until_waiting(count, name=key):
+    until = time.monotonic() + PATIENCE / 3
+    while (waiting := conn.zcard(f"redismutex:{{{name}}}:queue")) != count:
+        assert time.monotonic() < until, f"{waiting} waiters, not {count}"
+        green.sleep(0.002)
+"""
+)
+
+# The main greenlet sees each waiter arrive, so no waiter blocks it.
+TAKES_TURNS = """
+through_client = RedisMutex(conn, transport="client", delay=0.05, **PATIENT)
+# A subclass with its own tokens, which are good for one request only.
+class Chooses(RedisMutex):
+    generate_unique_id = lambda self: os.urandom(8).hex()
+ways = {
+    "acquire": lambda: mutex.acquire(key),
+    "Lock": lambda: Lock(conn, key, LONG_LEASE, blocking_timeout=PATIENCE),
+    "acquire_lock": lambda: RedisMutex(conn, **PATIENT).acquire_lock(key),
+    "client": lambda: through_client.acquire(key),
+    "endless Lock": lambda: Lock(conn, key, blocking_timeout=PATIENCE),
+    "chosen token": lambda: Chooses(conn, **PATIENT).acquire(key),
+    "acquire_all": lambda: mutex.acquire_all([key]),
+}
+order = []
+
+def work(way):
+    with ways[way]():
+        order.append(way)
+        green.sleep(0.002)
+        order.append(way)
+
+waiters = []
+with mutex.acquire(key):
+    for way in ways:
+        waiters.append(green.spawn(work, way))
+        until_waiting(len(waiters))
+join(waiters)
+assert order == [way for way in ways for _ in range(2)], order
+
+def compute():
+    order.append("compute")
+    green.sleep(0.02)
+    return b"result"
+
+def run_once():
+    if turn := mutex.once(key + ":once", 10**8):
+        with turn:
+            order.append("once")
+            green.sleep(0.02)
+
+order.clear()
+join([green.spawn(mutex.get_or_compute, key + ":flight", compute, ttl=LONG_LEASE) for _ in range(2)])
+join([green.spawn(run_once) for _ in range(2)])
+assert order == ["compute", "once"], order
+"""
+
+
+def run(script, server, key, library, parts):
+    program = PATCHED + script + "print('done')"
+    ran = run_program([sys.executable, "-c", program, server.url, key, library, parts], PATIENCE)
+    assert ran.stdout == "done\n", ran.stderr
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize("parts", SUBSETS)
+def test_waiters_queue_in_order_and_block_nobody(server, key, library, parts):
+    run(TAKES_TURNS, server, key, library, parts)
+
+
+GIVES_UP = """
+def times_out(wait):
+    with green.Timeout(0.05, False):
+        wait()
+        raise AssertionError("it got the lock")
+
+guard = mutex.acquire(key + ":b")
+for wait in (
+    lambda: mutex.acquire(key + ":b"),
+    lambda: mutex.acquire_all([key + ":a", key + ":b"]),
+    lambda: Lock(conn, key + ":b", LONG_LEASE).acquire(),
+):
+    times_out(wait)
+    until_waiting(0, key + ":b")
+try:
+    mutex.acquire(key + ":b", block_time=0.1)
+    raise AssertionError("it got the lock")
+except BlockTimeExceedError as error:
+    assert error.holder and error.key == key + ":b", error
+guard.release()
+
+def holds(lock):
+    with lock():
+        green.sleep(PATIENCE)
+
+# The lock is granted, and its greenlet is killed before it has noticed, unless `select` switches.
+for lock in (lambda: mutex.acquire(key), lambda: Lock(conn, key, LONG_LEASE)):
+    with mutex.acquire(key):
+        waiter = green.spawn(holds, lock)
+        until_waiting(1)
+    while not conn.exists(key):
+        pass
+    waiter.kill()
+    mutex.acquire(key).release()
+# Nothing is left that a program could try to join.
+assert not [it for it in threading.enumerate() if it.name.startswith("Dummy")] or "thread" in parts
+"""
+
+FORKS = """
+got = []
+guard = mutex.acquire(key)
+waiter = green.spawn(lambda: got.append(mutex.acquire(key)))
+until_waiting(1)
+guard.release()
+if (child := os.fork()) == 0:
+    green.sleep(0.1)
+    waiter.kill()
+    os._exit(len(got))
+assert os.waitpid(child, 0)[1] == 0
+join([waiter])
+got.pop().release()
+"""
+
+# Neither the hub itself nor a thread without a hub can sleep as a greenlet does.
+CANNOT_SWITCH = """
+ended = []
+def wait_in_vain():
+    try:
+        mutex.acquire(key, block_time=0.05)
+    except BlockTimeExceedError:
+        hub = green.hub._get_hub() if library == "gevent" else getattr(green.hubs._threadlocal, "hub", None)
+        ended.append(hub is not None)
+
+with mutex.acquire(key):
+    if library == "gevent":
+        green.get_hub().loop.run_callback(wait_in_vain)
+    else:
+        green.hubs.get_hub().schedule_call_global(0, wait_in_vain)
+    green.sleep(0.01)
+    thread = threading.Thread(target=wait_in_vain)
+    thread.start()
+    thread.join()
+assert ended == [True, False], ended
+"""
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize(
+    ("script", "parts"),
+    [(GIVES_UP, "select thread time"), (GIVES_UP, "time"), (FORKS, "time"), (CANNOT_SWITCH, "time")],
+    ids=["gives up", "gives up with real threads", "forks", "cannot switch"],
+)
+def test_wait_beside_blocking_sockets_leaves_nothing(server, conn, key, library, script, parts):
+    run(script, server, key, library, parts)
+    eventually(lambda: not any(leftovers(conn, key + end) for end in ("", ":a", ":b")))
