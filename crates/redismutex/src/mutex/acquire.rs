@@ -141,6 +141,9 @@ impl RedisMutex {
     /// the owner token instead of a guard. The token comes from [`Guard::into_value`], or is the
     /// one that you gave to [`with_value`](Self::with_value).
     ///
+    /// With a [`prefix`](Builder::prefix), `key` may also be [`Guard::key`], unless you chose the
+    /// token. That takes a second try.
+    ///
     /// Count the lease from before the call. With [`Builder::acknowledged_by`], the call waits for
     /// the replicas. Nothing restores such a lock if the server forgets it, and nothing but this
     /// call tells you of a loss. [The page on switching](crate::guide::switching) has an example.
@@ -162,7 +165,7 @@ impl RedisMutex {
     }
 
     /// Releases the lock that `token` holds, and hands it to the next waiter. `min_hold` does not
-    /// apply.
+    /// apply. `key` is as for [`extend_by_token`](Self::extend_by_token).
     ///
     /// The release is never retried after the call has returned or was dropped, so you may use the
     /// token again.

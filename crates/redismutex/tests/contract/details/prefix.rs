@@ -92,3 +92,28 @@ fn adopt_takes_the_key_of_a_guard_and_keeps_the_chosen_token() {
     let outside = shop.clone().with_prefix("").acquire("other").unwrap();
     assert!(matches!(shop.adopt("other", outside.value()), Err(Error::Lost { .. })));
 }
+
+#[test]
+fn calls_by_token_take_the_key_of_a_guard() {
+    let server = Server::start();
+    let shop = connect(&server.url()).with_prefix("shop:");
+    for name in ["report", "shop:report"] {
+        let guard = shop.acquire(name).unwrap();
+        let key = guard.key().clone();
+        let token = guard.into_value();
+        shop.extend_by_token(name, &token, LONG_LEASE).unwrap();
+        shop.extend_by_token(&key, &token, LONG_LEASE).unwrap();
+        shop.release_by_token(&key, &token).unwrap();
+        assert!(shop.holder(name).unwrap().is_none());
+        assert!(matches!(shop.release_by_token(&key, &token), Err(Error::Lost { .. })));
+    }
+}
+
+#[test]
+fn chosen_token_never_reaches_another_of_its_locks() {
+    let server = Server::start();
+    let shop = connect(&server.url()).with_prefix("shop:");
+    let _held = shop.clone().with_value("mine").acquire("report").unwrap();
+    assert!(matches!(shop.release_by_token("shop:report", "mine"), Err(Error::Lost { .. })));
+    assert!(shop.holder("report").unwrap().is_some());
+}
