@@ -19,7 +19,7 @@ OTHERS = {
     "look-up": "wrap(socket, 'getaddrinfo')",
     "partial": "socket.getaddrinfo = functools.partial(socket.getaddrinfo)",
     "wrapt": "import wrapt; wrapt.wrap_function_wrapper(socket.socket, 'connect', lambda f, _, a, k: f(*a, **k))",
-    "mock": "mock.patch.object(socket.socket, 'connect', autospec=True, side_effect=socket.socket.connect).start()",
+    "mock": "mock.patch.object(socket.socket, 'connect', side_effect=socket.socket.connect).start()",
     "pytest-socket": "import pytest_socket; pytest_socket.socket_allow_hosts(['127.0.0.1'])",
 }
 HEAD = """
