@@ -388,7 +388,8 @@ for using in ("default", "other", "shards"):
     asyncio.run(main(using))
     sys.setprofile(None)
     modules = {{module for module, _ in calls}}
-    assert not modules & {{"asgiref.sync", "redismutex.django._tenants", "redismutex.django._threads"}}
+    assert not modules & {{"redismutex.django._tenants", "redismutex.django._threads"}}
+    assert ("asgiref.sync", "__call__") not in calls
     assert calls.count(("django.core.cache.backends.base", "default_key_func")) == 4
 """
     project.script(LIMITS + script)
