@@ -13,10 +13,11 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from subprocess import PIPE
-from typing import Callable
+from typing import Any, Callable
 
 import pytest
 import redis
@@ -96,8 +97,9 @@ class Outages:
         # Nothing listens at that port, so the replica keeps its data.
         ask(self.servers["is demoted"], "REPLICAOF", HOST, free_port())
         loading = [self.servers["loads"], self.servers["keeps loading"]]
-        for server in loading:
-            ask(server, "EVAL", "for i = 1, 50000 do redis.call('set', i, string.rep('x', 200)) end", 0)
+        # A key takes a millisecond to load.
+        for server, keys in zip(loading, (15_000, 50_000)):
+            ask(server, "EVAL", f"for i = 1, {keys} do redis.call('set', i, string.rep('x', 200)) end", 0)
             server.options += ("--key-load-delay", "1000", "--loading-process-events-interval-bytes", "1024")
         for name, server in self.servers.items():
             if name not in ("is demoted", "node stays up"):
@@ -107,13 +109,20 @@ class Outages:
             server.start()
 
     def recover(self) -> None:
-        self.servers["restarts"].start()
-        self.servers["node restarts"].start()
-        ask(self.servers["loads"], "CONFIG", "SET", "key-load-delay", 0)
-        ask(self.servers["is demoted"], "REPLICAOF", "NO", "ONE")
+        """Ends the outages side by side, because on a busy machine each takes its time."""
+        with ThreadPoolExecutor(4) as pool:
+            steps = [
+                pool.submit(ask, self.servers["loads"], "CONFIG", "SET", "key-load-delay", 0),
+                pool.submit(self.servers["restarts"].start),
+                pool.submit(self.servers["node restarts"].start),
+                pool.submit(ask, self.servers["is demoted"], "REPLICAOF", "NO", "ONE"),
+            ]
+        for step in steps:
+            step.result()
+        eventually(lambda: not ask(self.servers["loads"], "INFO", "persistence")["loading"])
 
 
-def ask(server: Server, *words: object) -> bytes:
+def ask(server: Server, *words: object) -> Any:
     with redis.Redis(HOST, server.port, protocol=2) as client:
         return client.execute_command(*words, NEVER_DECODE=True)
 
@@ -167,10 +176,12 @@ def test_lock_is_as_patient_as_its_client(
         (version,) = {child.stdout.readline().strip() for child in children}
         assert version and requirement in (library, f"{library}=={version}")
         outages.begin()
+        start = time.monotonic()
         for child in children:
-            print(time.monotonic(), file=child.stdin, flush=True)
+            print(start, file=child.stdin, flush=True)
         time.sleep(RECOVERY)
         outages.recover()
+        overrun = time.monotonic() - start - RECOVERY
         rows = [row for child in children for row in json.loads(child.stdout.readline())]
 
     is_new = library == "redis" and int(version.split(".")[0]) >= 8
@@ -187,6 +198,6 @@ def test_lock_is_as_patient_as_its_client(
                 f"ours: {ours.result} after {ours.seconds:.1f} s"
             )
     print(f"\n{library} {version}, {len(rows)} cells: {dict(sorted(verdicts.items()))}")
-    assert not wrong, "\n".join(["", *wrong])
+    assert not wrong, "\n".join([f"The outages lasted {overrun:.1f} s longer than planned.", *wrong])
     assert verdicts["both fail"], "no outage has failed a call"
     assert verdicts["both survive"] or version.startswith("3."), "no client has survived an outage"
