@@ -33,6 +33,10 @@ def check(url, key, transport):
         mutex.acquire(key, block_time=0.01)
     assert skips(lambda: "ran")() is None
     assert not Lock(conn, "app:" + key, LONG_LEASE).acquire(blocking_timeout=0.01)
+    # `redis.from_url` would import a dropped redis-py again.
+    own = redis.Redis.from_url(url)
+    with pytest.raises(redis.exceptions.LockError), Lock(own, "app:" + key, LONG_LEASE, blocking_timeout=0.01):
+        pass
     yield "blocking calls"
     assert type(pickle.loads(pickle.dumps(busy.value))) is BlockTimeExceedError
     asyncio.run(in_asyncio())

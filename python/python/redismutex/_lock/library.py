@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from importlib import import_module
+from types import SimpleNamespace
 from typing import Any
 
 from .._redis_py import proxies
@@ -15,7 +16,17 @@ def library_of(client: Any) -> str:
 
 
 def errors_of(client: Any) -> Any:
-    return import_module(f"{library_of(client)}.exceptions")
+    """The exceptions of the client's own copy of its library, which `sys.modules` may have dropped."""
+    name = f"{library_of(client)}.exceptions"
+    module = import_module(name)
+    for kind in type(proxies.unwrap(client)).__mro__:
+        own = getattr(vars(kind).get("pipeline"), "__globals__", {}).get("ResponseError")
+        if getattr(own, "__module__", None) == name and own is not module.ResponseError:
+            found = [own.__base__]
+            for one in found:
+                found.extend(child for child in one.__subclasses__() if child.__module__ == name)
+            return SimpleNamespace(**{one.__name__: one for one in found})
+    return module
 
 
 def translate(error: BaseException) -> None:
