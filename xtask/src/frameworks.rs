@@ -39,6 +39,9 @@ const PACKAGES: &[&str] = &[
     "taskiq-redis==1.2.4",
 ];
 
+/// Dask pickles the lock that it is given.
+const DASK: &str = "dask[array,distributed]==2026.11.0";
+
 /// The packages that change how Django makes keys or ends transactions.
 const DJANGO_NEIGHBOURS: &[&str] =
     &["django==5.2.20", "django-cachalot==2.9.1", "django-cacheops==7.2", "django-tenants==4.0.1"];
@@ -76,6 +79,7 @@ fn job_queues(venv: &Venv) -> Result {
 /// Runs packages on `patch_redis_py`, and Django sites through a kill and through restarts.
 fn packages(venv: &Venv) -> Result {
     venv.test_with(PACKAGES, "pytest -q -n 3 python/tests/slow/packages.py")?;
+    venv.test_with(&[DASK], "pytest -q python/tests/slow/dask_lock.py")?;
     run::run(&mut venv.command("pytest -q -n 4 -rP python/tests/slow/django_dead_holder.py"))?;
     run::run(&mut venv.command("pytest -q -s python/tests/slow/django_restart.py"))
 }

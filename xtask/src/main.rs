@@ -17,6 +17,7 @@ mod pictures;
 mod platforms;
 mod python;
 mod release;
+mod released;
 mod run;
 mod servers;
 mod site;
@@ -26,6 +27,7 @@ mod test;
 mod toolchain;
 mod windows;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
@@ -62,6 +64,8 @@ The gate and its parts:
 Other platforms and versions:
   platforms               lint for a Mac, test other Pythons, lock on ARM, lint the workflows
     --only STEP             workflows, mac, oldest-python, newest-python, free-threaded or arm
+  released -- PROGRAM...  run a program with the last release and with today's code
+    --with PACKAGE          also install that Python package, such as redis==5.3.1; repeatable
   lowest                  an application with our lowest dependencies, and TLS with each provider
   windows                 check and lint for Windows, then test under Wine against Linux servers
     --only STEP             one step: check, rust, python
@@ -80,7 +84,8 @@ Long runs:
   partitions              real network cuts, compared with a plain lock (needs root, ip and nft)
   alerts                  a real Prometheus scrapes real exporters, and raises the right alerts
   frameworks              real Python software on our locks, with kill -9; redis-py's own tests
-    --only STEP             queues, packages, clients, transactions, neighbours, faults or rates
+    --only STEP             queues, packages, clients, transactions, neighbours, tenants, retries,
+                            faults or rates
   simulate                every topology of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)
     --failovers N           only runs with failovers, until there were that many
@@ -116,14 +121,17 @@ Packages and releases:
 ";
 
 fn main() -> ExitCode {
-    let mut args = Arguments::from_env();
+    let mut words = std::env::args_os().skip(1);
+    let mut args = Arguments::from_vec(words.by_ref().take_while(|word| word != "--").collect());
+    let program: Vec<_> = words.collect();
     let command = args.subcommand().ok().flatten().unwrap_or_else(|| "help".to_owned());
-    let outcome = parse(&command, &mut args).and_then(|action| match args.finish().first() {
-        Some(unknown) if command != "help" => {
-            Err(format!("unexpected argument `{}` (cargo xtask help)", unknown.display()))
-        }
-        _ => action(),
-    });
+    let outcome =
+        parse(&command, &mut args, program).and_then(|action| match args.finish().first() {
+            Some(unknown) if command != "help" => {
+                Err(format!("unexpected argument `{}` (cargo xtask help)", unknown.display()))
+            }
+            _ => action(),
+        });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -134,8 +142,19 @@ fn main() -> ExitCode {
 }
 
 /// Takes the command's options from `args`. The action runs only if no argument is left over.
-fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Result>> {
+/// `program` has the words after `--`.
+fn parse(
+    command: &str,
+    args: &mut Arguments,
+    program: Vec<OsString>,
+) -> Result<Box<dyn FnOnce() -> Result>> {
     Ok(match command {
+        "released" => {
+            let packages = args.values_from_str("--with").map_err(|e| format!("--with: {e}"))?;
+            let trial = released::Trial { packages, words: program };
+            Box::new(move || released::command(&trial))
+        }
+        _ if !program.is_empty() => return Err("only `released` takes a program".to_owned()),
         "demo" => {
             let options = demo_options(args)?;
             Box::new(move || demo::command(&options))

@@ -2,6 +2,7 @@
 //! test` copies the package there instead, because maturin would compile the library again.
 
 use std::env::consts::DLL_SUFFIX;
+use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -26,8 +27,7 @@ const CHECKS: &[&str] = &[
 
 /// Builds the wheel in the dev profile, which reuses some dependencies that were compiled for the
 /// Rust tests, and checks for overflows. Compressing a debug build would take seconds.
-const BUILD: &str = "pip wheel --quiet --disable-pip-version-check --no-build-isolation --no-deps \
-                     --wheel-dir target/wheels .";
+const BUILD: &str = "pip wheel --quiet --disable-pip-version-check --no-build-isolation --no-deps";
 const BUILD_ARGS: &str = "--profile dev --compression-method stored";
 
 /// Older versions of redis-py, and the tests that must pass with each.
@@ -150,7 +150,7 @@ impl Venv {
         Ok(Path::new(&run::quietly(self.command("python -c").arg(code))?).join("redismutex"))
     }
 
-    fn with_requirements(suite: Suite) -> Result<Self> {
+    pub(crate) fn with_requirements(suite: Suite) -> Result<Self> {
         static INSTALLING: Mutex<()> = Mutex::new(());
         let _turn = INSTALLING.lock().expect("no step panics");
         check_interpreter(suite)?;
@@ -216,20 +216,36 @@ impl Venv {
         let wheels = root().join("target/wheels");
         // Delete old wheels, so that none is mistaken for the new one.
         let _ = fs::remove_dir_all(&wheels);
-        let mut build = self.command(BUILD);
-        configure(build.env("MATURIN_PEP517_ARGS", format!("{BUILD_ARGS} {maturin_args}")));
-        println!("  building the wheel");
-        run::run(&mut build)?;
+        self.build_wheel_of(&root(), &wheels, maturin_args, configure)?;
         artifact(&wheels, "whl")
     }
 
-    fn install_package(&self) -> Result {
-        let program = tested_program()?;
-        let wheel = self.build_wheel("", |pip| _ = pip.env("REDISMUTEX_WHEEL_PROGRAM", program))?;
-        self.install_wheel(&wheel)
+    /// Builds the checkout `source` into the directory `wheels`.
+    pub(crate) fn build_wheel_of(
+        &self,
+        source: &Path,
+        wheels: &Path,
+        maturin_args: &str,
+        configure: impl FnOnce(&mut Command),
+    ) -> Result {
+        let mut build = self.command(BUILD);
+        build.arg("--wheel-dir").arg(wheels).arg(source);
+        configure(build.env("MATURIN_PEP517_ARGS", format!("{BUILD_ARGS} {maturin_args}")));
+        println!("  building the wheel");
+        run::run(&mut build)
     }
 
-    fn install_wheel(&self, wheel: &Path) -> Result {
+    /// Builds the wheel, with the command line of the Rust tests.
+    pub(crate) fn build_package(&self) -> Result<PathBuf> {
+        let program = tested_program()?;
+        self.build_wheel("", |pip| _ = pip.env("REDISMUTEX_WHEEL_PROGRAM", program))
+    }
+
+    fn install_package(&self) -> Result {
+        self.install_wheel(&self.build_package()?)
+    }
+
+    pub(crate) fn install_wheel(&self, wheel: &Path) -> Result {
         println!("  installing {}", wheel.file_name().unwrap_or_default().display());
         // pip would keep the files of a copy, which could hide that the wheel lacks them.
         let _ = fs::remove_dir_all(self.package_directory()?);
@@ -256,12 +272,18 @@ impl Venv {
         pytest(self.command(line).env("PYTHONPATH", &place), false)
     }
 
-    /// The command `line`, with the environment activated for maturin and for subprocesses.
+    /// The command `line`, whose first word is a program of the environment.
     pub(crate) fn command(&self, line: &str) -> Command {
-        let bin = self.0.join("bin");
         let mut words = line.split_whitespace();
-        let mut command = program(bin.join(words.next().unwrap_or_default()));
-        run::prepend_to_path(command.args(words), &bin);
+        let mut command = self.activated(self.0.join("bin").join(words.next().unwrap_or_default()));
+        command.args(words);
+        command
+    }
+
+    /// The program `name`, with the environment activated for maturin and for subprocesses.
+    pub(crate) fn activated(&self, name: impl AsRef<OsStr>) -> Command {
+        let mut command = program(name);
+        run::prepend_to_path(&mut command, &self.0.join("bin"));
         command
             .env("VIRTUAL_ENV", &self.0)
             .env_remove("PYTHONHOME")
