@@ -58,6 +58,9 @@ pub struct Deployment {
     pub expiry: Option<Duration>,
     /// The policy after a restart.
     pub after_restart: Option<AfterRestart>,
+    /// Whether `after_restart` is `always_pause`. That is no variant of [`AfterRestart`], because
+    /// released programs match it exhaustively.
+    pub always_pauses: bool,
     /// Whether this mutex waits for the failover pause.
     pub after_failover: Option<AfterFailover>,
     /// How many replicas must acknowledge a lease; zero if unset.
@@ -72,15 +75,30 @@ impl Deployment {
     /// Fills the unset values from `other`.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
+        // A program that spells out the default must not cancel its URL's `always_pause`.
+        let cancels_always_pause = self.after_restart == Some(AfterRestart::GrantAtOnce);
         Self {
             longest_lease: self.longest_lease.or(other.longest_lease),
             expiry: self.expiry.or(other.expiry),
             after_restart: self.after_restart.or(other.after_restart),
+            always_pauses: self.always_pauses || (other.always_pauses && !cancels_always_pause),
             after_failover: self.after_failover.or(other.after_failover),
             acknowledged_by: self.acknowledged_by.or(other.acknowledged_by),
             fence_retention: self.fence_retention.or(other.fence_retention),
             reply_timeout: self.reply_timeout.or(other.reply_timeout),
         }
+    }
+
+    /// Sets `after_restart` to a value that [`AfterRestart`] has.
+    pub fn set_after_restart(&mut self, after: AfterRestart) {
+        self.after_restart = Some(after);
+        self.always_pauses &= after != AfterRestart::GrantAtOnce;
+    }
+
+    /// Sets `after_restart` to `always_pause`.
+    pub fn set_always_pause(&mut self) {
+        self.after_restart = Some(AfterRestart::Pause);
+        self.always_pauses = true;
     }
 
     pub(crate) fn longest(&self) -> Duration {
@@ -110,8 +128,8 @@ impl Deployment {
         check_range("fence_retention", retention, SHORTEST_EXPIRY)?;
         let pause = match (is_alone && self.replicas() == 0, self.after_restart) {
             (true, Some(AfterRestart::GrantAtOnce)) => Duration::ZERO,
-            (true, _) => self.restart_pause(),
-            (false, _) => self.longest(),
+            (true, _) if !self.always_pauses => self.restart_pause(),
+            _ => self.longest(),
         };
         if retention < pause {
             return Err(format!(
@@ -177,6 +195,22 @@ mod tests {
             AfterRestart::GrantAtOnce => false,
         };
         assert!(is_pause);
+    }
+
+    #[test]
+    fn only_grant_at_once_cancels_always_pause() {
+        let mut url = Deployment::default();
+        url.set_always_pause();
+        for after in [AfterRestart::Pause, AfterRestart::GrantAtOnce] {
+            let stays = after == AfterRestart::Pause;
+            let mut code = Deployment::default();
+            code.set_after_restart(after);
+            assert_eq!(code.or(url).always_pauses, stays);
+            assert_eq!(url.or(code), url, "always_pause in code overrules the URL");
+            let mut both = url;
+            both.set_after_restart(after);
+            assert_eq!(both.always_pauses, stays);
+        }
     }
 
     #[test]

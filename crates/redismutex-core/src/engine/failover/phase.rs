@@ -8,11 +8,16 @@ use crate::engine::shared_reply::{SharedReply, SharedResult};
 use crate::machine::Response;
 use crate::protocol::{Fault, Value};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The reply that a failover check is waiting for. Each `u16` is a slot.
 pub(crate) enum CheckPhase {
     /// `check_era.lua` reads the failover state of this slot, before the request is written.
     CheckingEra(Arc<SharedReply>, u16),
+    /// GET looks for a recorded pause at a young server.
+    Looking(Reply),
+    /// `withheld.lua` answers an acquire at a server that is young for this much longer.
+    Withholding(Reply, Duration),
     /// CLIENT LIST dates the server's promotion, for the `check_era.lua` that follows.
     Dating(Box<Dating>, u16),
     /// WAIT checks that replicas follow the new replication id, so that the pause can begin.

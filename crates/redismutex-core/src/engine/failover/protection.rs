@@ -7,6 +7,7 @@
 //! | a proof can end the pause | no | no | yes | yes |
 //! | a handshake looks for a promotion | the first | never | each | never |
 //! | after a restart with data | short pause, without `longest_lease` | whole | whole | whole |
+//! | a young server, with `always_pause` | the client waits | the client waits | it pauses | it pauses |
 //! | the primary must be confirmed | no | no | without `acknowledged_by` | no |
 
 use crate::protocol::Request;
@@ -53,6 +54,15 @@ pub(super) enum PromotionCheck {
     Never,
 }
 
+/// How a server that has just started is kept from granting locks: see `young.rs`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum YoungRule {
+    /// The client sends no acquire, and stores nothing.
+    ClientWaits,
+    /// The client tells `check_era.lua` of a restart, which records a pause.
+    ServerPauses,
+}
+
 /// The length of the failover pause, as a client has it in its settings.
 #[derive(Clone, Copy)]
 pub(crate) struct LongestLease {
@@ -69,7 +79,7 @@ pub(crate) struct Protection {
     pub(super) promotion_check: PromotionCheck,
     /// Whether a replica may have replaced the previous primary, so that a proof can end the pause.
     pub(crate) fails_over: bool,
-    /// Whether holders reconnect by themselves after a restart, and report their writes.
+    /// Whether holders report their writes after a restart, which only a new connection shows.
     pub(super) watches_restarts: bool,
     /// Whether this client accepts the short pause.
     pub(crate) has_short_pause: bool,
@@ -79,6 +89,8 @@ pub(crate) struct Protection {
     pub(crate) replicas: u32,
     /// Whether the mutex has `after_failover=grant_at_once`.
     pub(crate) grants_at_once: bool,
+    /// What `after_restart=always_pause` does; `None` without it, or if the mutex skips pauses.
+    pub(super) when_young: Option<YoungRule>,
     /// The mutex's `longest_lease`.
     pub(crate) longest: LongestLease,
     /// The shortest pause that this client asks for.
@@ -90,6 +102,7 @@ impl Protection {
         let replicas = deployment.replicas();
         let grants_at_once = deployment.after_failover == Some(AfterFailover::GrantAtOnce);
         let is_declared = deployment.longest_lease.is_some();
+        let always_pauses = deployment.always_pauses && !grants_at_once;
         let voter = Self {
             gate: GateUse::Always,
             record: RecordScope::Server,
@@ -100,6 +113,7 @@ impl Protection {
             confirms_primary: false,
             replicas,
             grants_at_once,
+            when_young: always_pauses.then_some(YoungRule::ClientWaits),
             longest: LongestLease { length: deployment.longest(), is_declared },
             shortest_pause: deployment.longest(),
         };
@@ -108,7 +122,7 @@ impl Protection {
                 gate: GateUse::WhenSuspect,
                 promotion_check: PromotionCheck::FirstHandshake,
                 watches_restarts: true,
-                has_short_pause: !is_declared,
+                has_short_pause: !is_declared && !always_pauses,
                 shortest_pause: deployment.restart_pause(),
                 ..voter
             },
@@ -118,9 +132,15 @@ impl Protection {
                 promotion_check: PromotionCheck::EachHandshake,
                 fails_over: true,
                 confirms_primary: replicas == 0 && !grants_at_once,
+                when_young: always_pauses.then_some(YoungRule::ServerPauses),
                 ..voter
             },
-            ServerKind::Cluster => Self { record: RecordScope::Slot, fails_over: true, ..voter },
+            ServerKind::Cluster => Self {
+                record: RecordScope::Slot,
+                fails_over: true,
+                when_young: always_pauses.then_some(YoungRule::ServerPauses),
+                ..voter
+            },
         };
         debug_assert!(protection.fails_over || replicas == 0, "replicas can replace a server");
         debug_assert!(protection.shortest_pause <= protection.longest.length);

@@ -1,4 +1,5 @@
-//! The grants and extensions by which a client can tell that a restarted server has lost data.
+//! The grants and extensions that a client relies on. They tell which servers it has to check, and
+//! whether a restarted server has lost data.
 
 use crate::engine::Lease;
 use crate::protocol::failover::short_pause::PastWrite;
@@ -6,8 +7,8 @@ use crate::protocol::{Effect, Key, LockKeys, Request};
 use crate::retention::SHORT_RETENTION;
 use crate::{Fence, Instant, lease};
 use std::cmp::Reverse;
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// A server's file has all writes up to some point, so the newest leases stand for the others.
@@ -25,6 +26,8 @@ type HolderId = (Key, Arc<str>);
 #[derive(Clone)]
 struct LoggedLease {
     keys: Arc<LockKeys>,
+    /// Dangles if the lock has no holder in this process, as after a leak.
+    holder: Weak<Lease>,
     /// `None` if this client has only extended the lock, by its token.
     fence: Option<Fence>,
     length: Duration,
@@ -49,7 +52,7 @@ pub(super) struct WriteLog {
 }
 
 impl WriteLog {
-    pub(super) fn on_grant(&mut self, lease: &Lease, now: Instant) {
+    pub(super) fn on_grant(&mut self, lease: &Arc<Lease>, now: Instant) {
         let keys = lease.keys.clone();
         let fence = lease.fence;
         let end = lease.ends_at();
@@ -57,6 +60,7 @@ impl WriteLog {
         let length = lease.expiry();
         let logged = LoggedLease {
             keys,
+            holder: Arc::downgrade(lease),
             fence,
             length,
             end,
@@ -83,8 +87,17 @@ impl WriteLog {
         let before = self.leases.remove(&id);
         let fence = before.as_ref().and_then(|it| it.fence);
         let server_end_ms = server_ms.map(|it| it + sent.until(end).as_millis() as u64);
-        let mut logged =
-            LoggedLease { keys, fence, length, end, extended_to: end, server_end_ms, number: 0 };
+        let holder = before.as_ref().map(|it| it.holder.clone()).unwrap_or_default();
+        let mut logged = LoggedLease {
+            keys,
+            holder,
+            fence,
+            length,
+            end,
+            extended_to: end,
+            server_end_ms,
+            number: 0,
+        };
         if request.effect() == Effect::Lengthens {
             logged.extended_to = end.earlier(RENEWAL_TOLERANCE);
             if let Some(before) = before {
@@ -124,10 +137,27 @@ impl WriteLog {
         debug_assert!(self.leases.len() <= KEPT_LEASES + 1, "each lease has a number of its own");
     }
 
-    /// The keys of a lease that still runs, and the greatest length of all such leases.
-    pub(super) fn longest_running(&self, now: Instant) -> Option<(Arc<LockKeys>, Duration)> {
-        let all = self.leases.values().chain(&self.dropped).cloned();
-        greatest(all, now).map(|it| (it.keys, it.length))
+    /// For each server: the keys of a lease that still runs there, and the greatest length of all
+    /// such leases.
+    pub(super) fn longest_running<S: Ord>(
+        &self,
+        now: Instant,
+        server_of: impl Fn(&LockKeys) -> S,
+    ) -> Vec<(Arc<LockKeys>, Duration)> {
+        let mut by_server = BTreeMap::<S, Vec<&LoggedLease>>::new();
+        for lease in self.leases.values().chain(&self.dropped).filter(|it| now < it.end) {
+            by_server.entry(server_of(&lease.keys)).or_default().push(lease);
+        }
+        let longest =
+            by_server.into_values().filter_map(|all| greatest(all.into_iter().cloned(), now));
+        longest.map(|it| (it.keys, it.length)).collect()
+    }
+
+    /// The leases that have a holder in this process and end after `time`, the oldest first.
+    pub(super) fn held_after(&self, time: Instant) -> Vec<Arc<Lease>> {
+        let mut running: Vec<_> = self.leases.values().filter(|it| time < it.end).collect();
+        running.sort_by_key(|it| it.number);
+        running.into_iter().filter_map(|it| it.holder.upgrade()).collect()
     }
 
     /// The writes that the server must have. `None` if a dropped lease still runs, and no newer one
@@ -169,10 +199,11 @@ mod tests {
     const START: Instant = Instant(1_000_000_000);
     const MINUTE: Duration = Duration::from_secs(60);
 
-    fn grant(log: &mut WriteLog, number: usize, length: Duration) -> Lease {
+    fn grant(log: &mut WriteLog, number: usize, length: Duration) -> Arc<Lease> {
         let keys = LockKeys::of(number.to_string().as_bytes()).unwrap().into();
         let state = LeaseState::new(START + length, length, None);
-        let lease = Lease::new(keys, "token".into(), "".into(), Some(Fence(number as u64)), state);
+        let fence = Some(Fence(number as u64));
+        let lease = Arc::new(Lease::new(keys, "token".into(), "".into(), fence, state));
         log.on_grant(&lease, START);
         lease
     }
@@ -182,7 +213,7 @@ mod tests {
         let mut log = WriteLog::default();
         let lease = grant(&mut log, 1, MINUTE * 60);
         log.on_end(&lease.keys.lock, &lease.token, START);
-        assert!(log.longest_running(START).is_none());
+        assert!(log.longest_running(START, |_| ()).is_empty());
         let counts =
             |now| log.past_writes(now).unwrap().iter().map(|it| it.has_record).collect::<Vec<_>>();
         assert_eq!(counts(START + MINUTE / 2), [true]);
@@ -197,7 +228,7 @@ mod tests {
         assert!(log.leases.len() < 2 * KEPT_LEASES);
         assert_eq!(log.past_writes(START).unwrap().len(), REPORTED_LEASES + 1);
         assert!(log.past_writes(START + MINUTE * 2).is_none());
-        assert_eq!(log.longest_running(START + MINUTE * 2).unwrap().1, MINUTE * 10);
+        assert_eq!(log.longest_running(START + MINUTE * 2, |_| ())[0].1, MINUTE * 10);
         assert!(log.past_writes(START + MINUTE * 10).is_some());
     }
 }

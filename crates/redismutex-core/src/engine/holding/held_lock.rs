@@ -5,6 +5,7 @@ use crate::engine::quorum::fill::FIRST_FILL_DELAY;
 use crate::engine::waiting::mailboxes::MailboxGuard;
 use crate::engine::{Claim, Env, HoldMode, JobSchedule, Lease};
 use crate::{Fence, Instant};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 /// A held lock, released when dropped unless its [`HoldMode`] says otherwise.
@@ -65,6 +66,7 @@ impl<E: Env> HeldLock<E> {
     /// Changes what this lock does without being asked.
     pub fn set_mode(&mut self, mode: HoldMode) {
         self.claim.leaks = mode != HoldMode::Guard;
+        self.lease().is_idle.store(mode == HoldMode::Idle, Ordering::Relaxed);
         self.lease().grant_votes.iter().for_each(|votes| votes.set_mode(mode));
         if mode == HoldMode::Idle {
             self.renewal.cancel();

@@ -2,4 +2,5 @@
 
 pub(super) mod claim;
 pub(super) mod held_lock;
+mod restart_check;
 pub(super) mod watchdog;

@@ -3,6 +3,7 @@
 use super::local_queue::{LocalQueues, ReleaseNotice};
 use super::mailboxes::Mailboxes;
 use crate::engine::JobSchedule;
+use crate::engine::failover::lease_watch::LeaseWatch;
 use crate::engine::failover::restart::RestartWatch;
 use crate::engine::sync::Wakers;
 use crate::machine::{Message, PendingRelease};
@@ -21,6 +22,8 @@ pub struct Inbox {
     pub background: Arc<JobSchedule>,
     /// Wakes the task that proves failovers lossless.
     pub(crate) prover: Arc<Wakers>,
+    /// Set if a server of the mutex pauses after a restart or a failover.
+    pub(crate) leases: OnceLock<Arc<LeaseWatch>>,
     /// Set if the mutex has a single server that pauses after a restart.
     pub(crate) restart: OnceLock<Arc<RestartWatch>>,
     /// Stored here because every node of a mutex shares the inbox, including those found later.
@@ -63,7 +66,7 @@ impl Inbox {
     /// Handles a closed connection: its waiters retry, and all leases are renewed now to detect a
     /// loss early. `None` wakes the waiters without a connection.
     pub fn closed(&self, connection: Option<ConnectionId>, now: Instant) {
-        self.restart.get().into_iter().for_each(|restart| restart.on_close(now));
+        self.leases.get().into_iter().for_each(|leases| leases.on_close(now));
         self.mailboxes.disconnect(connection, |_| true);
         self.local_queues.closed(connection);
         self.background.renew_now(|_| true);

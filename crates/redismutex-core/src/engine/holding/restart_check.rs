@@ -1,0 +1,73 @@
+//! The watchdog's check of a server at which a lease runs, after a connection has closed.
+
+use crate::Instant;
+use crate::engine::failover::lease_watch::LeaseWatch;
+use crate::engine::{Connection as _, Env, EventKind, Exchange, Lane, Servers};
+use crate::protocol::LockKeys;
+use std::sync::Arc;
+
+/// Reconnects to one server. If that has restarted, the check begins its pause, and names this
+/// client's writes.
+pub(super) struct RestartCheck {
+    pub(super) began: Instant,
+    /// The index of the server's URL, of which only a quorum has several.
+    voter: usize,
+    /// A lock of this server.
+    keys: Arc<LockKeys>,
+}
+
+impl RestartCheck {
+    /// One check for each server at which a lease runs.
+    pub(super) fn begin_all<E: Env>(
+        servers: &Servers<E>,
+        leases: &LeaseWatch,
+        now: Instant,
+    ) -> Vec<(Self, Exchange<E>)> {
+        let mut checks = Vec::new();
+        for (voter, route) in servers.voters().iter().enumerate() {
+            // A server without failover protection has nothing to check.
+            if route.longest_lease().is_none() {
+                continue;
+            }
+            // While a cluster's node is down, `Route::node` would hide it behind another.
+            let server_of = |keys: &LockKeys| route.last_owner(keys).env().address();
+            for request in leases.begin_check(now, server_of) {
+                let check = Self { began: now, voter, keys: request.keys.clone() };
+                let ask =
+                    Exchange::new(route, Lane::Background, request, now, Instant::NEVER.into());
+                checks.push((check, ask.only_checks()));
+            }
+        }
+        checks
+    }
+
+    pub(super) fn succeeded<E: Env>(&self, servers: &Servers<E>) {
+        let inbox = servers.inbox();
+        let Some(leases) = inbox.leases.get() else { return };
+        leases.on_checked(self.began);
+        if inbox.restart.get().is_some() {
+            // The short pause tolerates a renewed lease that is slightly too short.
+            inbox.background.renew_now(|lease| lease.renewal_fault().is_some());
+        }
+        self.warn_of_idle_locks(servers, leases);
+    }
+
+    /// Only its holder's next extension restores an idle lock, so a rival may get it after the pause.
+    fn warn_of_idle_locks<E: Env>(&self, servers: &Servers<E>, leases: &LeaseWatch) {
+        let route = &servers.voters()[self.voter];
+        let node = route.node(&self.keys);
+        let (Some(eras), Some(connection)) = (node.eras(), node.current(Lane::Background)) else {
+            return;
+        };
+        let Some(report) = eras.cache.server_report(Lane::Background, connection.id()) else {
+            return;
+        };
+        let env = node.env();
+        let is_here = |keys: &LockKeys| Arc::ptr_eq(&route.node(keys), &node);
+        if let [first, others @ ..] = &*leases.take_unprotected(&report, env.now(), is_here) {
+            let kind = EventKind::MayBeLost { server: env.address(), others: others.len() };
+            first.notify(&kind);
+            env.report(first.event(kind));
+        }
+    }
+}
