@@ -5,10 +5,12 @@
 #![allow(clippy::unwrap_used, reason = "a test ends where something is missing")]
 
 mod acknowledged;
+mod always_pause;
 #[path = "../support/answered.rs"]
 mod answered;
 mod cluster;
 mod confirmation;
+mod failback;
 mod false_proofs;
 mod five_servers;
 mod grant_at_once;
@@ -16,6 +18,7 @@ mod late_client;
 mod long_leases;
 mod mixed_settings;
 mod moving;
+mod outages;
 mod planned;
 mod restart;
 mod rules;

@@ -63,6 +63,26 @@ impl Builder {
 }
 
 impl Cluster {
+    /// Starts the server with the index `at` again without data and on another port, as a pod
+    /// returns. It keeps its identity in the cluster.
+    pub fn restart_empty_elsewhere(&mut self, at: usize) {
+        let new = Server::builder().cluster().start();
+        let [from, to] = [&self.servers[at], &new].map(|server| {
+            server.kill9();
+            server.dir().join("nodes.conf")
+        });
+        std::fs::copy(from, to).expect("a node has its nodes.conf");
+        new.restart_empty();
+        self.servers[at] = new;
+        self.wait_until_sound();
+    }
+
+    /// Waits until all nodes run, and each reports `cluster_state:ok`.
+    pub fn wait_until_sound(&self) {
+        let replicas = self.servers.iter().filter(|server| !server.is_primary()).count();
+        until("the cluster is sound", || self.is_sound(replicas));
+    }
+
     /// Adds a primary without slots, and then its replica, to the end of the servers.
     pub fn add_shard(&mut self) {
         let shard = [(); 2].map(|()| Server::builder().cluster().start());
@@ -72,8 +92,7 @@ impl Cluster {
         follow(&shard[1], &shard[0]);
         shard[1].wait_until_linked(&shard[0]);
         self.servers.extend(shard);
-        let replicas = self.servers.iter().filter(|server| !server.is_primary()).count();
-        until("the cluster is sound", || self.is_sound(replicas));
+        self.wait_until_sound();
     }
 }
 
