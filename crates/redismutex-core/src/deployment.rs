@@ -4,7 +4,7 @@ use crate::settings::{SHORTEST_EXPIRY, check_range};
 use std::time::Duration;
 
 /// The default failover pause, during which a server that may have lost grants refuses new locks.
-pub(crate) const DEFAULT_LONGEST_LEASE: Duration = Duration::from_secs(60);
+pub const DEFAULT_LONGEST_LEASE: Duration = Duration::from_secs(60);
 
 /// The policy after a restart of a standalone server, which may have lost its locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

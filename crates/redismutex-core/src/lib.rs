@@ -29,7 +29,7 @@ pub mod text;
 mod time_limits;
 
 pub use connection_id::ConnectionId;
-pub use deployment::{AfterFailover, AfterRestart, Deployment};
+pub use deployment::{AfterFailover, AfterRestart, DEFAULT_LONGEST_LEASE, Deployment};
 pub use duration::parse_duration;
 pub use fence::Fence;
 pub use instant::Instant;

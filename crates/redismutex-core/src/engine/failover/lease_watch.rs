@@ -125,6 +125,8 @@ impl LeaseWatch {
         let Ok(since_us) = report.since.parse() else { return Vec::new() };
         let mut leases = lock(&self.state).writes.held_after(now + report.left);
         leases.retain(|lease| is_here(&lease.keys) && lease.is_idle_through(since_us));
+        // The first stands for all, so it must be one that has an observer.
+        leases.sort_by_key(|lease| !lease.is_observed());
         leases
     }
 
@@ -135,6 +137,11 @@ impl LeaseWatch {
             giver.into_iter().for_each(|giver| writes.on_end(&lease.keys.lock, giver, sent));
             writes.on_grant(lease, sent);
         });
+    }
+
+    /// Lets the observer of `lease` hear of a restart even after the guard is dropped.
+    pub(crate) fn keep(&self, lease: &Arc<Lease>) {
+        lock(&self.state).writes.keep(lease);
     }
 
     pub(super) fn on_written(&self, request: &Request, now: Instant) {

@@ -22,12 +22,29 @@ const RENEWAL_TOLERANCE: Duration = Duration::from_secs(1);
 /// A lock and an owner token. A token that the user has chosen may hold several locks.
 type HolderId = (Key, Arc<str>);
 
+/// Who in this process may hear that a lock is in doubt.
+#[derive(Clone)]
+enum Holder {
+    /// Dangles once the guard is gone, as after a leak.
+    Guard(Weak<Lease>),
+    /// The observer of an idle lock, whose work may go on after its guard is dropped.
+    Observer(Arc<Lease>),
+}
+
+impl Holder {
+    fn lease(&self) -> Option<Arc<Lease>> {
+        match self {
+            Self::Guard(lease) => lease.upgrade(),
+            Self::Observer(lease) => Some(lease.clone()),
+        }
+    }
+}
+
 /// What the server has confirmed about one lease.
 #[derive(Clone)]
 struct LoggedLease {
     keys: Arc<LockKeys>,
-    /// Dangles if the lock has no holder in this process, as after a leak.
-    holder: Weak<Lease>,
+    holder: Holder,
     /// `None` if this client has only extended the lock, by its token.
     fence: Option<Fence>,
     length: Duration,
@@ -60,7 +77,7 @@ impl WriteLog {
         let length = lease.expiry();
         let logged = LoggedLease {
             keys,
-            holder: Arc::downgrade(lease),
+            holder: Holder::Guard(Arc::downgrade(lease)),
             fence,
             length,
             end,
@@ -70,6 +87,13 @@ impl WriteLog {
         };
         self.last_grant = Some((id.clone(), logged.clone()));
         self.insert(id, logged, now);
+    }
+
+    /// Keeps `lease` for its observer, until the log forgets the lock.
+    pub(super) fn keep(&mut self, lease: &Arc<Lease>) {
+        if let Some(logged) = self.leases.get_mut(&(lease.keys.lock.clone(), lease.token.clone())) {
+            logged.holder = Holder::Observer(lease.clone());
+        }
     }
 
     /// Logs a renewal or an extension that was sent at `sent`, and has succeeded at the server's
@@ -87,7 +111,7 @@ impl WriteLog {
         let before = self.leases.remove(&id);
         let fence = before.as_ref().and_then(|it| it.fence);
         let server_end_ms = server_ms.map(|it| it + sent.until(end).as_millis() as u64);
-        let holder = before.as_ref().map(|it| it.holder.clone()).unwrap_or_default();
+        let holder = before.as_ref().map_or(Holder::Guard(Weak::new()), |it| it.holder.clone());
         let mut logged = LoggedLease {
             keys,
             holder,
@@ -157,7 +181,7 @@ impl WriteLog {
     pub(super) fn held_after(&self, time: Instant) -> Vec<Arc<Lease>> {
         let mut running: Vec<_> = self.leases.values().filter(|it| time < it.end).collect();
         running.sort_by_key(|it| it.number);
-        running.into_iter().filter_map(|it| it.holder.upgrade()).collect()
+        running.into_iter().filter_map(|it| it.holder.lease()).collect()
     }
 
     /// The writes that the server must have. `None` if a dropped lease still runs, and no newer one

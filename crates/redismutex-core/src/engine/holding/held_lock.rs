@@ -70,6 +70,11 @@ impl<E: Env> HeldLock<E> {
         self.lease().grant_votes.iter().for_each(|votes| votes.set_mode(mode));
         if mode == HoldMode::Idle {
             self.renewal.cancel();
+            if self.lease().is_observed()
+                && let Some(leases) = self.claim.servers().inbox().leases.get()
+            {
+                leases.keep(self.lease());
+            }
         } else if self.renewal.scheduled.is_none() {
             self.renewal.schedule(self.renewal.env.now());
         }
