@@ -2,6 +2,7 @@
 
 use crate::convert::Seconds;
 use pyo3::prelude::*;
+use redismutex::Key;
 use redismutex_core::engine::{EventKind, Observer, lock};
 use redismutex_core::machine::LossReason;
 use std::sync::Mutex;
@@ -12,12 +13,14 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 #[derive(IntoPyObject)]
 struct EventRecord {
     lease: u64,
-    /// `failing`, `recovered` or `lost`.
+    /// `failing`, `recovered`, `lost` or `doubted`.
     kind: &'static str,
     /// For `failing` and `lost`: the error of the last renewal, if it failed.
     fault: String,
     /// For `failing`: the seconds until the lock is lost.
     left: f64,
+    /// For `doubted`: the key, its server, and the number of further locks that may be lost.
+    doubt: Option<(Vec<u8>, String, usize)>,
 }
 
 /// The events of all observed leases of a process, in order.
@@ -42,11 +45,13 @@ impl EventQueue {
 
 impl EventQueue {
     /// An observer that queues the changes of a lease, but not each renewal or repeated failure.
-    pub(crate) fn observer(&self, lease: u64) -> Observer {
+    /// `key` is `None` for the client transport, which notices no restart.
+    pub(crate) fn observer(&self, lease: u64, key: Option<Key>) -> Observer {
         let sender = &self.0.0;
         let is_failing = AtomicBool::new(false);
         Box::new(move |event| {
             let changes_to = |failing| is_failing.swap(failing, Ordering::Relaxed) != failing;
+            let mut doubt = None;
             let (kind, fault, left) = match event {
                 EventKind::RenewalFailed { fault, left } if !left.is_zero() && changes_to(true) => {
                     ("failing", fault.to_string(), left.as_secs_f64())
@@ -56,10 +61,16 @@ impl EventQueue {
                     ("lost", fault.to_string(), 0.0)
                 }
                 EventKind::Lost { .. } => ("lost", String::new(), 0.0),
+                EventKind::MayBeLost { server, others } => {
+                    // Python may have dropped the lock, so the record has to name it.
+                    doubt =
+                        key.as_ref().map(|it| (it.as_bytes().to_vec(), server.clone(), *others));
+                    ("doubted", String::new(), 0.0)
+                }
                 _ => return,
             };
             // The receiver is never dropped.
-            let _ = sender.send(EventRecord { lease, kind, fault, left });
+            let _ = sender.send(EventRecord { lease, kind, fault, left, doubt });
         })
     }
 }

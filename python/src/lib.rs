@@ -92,6 +92,7 @@ mod _core {
             ("DEFAULT_BLOCK_TIME", redismutex_core::DEFAULT_BLOCK_TIME),
             ("DEFAULT_DELAY", redismutex_core::DEFAULT_DELAY),
             ("DEFAULT_EXPIRY", redismutex_core::DEFAULT_EXPIRY),
+            ("DEFAULT_LONGEST_LEASE", redismutex_core::DEFAULT_LONGEST_LEASE),
             ("SHORTEST_DELAY", redismutex_core::SHORTEST_DELAY),
             ("SHORTEST_EXPIRY", redismutex_core::SHORTEST_EXPIRY),
             ("LONGEST_RETRIES", redismutex_core::Patience::LONGEST),

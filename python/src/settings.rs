@@ -147,7 +147,7 @@ fn deployment(dict: &Bound<'_, PyAny>) -> PyResult<Deployment> {
         expiry: None,
         after_restart: item!(dict["skips_restart_pause"] as Option<bool>)
             .map(|at_once| if at_once { AfterRestart::GrantAtOnce } else { AfterRestart::Pause }),
-        always_pauses: false,
+        always_pauses: item!(dict["always_pauses"] as Option<bool>).unwrap_or(false),
         after_failover: item!(dict["skips_failover_pause"] as Option<bool>)
             .map(|at_once| if at_once { AfterFailover::GrantAtOnce } else { AfterFailover::Pause }),
         acknowledged_by: item!(dict["acknowledged_by"] as Option<u32>),

@@ -49,17 +49,24 @@ def server() -> Iterator[Server]:
 
 
 @pytest.fixture
-def own_server() -> Iterator[Callable[..., Server]]:
+def own_servers() -> Iterator[dict[int, Server]]:
+    """The servers that `own_server` has started, also for other fixtures, by their first port."""
+    started: dict[int, Server] = {}
+    yield started
+    for server in started.values():
+        server.end()
+
+
+@pytest.fixture
+def own_server(own_servers: dict[int, Server]) -> Callable[..., Server]:
     """Starts servers that one test alone may kill or stop. Their clients have the default limits."""
-    started: list[Server] = []
 
     def start(*options: str, patient: bool = False) -> Server:
-        started.append(Server(*options, patient=patient))
-        return started[-1]
+        server = Server(*options, patient=patient)
+        own_servers[server.port] = server
+        return server
 
-    yield start
-    for server in started:
-        server.end()
+    return start
 
 
 @pytest.fixture

@@ -158,7 +158,7 @@ impl Grant {
     }
 
     fn observe(&self, events: &EventQueue, lease: u64) {
-        self.grant.observe(events.observer(lease));
+        self.grant.observe(events.observer(lease, None));
     }
 
     fn keep_for(&self, min_hold: Seconds) {

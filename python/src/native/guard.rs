@@ -71,7 +71,7 @@ macro_rules! guard_class {
             }
 
             fn observe(&self, events: &$crate::events::EventQueue, lease: u64) {
-                self.lease().observe(events.observer(lease));
+                self.lease().observe(events.observer(lease, Some(self.key.clone())));
             }
 
             fn keep_for(&self, min_hold: $crate::convert::Seconds) {

@@ -24,13 +24,16 @@ from typing import Optional
 
 import pytest
 
+from redismutex import RedisMutex
 from support.arrival_clients import (
     FAULT,
+    FORGOT,
     GRANTED,
     INTERFACES,
     KNEW,
     LONG_WAIT,
     NEW,
+    PAUSE,
     RETRIES_DOWN,
     RETRIES_LOADING,
     WAITS_DOWN,
@@ -65,6 +68,10 @@ FULL_PAUSE_SECONDS = LONG_LEASE - 10
 WATCH_SECONDS = 4
 POLL_SECONDS = 0.2
 ARRIVALS = (KNEW, WAITS_DOWN, RETRIES_DOWN)
+# The values of `longest_lease` and `after_restart`.
+Failover = tuple[Optional[int], Optional[str]]
+DEFAULT_AND_STRICT: list[Failover] = [(None, None), (LONG_LEASE, None)]
+ALWAYS_PAUSE: list[Failover] = [(LONG_LEASE, "always_pause")]
 
 
 class Outcome(Enum):
@@ -112,23 +119,28 @@ def end_group(process: subprocess.Popen[bytes]) -> None:
 
 
 class Table:
-    """The cells of one event: each interface and arrival, with and without `longest_lease`."""
+    """The cells of one event: each interface and arrival, with each of `settings`."""
 
-    def __init__(self, server: Server, arrivals: tuple[str, ...], logs: Path, stack: contextlib.ExitStack) -> None:
+    def __init__(
+        self,
+        server: Server,
+        arrivals: tuple[str, ...],
+        settings: list[Failover],
+        logs: Path,
+        stack: contextlib.ExitStack,
+    ) -> None:
         self._server = server
         self._stack = stack
         self._held_since = 0.0
         # By the server's clock. Every later grant is a rival's.
         self._frozen_at = 0.0
         self._databases: dict[Cell, int] = {}
-        for longest_lease, interface, arrival in itertools.product(
-            (None, LONG_LEASE), [*COMMANDS, *INTERFACES], arrivals
-        ):
+        for failover, interface, arrival in itertools.product(settings, [*COMMANDS, *INTERFACES], arrivals):
             number = len(self._databases) + 1
             url = f"redis://127.0.0.1:{server.port}/{number}?socket_timeout={PATIENCE}"
-            cell = Cell(interface, arrival, url, longest_lease, f"cell-{number}", str(logs / f"{number}.log"))
+            cell = Cell(interface, arrival, url, *failover, f"cell-{number}", str(logs / f"{number}.log"))
             # A command that has failed is gone, and the next one is a new client.
-            if not (interface in COMMANDS and cell.retries):
+            if not (interface in COMMANDS and (cell.retries or arrival == FORGOT)):
                 self._databases[cell] = number
                 Path(cell.log).touch()
         self.cells = list(self._databases)
@@ -141,6 +153,7 @@ class Table:
         self._rivals = [
             Worker("rivals", [cell for cell in cells if cell.interface in INTERFACES], stack)
             for cells in (self.default_cells, self.strict_cells)
+            if cells
         ]
         call("meet_server", *self._rivals)
 
@@ -179,6 +192,17 @@ class Table:
         """Starts the rivals that do not wait yet."""
         self._start_commands(NEW)
         call("compete", *self._rivals)
+
+    def expect_refusals(self) -> None:
+        """With `always_pause`, each rival hears of a pause, although none has been recorded."""
+        self._start_commands(NEW)
+        call("meet_young_server", *self._rivals)
+        for cell in self.cells:
+            eventually(lambda cell=cell: PAUSE.search(cell.read_log()) or GRANTED in cell.read_log())
+        self._judge()
+        assert [
+            describe(cell) for cell, outcome in self._outcomes.items() if outcome is not Outcome.UNDECIDED
+        ] == []
 
     def _start_commands(self, arrival: str) -> list[Cell]:
         cells = [cell for cell in self.cells if cell.interface in COMMANDS and cell.arrival == arrival]
@@ -268,7 +292,9 @@ def start_server(own_server: Callable[..., Server]) -> Callable[..., Server]:
 def make_table(start_server: object, tmp_path: Path) -> Iterator[Callable[..., Table]]:
     """Depends on `start_server`, so that the clients end before their server."""
     with contextlib.ExitStack() as stack:
-        yield lambda server, arrivals=ARRIVALS: Table(server, arrivals, tmp_path, stack)
+        yield lambda server, arrivals=ARRIVALS, settings=DEFAULT_AND_STRICT: Table(
+            server, arrivals, settings, tmp_path, stack
+        )
 
 
 def command(server: Server, *words: object) -> object:
@@ -315,6 +341,21 @@ def test_empty_restart_makes_the_whole_pause(
     wait_until_loaded(server)
     table.compete()
     table.expect(of_defaults=Outcome.FULL_PAUSE)
+
+
+def test_always_pause_stops_those_who_cannot_know_of_an_empty_restart(
+    start_server: Callable[..., Server], make_table: Callable[..., Table]
+) -> None:
+    server = start_server()
+    table = make_table(server, (NEW, FORGOT), ALWAYS_PAUSE)
+    readers = {cell.key: RedisMutex(cell.url_with_settings) for cell in table.cells}
+    table.hold_locks()
+    assert all(reader.locked(key) for key, reader in readers.items())
+    server.kill()
+    server.start()
+    # Clients that knew the server come first, but ask for no lock, and so begin no pause.
+    assert not any(reader.locked(key) for key, reader in readers.items())
+    table.expect_refusals()
 
 
 def test_crash_to_an_older_snapshot_makes_the_whole_pause(

@@ -27,6 +27,8 @@ from redismutex import Guard, Lock, RedisMutex, aio, with_redismutex
 from support.waiting import LONG_LEASE, PATIENCE, eventually
 
 GRANTED = "GRANTED"
+#: How every interface reports a pause. The `with` block of a `Lock` says what redis-py's does.
+PAUSE = re.compile("pause|Unable to acquire lock")
 #: How every interface reports a server that is down or loading.
 FAULT = re.compile("refused|loading", re.IGNORECASE)
 
@@ -39,6 +41,8 @@ WAITS_LOADING = "found it loading"
 RETRIES_DOWN = "found it down, and retries"
 RETRIES_LOADING = "found it loading, and retries"
 NEW = "is new"
+# The rival's process knew the server, but has dropped every object that did.
+FORGOT = "has forgotten it"
 
 # No rival gives up while its test runs.
 LONG_WAIT = 4 * PATIENCE
@@ -52,16 +56,22 @@ class Cell(NamedTuple):
     arrival: str
     url: str
     longest_lease: Optional[int]
+    after_restart: Optional[str]
     key: str
     log: str
 
     @property
     def settings(self) -> dict[str, Any]:
-        return {"expiry": LONG_LEASE, "renew": True, "longest_lease": self.longest_lease}
+        return {"expiry": LONG_LEASE, "renew": True, **self.failover}
+
+    @property
+    def failover(self) -> dict[str, Any]:
+        settings = {"longest_lease": self.longest_lease, "after_restart": self.after_restart}
+        return {name: value for name, value in settings.items() if value is not None}
 
     @property
     def url_with_settings(self) -> str:
-        return self.url if self.longest_lease is None else f"{self.url}&longest_lease={self.longest_lease}"
+        return "&".join([self.url, *(f"{name}={value}" for name, value in self.failover.items())])
 
     @property
     def retries(self) -> bool:
@@ -134,7 +144,7 @@ def _lock(make: Callable[..., Any], conn: Any, **settings: Any) -> Attempt:
 
 def _decorated(cell: Cell, decorator: Callable[..., Any], *args: Any, **settings: Any) -> Attempt:
     """A decorator has one `block_time` for all calls."""
-    block_time = SHORT_WAIT if cell.retries else LONG_WAIT
+    block_time = SHORT_WAIT if cell.retries or cell.after_restart else LONG_WAIT
     decorate = decorator(*args, lambda key: key, block_time=block_time, **cell.settings, **settings)
     function = decorate(lambda key: None)
     return lambda key, _: function(key)
@@ -188,8 +198,8 @@ INTERFACES: dict[str, Callable[[Cell], Attempt]] = {
     "RedisMutex(client) for each call": _mutex_per_call,
     "RedisMutex.redis = client": _reassigned_mutex,
     "aio.RedisMutex": _aio_mutex,
-    "Lock(url)": lambda cell: _lock(Lock, cell.url, longest_lease=cell.longest_lease),
-    "aio.Lock(url)": lambda cell: _lock(aio.Lock, cell.url, longest_lease=cell.longest_lease),
+    "Lock(url)": lambda cell: _lock(Lock, cell.url, **cell.failover),
+    "aio.Lock(url)": lambda cell: _lock(aio.Lock, cell.url, **cell.failover),
     "patch_redis_py": lambda cell: _lock(redis.Redis.lock, redis.from_url(cell.url)),
     "patch_redis_py, asyncio": lambda cell: _lock(redis.asyncio.Redis.lock, redis.asyncio.from_url(cell.url)),
     "with_redismutex": lambda cell: _decorated(cell, with_redismutex, cell.url),
@@ -261,7 +271,7 @@ class Rival:
 class Rivals:
     def __init__(self, cells: list[Cell]) -> None:
         _set_up_django(cells)
-        redismutex.patch_redis_py(longest_lease=cells[0].longest_lease)
+        redismutex.patch_redis_py(**cells[0].failover)
         threading.Thread(target=_loop.run_forever, daemon=True).start()
         self._rivals = [Rival(cell) for cell in cells]
 
@@ -271,6 +281,9 @@ class Rivals:
     def meet_server(self) -> None:
         for call in [rival.call("earlier", PATIENCE) for rival in self._with(KNEW)]:
             call.result()
+        for rival in self._with(FORGOT):
+            # Without `always_pause`, because the first server is young too.
+            _mutex(rival.cell._replace(after_restart=None), rival.cell.url)("earlier", PATIENCE)
 
     def meet_outage(self) -> None:
         self._meet_fault(WAITS_DOWN, RETRIES_DOWN)
@@ -287,6 +300,10 @@ class Rivals:
         for rival in self._with(waits):
             eventually(rival.has_met_fault)
 
+    def meet_young_server(self) -> None:
+        for rival, call in [(rival, rival.call(rival.cell.key, SHORT_WAIT)) for rival in self._rivals]:
+            rival.cell.report(str(call.exception() or GRANTED))
+
     def collect_garbage(self) -> None:
         """Ends the connections that only a cycle keeps, as time would."""
         gc.collect()
@@ -298,7 +315,8 @@ class Rivals:
 
 class Holders:
     def __init__(self, cells: list[Cell]) -> None:
-        self._mutexes = {cell: RedisMutex(cell.url, **cell.settings) for cell in cells}
+        # A holder with `always_pause` would have to wait until the first server is old.
+        self._mutexes = {cell: RedisMutex(cell.url, **{**cell.settings, "after_restart": None}) for cell in cells}
         self._guards: list[Guard] = []
 
     def acquire(self) -> None:

@@ -165,10 +165,10 @@ def _keep(
         hold.key = guard.key
         hold.asked = (now, lease)
         hold.may_warn.add(os.getpid())
-        timed.set_timed(False)
-        if plan.is_renewed and plan.timeout is not None:
-            hold.renew_for(plan.timeout, options.max_hold)
-            timed.renew_for(plan.timeout)
+        if plan.is_observed:
+            _observe(hold, timed, plan, options)
+        else:
+            timed.set_timed(False)
     elif lock.timeout:
         hold.mode = LEAKED
         if not can_guard and plan.can_restore and hasattr(grant, "renew_for"):
@@ -178,6 +178,15 @@ def _keep(
         hold.mode = RENEWED
         kept_guards[token] = guard, lock.__redismutex_guard_home__()
     _replace_hold(lock, hold, token)
+
+
+def _observe(hold: Hold, timed: TimedGrant, plan: Plan, options: Options) -> None:
+    # The observer comes first, because the core keeps only an observed lease beyond its guard.
+    hold.observe_guard()
+    timed.set_timed(False)
+    if plan.is_renewed and plan.timeout is not None:
+        hold.renew_for(plan.timeout, options.max_hold)
+        timed.renew_for(plan.timeout)
 
 
 def _replace_hold(lock: BaseLock, hold: Hold, token: Token) -> None:
@@ -191,6 +200,8 @@ def _replace_hold(lock: BaseLock, hold: Hold, token: Token) -> None:
 def _warn_of_own_token(options: Options) -> None:
     """Uses the log, because `warnings.warn` would break programs that run with `-W error`."""
     ignored = [name for name in ("acknowledged_by", "longest_lease") if options.failover.get(name)]
+    if options.failover["always_pauses"]:
+        ignored.append('after_restart="always_pause"')
     if options.wanted == "native":
         ignored.append('transport="native"')
     message = (

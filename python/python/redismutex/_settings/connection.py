@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Optional
+from typing import Optional, get_args
 
 from .._types import FailoverSettings
 from ..errors import MutexConfigError
@@ -12,6 +12,7 @@ from .values import AfterFailover, AfterRestart, Seconds, count, optional_lease
 NO_FAILOVER: FailoverSettings = {
     "longest_lease": None,
     "skips_restart_pause": None,
+    "always_pauses": None,
     "acknowledged_by": None,
     "skips_failover_pause": None,
     "fence_retention": None,
@@ -28,9 +29,12 @@ def failover(
     reply_timeout: Optional[Seconds] = None,
 ) -> FailoverSettings:
     longest = optional_lease("longest_lease", longest_lease)
-    for name, policy in (("after_restart", after_restart), ("after_failover", after_failover)):
-        if policy not in (None, "pause", "settle", "grant_at_once"):
-            raise MutexConfigError(f"{name} is 'pause' or 'grant_at_once', not {policy!r}")
+    if after_restart not in (None, *get_args(AfterRestart)):
+        raise MutexConfigError(
+            f"after_restart is 'pause' or 'grant_at_once', or 'always_pause', not {after_restart!r}"
+        )
+    if after_failover not in (None, *get_args(AfterFailover)):
+        raise MutexConfigError(f"after_failover is 'pause' or 'grant_at_once', not {after_failover!r}")
     if acknowledged_by is not None:
         count("acknowledged_by", acknowledged_by)
     at_once = None if after_restart is None else after_restart == "grant_at_once"
@@ -38,6 +42,7 @@ def failover(
     return {
         "longest_lease": longest,
         "skips_restart_pause": at_once,
+        "always_pauses": True if after_restart == "always_pause" else None,
         "acknowledged_by": acknowledged_by,
         "skips_failover_pause": skips_failover_pause,
         "fence_retention": optional_lease("fence_retention", fence_retention),
