@@ -207,10 +207,17 @@ def _client_errors(name: str = "ConnectionError") -> list[Any]:
     """The class `name` of each imported client library. Programs for 1.0.0 catch the default.
 
     The search does not use `sys.modules`, which may have dropped a library that is still in use."""
-    found = [one for one in Exception.__subclasses__() if one.__module__ in _CLIENT_MODULES]
+    found = _client_subclasses(Exception)
     for one in found:
-        found.extend(child for child in one.__subclasses__() if child.__module__ == one.__module__)
-    return list(dict.fromkeys(one for one in found if one.__name__ == name))
+        found.extend(_client_subclasses(one))
+    named = dict.fromkeys(one for one in found if one.__name__ == name)
+    # A subclass may pose as its base, as RPyC's does for an error from another process.
+    return [one for one in named if not any(base in named for base in one.__mro__[1:])]
+
+
+def _client_subclasses(base: type[Exception]) -> list[type[Exception]]:
+    # A class that `type` has made may lack a module.
+    return [one for one in base.__subclasses__() if getattr(one, "__module__", None) in _CLIENT_MODULES]
 
 
 @once_per_interpreter

@@ -106,3 +106,24 @@ HISTORIES = [
 def test_errors_are_caught_as_after_a_plain_import(server, key, transport, history, tmp_path):
     ran = run_script(PROGRAM, server.url, key, transport, history, str(tmp_path / "none"), APPLICATION)
     assert ran.stdout == "done\n", ran.stderr
+
+
+OTHER_CLASSES = {
+    # RPyC makes this class for an error that it has received from another process.
+    "poses as theirs": 'type("ConnectionError", (redis.ConnectionError,), {"__module__": "redis.exceptions"})',
+    "has no module": """eval("type('Generated', (Exception,), {})", {})""",
+}
+
+
+@pytest.mark.parametrize("other", OTHER_CLASSES)
+def test_search_for_the_errors_of_clients_skips_other_classes(tmp_path, other):
+    program = f"""
+import sys, redis, redismutex
+other = {OTHER_CLASSES[other]}
+try:
+    redismutex.RedisMutex("redis+unix://" + sys.argv[1], block_time=0).acquire("key")
+except redis.ConnectionError as error:
+    print(isinstance(error, redismutex.MutexUnavailableError), isinstance(error, other))
+"""
+    ended = run_script(program, str(tmp_path / "none"))
+    assert ended.stdout == "True False\n", ended.stderr

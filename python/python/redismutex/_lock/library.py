@@ -20,7 +20,7 @@ def errors_of(client: Any) -> Any:
     name = f"{library_of(client)}.exceptions"
     module = import_module(name)
     for kind in type(proxies.unwrap(client)).__mro__:
-        own = getattr(vars(kind).get("pipeline"), "__globals__", {}).get("ResponseError")
+        own: Any = getattr(vars(kind).get("pipeline"), "__globals__", {}).get("ResponseError")
         if getattr(own, "__module__", None) == name and own is not module.ResponseError:
             found = [own.__base__]
             for one in found:
