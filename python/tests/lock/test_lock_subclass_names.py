@@ -130,3 +130,25 @@ async def test_deleted_value_gives_the_name_back(server, key, kind):
     del lock.fence
     assert lock.fence > 0
     await done(lock.release())
+
+
+@pytest.mark.parametrize("kind", [Lock, aio.Lock])
+async def test_subclass_may_add_a_setter_and_a_deleter_to_our_property(server, key, kind):
+    calls = []
+
+    class Sets(kind):
+        @kind.fence.setter
+        def fence(self, value):
+            calls.append(value)
+
+    class Deletes(kind):
+        @kind.fence.deleter
+        def fence(self):
+            calls.append("deleted")
+
+    del Deletes(server.url, key, LONG_LEASE).fence
+    lock = Sets(server.url, key, LONG_LEASE)
+    lock.fence = None
+    assert calls == ["deleted", None]
+    assert await done(lock.acquire()) and lock.fence > 0
+    await done(lock.release())

@@ -51,6 +51,13 @@ class FreeName(property):
         elif vars(lock).pop(self._name, _ABSENT) is _ABSENT:
             raise AttributeError(self._name)
 
+    def setter(self, fset: Callable[[Any, Any], None]) -> property:
+        """For a subclass's `@Lock.fence.setter`. A copy of this class would never call `fset`."""
+        return property(self.fget, fset)
+
+    def deleter(self, fdel: Callable[[Any], None]) -> property:
+        return property(self.fget, None, fdel)
+
     def _hidden_in(self, kind: type) -> Any:
         """The member of a program's class that comes after ours in the order of `kind`."""
         is_after_ours = False
