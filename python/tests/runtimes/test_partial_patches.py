@@ -189,3 +189,25 @@ assert ended == [True, False], ended
 def test_wait_beside_blocking_sockets_leaves_nothing(server, conn, key, library, script, parts):
     run(script, server, key, library, parts)
     eventually(lambda: not any(leftovers(conn, key + end) for end in ("", ":a", ":b")))
+
+
+SLEEPS = """
+from unittest import mock
+from redismutex._transport import threaded_wait
+
+sleeps = []
+def sleep(seconds):
+    sleeps.append(seconds)
+    if len(sleeps) == 20:
+        guard.release()
+    green.sleep(seconds)
+
+green.sleep(0)
+guard = RedisMutex(conn, **PATIENT).acquire(key)
+with mock.patch.object(threaded_wait, "sleep", sleep), mutex.acquire(key):
+    assert sleeps == sorted(sleeps) and sleeps[0] <= 0.001 and sleeps[-1] == threaded_wait.POLL_SECONDS, sleeps
+"""
+
+
+def test_first_sleeps_are_short_so_that_a_free_lock_is_quick(server, key):
+    run(SLEEPS, server, key, "gevent", "time")

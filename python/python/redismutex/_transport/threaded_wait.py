@@ -17,6 +17,8 @@ from .._types import NativeSettings
 
 # The greenlet blocks for this long before it sleeps, which spares most free locks a whole poll.
 _FIRST_WAIT_SECONDS = 0.001
+# Its sleeps then grow from that time by this factor, so that a longer round trip is noticed soon too.
+_SLEEP_GROWTH = 1.25
 
 
 class ThreadedWaitTransport:
@@ -77,10 +79,12 @@ class _Wait:
         """Sleeps until the call has ended. In a forked child it never does, as in `gevent_hub`,
         because the lock goes to the parent."""
         self._running.acquire(timeout=_FIRST_WAIT_SECONDS)
+        seconds = _FIRST_WAIT_SECONDS
         while not self._is_done or self._is_inherited():
             if check_stop is not None:
                 check_stop()
-            sleep(POLL_SECONDS)
+            sleep(seconds)
+            seconds = min(seconds * _SLEEP_GROWTH, POLL_SECONDS)
         if self._error is not None:
             raise self._error
         return self._outcome
