@@ -16,12 +16,16 @@ use std::ffi::OsString;
 /// warning.
 ///
 /// The test lock needs a name that the user may write, which `doctor` takes from the user's ACL. If
-/// the ACL is unreadable, give the pattern of your keys.
+/// the ACL is unreadable, give the pattern of your keys. `era` appears if the user may not use the
+/// keys that record the failover pause, and names the missing rules.
 ///
 /// The last checks are about failovers. `unplanned` says how long the failover pause lasts after a
 /// crash. `mix` appears if the server's records show clients with other settings. `planned` says
 /// whether clients can prove that a planned failover lost nothing, which spares the failover pause.
 /// `url` prints the recommended URL for your servers.
+///
+/// With `after_restart=always_pause` in the URL, `pause` warns while a server that has just started
+/// grants no new lock, and `uptime` warns if a server's uptime is missing or stands still.
 ///
 /// With Sentinel, `partition` warns of a listed replica that is missing, and `priority` of a
 /// `replica-priority` of 0 or above 100. `margin` warns if a default `expiry` would use up the

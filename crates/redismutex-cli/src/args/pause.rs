@@ -16,6 +16,11 @@ use std::time::Duration;
 /// single server, `kind` says whether the pause is short or full. With `longest_lease` in the URL,
 /// the command shows the full pause that such a client makes.
 ///
+/// With `after_restart=always_pause` in the URL, the cause is `start` while clients wait for a
+/// server that is younger than `longest_lease`, or than a minute without that setting. That wait
+/// does not depend on the stored length. With Sentinel or a cluster, the first acquire turns it
+/// into an ordinary pause.
+///
 /// A node of a cluster cannot tell a restart or a failover from a slot that has arrived. There the
 /// line adds "or a slot move", and `cause` in JSON is `restart` or `failover`.
 #[derive(Args)]

@@ -8,6 +8,7 @@ mod event;
 pub(crate) mod holders;
 pub(crate) mod json;
 pub(crate) mod last_run;
+pub(crate) mod pause;
 pub(crate) mod wait_status;
 mod writer;
 

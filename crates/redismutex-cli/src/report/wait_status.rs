@@ -2,6 +2,7 @@
 
 use super::Reporter;
 use super::holders::{HolderView, held_by, tokens};
+use super::pause::LockState;
 use crate::text;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Cause, Error, Inspection};
@@ -22,9 +23,9 @@ pub(crate) fn updater(
     let mutex = mutex.clone();
     let report = report.clone();
     let update = move || {
-        while let Some((key, inspection)) = awaited(&mutex, &keys, token.as_deref()) {
+        while let Some((key, lock)) = awaited(&mutex, &keys, token.as_deref()) {
             let name = text::clean(&String::from_utf8_lossy(key));
-            let line = WaitStatus::of(&name, token.as_deref(), &inspection);
+            let line = WaitStatus::of(&name, token.as_deref(), &lock);
             let line = mutex.wait_trouble(key).iter().fold(line, WaitStatus::with_cause);
             if !report.waiting(&line) {
                 return;
@@ -49,12 +50,12 @@ fn awaited<'a>(
     mutex: &RedisMutex,
     keys: &'a BTreeSet<Vec<u8>>,
     token: Option<&str>,
-) -> Option<(&'a Vec<u8>, Result<Inspection, Error>)> {
+) -> Option<(&'a Vec<u8>, Result<LockState, Error>)> {
     let keys = Vec::from_iter(keys);
     let (_, earlier) = keys.split_last()?;
     let key = keys[earlier
         .partition_point(|key| mutex.inspect(key).as_ref().is_ok_and(|it| is_ours(it, token)))];
-    Some((key, mutex.inspect(key)))
+    Some((key, LockState::read(mutex, key)))
 }
 
 fn is_ours(inspection: &Inspection, token: Option<&str>) -> bool {
@@ -81,13 +82,9 @@ pub(crate) struct WaitStatus {
 }
 
 impl WaitStatus {
-    pub(crate) fn of(
-        name: &str,
-        token: Option<&str>,
-        inspection: &Result<Inspection, Error>,
-    ) -> Self {
-        let inspection = match inspection {
-            Ok(inspection) => inspection,
+    pub(crate) fn of(name: &str, token: Option<&str>, lock: &Result<LockState, Error>) -> Self {
+        let LockState { inspection, pause } = match lock {
+            Ok(lock) => lock,
             Err(error) => return Self::unknown(name, error),
         };
         // The owner token of a share is `token` behind a prefix.
@@ -102,9 +99,9 @@ impl WaitStatus {
         // A grant that does not count yet is no reason for the wait: the fault behind it is.
         let other = held_by(inspection).filter(|_| !is_ours(inspection, token));
         let mut line = Self::held(name, turn, other, held);
-        if let (None, Some(left)) = (holder, inspection.settles) {
-            line.state = pause_text(left);
-            line.without_times = "paused".to_owned();
+        if let (None, Some(pause)) = (holder, pause) {
+            line.state = pause.to_string();
+            line.without_times = if pause.is_young { "young" } else { "paused" }.to_owned();
             line.error_text = Some(line.state.clone());
         }
         Self { place, waiting: inspection.waiting, ..line }
@@ -190,12 +187,6 @@ fn turn(place: Option<usize>, behind: Option<usize>, waiting: u64) -> String {
         }
         (None, _, of) => format!(", {of} in line"),
     }
-}
-
-/// The message for a server that grants no locks for `left` after a restart or a failover.
-pub(crate) fn pause_text(left: Duration) -> String {
-    let left = text::span(left);
-    format!("paused for {left} more: the server may have forgotten who holds its locks")
 }
 
 #[cfg(test)]

@@ -7,26 +7,26 @@ use crate::args::InspectArgs;
 use crate::exit::Failure;
 use crate::report::holders::{HolderView, share_rows, unlisted, usage, waiter_cells};
 use crate::report::last_run;
-use crate::report::wait_status::pause_text;
+use crate::report::pause::LockState;
 use crate::server::connect;
 use crate::text::{ago, span};
-use redismutex::Inspection;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
 pub(crate) fn run(args: &InspectArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes();
-    let inspection = connect(&args.server)?.inspect(key)?;
+    let lock = LockState::read(&connect(&args.server)?, key)?;
     let mut out = Stdout::new();
     if args.json {
-        JsonRecord::inspected(key, &inspection).write(&mut out)?;
+        JsonRecord::inspected(key, &lock).write(&mut out)?;
     } else {
-        write_text(&mut out, key, &inspection)?;
+        write_text(&mut out, key, &lock)?;
     }
     Ok(0)
 }
 
-fn write_text(out: &mut dyn Write, key: &[u8], inspection: &Inspection) -> io::Result<()> {
+fn write_text(out: &mut dyn Write, key: &[u8], lock: &LockState) -> io::Result<()> {
+    let inspection = &lock.inspection;
     let mut lines = vec![("key", key_text(key))];
     match (&inspection.holder, &inspection.shares) {
         (_, Some(shares)) => {
@@ -38,9 +38,7 @@ fn write_text(out: &mut dyn Write, key: &[u8], inspection: &Inspection) -> io::R
         }
         (None, None) => {
             lines.push(("holder", "nobody".to_owned()));
-            if let Some(left) = inspection.settles {
-                lines.push(("state", pause_text(left)));
-            }
+            lines.extend(lock.pause.map(|pause| ("state", pause.to_string())));
         }
         (Some(holder), None) => {
             let holder = HolderView::of(holder, inspection.server_time);

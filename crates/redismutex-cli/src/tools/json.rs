@@ -9,14 +9,15 @@ use super::locks::{LockRow, RunRecord};
 use crate::report::holders::{HolderView, oldest_first};
 use crate::report::json::{KeyJson, escape_controls, millis, unix_ms, unix_seconds};
 use crate::report::last_run;
+use crate::report::pause::{LockState, Pause};
 use crate::text::elapsed;
 use redismutex::unstable::pause::PauseStatus;
-use redismutex::{Holder, Inspection, Shares};
+use redismutex::{Holder, Shares};
 use redismutex_core::protocol::Share;
 use redismutex_core::protocol::failover::PauseCause;
 use serde::Serialize;
 use std::io::{self, Write};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 /// One line of `ls`, `inspect`, `pause` or `doctor` with `--json`.
 #[derive(Serialize)]
@@ -43,7 +44,7 @@ pub(super) enum JsonRecord {
         server_time_ms: u64,
     },
     /// `ls`: the server grants no new lock for `settles_ms`, as it may have forgotten holders.
-    Settling { settles_ms: u64 },
+    Settling { settles_ms: u64, young: bool },
     /// `inspect`: a lock, held or not.
     Inspected {
         #[serde(flatten)]
@@ -54,6 +55,7 @@ pub(super) enum JsonRecord {
         waiters: Vec<WaiterJson>,
         last_run: Option<last_run::LastRunJson>,
         settles_ms: Option<u64>,
+        young: bool,
         server_time_ms: u64,
         time: f64,
     },
@@ -64,6 +66,7 @@ pub(super) enum JsonRecord {
         left_ms: u64,
         cause: Option<&'static str>,
         short: bool,
+        young: bool,
         provable: bool,
         length_ms: Option<u64>,
         set_by: Option<String>,
@@ -144,9 +147,10 @@ pub(super) struct SlotPauseJson {
     left_ms: u64,
 }
 
-/// The name of a cause in the text and in JSON.
-pub(super) fn cause_name(cause: Option<PauseCause>) -> &'static str {
-    match cause {
+/// The name of a pause's cause in the text and in JSON.
+pub(super) fn cause_name(status: &PauseStatus) -> &'static str {
+    match status.cause {
+        _ if status.is_young => "start",
         Some(PauseCause::Failover) => "failover",
         Some(PauseCause::Restart) => "restart",
         Some(PauseCause::Flush) => "flush",
@@ -169,8 +173,9 @@ impl JsonRecord {
             server,
             state,
             left_ms: millis(status.left),
-            cause: (!status.left.is_zero()).then(|| cause_name(status.cause)),
+            cause: (!status.left.is_zero()).then(|| cause_name(status)),
             short: status.is_short,
+            young: status.is_young,
             provable: status.is_provable,
             length_ms: status.length.map(millis),
             set_by: status.setter.clone(),
@@ -201,11 +206,12 @@ impl JsonRecord {
         }
     }
 
-    pub(super) fn paused_for(left: Duration) -> Self {
-        Self::Settling { settles_ms: millis(left) }
+    pub(super) fn paused(pause: Pause) -> Self {
+        Self::Settling { settles_ms: millis(pause.left), young: pause.is_young }
     }
 
-    pub(super) fn inspected(key: &[u8], inspection: &Inspection) -> Self {
+    pub(super) fn inspected(key: &[u8], lock: &LockState) -> Self {
+        let LockState { inspection, pause } = lock;
         let now = inspection.server_time;
         let holder = inspection.holder.as_ref().map(|holder| HolderJson {
             since: Some(holder.since.map(unix_seconds)),
@@ -225,7 +231,8 @@ impl JsonRecord {
             waiting: inspection.waiting,
             waiters: waiters.collect(),
             last_run: inspection.last_run.as_ref().map(last_run::LastRunJson::of),
-            settles_ms: inspection.settles.map(millis),
+            settles_ms: pause.map(|pause| millis(pause.left)),
+            young: pause.is_some_and(|pause| pause.is_young),
             server_time_ms: unix_ms(now),
             time: unix_seconds(now),
         }

@@ -3,6 +3,7 @@
 use super::scan::{COMMANDS_PER_BATCH, KeyScanner, servers};
 use crate::exit::Failure;
 use crate::report::holders::HolderView;
+use crate::report::pause::Pause;
 use crate::text::elapsed;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Inspection, LastRun, Shares};
@@ -62,8 +63,7 @@ pub(crate) struct Snapshot {
     pub(crate) locks: Vec<LockRow>,
     /// The last runs of `once`. [`LockFinder::locks`] leaves this empty.
     pub(super) runs: Vec<RunRecord>,
-    /// How much longer the server grants no locks because of a restart or failover.
-    pub(crate) pause_left: Option<Duration>,
+    pub(crate) pause: Option<Pause>,
     /// Whether a paced scan found the keys, so that the newest locks may be missing.
     pub(super) is_paced: bool,
 }
@@ -74,7 +74,6 @@ impl Snapshot {
         if let Some(last) = inspection.last_run.take() {
             self.runs.push(RunRecord { key: key.to_vec(), last, server_time });
         }
-        self.pause_left = self.pause_left.max(inspection.settles);
         self.locks.extend(LockRow::of(key.to_vec(), inspection));
     }
 }
@@ -216,11 +215,13 @@ fn snapshot(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Snapshot, Err
     let mut snapshot = Snapshot { locks: Vec::with_capacity(keys.len()), ..Snapshot::default() };
     let mut refused = None;
     let mut has_inspected = false;
+    let mut settles = None;
     // An inspection is much larger than its row, so only one batch of them is kept at a time.
     for batch in keys.chunks(COMMANDS_PER_BATCH) {
         for (key, inspection) in batch.iter().zip(mutex.inspect_all(batch)?) {
             match inspection {
                 Ok(inspection) => {
+                    settles = settles.max(inspection.settles);
                     snapshot.add(key, inspection);
                     has_inspected = true;
                 }
@@ -232,15 +233,18 @@ fn snapshot(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Snapshot, Err
         }
     }
     match refused {
-        _ if has_inspected => Ok(snapshot),
+        _ if has_inspected => {
+            Ok(Snapshot { pause: Pause::of(mutex, PROBE_KEY, settles), ..snapshot })
+        }
         // If every key was refused, an empty list would wrongly suggest that no lock is held.
         Some(error) => Err(error),
-        None => Ok(Snapshot { pause_left: pause_left(mutex), ..snapshot }),
+        None => Ok(Snapshot { pause: current_pause(mutex), ..snapshot }),
     }
 }
 
-/// How much longer the server grants no locks because of a restart or failover.
-pub(super) fn pause_left(mutex: &RedisMutex) -> Option<Duration> {
+/// The server's pause, without a lock to inspect.
+pub(super) fn current_pause(mutex: &RedisMutex) -> Option<Pause> {
     // An error is ignored, because the ACL may forbid this key.
-    mutex.inspect(PROBE_KEY).ok()?.settles
+    let settles = mutex.inspect(PROBE_KEY).ok().and_then(|probe| probe.settles);
+    Pause::of(mutex, PROBE_KEY, settles)
 }

@@ -9,7 +9,6 @@ use super::table::{key_text, table, table_width};
 use crate::args::LsArgs;
 use crate::exit::{Failure, print_error};
 use crate::report::last_run;
-use crate::report::wait_status::pause_text;
 use crate::server::connect;
 use crate::text;
 use std::io::{self, Write};
@@ -136,20 +135,14 @@ impl ListPrinter {
         if self.json {
             snapshot.locks.iter().try_for_each(|row| JsonRecord::listed(row).write(out))?;
             snapshot.runs.iter().try_for_each(|run| JsonRecord::ran(run).write(out))?;
-            snapshot
-                .pause_left
-                .iter()
-                .try_for_each(|left| JsonRecord::paused_for(*left).write(out))?;
+            snapshot.pause.iter().try_for_each(|pause| JsonRecord::paused(*pause).write(out))?;
         } else {
             write_table(out, locks(&snapshot.locks))?;
             if !snapshot.runs.is_empty() {
                 writeln!(out)?;
                 write_table(out, last_runs(&snapshot.runs))?;
             }
-            snapshot
-                .pause_left
-                .iter()
-                .try_for_each(|left| writeln!(out, "\n{}", pause_text(*left)))?;
+            snapshot.pause.iter().try_for_each(|pause| writeln!(out, "\n{pause}"))?;
             if snapshot.is_paced && self.in_place {
                 writeln!(out, "\n{PACED_NOTICE}")?;
             }

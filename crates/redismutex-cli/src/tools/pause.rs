@@ -5,6 +5,7 @@ use super::json::{JsonRecord, cause_name};
 use super::output::Stdout;
 use crate::args::PauseArgs;
 use crate::exit::{BUSY, Failure};
+use crate::report::pause::JUST_STARTED;
 use crate::server::{connect, deployment, summaries};
 use crate::text::{clean, span};
 use redismutex::Error;
@@ -62,6 +63,12 @@ impl<'a> Survey<'a> {
 
     fn pauses(&self) -> bool {
         self.answers.iter().any(|(_, status)| status.pauses())
+    }
+
+    /// Whether a server waits because it is young. No message then suggests `--end`, whose record
+    /// would hide a later move of the address to that server.
+    fn has_young_server(&self) -> bool {
+        self.answers.iter().any(|(_, status)| status.is_young)
     }
 
     fn write(&self, out: &mut dyn Write, as_json: bool) -> io::Result<()> {
@@ -146,6 +153,9 @@ fn proved(survey: &Survey<'_>) -> Outcome {
              again: it must follow the new one without a full resync, and answer this user (see \
              `redismutex doctor`). With acknowledged_by, that many replicas must do so"
         }
+        false if survey.has_young_server() => {
+            "no proof can end the wait for a server that has just started: wait until it is over"
+        }
         false => "no proof can end this pause: wait until it is over, or see `pause --end`",
     }
     .into())
@@ -187,6 +197,11 @@ fn set_length(
     length: Duration,
     is_confirmed: bool,
 ) -> Result<Outcome, Failure> {
+    if survey.has_young_server() {
+        let why = "nothing was changed, because a server has just started: repeat the command when \
+                   that wait is over. Its length is the URL's longest_lease, not the stored one";
+        return Ok(Err(why.into()));
+    }
     if survey.pauses() {
         let why = "nothing was changed, because a new length would change the present pause: wait \
                    until it is over, or end it with --end";
@@ -223,6 +238,9 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
     let state = match status {
         _ if status.left.is_zero() => "no pause".into(),
         PauseStatus { waits_for_replicas: true, .. } => waits_for_replicas(status.left),
+        PauseStatus { is_pending: true, is_young: true, .. } => {
+            format!("the next acquire meets a pause of up to {left}")
+        }
         PauseStatus { is_pending: true, .. } => {
             format!("the next acquire meets a pause of up to {left}: the replication id is new")
         }
@@ -231,6 +249,7 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
     writeln!(out, "{address}: {state}")?;
     if !status.left.is_zero() {
         let remark = match status.cause {
+            _ if status.is_young => &format!(": {JUST_STARTED}"),
             _ if status.is_provable => "; --prove ends it if nothing was lost",
             // A slot that arrives brings another replication id too.
             Some(PauseCause::Restart | PauseCause::Failover) if primary.is_in_cluster() => {
@@ -238,10 +257,17 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
             }
             _ => "",
         };
-        writeln!(out, "  cause   {}{remark}", cause_name(status.cause))?;
+        writeln!(out, "  cause   {}{remark}", cause_name(status))?;
     }
     if let Some(kind) = pause_kind(primary, status) {
         writeln!(out, "  kind    {kind}")?;
+    }
+    if status.is_young {
+        let age = span(primary.declared());
+        writeln!(
+            out,
+            "  kind    young: only with that setting, until the server is older than {age}"
+        )?;
     }
     let setter = status.setter.as_deref().map_or("unknown".into(), clean);
     match status.length {

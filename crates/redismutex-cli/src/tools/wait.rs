@@ -5,12 +5,13 @@ use super::table::key_text;
 use crate::args::WaitArgs;
 use crate::exit::{self, Failure};
 use crate::report::Reporter;
+use crate::report::pause::LockState;
 use crate::report::wait_status::WaitStatus;
 use crate::run::check_nesting;
 use crate::server::connect;
 use crate::server::refused_login::{RefusedLogin, outage_cause};
 use crate::signals::Signals;
-use redismutex::{Error, Inspection};
+use redismutex::Error;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,7 @@ const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay before the status line appears, and between its updates.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-type InspectResult = Result<Inspection, Error>;
+type InspectResult = Result<LockState, Error>;
 
 pub(crate) fn run(args: &WaitArgs) -> Result<u8, Failure> {
     let mutex = connect(&args.server)?;
@@ -32,7 +33,7 @@ pub(crate) fn run(args: &WaitArgs) -> Result<u8, Failure> {
     // Signals are caught so that the status line can be erased before the exit.
     let signals = Signals::catch()?;
     let key = args.key.as_bytes().to_vec();
-    let poller = Poller::start(POLL_INTERVAL, move || mutex.inspect(&key))?;
+    let poller = Poller::start(POLL_INTERVAL, move || LockState::read(&mutex, &key))?;
     let code = until_free(args, &poller, &signals, &report);
     report.end_waiting();
     code
@@ -63,8 +64,7 @@ fn until_free(
                 .clamp(Duration::from_millis(1), SIGNAL_POLL_INTERVAL),
         );
         match sample {
-            // During a failover pause (`settles`), a lock that looks free may still have a holder.
-            Some(Ok(Inspection { holder: None, settles: None, .. })) => return Ok(0),
+            Some(Ok(lock)) if lock.is_free() => return Ok(0),
             // An unreachable server may be restarting, so the wait continues, as in `run`.
             Some(Err(error)) if !matches!(error, Error::Unavailable { .. }) => {
                 return Err(error.into());

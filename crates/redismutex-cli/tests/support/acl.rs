@@ -3,6 +3,10 @@
 use redismutex_testkit::{Flavor, Server, server};
 use std::thread;
 
+/// The rules for the keys that record the failover pause, without which `doctor` exits with 1.
+pub(crate) const ERA_RULE: &str = "~redismutex:{0}:era";
+pub(crate) const LINEAGE_RULE: &str = "~redismutex:{0}:lineage";
+
 pub(crate) fn on_each_version(test: impl Fn(Flavor) + Sync) {
     thread::scope(|scope| {
         for (flavor, _) in server::available() {

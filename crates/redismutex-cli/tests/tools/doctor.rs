@@ -1,6 +1,6 @@
 //! `doctor`, on servers and as users that have something wrong with them.
 
-use crate::support::{call, json, level, url_of};
+use crate::support::{ERA_RULE, LINEAGE_RULE, call, json, level, url_of};
 use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server, server};
 
 #[test]
@@ -134,7 +134,8 @@ fn a_user_who_cannot_lock_is_told_the_remedy() {
             "{rules:?}: {output:?}"
         );
     }
-    let output = call(&url_of(&server, "tenant", &["~app:*", "&*", "+@all"]), &["doctor", "app:*"]);
+    let rules = ["~app:*", ERA_RULE, "&*", "+@all"];
+    let output = call(&url_of(&server, "tenant", &rules), &["doctor", "app:*"]);
     assert_eq!(
         (output.code, &*level(&output, "scripting")),
         (0, "warning"),
@@ -146,7 +147,7 @@ fn a_user_who_cannot_lock_is_told_the_remedy() {
 #[test]
 fn doctor_says_whether_once_will_fail() {
     let server = Server::start();
-    let rules = ["~app:*", "+@all", "-@dangerous"];
+    let rules = ["~app:*", ERA_RULE, "+@all", "-@dangerous"];
     for (more, expected) in [(&[][..], "warning"), (&["~redismutex:{app:*"], "ok")] {
         let url = url_of(&server, "app", &[&rules, more].concat());
         let output = call(&url, &["doctor", "app:*"]);
@@ -201,8 +202,9 @@ fn following_doctor_gives_a_lock_and_no_other_keys() {
             &["~app:*", "&*", "+@connection", "+subscribe"],
         ] {
             let given = healed(&server, rules);
+            let needed = ["~redismutex:{app:*", ERA_RULE, LINEAGE_RULE];
             let keys = given.split(' ').filter(|rule| rule.starts_with(['~', '%']));
-            assert_eq!(keys.collect::<Vec<_>>(), ["~redismutex:{app:*"], "{flavor}: {given}");
+            assert_eq!(keys.collect::<Vec<_>>(), needed, "{flavor}: {given}");
             assert!(!given.contains('@') && !given.contains("allkeys"), "{flavor}: {given}");
         }
     }
@@ -211,7 +213,7 @@ fn following_doctor_gives_a_lock_and_no_other_keys() {
 #[test]
 fn doctor_tries_a_key_that_this_user_may_use() {
     let server = Server::start();
-    let rules = ["~app:*", "~redismutex:{app:*", "&*", "+@all"];
+    let rules = ["~app:*", "~redismutex:{app:*", ERA_RULE, "&*", "+@all"];
     let output = call(&url_of(&server, "app", &rules), &["doctor"]);
     assert_eq!((output.code, &*level(&output, "acquire")), (0, "ok"), "{output:?}");
     // One that may not read its own ACL has to say which keys are its own.

@@ -46,6 +46,24 @@ fn doctor_recommends_the_settings_to_copy() {
 }
 
 #[test]
+fn always_pause_is_recommended_with_its_price_unless_another_setting_decides() {
+    let server = Server::start();
+    for (query, is_recommended) in [
+        ("", true),
+        ("?acknowledged_by=0", true),
+        ("?acknowledged_by=1", false),
+        ("?acknowledged_by=1&after_restart=always_pause", true),
+        ("?after_restart=grant_at_once", false),
+        ("?after_failover=grant_at_once", false),
+    ] {
+        let output = call(&(server.url() + query), &["doctor"]);
+        for words in ["&after_restart=always_pause ", "first locks wait", "need redismutex 2.7"] {
+            assert_eq!(row(&output, "url").contains(words), is_recommended, "{query}: {output:?}");
+        }
+    }
+}
+
+#[test]
 fn doctor_accepts_the_url_that_it_recommends() {
     let primary = Server::start();
     let mut replicas = vec![Server::replica_of(&primary)];
@@ -100,7 +118,10 @@ fn doctor_leaves_no_key_in_a_cluster_or_a_quorum() {
     let cluster = Cluster::start();
     let output = doctor_without_a_trace(&cluster.url(), cluster.servers());
     assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
-    assert!(row(&output, "url").contains("?longest_lease=15 "), "{output:?}");
+    assert!(
+        row(&output, "url").contains("?longest_lease=15&after_restart=always_pause "),
+        "{output:?}"
+    );
     let servers = [(); 3].map(|()| Server::start());
     let output = doctor_without_a_trace(&servers.each_ref().map(Server::url).join(" "), &servers);
     assert!(row(&output, "unplanned").contains("no vote for 1m 00s"), "{output:?}");
@@ -118,7 +139,7 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     assert!(row(&output, "unplanned").contains("--set-length"), "{output:?}");
     let recommended = row(&output, "url").split_whitespace().nth(2).unwrap();
     // With one replica there is no `acknowledged_by`, so the pause needs its margin.
-    assert!(recommended.ends_with("?longest_lease=27"), "{output:?}");
+    assert!(recommended.ends_with("?longest_lease=27&after_restart=always_pause"), "{output:?}");
     assert!(row(&output, "margin").starts_with("warning"), "{output:?}");
     assert!(row(&call(recommended, &["doctor"]), "unplanned").contains("27s"));
 

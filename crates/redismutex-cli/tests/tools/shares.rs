@@ -1,6 +1,6 @@
 //! The subcommands that look at locks, on semaphores and read locks.
 
-use crate::support::{call, client, told, url_of};
+use crate::support::{ERA_RULE, call, client, told, url_of};
 use redismutex::blocking::Guard;
 use redismutex_testkit::Server;
 use serde_json::{Value, json};
@@ -62,7 +62,15 @@ fn release_takes_one_share_by_its_token_and_all_by_force() {
 #[test]
 fn doctor_names_the_rules_that_shares_need() {
     let server = Server::start();
-    let rules = ["~app:*", "~redismutex:{app:*", "&redismutex:*", "+@all", "-@dangerous", "+info"];
+    let rules = [
+        "~app:*",
+        "~redismutex:{app:*",
+        ERA_RULE,
+        "&redismutex:*",
+        "+@all",
+        "-@dangerous",
+        "+info",
+    ];
     let finding = |rules: &[&str]| {
         let output = call(&url_of(&server, "app", rules), &["doctor", "--json", "app:*"]);
         assert_eq!(output.code, 0, "{output:?}");

@@ -4,7 +4,7 @@ use crate::Error;
 use crate::blocking::RedisMutex;
 use crate::runtime::block_on::park_until;
 use crate::runtime::os::OsEnv;
-use redismutex_core::protocol::Fault;
+use redismutex_core::protocol::{Fault, LockKeys};
 use redismutex_core::{Instant, engine};
 use std::time::Duration;
 
@@ -14,6 +14,12 @@ pub use redismutex_core::engine::{PauseStatus, ReplicaSurvey};
 /// behind. Its locks are then unsafe after a failover or a restart.
 pub fn ignore_pauses(mutex: &RedisMutex) {
     mutex.0.client.servers.inbox().ignore_pauses();
+}
+
+/// The blocking form of [`engine::Primary::young_wait`]. `None` also if the server cannot be read.
+pub fn young_wait(mutex: &RedisMutex, key: &[u8]) -> Option<Duration> {
+    let keys = LockKeys::of(key).ok()?;
+    Primary::wait(engine::Primary::young_wait(&mutex.0.client.servers, &keys)).ok()?
 }
 
 /// The blocking form of [`engine::Primary`], which documents the methods and their errors.

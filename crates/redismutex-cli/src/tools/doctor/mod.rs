@@ -2,6 +2,7 @@
 
 mod cache;
 mod commands;
+mod era_keys;
 mod failover;
 mod info;
 mod lock;
@@ -10,11 +11,12 @@ mod permissions;
 mod records;
 mod server;
 mod shares;
+mod uptime;
 mod url;
 mod voters;
 
 use super::json::JsonRecord;
-use super::locks::LockFinder;
+use super::locks::{LockFinder, current_pause};
 use super::output::Stdout;
 use super::table::wrapped_table;
 use crate::args::DoctorArgs;
@@ -97,11 +99,12 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         findings.push(Finding::remedy(url::CHECK, fault));
         return report(args, findings);
     }
-    let pause_left =
-        LockFinder::new(mutex.clone(), None).locks().ok().and_then(|seen| seen.pause_left);
-    let pause = failover::pause(&args.server, &mutex, pause_left);
-    // During a full pause no lock is granted, so none is tried. A short one is no warning.
-    let tries_lock = pause.as_ref().is_none_or(|it| it.level == Severity::Ok);
+    // A user that may not list locks can still see a pause.
+    let listing = LockFinder::new(mutex.clone(), None).locks();
+    let inspected = listing.map_or_else(|_| current_pause(&mutex), |seen| seen.pause);
+    let pause = failover::pause(&args.server, &mutex, inspected);
+    let tries_lock = pause.as_ref().is_none_or(|it| it.allows_test_lock);
+    let pause = pause.map(|it| it.finding);
     findings.extend(pause.or_else(|| failover::first_pause(&args.server, &mutex)));
     if tries_lock {
         // An ordinary acquire would store this client's pause length, and might begin a pause.

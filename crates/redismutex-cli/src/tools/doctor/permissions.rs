@@ -6,8 +6,8 @@
 use super::{command, string_of};
 use crate::identity;
 use crate::text::escaped;
-use redismutex::Value;
 use redismutex::blocking::RedisMutex;
+use redismutex::{Error, Value};
 use redismutex_core::protocol::LockKeys;
 
 /// The test key is the user's prefix, this mark and a random token.
@@ -63,8 +63,7 @@ impl AclUser {
                     .into(),
             );
         }
-        let name = self.name.as_deref().unwrap_or("USER");
-        (!rules.is_empty()).then(|| escaped(&format!("ACL SETUSER {name} {}", rules.join(" "))))
+        (!rules.is_empty()).then(|| setuser(self.name.as_deref(), &rules))
     }
 
     fn missing(&self, mutex: &RedisMutex) -> Vec<String> {
@@ -102,18 +101,14 @@ impl AclUser {
         let ask = || mutex.servers()?.swap_remove(0).commands(&probes);
         let mut rules = Vec::new();
         for (args, answer) in probes.iter().zip(ask().unwrap_or_default()) {
-            let Some(error) = answer.err().map(|error| error.to_string()) else { continue };
-            let Some((_, message)) = error.split_once("NOPERM ") else { continue };
-            // The wording differs between servers, but always names a command, a channel or a key.
-            let message = message.split(" (").next().unwrap_or_default();
-            let rule = if message.contains("to run the") {
-                format!("+{}", String::from_utf8_lossy(args[0]).to_lowercase())
-            } else if message.contains("channel") {
-                "&redismutex:*".to_owned()
-            } else if args[1] == lock {
-                self.keys.clone()
-            } else {
-                self.companions.clone()
+            let rule = match answer.as_ref().err().and_then(Denied::by) {
+                None => continue,
+                Some(Denied::Command) => {
+                    format!("+{}", String::from_utf8_lossy(args[0]).to_lowercase())
+                }
+                Some(Denied::Channel) => "&redismutex:*".to_owned(),
+                Some(Denied::Key) if args[1] == lock => self.keys.clone(),
+                Some(Denied::Key) => self.companions.clone(),
             };
             if !rules.contains(&rule) {
                 rules.push(rule);
@@ -121,6 +116,33 @@ impl AclUser {
         }
         rules
     }
+}
+
+/// What an ACL has denied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Denied {
+    Command,
+    Channel,
+    Key,
+}
+
+impl Denied {
+    /// `None` if `error` is no NOPERM.
+    pub(super) fn by(error: &Error) -> Option<Self> {
+        let error = error.to_string();
+        let (_, message) = error.split_once("NOPERM ")?;
+        // The wording differs between servers, but always names a command, a channel or a key.
+        Some(match message.split(" (").next().unwrap_or_default() {
+            message if message.contains("to run the") => Self::Command,
+            message if message.contains("channel") => Self::Channel,
+            _ => Self::Key,
+        })
+    }
+}
+
+/// The command that gives `rules` to the user `name`.
+pub(super) fn setuser(name: Option<&str>, rules: &[String]) -> String {
+    escaped(&format!("ACL SETUSER {} {}", name.unwrap_or("USER"), rules.join(" ")))
 }
 
 /// A key prefix that the user's ACL allows. `None` if the ACL is unreadable or has none.

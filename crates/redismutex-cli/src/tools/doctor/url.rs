@@ -1,7 +1,9 @@
 //! Recommends the URL of "Settings to copy" in docs/operations/production.md. It keeps what the
-//! user has set, except an `acknowledged_by` that is no majority.
+//! user has set, except an `acknowledged_by` that is no majority, or an `always_pause` that
+//! `grant_at_once` cancels.
 
 use super::Finding;
+use super::failover::skips_pause;
 use redismutex::unstable::UrlSummary;
 use redismutex_core::{AfterFailover, AfterRestart};
 use std::time::Duration;
@@ -36,6 +38,11 @@ pub(super) fn recommended(
     });
     let slack = if needs_slack { SENTINEL_SLACK } else { Duration::ZERO };
     let longest = urls.iter().find_map(|it| it.deployment.longest_lease).unwrap_or(EXPIRY + slack);
+    // With `acknowledged_by`, a server without an era record pauses anyway.
+    let lacks_replicas = urls.iter().any(|url| acknowledged_by(url).unwrap_or(0) == 0);
+    let is_always_pause_set = urls.iter().any(|url| url.deployment.always_pauses);
+    let always_pauses = (lacks_replicas || is_always_pause_set)
+        && !urls.iter().any(|url| skips_pause(&url.deployment));
     let with_settings = |url: &UrlSummary| {
         let settings = url.deployment;
         let parameters = [
@@ -43,6 +50,7 @@ pub(super) fn recommended(
             acknowledged_by(url).map(|replicas| format!("acknowledged_by={replicas}")),
             (settings.after_restart == Some(AfterRestart::GrantAtOnce))
                 .then(|| "after_restart=grant_at_once".into()),
+            always_pauses.then(|| "after_restart=always_pause".into()),
             (settings.after_failover == Some(AfterFailover::GrantAtOnce))
                 .then(|| "after_failover=grant_at_once".into()),
         ];
@@ -67,6 +75,10 @@ pub(super) fn recommended(
     if has_short_pause {
         text += ". That is safer than your URL, but makes every pause full, even after a clean \
                  restart";
+    }
+    if always_pauses {
+        text += ". With always_pause, a new server's first locks wait for longest_lease too, and \
+                 all clients need redismutex 2.7 first";
     }
     let mut findings = vec![Finding::ok(CHECK, text)];
     if needs_slack && longest <= LONGEST_DEFAULT_EXPIRY {

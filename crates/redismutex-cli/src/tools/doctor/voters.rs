@@ -3,13 +3,12 @@
 use super::failover::skips_pause;
 use super::permissions::AclUser;
 use super::server::{examine as examine_each, name_in_cluster};
-use super::{Finding, lock, url};
+use super::{Finding, era_keys, lock, uptime, url};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
-use crate::report::wait_status::pause_text;
 use crate::server::{acknowledged_by, allowed, deployment, shard, voters};
 use crate::text::span;
-use crate::tools::locks::pause_left;
+use crate::tools::locks::current_pause;
 use redismutex::Error;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::pause::{PauseStatus, Primary, ignore_pauses};
@@ -39,9 +38,20 @@ pub(super) fn examine(
     let skips_pause = skips_pause(&settings);
     // Only the quorum's own client knows that these servers pause by the rules for voters.
     let primaries = Primary::all(mutex, settings.longest_lease)?;
+    let examine_all = |servers: &[(String, Server)], is_one_address| {
+        let mut findings = examine_each(servers, replicas, is_one_address, skips_pause);
+        if !skips_pause {
+            let has_cluster = primaries.iter().any(Primary::is_in_cluster);
+            findings.extend(era_keys::examine(servers, has_cluster));
+        }
+        if !skips_pause && settings.always_pauses {
+            findings.extend(uptime::examine(servers));
+        }
+        findings
+    };
     if voters.len() == 1 {
         let is_one_address = !primaries.iter().any(Primary::fails_over);
-        return Ok(examine_each(&named(mutex)?, replicas, is_one_address, skips_pause));
+        return Ok(examine_all(&named(mutex)?, is_one_address));
     }
     let statuses: Vec<_> =
         primaries.iter().filter_map(|it| Some((it.address(), it.status().ok()?))).collect();
@@ -86,7 +96,7 @@ pub(super) fn examine(
         }
     }
     findings.push(quorum(&addresses, voting));
-    findings.extend(examine_each(&servers, replicas, false, skips_pause));
+    findings.extend(examine_all(&servers, false));
     Ok(findings)
 }
 
@@ -98,7 +108,7 @@ fn pause(voter: &RedisMutex, status: Option<&PauseStatus>) -> Option<String> {
             "the next acquire meets a pause of up to {}, as after a restart",
             span(status.left)
         )),
-        None => pause_left(voter).map(pause_text),
+        None => current_pause(voter).map(|pause| pause.to_string()),
     }
 }
 

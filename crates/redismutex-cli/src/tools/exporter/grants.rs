@@ -2,8 +2,9 @@
 
 use crate::args::ServerArgs;
 use crate::exit::Failure;
+use crate::report::pause::{JUST_STARTED, Pause};
 use crate::server::{acknowledged_by, voters};
-use crate::tools::locks::pause_left;
+use crate::tools::locks::current_pause;
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex, Server};
 use redismutex::unstable::pause::Primary;
@@ -65,15 +66,19 @@ impl GrantProbe {
             }
         }
         for primary in Primary::all(voter, None)? {
-            let pauses = match primary.with_home_slots().status().map_err(Obstacle::from) {
+            let pause = match primary.with_home_slots().status().map_err(Obstacle::from) {
+                // This one ends by itself when the server is old enough.
+                Ok(it) if it.is_young => Some(Pause { left: it.left, is_young: true }),
                 // A pause that has not begun would be reported for as long as no client comes.
-                Ok(it) => !it.left.is_zero() && !it.is_pending && !it.waits_for_replicas,
+                Ok(it) if it.left.is_zero() || it.is_pending || it.waits_for_replicas => None,
+                Ok(it) => Some(Pause::ordinary(it.left)),
                 // A user without INFO can still see the pause that another client has recorded.
-                Err(Obstacle::Unknown) => pause_left(voter).is_some(),
+                Err(Obstacle::Unknown) => current_pause(voter),
                 Err(refusal) => return Err(refusal),
             };
-            if pauses {
-                return Err(Obstacle::Refusal("the server is in a failover pause".into()));
+            if let Some(Pause { is_young, .. }) = pause {
+                let why = if is_young { JUST_STARTED } else { "the server is in a failover pause" };
+                return Err(Obstacle::Refusal(why.into()));
             }
         }
         Ok(())

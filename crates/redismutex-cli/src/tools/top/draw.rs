@@ -4,7 +4,6 @@ use super::detail;
 use super::list::LockView;
 use super::state::{SortOrder, TopState};
 use super::widgets::{BAR, bar};
-use crate::report::wait_status::pause_text;
 use crate::text::{columns, escaped, fit, fit_start, left, span};
 use crate::tools::locks::PACED_NOTICE;
 use ratatui::Frame;
@@ -114,8 +113,8 @@ fn summary(state: &TopState) -> Vec<Line<'static>> {
     first.push(format!("  {}", state.address).fg(Color::Cyan));
     let age = state.age().map(|age| format!("as of {} ago", span(age)));
     let error_text = state.error_text.as_deref().map(escaped);
-    let pause_left = state.pause_left.map(pause_text);
-    let second = [age, error_text, pause_left].into_iter().flatten().collect::<Vec<_>>().join(": ");
+    let pause = state.pause.map(|pause| pause.to_string());
+    let second = [age, error_text, pause].into_iter().flatten().collect::<Vec<_>>().join(": ");
     let is_noticed = state.is_paced && second.is_empty();
     let second = if is_noticed { PACED_NOTICE.fg(Color::Yellow) } else { second.fg(Color::Red) };
     vec![Line::from(first), Line::from(second)]

@@ -17,6 +17,7 @@ use super::ls;
 use super::poller::Poller;
 use crate::args::TopArgs;
 use crate::exit::{Failure, of_signal};
+use crate::report::pause::Pause;
 use crate::server::connect;
 use crate::text;
 use list::LockList;
@@ -40,7 +41,7 @@ const TEXT_INTERVAL: Duration = Duration::from_secs(2);
 /// One poll of all locks.
 struct Sample {
     list: Result<LockList, String>,
-    pause_left: Option<Duration>,
+    pause: Option<Pause>,
     is_paced: bool,
 }
 
@@ -100,7 +101,7 @@ fn sampler() -> impl FnMut(&mut LockFinder) -> Sample + Send + 'static {
             _ => failure.message,
         });
         Sample {
-            pause_left: seen.as_ref().ok().and_then(|seen| seen.pause_left),
+            pause: seen.as_ref().ok().and_then(|seen| seen.pause),
             is_paced: seen.as_ref().is_ok_and(|seen| seen.is_paced),
             list: seen.map(|seen| tracker.list(seen.locks, Instant::now())),
         }
@@ -118,7 +119,7 @@ fn show(
     // A signal ends the loop, so that the terminal is restored.
     while !state.should_quit && shutdown.signal().is_none() {
         while let Some(sample) = poller.next_within(Duration::ZERO) {
-            state.pause_left = sample.pause_left;
+            state.pause = sample.pause;
             state.is_paced = sample.is_paced;
             state.update(sample.list, Instant::now());
             drawn = None;

@@ -2,6 +2,7 @@
 
 use super::history::FormerHolder;
 use super::list::{LockList, LockView};
+use crate::report::pause::Pause;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::widgets::TableState;
 use redismutex::Inspection;
@@ -52,8 +53,7 @@ pub(crate) struct TopState {
     pub(super) is_frozen: bool,
     pub(super) help: bool,
     pub(super) error_text: Option<String>,
-    /// How much longer the server grants no locks because of a restart or failover.
-    pub(super) pause_left: Option<Duration>,
+    pub(super) pause: Option<Pause>,
     /// Whether the database is so large that new locks may appear late.
     pub(super) is_paced: bool,
     pub(super) detail: Option<DetailView>,
@@ -76,7 +76,7 @@ impl TopState {
             is_frozen: false,
             help: false,
             error_text: None,
-            pause_left: None,
+            pause: None,
             is_paced: false,
             detail: None,
             now: Instant::now(),

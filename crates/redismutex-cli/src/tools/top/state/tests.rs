@@ -179,7 +179,7 @@ fn trouble_is_told_and_the_last_look_stays() {
 #[test]
 fn server_that_pauses_is_told_beside_its_locks() {
     let (mut state, _) = view();
-    state.pause_left = Some(Duration::from_secs(12));
+    state.pause = Some(Pause::ordinary(Duration::from_secs(12)));
     let picture = drawn(&mut state);
     assert!(picture.contains("paused for 12s") && picture.contains("deploy"), "{picture}");
 }

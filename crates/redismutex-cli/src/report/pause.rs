@@ -1,0 +1,62 @@
+//! A pause as the commands that read locks see it, and the words for it.
+
+use crate::text::span;
+use redismutex::blocking::RedisMutex;
+use redismutex::unstable::pause::young_wait;
+use redismutex::{Error, Inspection};
+use std::fmt;
+use std::time::Duration;
+
+/// The cause of the wait at a young server.
+pub(crate) const JUST_STARTED: &str =
+    "the server has just started, and the URL has after_restart=always_pause";
+
+/// A time in which free locks are not granted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pause {
+    pub(crate) left: Duration,
+    /// Whether the only cause is [`JUST_STARTED`], so that the server has no record of it.
+    pub(crate) is_young: bool,
+}
+
+impl Pause {
+    /// The pause after a restart or a failover.
+    pub(crate) fn ordinary(left: Duration) -> Self {
+        Self { left, is_young: false }
+    }
+
+    /// The pause of `key`, for which an inspection has just shown `settles`.
+    pub(crate) fn of(mutex: &RedisMutex, key: &[u8], settles: Option<Duration>) -> Option<Self> {
+        match young_wait(mutex, key) {
+            Some(left) => Some(Self { left: settles.unwrap_or(left), is_young: true }),
+            None => settles.map(Self::ordinary),
+        }
+    }
+}
+
+impl fmt::Display for Pause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cause = match self.is_young {
+            true => JUST_STARTED,
+            false => "the server may have forgotten who holds its locks",
+        };
+        write!(f, "paused for {} more: {cause}", span(self.left))
+    }
+}
+
+/// One lock, and the pause during which it may have a holder even if it looks free.
+pub(crate) struct LockState {
+    pub(crate) inspection: Inspection,
+    pub(crate) pause: Option<Pause>,
+}
+
+impl LockState {
+    pub(crate) fn read(mutex: &RedisMutex, key: &[u8]) -> Result<Self, Error> {
+        let inspection = mutex.inspect(key)?;
+        Ok(Self { pause: Pause::of(mutex, key, inspection.settles), inspection })
+    }
+
+    pub(crate) fn is_free(&self) -> bool {
+        self.inspection.holder.is_none() && self.pause.is_none()
+    }
+}

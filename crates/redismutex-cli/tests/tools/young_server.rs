@@ -1,0 +1,123 @@
+//! The tools show the wait of `after_restart=always_pause` at a server that has just started.
+
+use crate::exporter::Exporter;
+use crate::support::{
+    ENDLESS, Logged, call, doctor_without_a_trace, json, keyspace, level, program_at, until, url_of,
+};
+use redismutex_testkit::proxy::{Action, Matcher, Rule};
+use redismutex_testkit::{Cluster, ManualSentinel, Proxy, Server, patient};
+
+const CAUSE: &str = "the server has just started, and the URL has after_restart=always_pause";
+
+/// With this URL, the server stays young for longer than any wait of a test.
+fn always_pausing(url: &str) -> String {
+    patient(format!("{url}?longest_lease={ENDLESS}&after_restart=always_pause"))
+}
+
+/// `urls` have one entry for each voter. `state` is that of `pause --json`.
+fn every_tool_shows_the_wait(urls: &[String], servers: &[Server], state: &str) {
+    let url = &urls.iter().map(|url| always_pausing(url)).collect::<Vec<_>>().join(" ");
+    let doctor = doctor_without_a_trace(url, servers);
+    let levels = ["pause", "acquire", "uptime"].map(|check| level(&doctor, check));
+    assert_eq!(levels, ["warning", "ok", "ok"], "{doctor:?}");
+    for said in [
+        doctor,
+        call(url, &["pause"]).code(1),
+        call(url, &["pause", "--set-length", "5"]).code(1).stderr_has("nothing was changed"),
+        call(url, &["ls"]).code(0),
+        call(url, &["inspect", "free"]).code(0),
+    ] {
+        assert!(said.stdout.contains(CAUSE) && !format!("{said:?}").contains("--end"), "{said:?}");
+    }
+    for args in [&["ls", "--json"][..], &["inspect", "free", "--json"]] {
+        let said = call(url, args).stdout;
+        assert_eq!(json(&said)["young"], true, "{said}");
+    }
+    for status in call(url, &["pause", "--json"]).code(1).stdout.lines().map(json) {
+        assert!(status["state"] == state && status["cause"] == "start", "{status}");
+        assert_eq!(status["young"], true, "{status}");
+    }
+    call(url, &["wait", "-w", "0", "free"]).code(1);
+    let mut wait = Logged::start(program_at(url, &["wait", "free"]));
+    wait.says(CAUSE);
+    let exporter = Exporter::start(url);
+    until("no lock is grantable", || exporter.tells("redismutex_grantable 0"));
+    assert_eq!(keyspace(servers), [].into());
+    call(&urls.join(" "), &["pause"]).code(0);
+
+    call(url, &["pause", "--end", "--yes"]).code(0).stdout_has("the pause is ended");
+    wait.end().code(0);
+    until("locks are grantable", || exporter.tells("redismutex_grantable 1"));
+    call(url, &["run", "-n", "free", "true"]).code(0);
+}
+
+#[test]
+fn young_single_server_is_shown_to_wait() {
+    let server = [Server::start()];
+    every_tool_shows_the_wait(&[server[0].url()], &server, "paused");
+}
+
+#[test]
+fn young_quorum_is_shown_to_wait() {
+    let servers = [(); 3].map(|()| Server::start());
+    every_tool_shows_the_wait(&servers.each_ref().map(Server::url), &servers, "paused");
+}
+
+#[test]
+fn young_primary_of_a_sentinel_is_shown_to_wait() {
+    let primary = [Server::start()];
+    let sentinel = ManualSentinel::start(primary[0].address());
+    every_tool_shows_the_wait(&[sentinel.url()], &primary, "pending");
+}
+
+#[test]
+fn young_cluster_is_shown_to_wait() {
+    let cluster = Cluster::start();
+    every_tool_shows_the_wait(&[cluster.url()], cluster.servers(), "pending");
+}
+
+#[test]
+fn failed_proof_does_not_suggest_to_end_the_wait() {
+    let server = Server::start();
+    let said = call(&always_pausing(&server.url()), &["pause", "--prove"]);
+    assert!(!said.code(1).stderr_has("has just started").stderr.contains("--end"));
+}
+
+#[test]
+fn doctor_shows_the_wait_to_a_user_without_the_era_record() {
+    let server = Server::start();
+    let url = url_of(&server, "app", &["~app:*", "&*", "+@all", "-scan"]);
+    let said = call(&always_pausing(&url), &["doctor", "app:*"]).stdout_has(CAUSE);
+    assert!(!said.stdout.contains("--end"), "{said:?}");
+}
+
+#[test]
+fn wait_lasts_a_minute_without_longest_lease_whatever_is_stored() {
+    let server = Server::start();
+    let url = patient(server.url() + "?after_restart=always_pause");
+    call(&server.url(), &["pause", "--set-length", "1"]).code(0);
+    let said = call(&url, &["pause"]).code(1);
+    said.stdout_has("until the server is older than 1m 00s").stdout_has("length  1.0s, set by");
+    call(&url, &["doctor"]).code(0).stdout_has("after a restart, new locks wait for 1m 00s");
+
+    // The minute that such a client stores is its own, and no other client's.
+    server.restart_empty();
+    call(&url, &["pause", "--end", "--yes"]).code(0);
+    let said = call(&url, &["pause"]).code(0).stdout_has("length  1m 00s");
+    assert!(!said.stdout.contains("mix"), "{said:?}");
+}
+
+#[test]
+fn doctor_warns_of_an_uptime_that_stands_still_or_is_missing() {
+    let server = Server::start();
+    for (info, words) in [
+        ("run_id:1\r\nuptime_in_seconds:0\r\n", "stands still at 0 s"),
+        ("run_id:1\r\n", "always_pause has no effect"),
+    ] {
+        let proxy = Proxy::start(server.address());
+        let asks = Matcher::test(|args| args == [b"INFO".to_vec(), b"server".to_vec()]);
+        proxy.rule(Rule::when(asks).then(Action::Answer(info)));
+        let said = call(&always_pausing(&proxy.url()), &["doctor"]).stdout_has(words);
+        assert_eq!(level(&said, "uptime"), "warning");
+    }
+}
