@@ -17,6 +17,7 @@ mod ends;
 mod environment;
 mod exits;
 mod fallbacks;
+mod first_start;
 mod guardian;
 mod hold;
 mod hold_killed;

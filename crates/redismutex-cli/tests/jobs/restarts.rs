@@ -4,11 +4,14 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Logged, long_lease, patience, program_at};
+use crate::support::{Bench, ENDLESS, Logged, call, long_lease, patience, program_at};
 use nix::sys::signal::Signal;
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{Cluster, Proxy, Server, patient};
+use std::time::Duration;
 
 const PAUSE_WARNING: &str = "paused for";
+/// A shorter outage of an empty server is taken for its first start: see `first_start.rs`.
+const EXCUSED_OUTAGE: Duration = Duration::from_secs(1);
 
 /// Restarts the server without its data, while `process` cannot find it down.
 fn restart_unseen(server: &Server, process: &Logged) {
@@ -18,15 +21,40 @@ fn restart_unseen(server: &Server, process: &Logged) {
 }
 
 #[test]
-fn run_that_found_the_server_down_begins_the_pause() {
+fn run_that_found_the_server_down_begins_the_pause_and_names_a_first_start() {
     let bench = Bench::new("down");
     bench.server.kill9();
     let options = ["-w", patience(), "--expiry", long_lease()];
     let mut run = Logged::start(bench.run(&options, &["echo", "ran"]));
     run.says("waiting for");
+    std::thread::sleep(EXCUSED_OUTAGE);
     bench.server.restart_empty();
-    run.says(PAUSE_WARNING);
+    run.says("cannot tell a first start from a restart");
+    run.says("Start a new server before its clients");
+    call(&bench.url(), &["pause"]).code(1).stdout_has("kind    full");
     run.terminate().stdout_is("");
+}
+
+/// The URL names one node, so the runs never find the others down.
+#[test]
+fn run_that_found_a_cluster_down_takes_no_held_lock_at_any_node() {
+    let cluster = Cluster::start();
+    let nodes = cluster.servers();
+    let keys: Vec<_> = nodes.iter().map(|node| cluster.key_at(node)).collect();
+    let url = patient(format!("redis+cluster://{}", nodes[0].address()));
+    // This holder does not return, so nobody else begins the pause.
+    for (node, key) in nodes.iter().zip(&keys) {
+        node.admin().cmd(&["SET", key, "holder", "EX", "60"]);
+    }
+    nodes.iter().for_each(Server::kill9);
+    let run = |key| Logged::start(program_at(&url, &["run", "-w", ENDLESS, key, "echo", "ran"]));
+    let runs: Vec<_> = keys.iter().map(|key| run(key)).collect();
+    runs.iter().for_each(|run| run.says("waiting for"));
+    nodes.iter().rev().for_each(Server::restart_empty);
+    for mut run in runs {
+        run.says(PAUSE_WARNING);
+        run.terminate().stdout_is("");
+    }
 }
 
 #[test]
