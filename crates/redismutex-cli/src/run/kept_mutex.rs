@@ -42,7 +42,7 @@ impl KeptMutex {
             return Ok(mutex);
         };
         if kept.connected.elapsed() >= CONNECTIONS_REUSED_FOR {
-            redismutex::unstable::disconnect(&kept.mutex);
+            redismutex::unstable::reconnect(&kept.mutex)?;
             kept.connected = Instant::now();
         }
         Ok(kept.mutex.clone())

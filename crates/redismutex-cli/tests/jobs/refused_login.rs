@@ -15,7 +15,8 @@ const COMMANDS: [(&str, &str); 4] = [
     ("lead", "$K true"),
     ("run", "$K true"),
     ("wait", "$K"),
-    ("once --repeat --every 1s", "$K-free true"),
+    // A refusal in the middle of a run is first retried for the rest of the lease.
+    ("once --repeat --every 1s --expiry 6s", "$K-free true"),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -138,4 +139,15 @@ fn lasting_refusal_ends_a_command_unless_its_password_can_change() {
         std::thread::spawn(move || std::fs::write(file, "new\n"));
         assert!(eventually(|| waiting.has_asked()));
     });
+}
+
+/// A change of the password closes no connection.
+#[test]
+fn repeat_keeps_its_connection_while_a_new_one_is_refused() {
+    let waiting = Waiting::start(COMMANDS[3], Source::Url);
+    let Waiting { admin, .. } = &waiting;
+    admin.cmd(&["ACL", "SETUSER", "app", "resetpass", ">new"]);
+    assert!(eventually(|| admin.info("errorstats", "errorstat_WRONGPASS").is_some()));
+    let scripts = admin.calls("evalsha");
+    assert!(eventually(|| admin.calls("evalsha") > scripts));
 }

@@ -3,7 +3,7 @@
 use crate::engine::quorum::same_server::find_duplicate;
 use crate::engine::transport::node::Node;
 use crate::engine::transport::route::Route;
-use crate::engine::{Env, Lane};
+use crate::engine::{Connection as _, Env, Lane, within};
 use crate::protocol::Fault;
 use crate::quorum;
 use std::future::{Future, poll_fn};
@@ -22,6 +22,20 @@ pub(super) async fn connect<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), 
         find_duplicate(&connected).map_or(Ok(()), Err)?;
     }
     Ok(())
+}
+
+/// Replaces the callers' open connections. One stays if its successor fails, as after a change of
+/// the password, or is not ready within `reply_timeout`.
+pub(super) async fn reconnect<E: Env>(env: &E, nodes: Vec<Arc<Node<E>>>) {
+    let replacement = |node: &Arc<Node<E>>| {
+        Some(node.replacement(Lane::Callers, node.current(Lane::Callers)?.id()))
+    };
+    let mut attempts: Vec<_> = nodes.iter().filter_map(replacement).collect();
+    let all = poll_fn(|cx| {
+        attempts.retain_mut(|attempt| Pin::new(attempt).poll(cx).is_pending());
+        if attempts.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+    });
+    within(env, env.now() + env.limits().reply_timeout, all).await;
 }
 
 async fn connect_to_majority<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), Fault> {
