@@ -21,14 +21,23 @@ impl RealProxy {
     /// Starts twemproxy, if `nutcracker` is installed. It supports scripts but not Pub/Sub.
     #[must_use]
     pub fn twemproxy(server: &Server) -> Option<Self> {
+        Self::sharding_twemproxy(&[server])
+    }
+
+    /// As [`twemproxy`](Self::twemproxy), which spreads the keys over `servers`.
+    #[must_use]
+    pub fn sharding_twemproxy(servers: &[&Server]) -> Option<Self> {
+        let server = servers[0];
+        let shards: Vec<_> =
+            servers.iter().map(|it| format!("   - {}:1\n", it.address())).collect();
         let program = is_installed("nutcracker").then(|| on_path("nutcracker"))??;
         let (port, statistics) = (reserve(), reserve());
         let config = server.dir().join("twemproxy.yml");
         let text = format!(
             "locks:\n  listen: 127.0.0.1:{}\n  hash: fnv1a_64\n  hash_tag: \"{{}}\"\n  \
-             distribution: ketama\n  redis: true\n  servers:\n   - {}:1\n",
+             distribution: ketama\n  redis: true\n  servers:\n{}",
             port.number(),
-            server.address()
+            shards.concat()
         );
         fs::write(&config, text).expect("the server's directory can be written to");
         let log = server.dir().join("twemproxy.log");

@@ -239,11 +239,12 @@ fn free_lock_at_an_older_server_costs_no_further_request() {
 }
 
 #[test]
-fn locks_work_behind_twemproxy() {
-    let server = Server::start();
-    let Some(proxy) = RealProxy::twemproxy(&server) else { return };
+fn locks_work_behind_twemproxy_with_two_servers() {
+    let servers = [(); 2].map(|()| Server::start());
+    let Some(proxy) = RealProxy::sharding_twemproxy(&servers.each_ref()) else { return };
     let mutex = strict(proxy.url());
-    (0..8).for_each(|number| takes_a_free_lock(&mutex, &format!("key:{number}")));
+    (0..100).for_each(|number| takes_a_free_lock(&mutex, &format!("{number}:key")));
+    assert!(servers.iter().all(|server| !all_keys(server).is_empty()));
 }
 
 #[test]

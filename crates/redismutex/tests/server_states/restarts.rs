@@ -25,7 +25,7 @@ fn client_that_was_refused_waits_at_a_young_server() {
     assert_eq!(mutex.try_acquire("k").unwrap_err().retry_after(), None);
     server.restart_empty();
     let message = assert_waits(&mutex);
-    for part in [&*server.address().to_string(), "after a restart", "`redismutex pause`"] {
+    for part in [&*server.address().to_string(), "first start", "`redismutex pause`"] {
         assert!(message.contains(part), "{message}");
     }
     let left = mutex.try_acquire("k").unwrap_err().retry_after().unwrap();

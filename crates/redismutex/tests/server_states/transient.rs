@@ -69,12 +69,13 @@ fn names_the_remedy_and_leaves_nothing(kind: Kind, state: State) {
 
 fn acquire_that_waits_for_longer_succeeds(kind: Kind, state: State) {
     let bench = state.bench(kind);
-    let mutex = bench.direct().block(BEYOND_PATIENCE);
+    // If the state ends with a promotion, each client pauses for its expiry.
+    let new_mutex = || bench.direct().expiry(RENEWED_LEASE).block(BEYOND_PATIENCE);
+    let mutex = new_mutex();
     mutex.acquire("other").unwrap().release().unwrap();
     let entered = state.enter(&bench);
     let old = mutex.acquiring("k");
-    // If the state ends with a promotion, a new client pauses for its expiry.
-    let new = bench.direct().expiry(RENEWED_LEASE).block(BEYOND_PATIENCE).acquiring("k2");
+    let new = new_mutex().acquiring("k2");
     thread::sleep(ms(700));
     assert!(!old.is_over() && !new.is_over());
     let left = Instant::now();
