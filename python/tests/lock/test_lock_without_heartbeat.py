@@ -127,15 +127,11 @@ def test_holder_is_silent_beyond_longest_lease_and_then_still_warns(quiet_server
 
 def test_holder_warns_after_a_failover(sentinel, sentinel_failover, own_servers, caplog):
     url, fail_over = sentinel_failover
-    port, primary = sentinel
-    primary.config_set("repl-diskless-sync-delay", 0)
-    eventually(lambda: primary.info("replication").get("slave0", {}).get("state") == "online")
-    # Otherwise the Sentinel looks for replicas only after 10 s.
-    redis.Redis("127.0.0.1", port).execute_command("SENTINEL", "RESET", "it")
+    _, primary = sentinel
     lock = Lock(url, "key", HALF_AN_HOUR)
     assert lock.acquire()
     fail_over()
-    # The Sentinel would close the holder's connection too, but only after 10 s.
+    # The Sentinel would close the holder's connection too, but only later.
     own_servers[port_of(primary)].kill()
     eventually(lambda: doubts(caplog))
 
