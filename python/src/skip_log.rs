@@ -21,7 +21,12 @@ impl SkipLog {
         lock(&self.0).skipped(&Key::new(&key.0), clock::now())
     }
 
-    fn locked(&self, key: KeyBytes) -> bool {
-        lock(&self.0).locked(&Key::new(&key.0), clock::now())
+    fn locked(&self, key: KeyBytes, shares_server: bool) -> bool {
+        lock(&self.0).locked(&Key::new(&key.0), clock::now(), shares_server)
+    }
+
+    #[getter]
+    fn last_skipped(&self) -> Option<Vec<u8>> {
+        lock(&self.0).last_skipped().map(|key| key.as_bytes().to_vec())
     }
 }

@@ -20,6 +20,7 @@ mod fence;
 mod instant;
 pub mod lease;
 pub mod machine;
+mod outage;
 mod patience;
 pub mod protocol;
 pub mod quorum;

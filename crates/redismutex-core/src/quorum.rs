@@ -8,6 +8,7 @@ mod reading;
 pub use reading::Question;
 
 use crate::machine::Response;
+use crate::outage::is_wrong_for_quorum;
 use crate::protocol::{
     AcquireReply, BusyReply, Effect, Fault, FaultKind, Inspection, OwnerReply, Request, Value,
     failover,
@@ -133,9 +134,24 @@ impl Ballot {
             Some(self.close())
         } else if refused + missing >= can_refuse || self.is_split_by(granted + refused + missing) {
             None
+        } else if self.may_find_wrong_setting(missing) {
+            None
         } else {
             Some(self.unavailable(granted + refused))
         }
+    }
+
+    fn wrong_settings(&self) -> impl Iterator<Item = &Fault> {
+        self.faults().filter(|fault| fault.is_wrong_setting())
+    }
+
+    /// Whether the `missing` votes decide if an acquire has met an outage or a wrong setting.
+    fn may_find_wrong_setting(&self, missing: usize) -> bool {
+        let wrong = self.wrong_settings().count();
+        self.kind == RequestKind::Acquire
+            && wrong > 0
+            && !is_wrong_for_quorum(wrong, self.voters)
+            && is_wrong_for_quorum(wrong + missing, self.voters)
     }
 
     fn vote(&self, answered: &Response) -> Vote {
@@ -186,8 +202,13 @@ impl Ballot {
     }
 
     fn unavailable(&self, answered: usize) -> Response {
-        let faults: Vec<_> = self.faults().collect();
         let voters = self.voters;
+        let is_wrong = is_wrong_for_quorum(self.wrong_settings().count(), voters);
+        // The outage of other servers changes nothing then, and must not hide the cause.
+        let faults: Vec<_> = match self.kind {
+            RequestKind::Acquire if is_wrong => self.wrong_settings().collect(),
+            _ => self.faults().collect(),
+        };
         let is_silence = faults.iter().all(|fault| fault.is_silence());
         let verb = if is_silence { "answered" } else { "accepted the request" };
         let message = match answered < majority(voters) {

@@ -24,8 +24,6 @@ pub const SHORTEST_EXPIRY: Duration = Duration::from_millis(10);
 pub const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// The time that a grant may take to reach its caller, who then begins to count `min_hold`.
 const MIN_HOLD_MARGIN: Duration = Duration::from_secs(1);
-/// For how long a caller that can do without its lock waits for a silent server.
-const OPTIONAL_SILENCE: Duration = Duration::from_secs(1);
 /// Limits the label, because it is sent with every acquire and stored for each waiter.
 const LONGEST_LABEL_BYTES: usize = 1024;
 
@@ -180,7 +178,7 @@ impl Settings {
     /// Lets the caller's work go on without the lock.
     pub fn make_optional(&mut self) {
         self.is_optional = true;
-        self.patience = Patience::new(Duration::ZERO, Duration::ZERO, Some(OPTIONAL_SILENCE));
+        self.patience = Patience::new(Duration::ZERO, Duration::ZERO, Some(crate::outage::SILENCE));
     }
 
     /// The lease that an acquisition asks for. It covers `min_hold`, in case the holder is killed.

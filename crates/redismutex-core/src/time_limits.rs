@@ -118,6 +118,8 @@ pub struct ReplyDeadline {
     /// Each reply of the server keeps the request alive for this long, until `cap`.
     pub(crate) after_reply: Duration,
     pub(crate) cap: Instant,
+    /// Whether a host that accepts a connection has answered too.
+    pub(crate) counts_tcp_handshake: bool,
     /// After this much silence a new connection is opened. `None` unless the caller will repeat the
     /// request on it.
     pub(crate) reconnect_after: Option<Duration>,
@@ -136,7 +138,14 @@ impl ReplyDeadline {
 impl From<Instant> for ReplyDeadline {
     fn from(until: Instant) -> Self {
         let patience = Patience::default();
-        Self { until, after_reply: Duration::ZERO, cap: until, reconnect_after: None, patience }
+        Self {
+            until,
+            after_reply: Duration::ZERO,
+            cap: until,
+            counts_tcp_handshake: false,
+            reconnect_after: None,
+            patience,
+        }
     }
 }
 

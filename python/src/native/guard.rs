@@ -90,6 +90,11 @@ macro_rules! guard_class {
                 }
             }
 
+            fn shares_server_with(&self, other: $crate::convert::KeyBytes) -> bool {
+                let mutex = self.context.owner.mutex();
+                mutex.is_some_and(|mutex| mutex.is_same_server(self.key.as_bytes(), &other.0))
+            }
+
             fn is_valid(&self) -> bool {
                 self.lease().is_valid()
             }

@@ -26,6 +26,11 @@ impl<M: Send> ConnectionOwner<M> {
     pub(crate) fn is_in_this_process(&self) -> bool {
         self.process.is_this()
     }
+
+    /// `None` in a forked child.
+    pub(crate) fn mutex(&self) -> Option<&M> {
+        self.mutex.as_ref().filter(|_| self.is_in_this_process())
+    }
 }
 
 impl<M: Send> Drop for ConnectionOwner<M> {

@@ -8,6 +8,8 @@ use crate::{ClientRetries, Instant, Patience, ReplyDeadline, TimeLimits};
 #[derive(Clone, Debug)]
 pub struct CallTimer {
     limits: TimeLimits,
+    /// Whether the caller works without its lock if the server is silent: see [`crate::outage`].
+    is_optional: bool,
     started: Instant,
     retries_until: Instant,
     /// The deadline of the last request; `None` before the first.
@@ -24,6 +26,7 @@ impl CallTimer {
     pub fn new(limits: TimeLimits, started: Instant, retries_until: Instant) -> Self {
         Self {
             limits,
+            is_optional: false,
             started,
             retries_until,
             last_until: None,
@@ -43,6 +46,11 @@ impl CallTimer {
         self.limits = limits;
     }
 
+    /// Makes the call give up sooner on a silent server, but not on a slow one.
+    pub(crate) fn set_optional(&mut self, is_optional: bool) {
+        self.is_optional = is_optional;
+    }
+
     pub(crate) fn retries_until(&self) -> Instant {
         self.retries_until
     }
@@ -57,8 +65,8 @@ impl CallTimer {
 
     /// The deadline of a request that is made at `now`.
     pub fn deadline(&mut self, now: Instant) -> ReplyDeadline {
-        let limits = self.limits;
-        let timeout = self.limits.reply_timeout;
+        let limits = if self.is_optional { self.limits.for_optional_call() } else { self.limits };
+        let timeout = limits.reply_timeout;
         let call_end = self.retries_until.max(self.started + timeout);
         let own = call_end.min(now + timeout).max(now + limits.last_reply());
         let shared = self.last_until.filter(|_| std::mem::take(&mut self.shares_deadline));
@@ -71,7 +79,8 @@ impl CallTimer {
         ReplyDeadline {
             until,
             after_reply: if is_first { timeout } else { limits.last_reply() },
-            cap: self.started + limits.slow_call(),
+            cap: self.started + self.limits.slow_call(),
+            counts_tcp_handshake: self.is_optional,
             reconnect_after: (self.faults == 0).then_some(late_reply),
             patience: self.patience,
         }

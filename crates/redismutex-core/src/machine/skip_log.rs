@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// An outage that lasts is logged again after this time.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(300);
-/// Bounds the log if only some calls fail, as with one shard down or a server that is nearly full.
+/// Bounds the log if only some calls fail, as at a server that is nearly full.
 const QUIET: Duration = Duration::from_secs(1);
 
 /// The log of one server or set of servers.
@@ -31,9 +31,20 @@ impl SkipLog {
         logs
     }
 
+    /// The key of the last call without a lock, during an outage.
+    pub fn last_skipped(&self) -> Option<&Key> {
+        self.last_skip.as_ref().map(|(key, _)| key)
+    }
+
     /// Takes a call that has got its lock, and returns whether to log the end of the outage.
-    pub fn locked(&mut self, key: &Key, now: Instant) -> bool {
-        self.last_skip.take_if(|(skipped, at)| skipped == key || *at + QUIET <= now).is_some()
+    /// `shares_server` says whether `key` has the same server as [`Self::last_skipped`].
+    pub fn locked(&mut self, key: &Key, now: Instant, shares_server: bool) -> bool {
+        let Some((skipped, at)) = &self.last_skip else { return false };
+        let is_over = skipped == key || (*at + QUIET <= now && shares_server);
+        if is_over {
+            self.last_skip = None;
+        }
+        is_over
     }
 }
 
@@ -48,12 +59,12 @@ mod tests {
     #[test]
     fn outage_is_logged_once_with_its_end_and_again_after_five_minutes() {
         let (mut log, key) = (SkipLog::default(), Key::new(b"key"));
-        assert!(!log.locked(&key, at(0)));
+        assert!(!log.locked(&key, at(0), true));
         assert_eq!(
             [0, 10, 299_000, 300_000].map(|ms| log.skipped(&key, at(ms))),
             [true, false, false, true]
         );
-        assert!(log.locked(&key, at(300_001)) && !log.locked(&key, at(300_002)));
+        assert!(log.locked(&key, at(300_001), true) && !log.locked(&key, at(300_002), true));
         assert!(!log.skipped(&key, at(300_500)) && log.skipped(&key, at(301_000)));
     }
 
@@ -61,6 +72,7 @@ mod tests {
     fn lock_of_another_shard_does_not_end_the_outage() {
         let (mut log, down, up) = (SkipLog::default(), Key::new(b"down"), Key::new(b"up"));
         assert!(log.skipped(&down, at(0)));
-        assert!(!log.locked(&up, at(500)) && log.locked(&up, at(1000)));
+        assert!(!log.locked(&up, at(5000), false) && !log.skipped(&down, at(6000)));
+        assert!(!log.locked(&up, at(6500), true) && log.locked(&up, at(7000), true));
     }
 }

@@ -32,6 +32,16 @@ macro_rules! mutex_settings {
             self.0.client.servers.wait_faults()
         }
 
+        /// Whether one server has both keys, which include any prefix. For the log of outages.
+        #[doc(hidden)]
+        pub fn is_same_server(&self, one: &[u8], other: &[u8]) -> bool {
+            use redismutex_core::protocol::LockKeys;
+            match (LockKeys::of(one), LockKeys::of(other)) {
+                (Ok(one), Ok(other)) => self.0.client.servers.is_same_server(&one, &other),
+                _ => false,
+            }
+        }
+
         /// This mutex with all its settings replaced, for the Python package.
         #[doc(hidden)]
         #[must_use]

@@ -33,7 +33,7 @@ impl OptionalMutex {
         let key = Key::new(&mutex.prefixed(key));
         let env = mutex.client.env();
         let kind = match &acquired {
-            Ok(_) if lock(&mutex.client.skip_log).locked(&key, env.now()) => EventKind::LocksAgain,
+            Ok(_) if self.ends_outage(&key) => EventKind::LocksAgain,
             Err(error @ Error::Unavailable { cause, .. }) if allows_running(error) => {
                 let is_news = lock(&mutex.client.skip_log).skipped(&key, env.now());
                 EventKind::RunsWithoutLock { fault: cause.0.clone(), is_news }
@@ -42,6 +42,15 @@ impl OptionalMutex {
         };
         env.report(Event { key, label: mutex.settings.label.clone(), kind });
         Ok(acquired.ok())
+    }
+
+    /// Whether the grant of `key` ends an outage in the log.
+    fn ends_outage(&self, key: &Key) -> bool {
+        let client = &self.0.0.client;
+        let mut log = lock(&client.skip_log);
+        let Some(skipped) = log.last_skipped() else { return false };
+        let shares_server = self.0.is_same_server(key.as_bytes(), skipped.as_bytes());
+        log.locked(key, client.env().now(), shares_server)
     }
 }
 

@@ -16,6 +16,7 @@ use crate::sys::timer::{Alarm, Timer, TimerKey};
 use redismutex_core::engine::{
     ConnectOptions, DialStage, Env, Event, EventKind, Lane, Lease, lock,
 };
+use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::Key;
 use redismutex_core::{ConnectionId, Instant, TimeLimits};
 use std::cell::Cell;
@@ -144,6 +145,10 @@ impl Env for OsEnv {
 
     fn last_reply(dial: &ConnectAttempt) -> Option<Instant> {
         dial.last_reply()
+    }
+
+    fn wrong_setting(dial: &ConnectAttempt) -> Option<Fault> {
+        dial.wrong_setting()
     }
 
     fn stage(dial: &ConnectAttempt) -> DialStage {

@@ -11,6 +11,7 @@ from .. import _core, _log
 from .._holding.blocks import single_guards
 from .._mutex import lockless
 from .._mutex.base import BaseMutex
+from .._mutex.several_keys import NO_KEYS
 from .._redis_py import topology
 from .._runtime.steps import Action
 from .._runtime.threads import ProcessLocal
@@ -43,6 +44,8 @@ class OptionalCall:
     """One call of a decorated function. `acquire` and `release` are generators of actions."""
 
     def __init__(self, mutex: Any, keys: list[Any], function_name: str) -> None:
+        if not keys:
+            raise MutexConfigError(NO_KEYS)
         self._mutex = mutex
         self._keys = keys
         self._function_name = function_name
@@ -68,8 +71,7 @@ class OptionalCall:
             return None
         if outage is not None:
             outage.end()
-        if (log := _logs().get(self._place)) is not None and log.locked(self._name):
-            _log.logger.warning("running %s with its lock again", self._function_name)
+        self._log_grant(guard)
         return guard
 
     def release(self, guard: Any) -> Generator[Action, Any, None]:
@@ -106,6 +108,14 @@ class OptionalCall:
                 except MutexError as other:
                     if not _allows_running(other):
                         raise
+
+    def _log_grant(self, guard: Any) -> None:
+        log = _logs().get(self._place)
+        if log is None or (skipped := log.last_skipped) is None:
+            return
+        shares_server = any(one._grant.shares_server_with(skipped) for one in single_guards(guard))
+        if log.locked(self._name, shares_server):
+            _log.logger.warning("running %s with its lock again", self._function_name)
 
     def _log_skip(self, why: str) -> None:
         if _log.count_skip is not None:

@@ -1,46 +1,65 @@
-//! Spares the callers that can do without their lock the wait for a server that is down.
+//! Applies the rules of [`crate::outage`] to the servers of a lock.
 
 use super::Servers;
 use super::dispatch::DetachedRequest;
 use crate::Instant;
-use crate::engine::{Env, Lane};
+use crate::engine::{Env, Lane, Node};
 use crate::protocol::{Fault, LockKeys, Request};
 use crate::quorum::majority;
 use std::sync::Arc;
 
 impl<E: Env> Servers<E> {
-    /// The fault of the lock's server, or of a quorum without a majority, if that is known to be
-    /// down. The watchdog then probes it, so that no caller waits to learn of its return.
+    /// The server of a lock, or one for each voter.
+    fn servers_of(&self, keys: &LockKeys) -> impl Iterator<Item = Arc<Node<E>>> {
+        self.voters.iter().map(move |voter| voter.last_owner(keys))
+    }
+
+    /// Whether an outage of the server of one lock is also one of the other's.
+    pub fn is_same_server(&self, one: &LockKeys, other: &LockKeys) -> bool {
+        self.servers_of(one)
+            .zip(self.servers_of(other))
+            .all(|(one, other)| Arc::ptr_eq(&one, &other))
+    }
+
+    /// The fault of the lock's server, or of a quorum without a majority, if a call is to skip it.
+    /// The watchdog then probes it, so that no caller waits to learn of its return.
     pub fn known_outage(&self, keys: &Arc<LockKeys>) -> Option<Fault> {
-        let now = self.env.now();
-        let down = self.voters.iter().filter_map(|voter| voter.last_owner(keys).outage.check(now));
-        let mut down: Vec<_> = down.collect();
+        let check = |node: Arc<Node<E>>| {
+            let link = node.link();
+            node.outage.change(|outage| outage.check(link, self.env.now()))
+        };
+        let in_doubt = self.servers_of(keys).filter(|node| node.outage.is_in_doubt());
+        let mut down: Vec<_> = in_doubt.filter_map(check).collect();
+        if down.iter().any(|skip| skip.needs_probe) {
+            let ask = self.ask(Lane::Background, Request::probe(keys.clone()), Instant::NEVER);
+            self.detached.push(DetachedRequest { ask, release: None }, self.env.now());
+        }
         if self.voters.len() - down.len() >= majority(self.voters.len()) {
             return None;
         }
-        if down.iter().any(|(_, needs_probe)| *needs_probe) {
-            let ask = self.ask(Lane::Background, Request::probe(keys.clone()), Instant::NEVER);
-            self.detached.push(DetachedRequest { ask, release: None }, now);
-        }
-        down.pop().map(|(fault, _)| fault)
+        down.pop().map(|skip| skip.fault)
     }
 
     /// Begins an outage, unless `fault` is a reply on an open connection, which costs no wait. In a
     /// quorum, each server's next reply ends its own.
     pub(crate) fn note_unavailable(&self, keys: &LockKeys, fault: &Fault) {
-        let now = self.env.now();
-        for node in self.voters.iter().map(|voter| voter.last_owner(keys)) {
+        // Later calls have to get this error too.
+        if fault.is_wrong_setting() {
+            return;
+        }
+        for node in self.servers_of(keys) {
             if fault.code.is_empty() || node.current(Lane::Callers).is_none() {
-                node.outage.begin(fault.clone(), now);
+                let link = node.link();
+                node.outage.change(|outage| outage.on_failed(fault.clone(), link, self.env.now()));
             }
         }
     }
 
     /// Notes that a caller has given up on its request of `asked_at`.
     pub(crate) fn note_unanswered(&self, keys: &LockKeys, asked_at: Instant) {
-        let now = self.env.now();
-        self.voters
-            .iter()
-            .for_each(|voter| voter.last_owner(keys).outage.unanswered(asked_at, now));
+        for node in self.servers_of(keys) {
+            let link = node.link();
+            node.outage.change(|outage| outage.on_cancelled(asked_at, link, self.env.now()));
+        }
     }
 }

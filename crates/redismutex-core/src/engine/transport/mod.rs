@@ -3,6 +3,6 @@
 pub(super) mod exchange;
 mod late_extensions;
 pub(super) mod node;
-pub(super) mod outage;
+pub(super) mod outage_watch;
 pub(super) mod route;
 mod target;

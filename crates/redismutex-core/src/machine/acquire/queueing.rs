@@ -57,6 +57,9 @@ pub(super) struct Queueing {
     /// The entry of the last request that had one.
     sent_entry: Option<Entry>,
     pub(super) enqueued: Option<Enqueued>,
+    /// Whether requests go without the entry, which the server has refused. An earlier request may
+    /// have stored it, so the clean-up still needs it.
+    pub(super) is_given_up: bool,
 }
 
 impl Queueing {
@@ -76,6 +79,7 @@ impl Queueing {
             first_entry: None,
             sent_entry: None,
             enqueued: None,
+            is_given_up: false,
         }
     }
 
@@ -96,6 +100,12 @@ impl Queueing {
             WaitMode::Listens(entry) | WaitMode::Polls(Some(entry)) => Some(entry),
             WaitMode::NotQueued | WaitMode::Polls(None) => None,
         }
+    }
+
+    /// Makes the waiter poll without an entry.
+    pub(super) fn give_up(&mut self) {
+        self.is_given_up = true;
+        self.mode = WaitMode::Polls(self.entry().cloned());
     }
 
     /// Whether the server may skip this waiter before its call ends.
@@ -145,6 +155,7 @@ impl Queueing {
     /// The entries for the next request.
     pub(super) fn send(&mut self) -> RequestEntries {
         let entries = match self.first_entry.clone() {
+            _ if self.is_given_up => RequestEntries { entry: None, replaced: None },
             Some(first) if self.sent_entry.is_none() => {
                 RequestEntries { entry: Some(first), replaced: None }
             }

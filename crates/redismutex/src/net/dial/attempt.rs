@@ -8,6 +8,7 @@ use crate::sys::pacing::LastReplyGetter;
 use crate::sys::reactor::TaskHandle;
 use redismutex_core::Instant;
 use redismutex_core::engine::{ConnectOptions, Connection as _, DialStage, lock};
+use redismutex_core::protocol::Fault;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -61,6 +62,10 @@ impl ConnectAttempt {
 
     pub(crate) fn last_reply(&self) -> Option<Instant> {
         lock(&self.progress).last_reply
+    }
+
+    pub(crate) fn wrong_setting(&self) -> Option<Fault> {
+        lock(&self.progress).wrong_setting.clone()
     }
 
     pub(crate) fn stage(&self) -> DialStage {

@@ -14,10 +14,20 @@ use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex};
 
 /// The TLS state of one connection. The mutex is never held during a blocking read.
-pub(super) struct Session(Mutex<ClientConnection>);
+pub(super) struct Session {
+    connection: Mutex<ClientConnection>,
+    on_handshake_step: StepCallback,
+}
+
+/// Called for each answer of the server in the TLS handshake, which yields no plaintext.
+pub(super) type StepCallback = Box<dyn Fn() + Send + Sync>;
 
 impl Session {
-    pub(super) fn new(host: &str, settings: &TlsSettings) -> Result<Self, String> {
+    pub(super) fn new(
+        host: &str,
+        settings: &TlsSettings,
+        on_handshake_step: StepCallback,
+    ) -> Result<Self, String> {
         // Strip an IPv6 zone id (`%eth0`), because certificates never contain one.
         let address = host.split('%').next().unwrap_or(host).to_owned();
         let name = ServerName::try_from(address).map_err(|error| format!("{host}: {error}"))?;
@@ -25,7 +35,7 @@ impl Session {
             .map_err(|error| format!("TLS to {host}: {error}"))?;
         // The session buffers unsent output, and the default limit would cut a large pipeline.
         connection.set_buffer_limit(None);
-        Ok(Self(Mutex::new(connection)))
+        Ok(Self { connection: Mutex::new(connection), on_handshake_step })
     }
 
     pub(super) fn read(
@@ -37,12 +47,15 @@ impl Session {
         // rustls buffers at most 16 KiB of plaintext, so it always accepts a chunk this small.
         let mut sealed = [0; 4 * 1024];
         loop {
-            match lock(&self.0).reader().read(buffer) {
+            match lock(&self.connection).reader().read(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 other => return other,
             }
             let count = reader.read(&mut sealed)?;
-            let mut session = lock(&self.0);
+            let mut session = lock(&self.connection);
+            if count > 0 && session.is_handshaking() {
+                (self.on_handshake_step)();
+            }
             let mut rest = &sealed[..count];
             loop {
                 session.read_tls(&mut rest)?;
@@ -59,14 +72,14 @@ impl Session {
     }
 
     pub(super) fn write(&self, socket: impl Write, pending: &mut Vec<u8>) -> io::Result<()> {
-        let mut session = lock(&self.0);
+        let mut session = lock(&self.connection);
         session.writer().write_all(pending)?;
         pending.clear();
         write_sealed(&mut session, socket)
     }
 
     pub(super) fn has_backlog(&self) -> bool {
-        lock(&self.0).wants_write()
+        lock(&self.connection).wants_write()
     }
 }
 

@@ -61,9 +61,13 @@ impl<E: Env> SilenceTimer<E> {
 impl<E: Env> Exchange<E> {
     /// Records the last reply that the current phase has seen.
     pub(super) fn note_replies(&mut self) {
+        let last_answer = match self.timer.deadline.counts_tcp_handshake {
+            true => Connecting::last_step,
+            false => Connecting::last_reply,
+        };
         let heard = match &self.phase {
-            Phase::Seeking(seeds) => seeds.last_reply(),
-            Phase::Connecting(connecting) => connecting.last_reply(),
+            Phase::Seeking(seeds) => seeds.attempts().filter_map(last_answer).max(),
+            Phase::Connecting(connecting) => last_answer(connecting),
             _ => self.connection().map(|connection| connection.last_reply()),
         };
         let timer = &mut self.timer;

@@ -53,6 +53,20 @@ impl<E: Env> Attempt<E> {
         E::last_reply(&self.first).max(spare.and_then(E::last_reply))
     }
 
+    /// As `last_reply`, and TCP's handshake counts too, although the host of a frozen server
+    /// completes that.
+    pub(super) fn last_step(&self) -> Option<Instant> {
+        match self.stage() {
+            DialStage::Handshake(accepted) => self.last_reply().max(Some(accepted)),
+            DialStage::Delayed | DialStage::Opening => self.last_reply(),
+        }
+    }
+
+    /// See [`Env::wrong_setting`].
+    pub(super) fn wrong_setting(&self) -> Option<Fault> {
+        E::wrong_setting(&self.first)
+    }
+
     /// `is_urgent`: whether a holder waits for this connection to check a restarted server.
     pub(super) fn poll(
         &mut self,

@@ -1,7 +1,6 @@
 //! Connects to the seeds (the servers in a cluster's URL), any of which may be dead or silent.
 
 use super::Cluster;
-use crate::Instant;
 use crate::engine::sync::lock;
 use crate::engine::transport::node::{Connecting, NodeConnection};
 use crate::engine::{Env, Lane, Node};
@@ -56,16 +55,22 @@ impl<E: Env> SeedDialer<E> {
         }
     }
 
-    /// When a step of any attempt was last answered.
-    pub(crate) fn last_reply(&self) -> Option<Instant> {
-        self.attempts.iter().filter_map(|(.., attempt)| attempt.last_reply()).max()
+    /// The attempts that are under way.
+    pub(crate) fn attempts(&self) -> impl Iterator<Item = &Connecting<E>> {
+        self.attempts.iter().map(|(.., attempt)| attempt)
     }
 
-    /// Records a seed's failure, so that the next seed is tried at once. A permanent fault, such as
-    /// a wrong password, is kept for the error in preference to a transient one.
+    /// The fault of a seed that has refused the client's login or settings.
+    pub(crate) fn wrong_setting(&self) -> Option<Fault> {
+        self.fault.clone().filter(Fault::is_wrong_setting)
+    }
+
+    /// Records a seed's failure, so that the next seed is tried at once. A permanent fault or a wrong
+    /// password is kept for the error in preference to an outage.
     pub(super) fn failed(&mut self, fault: Fault) {
         self.delay = None;
-        self.fault = self.fault.take().into_iter().chain([fault]).min_by_key(Fault::may_pass);
+        let rank = |fault: &Fault| (fault.may_pass(), !fault.is_wrong_setting());
+        self.fault = self.fault.take().into_iter().chain([fault]).min_by_key(rank);
     }
 
     fn poll_attempts(&mut self, cx: &mut Context<'_>) -> Option<NodeConnection<E>> {

@@ -1,0 +1,194 @@
+//! When work may go on without its lock: `on_unavailable="run"`, and single flight's `"compute"`.
+//!
+//! Such work can run beside a holder, so it needs a real outage. Three rules decide that:
+//!
+//! 1. **A server is silent only when a second has passed without any answer from it**, however many
+//!    calls were waiting. A step of a handshake is an answer. The request of a cancelled call
+//!    still counts, but by elapsed time ([`Outage::on_cancelled`]).
+//! 2. **An answer outranks a guess.** A refusal to queue does not overrule "busy"
+//!    ([`may_refuse_only_the_queue`]). A wrong login or setting is an error, also while another
+//!    server is down, but one voter does not decide that for a quorum ([`is_wrong_for_quorum`]).
+//! 3. **A call skips a server only if that has failed within the last 3 s** ([`Outage::check`]).
+//!    The call then has it probed, and an unanswered probe counts as failing. So an idle process
+//!    needs no probe, and a busy one never waits.
+
+use crate::protocol::{Fault, FaultKind};
+use crate::quorum::majority;
+use crate::{ConnectionId, Instant};
+use std::time::Duration;
+
+/// The second of rule 1.
+pub(crate) const SILENCE: Duration = Duration::from_secs(1);
+/// The 3 s of rule 3.
+const FAILURE_COUNTS_FOR: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Whether a server that has refused a waiter with `fault` may still say that the lock is busy. A
+/// full one refuses the entry in the queue with the same error as a grant.
+pub(crate) fn may_refuse_only_the_queue(fault: &Fault) -> bool {
+    fault.kind == FaultKind::Refusing && fault.pause_left().is_none() && !fault.is_wrong_setting()
+}
+
+/// Whether a quorum of `voters` fails because of the client's settings, if `wrong` of them say so.
+/// That takes so many that the others have no majority.
+pub(crate) fn is_wrong_for_quorum(wrong: usize, voters: usize) -> bool {
+    voters - wrong < majority(voters)
+}
+
+/// The way on which callers' requests reach a server: a connection, or an attempt to open one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Link {
+    /// `None` during the attempt.
+    pub(crate) connection: Option<ConnectionId>,
+    /// When the server last answered anything on it.
+    pub(crate) last_answer: Option<Instant>,
+}
+
+impl Link {
+    fn has_answered_since(self, time: Instant) -> bool {
+        self.last_answer.is_some_and(|answer| answer > time)
+    }
+}
+
+/// What a client knows of the outage of one server.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Outage {
+    #[default]
+    None,
+    /// Calls were cancelled while they waited, and nothing has been answered `since`.
+    Unanswered {
+        since: Instant,
+        last_cancelled: Instant,
+    },
+    Failed(Failure),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    fault: Fault,
+    at: Instant,
+    /// The connection that was silent, if the server may still answer on it.
+    silent: Option<ConnectionId>,
+    /// The last probe, which would have ended the outage if it had succeeded.
+    probed: Option<Instant>,
+}
+
+/// The verdict of rule 3 on a call that skips its server.
+pub(crate) struct Skip {
+    pub(crate) fault: Fault,
+    pub(crate) needs_probe: bool,
+}
+
+impl Outage {
+    /// Takes a call that has failed. In this and the other methods, `link` is the current one.
+    pub(crate) fn on_failed(&mut self, fault: Fault, link: Option<Link>, now: Instant) {
+        let silent = link.and_then(|link| link.connection);
+        *self = Self::Failed(Failure { fault, at: now, silent, probed: None });
+    }
+
+    /// Takes a call that was cancelled while it waited for its request of `asked_at`.
+    pub(crate) fn on_cancelled(&mut self, asked_at: Instant, link: Option<Link>, now: Instant) {
+        self.update(link, now);
+        // Without a link, the call has only waited for its turn to connect.
+        if link.is_none_or(|link| link.has_answered_since(asked_at)) {
+            return;
+        }
+        let since = match *self {
+            Self::None => asked_at,
+            Self::Unanswered { since, .. } => since.min(asked_at),
+            Self::Failed(_) => return,
+        };
+        *self = Self::Unanswered { since, last_cancelled: now };
+    }
+
+    /// Whether a call skips the server.
+    pub(crate) fn check(&mut self, link: Option<Link>, now: Instant) -> Option<Skip> {
+        self.update(link, now);
+        let Self::Failed(failure) = self else { return None };
+        let needs_probe = failure.probed.unwrap_or(failure.at) + PROBE_INTERVAL <= now;
+        if needs_probe {
+            failure.probed = Some(now);
+        }
+        Some(Skip { fault: failure.fault.clone(), needs_probe })
+    }
+
+    /// Applies the answers on `link`, and the passing of time.
+    fn update(&mut self, link: Option<Link>, now: Instant) {
+        if let Self::Unanswered { since, last_cancelled } = *self {
+            if link.is_none_or(|link| link.has_answered_since(since)) {
+                *self = Self::None;
+            } else if since + SILENCE <= now {
+                let fault = Fault::unknown("no reply from the server before the callers gave up");
+                self.on_failed(fault, link, last_cancelled);
+            }
+        }
+        if let Self::Failed(failure) = self {
+            // A new connection proves less: a proxy may answer its handshake by itself.
+            let has_late_reply = link.is_some_and(|link| {
+                link.connection.is_some()
+                    && link.connection == failure.silent
+                    && link.has_answered_since(failure.at)
+            });
+            if has_late_reply || failure.probed.unwrap_or(failure.at) + FAILURE_COUNTS_FOR <= now {
+                *self = Self::None;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> Instant {
+        Instant(0) + Duration::from_millis(ms)
+    }
+
+    fn link(id: u64, answered_ms: u64) -> Option<Link> {
+        Some(Link { connection: Some(ConnectionId(id)), last_answer: Some(at(answered_ms)) })
+    }
+
+    fn after_cancelled_calls(count: usize) -> Outage {
+        let mut outage = Outage::None;
+        (0..count).for_each(|_| outage.on_cancelled(at(1000), link(1, 0), at(1100)));
+        outage
+    }
+
+    #[test]
+    fn cancelled_calls_count_by_elapsed_time_until_an_answer() {
+        for count in [1, 30] {
+            let skips = |link, ms| after_cancelled_calls(count).check(link, at(ms)).is_some();
+            assert!(!skips(link(1, 0), 1999));
+            assert!(skips(link(1, 0), 2000));
+            assert!(!skips(link(1, 1300), 2500));
+            assert!(!skips(None, 2500), "the request has gone with its connection");
+            assert!(!skips(link(1, 0), 4100), "no call has failed for 3 s");
+        }
+    }
+
+    #[test]
+    fn failure_counts_for_three_seconds_and_so_does_each_probe() {
+        let mut outage = Outage::None;
+        outage.on_failed(Fault::not_sent("refused"), None, at(0));
+        let needs_probe = [100, 500, 600, 3400, 6400].map(|ms| {
+            let skip = outage.check(None, at(ms));
+            skip.map(|skip| skip.needs_probe)
+        });
+        assert_eq!(needs_probe, [Some(false), Some(true), Some(false), Some(true), None]);
+    }
+
+    #[test]
+    fn late_reply_ends_the_outage_and_a_new_connection_does_not() {
+        for (id, skips) in [(1, false), (2, true)] {
+            let mut outage = Outage::None;
+            outage.on_failed(Fault::unknown("no reply"), link(1, 0), at(1000));
+            assert_eq!(outage.check(link(id, 1200), at(1300)).is_some(), skips);
+        }
+    }
+
+    #[test]
+    fn one_voter_of_three_does_not_decide_that_a_setting_is_wrong() {
+        assert_eq!([1, 2].map(|wrong| is_wrong_for_quorum(wrong, 3)), [false, true]);
+        assert_eq!([2, 3].map(|wrong| is_wrong_for_quorum(wrong, 5)), [false, true]);
+    }
+}
