@@ -7,6 +7,8 @@ pub(crate) const FENCE: &str = "REDISMUTEX_FENCE";
 /// The fences of KEY and of each `--also`, separated by spaces; `-` for a lock without one.
 pub(crate) const FENCES: &str = "REDISMUTEX_FENCES";
 pub(crate) const EXPIRES_AT: &str = "REDISMUTEX_EXPIRES_AT";
+/// What a command without its lock, and its hooks, must not inherit from an outer lock.
+pub(crate) const OF_A_HELD_LOCK: [&str; 4] = [VALUE, FENCE, FENCES, EXPIRES_AT];
 /// The owner tokens of all locks that the command runs under, outermost first.
 pub(crate) const HELD: &str = "REDISMUTEX_HELD";
 /// Set to the shell's PID when `redismutex hold` starts itself again in the background.

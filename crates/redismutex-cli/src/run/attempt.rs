@@ -66,6 +66,7 @@ impl<'a> RunAttempt<'a> {
         let lock = match acquire(args, periods, &mutex, signals, report, began, caught.is_some())? {
             AcquireOutcome::Held(lock) => lock,
             AcquireOutcome::Skipped => {
+                hooks.set_without_lock();
                 return self.run_without_lock(&program, &guardian, signals, &hooks);
             }
             AcquireOutcome::HadTurn { left, last } => {

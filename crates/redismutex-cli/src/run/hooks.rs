@@ -25,6 +25,7 @@ pub(super) struct Hooks<'a> {
     args: &'a RunArgs,
     report: &'a Reporter,
     has_started: Cell<bool>,
+    is_without_lock: Cell<bool>,
     /// The tail of the command's output; `None` without `--hook-output`.
     captured: Option<OutputCapture>,
 }
@@ -36,7 +37,20 @@ impl<'a> Hooks<'a> {
         report: &'a Reporter,
     ) -> io::Result<(Self, Option<OutputPipes>)> {
         let (captured, output) = args.hook_output.then(OutputCapture::start).transpose()?.unzip();
-        Ok((Self { args, report, has_started: Cell::new(false), captured }, output))
+        Ok((Self::before_start(args, report, captured), output))
+    }
+
+    fn before_start(
+        args: &'a RunArgs,
+        report: &'a Reporter,
+        captured: Option<OutputCapture>,
+    ) -> Self {
+        Self { args, report, has_started: false.into(), is_without_lock: false.into(), captured }
+    }
+
+    /// Hides the fence and the token of an outer lock from the hooks, as from the command.
+    pub(super) fn set_without_lock(&self) {
+        self.is_without_lock.set(true);
     }
 
     pub(super) fn at_start(&self) {
@@ -77,7 +91,7 @@ impl<'a> Hooks<'a> {
             None => &Rc::new(Signals::catch_all()?),
         };
         let input = if args.hook_output { format!("{}\n", failure.message) } else { String::new() };
-        let hooks = Self { args, report, has_started: Cell::new(false), captured: None };
+        let hooks = Self::before_start(args, report, None);
         hooks.run(line, failure.code, input.as_bytes(), signals).map(exit::of_signal).ok_or(failure)
     }
 
@@ -110,6 +124,11 @@ impl<'a> Hooks<'a> {
         command.arg("-c").arg(line).stdin(stdin).env(crate::env::KEY, &self.args.key);
         if let Some(code) = code {
             command.env("REDISMUTEX_EXIT_CODE", code.to_string());
+        }
+        if self.is_without_lock.get() {
+            for name in crate::env::OF_A_HELD_LOCK {
+                command.env_remove(name);
+            }
         }
         crate::server::withhold_password(&mut command);
         // The hook must not inherit this thread's blocked signals.

@@ -273,8 +273,7 @@ fn is_overdue(check_at: BootInstant, loss: &LossContext<'_>) -> bool {
 
 /// Hides the fence and the token of an outer lock, which would pass for those of this one.
 fn without_lock(args: &RunArgs) -> Vec<Request> {
-    let inherited = [env::VALUE, env::FENCE, env::FENCES, env::EXPIRES_AT];
-    let unset = inherited.into_iter().map(|name| Request::Environment(name.into()));
+    let unset = env::OF_A_HELD_LOCK.into_iter().map(|name| Request::Environment(name.into()));
     unset.chain([variable((env::KEY, args.key.clone()))]).collect()
 }
 
