@@ -60,6 +60,23 @@ fn holder_of_a_lease_that_nothing_renews_returns_to_each_voter() {
 }
 
 #[test]
+fn holder_repeats_its_check_without_the_script_while_the_server_lacks_replicas() {
+    let primary = Server::builder().arg("min-replicas-to-write", "1").start();
+    primary.admin().config_set("min-replicas-to-write", "0");
+    let sentinel = ManualSentinel::start(primary.address());
+    let holder = connect(sentinel.url());
+    holder.acquire("key").unwrap().leak();
+    primary.restart_empty();
+    let admin = primary.admin();
+    let calls = |command| admin.calls(command).unwrap_or(0);
+    eventually(|| calls("eval") + calls("evalsha") >= 8);
+    assert!(calls("evalsha") > calls("eval"), "the holder has sent {} scripts", calls("eval"));
+    admin.config_set("min-replicas-to-write", "0");
+    eventually(|| !admin.keys_matching("redismutex:*:era").is_empty());
+    assert!(is_paused(&connect(sentinel.url()), "key"));
+}
+
+#[test]
 fn outage_of_a_whole_cluster_counts_for_each_node() {
     let cluster = Cluster::start();
     let keys: Vec<_> = cluster.servers().iter().map(|node| cluster.key_at(node)).collect();
