@@ -1,8 +1,8 @@
-//! The table of arrivals with single events. `cargo xtask simulate --arrivals` adds the pairs.
+//! The table of arrivals with single events. `cargo xtask simulate --arrivals` adds the rest.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-use redismutex_simulation::{Cell, Ruling, play_cells};
+use redismutex_simulation::{Cell, LongRecord, Ruling, play_cells};
 use std::collections::BTreeSet;
 use std::fs;
 
@@ -12,7 +12,8 @@ const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs");
 #[test]
 fn promised_cells_have_one_holder_and_the_others_their_recorded_outcome() {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let played = play_cells(&Cell::singles(), threads);
+    let cells: Vec<_> = Cell::singles().into_iter().filter(Cell::is_in_gate).collect();
+    let played = play_cells(&cells, threads);
     let failures: Vec<_> =
         played.iter().filter(|it| it.is_failure()).map(|it| it.to_string()).collect();
     assert!(
@@ -39,6 +40,19 @@ fn promised_cells_have_one_holder_and_the_others_their_recorded_outcome() {
          than it was: mend that, or say so in the upgrade notes. Then run this test with \
          UPDATE=1.\n{changes}"
     );
+}
+
+#[test]
+fn no_cell_that_is_recorded_with_two_holders_is_promised_one() {
+    let text = include_str!("arrivals_long.txt");
+    let record = LongRecord::parse(text);
+    assert_eq!(record.to_string(), text);
+    let cells = [Cell::singles(), Cell::pairs()].concat();
+    let with_two: Vec<_> = cells.into_iter().filter(|it| record.has_two_holders(it)).collect();
+    assert!(!with_two.is_empty());
+    for cell in with_two {
+        assert!(!matches!(cell.ruling(), Ruling::Promised(_)), "{cell}");
+    }
 }
 
 #[test]

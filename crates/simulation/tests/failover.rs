@@ -60,6 +60,17 @@ fn simulated_failovers_keep_locks_exclusive_and_alive() {
 }
 
 #[test]
+fn simulated_new_clients_with_always_pause_need_no_excuse() {
+    let mut all = Tally::default();
+    for weather in [FaultMix::Restarts, FaultMix::Failovers, FaultMix::Slots, FaultMix::Quorum] {
+        let always_pauses = |seed: &u64| Plan::of(*seed).under(weather).always_pauses();
+        all.add(&sound(weather, (0..).filter(always_pauses).take(4)));
+    }
+    assert!(all.restarts > 50 && all.acquisitions > 200, "{all:?}");
+    assert_eq!(all.excused_overlaps, 0);
+}
+
+#[test]
 fn simulated_partitions_keep_locks_exclusive_with_default_settings() {
     let has_splits = |seed: &u64| Plan::of(*seed).under(FaultMix::Failovers).has_splits();
     let all = sound(FaultMix::Failovers, (16..).filter(has_splits).take(8));

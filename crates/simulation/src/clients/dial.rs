@@ -6,8 +6,9 @@ use crate::plan::Release;
 use crate::world::World;
 use crate::world::client::{ClientEnd, ConnectionPhase};
 use crate::world::message::Upstream;
+use crate::world::slots::node_at;
 use redismutex_core::engine::handshake::{ExpectedRole, ServerQuery, User};
-use redismutex_core::engine::{ConnectOptions, Connection as _, Env as _, Lane};
+use redismutex_core::engine::{ConnectOptions, Env as _, Lane};
 use redismutex_core::protocol::Fault;
 use redismutex_core::{DEFAULT_REPLY_TIMEOUT, Instant};
 use std::pin::Pin;
@@ -73,9 +74,13 @@ fn open_wire(world: &mut World, env: &SimEnv, options: &ConnectOptions) -> usize
     let server = match env.endpoint {
         Endpoint::Address => world.resolve_address(),
         Endpoint::Sentinels => world.resolve_by_sentinels(process, lane),
-        Endpoint::Voter(number) | Endpoint::Member(number) | Endpoint::Replica(number) => number,
+        Endpoint::Voter(number) => number,
+        Endpoint::Member(address) | Endpoint::Replica(address) => node_at(address),
     };
     let wire = world.new_wire(process, server, client);
+    if let Endpoint::Member(address) = env.endpoint {
+        world.wires[wire].address = Some(address);
+    }
     // The TCP handshake takes one round trip.
     let lag = world.latency() * 2;
     let (channels, loads_scripts) = (options.channels.clone(), lane == Lane::Callers);
@@ -95,7 +100,7 @@ impl Future for Dial {
             }
         };
         match &outcome {
-            Ok(it) => self.env.sim.with(|world| world.open(self.wire, it.server())),
+            Ok(_) => self.env.sim.with(|world| world.open(self.wire)),
             Err(_) => self.close("the handshake failed"),
         }
         Poll::Ready(outcome.map(Arc::new))

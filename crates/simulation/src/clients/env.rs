@@ -32,7 +32,7 @@ pub(crate) enum Endpoint {
     Sentinels,
     /// A server of a quorum.
     Voter(usize),
-    /// A node of a cluster.
+    /// An address of a node of a cluster.
     Member(usize),
     /// A server that a primary has listed as its replica.
     Replica(usize),

@@ -28,6 +28,8 @@
 //!   its predecessor's; in a cluster, only a fixed scene checks this. Where the server keeps its
 //!   data, the same bounds hold for a first waiter that fits beside the holders (calm: as deadly),
 //!   and no script of a share leaves such a waiter in the queue, unless the clock was set back.
+//!   Without `acknowledged_by`, no pause begins at a server that has neither restarted nor failed
+//!   over, once it is 2 s older than a full pause.
 //! - **P11**: no living waiter was before the one that gets a lock, and no dead one gets it. For
 //!   today's scripts, a waiter is dead once it is overdue. Not checked once a process was refused
 //!   the queue (NOPERM): then it polls.
@@ -193,6 +195,7 @@ impl Judge {
             self.waits.retain(|_, wait| world.processes[wait.process].is_alive);
         }
         self.update_excuses(world);
+        self.check_causes_of_pauses(world);
         if world.plan.fault_mix == FaultMix::Calm && world.tally.losses > 0 {
             self.report(world, "P3 (a renewed lease lasts)", "a lock was lost without any fault");
         }

@@ -8,6 +8,7 @@ mod confirmation;
 pub(crate) mod copy;
 mod engine;
 mod fills;
+mod first_client;
 mod flights;
 pub(crate) mod matrix;
 mod pause;
@@ -42,6 +43,7 @@ pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
         flights::MUTANTS,
         fills::MUTANTS,
         short_pause::MUTANTS,
+        first_client::MUTANTS,
     ]
     .into_iter()
     .flatten()

@@ -142,7 +142,7 @@ impl World {
     }
 
     /// Ends the handshake, unless the connection has closed meanwhile.
-    pub(crate) fn open(&mut self, wire: usize, run: Option<&str>) {
+    pub(crate) fn open(&mut self, wire: usize) {
         let (process, server) = (self.wires[wire].process, self.wires[wire].server);
         let client = &mut self.wires[wire].client;
         if client.phase != ConnectionPhase::Handshake {
@@ -151,7 +151,6 @@ impl World {
         client.phase = ConnectionPhase::Open;
         let it = &mut self.processes[process];
         it.known_servers.insert(server);
-        it.known_run = run.map(str::to_owned);
         if client.lane == Lane::Callers {
             // Allow one second, the longest backoff, for every waiter to retry.
             let before = if it.reachable_since == Nanos::MAX { 0 } else { it.reachable_since };

@@ -123,8 +123,10 @@ pub(crate) struct World {
     pub(crate) promoted_at: Nanos,
     /// The restarts of primaries that may have lost grants, oldest first.
     pub(crate) restarts: Vec<Restart>,
-    /// Counts the promotions of a server that a client behind an address still takes for the same.
+    /// Counts the promotions of a server to which a client behind an address is still connected.
     pub(crate) unnoticed_failbacks: u64,
+    /// The starts of all pauses that a server has reported, by its own clock.
+    pub(crate) pause_starts: HashSet<u64>,
     /// The owner tokens whose release a replica has answered without the failover check.
     pub(crate) released_at_replica: HashSet<Arc<str>>,
     /// The replication ids from which a server has been promoted.
@@ -175,6 +177,7 @@ impl World {
             promoted_at: 0,
             restarts: Vec::new(),
             unnoticed_failbacks: 0,
+            pause_starts: HashSet::new(),
             released_at_replica: HashSet::new(),
             inherited_histories: HashSet::new(),
             moved_slots: BTreeMap::new(),

@@ -39,6 +39,8 @@ pub(crate) struct BlockedWait {
 pub(crate) struct TcpConnection {
     pub(crate) process: usize,
     pub(crate) server: usize,
+    /// The address that was dialled, if the server is a node of a cluster.
+    pub(crate) address: Option<usize>,
     up: Pipe,
     down: Pipe,
     /// Whether the server still considers the connection open.
@@ -61,6 +63,7 @@ impl World {
         self.wires.push(TcpConnection {
             process,
             server,
+            address: None,
             up,
             down,
             is_served,

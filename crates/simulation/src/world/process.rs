@@ -35,8 +35,6 @@ pub(crate) struct Process {
     pub(crate) skips_confirmation: bool,
     /// The servers with which the process has completed a handshake.
     pub(crate) known_servers: BTreeSet<usize>,
-    /// The `run_id` of the server in its last handshake.
-    pub(crate) known_run: Option<String>,
 }
 
 /// What the Sentinels have told a process about the primary.

@@ -18,6 +18,7 @@ impl Event {
     pub(super) fn downtime(self) -> Downtime {
         let outage = match self {
             Self::ForcedFailover | Self::PlannedFailover => 0,
+            Self::BriefOutage => 500 * MILLISECOND,
             Self::LongOutage => 12 * SECOND,
             // A client takes a host for silent after a second.
             Self::SilentCrash => 4 * SECOND,
@@ -30,7 +31,7 @@ impl Event {
     fn kept(self) -> SurvivingData {
         match self {
             Self::CleanRestart | Self::PlannedFailover => SurvivingData::All,
-            Self::EmptyRestart => SurvivingData::Nothing,
+            _ if self.empties() => SurvivingData::Nothing,
             _ => SurvivingData::OldData,
         }
     }
@@ -39,7 +40,7 @@ impl Event {
 impl World {
     /// Points `World::primary` at the server that the events hit.
     pub(super) fn select_server(&mut self, setup: Setup) {
-        if setup == Setup::Cluster {
+        if setup.is_cluster() {
             self.primary = self.owner_of(self.keys[0].slot());
         }
     }
@@ -77,17 +78,36 @@ impl World {
             self.processes.iter_mut().for_each(|process| process.offline_until = back);
         }
         match setup {
-            Setup::Single | Setup::Quorum => self.replace_server(event),
-            Setup::Cluster => self.replace_node(event),
+            Setup::Single | Setup::Quorum => self.replace_server(event, event.downtime()),
+            Setup::Cluster | Setup::ClusterByOtherNode => self.replace_node(event),
             Setup::Managed | Setup::Sentinel => self.replace_primary_of_service(event, file),
         }
     }
 
-    fn replace_server(&mut self, event: Event) {
+    /// Call this when the outage of `event` ends.
+    pub(super) fn end_outage(&mut self, setup: Setup, event: Event) {
+        if (setup, event) == (Setup::Sentinel, Event::NewAddress) {
+            // Another server stands for the new process, and the old one for its replica.
+            let (old, new) = (self.primary, (self.primary + 1) % self.servers.len());
+            self.promote(new);
+            self.begin_run(new);
+            self.server().set_started(self.now);
+            self.server().machine.set_replication(Replication::default());
+            self.begin_without_data();
+            self.rejoin(old);
+        }
+    }
+
+    /// Lets the address of a single server return to its process, which has loaded older data.
+    pub(crate) fn fail_back(&mut self, downtime: Downtime) {
+        self.replace_server(Event::Failback, downtime);
+    }
+
+    fn replace_server(&mut self, event: Event, downtime: Downtime) {
         let former = self.server().machine.replication().history;
         let run = self.server().run.clone();
         self.close_connections(self.primary);
-        self.restart_in_place(event.kept(), event.downtime());
+        self.restart_in_place(event.kept(), downtime);
         let server = self.server_mut();
         if event == Event::Failback {
             server.set_run(run);
@@ -111,6 +131,24 @@ impl World {
             }
             _ => self.restart_in_place(event.kept(), event.downtime()),
         }
+        if event == Event::NewAddress {
+            let started = self.server().down_until;
+            self.server_mut().moved_at.push(started);
+        }
+        if event == Event::WholeClusterDown {
+            let own = self.primary;
+            self.primary = 1 - own;
+            self.replace_node(Event::EmptyRestart);
+            self.primary = own;
+        }
+    }
+
+    fn end_primary(&mut self) {
+        let old = self.primary;
+        self.close_connections(old);
+        self.end_connections(old);
+        self.begin_run(old);
+        self.servers[old].down_until = Nanos::MAX;
     }
 
     fn replace_primary_of_service(&mut self, event: Event, file: &SimulatedServer) {
@@ -122,11 +160,9 @@ impl World {
                 self.servers[new].load_snapshot(file);
                 self.force_over(new);
             }
+            Event::NewAddress => self.end_primary(),
             Event::Failover => {
-                self.close_connections(old);
-                self.end_connections(old);
-                self.begin_run(old);
-                self.servers[old].down_until = Nanos::MAX;
+                self.end_primary();
                 self.servers.iter().for_each(|replica| replica.load_snapshot(file));
                 self.schedule(self.now + event.downtime().outage, WorldEvent::Promote);
             }

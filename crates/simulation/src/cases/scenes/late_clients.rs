@@ -154,6 +154,7 @@ async fn migrates([holder, late, idle]: [Worker; 3], fate: fn(&mut World, usize)
         let history = world.new_id();
         world.servers[NEW].machine.change_replication(|it| it.promote(history));
         (world.servers[NEW].follows, world.servers[REPLICA].follows) = (None, Some(NEW));
+        world.servers[NEW].may_pause = true;
         world.relink(NEW);
         world.sync(REPLICA);
     });

@@ -44,17 +44,22 @@ async fn split(stale: &Worker, holder: &Worker) -> Option<HeldLock<SimEnv>> {
     holder.acquires("holder", BLOCK_TIME).await
 }
 
-/// The old primary is promoted again, without the data of the new primary.
+/// The old primary is promoted again, without the data of the new primary. Its client has missed
+/// both failovers, and reconnects to the same process.
 async fn is_reinstated([stale, holder, idle]: [Worker; 3]) {
     let held = split(&stale, &holder).await;
-    stale.with(|world| world.switch_to(OLD));
+    stale.with(|world| {
+        world.close_connections(OLD);
+        world.end_connections(OLD);
+        world.switch_to(OLD);
+    });
     stale.finishes(stale.acquires("stale", ms(300)).await).await;
     holder.finishes(held).await;
     idle.finishes(None).await;
 }
 
-/// As `is_reinstated`, but the promotion falls between a grant and its WAIT, so WAIT counts
-/// replicas that follow a newer replication id than the grant had.
+/// As `is_reinstated`, but the connection stays open. The promotion falls between a grant and its
+/// WAIT, so WAIT counts replicas that follow a newer replication id than the grant had.
 async fn is_reinstated_before_wait([stale, holder, idle]: [Worker; 3]) {
     let held = split(&stale, &holder).await;
     let reinstate = async {
