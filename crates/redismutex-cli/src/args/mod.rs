@@ -43,7 +43,7 @@ pub(crate) enum Command {
     /// can only warn of that. There is a systemd unit for it in docs/integrations/cron.md.
     ///
     /// When `lead` gets the lock after it has logged a wait, a loss or an outage, it logs a line
-    /// such as `acquired scheduler after 2h 10m`. So a standby's log shows when it took over.
+    /// such as `acquired leader-scheduler after 2h`. So a standby's log shows when it took over.
     #[command(
         mut_arg("on_unavailable", |option| option.hide(true)),
         mut_arg("wait_for_server", |option| option.hide(true)),
@@ -339,8 +339,8 @@ fn has_url_with_password(text: &str) -> bool {
     is_whole || text.split_whitespace().any(has_password)
 }
 
-/// Whether `rest`, which follows a URL's scheme, begins with `USER:PASSWORD@`. The password may have
-/// an unescaped `/`, `?` or `#`. After a host and its port, an `@` is a part of the path.
+/// Whether `rest`, which follows a URL's scheme, begins with `USER:PASSWORD@`. The password may
+/// have an unescaped `/`, `?` or `#`. After a host and its port, an `@` is a part of the path.
 fn begins_with_password(rest: &str) -> bool {
     let Some((before_at, _)) = rest.rsplit_once('@') else { return false };
     let Some((authority, _)) = before_at.split_once(['/', '?', '#']) else {

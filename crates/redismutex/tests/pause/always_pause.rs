@@ -1,4 +1,4 @@
-//! `after_restart=always_pause`: a server grants no new lock until it is older than `longest_lease`.
+//! `after_restart=always_pause`: a server that is younger than `longest_lease` grants no new lock.
 
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::unstable::pause::Primary;

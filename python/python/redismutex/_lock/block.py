@@ -48,7 +48,8 @@ def enter_block(lock: BaseLock) -> None:
         guard.set_timed(True)
         hold.observe_guard()
     elif hold.mode is LEAKED and lock.__redismutex_mutex__._binding.server and not hooks.are_untouched(lock):
-        # Only in a block: packages such as celery-redbeat replace a script, and leave their users no remedy.
+        # Only in a block: packages such as celery-redbeat replace a script, and their
+        # users have no remedy.
         hooked.warn_unrestored(lock, hooks.replaced_scripts(lock))
 
 

@@ -39,8 +39,8 @@ LOCK_REPLY_TIMEOUT_SECONDS = 5.0
 _MOST_RETRIES = 600
 # An attempt that fails at once takes time too, which matters for many retries without a backoff.
 _ATTEMPT_SECONDS = 0.001
-# A server that loads is slow to answer the client's handshake, which lengthens each attempt. The sum
-# is limited, so that a call does not fail much later than the client's if the server is quick.
+# A server that loads is slow to answer the client's handshake, which lengthens each attempt. The
+# sum is limited, so that a call does not fail much later than the client's if the server is quick.
 _LOADING_REPLY_SECONDS = 0.2
 _ALL_LOADING_REPLIES_SECONDS = 2.0
 # A cluster client sleeps this long after CLUSTERDOWN, whatever its backoff.

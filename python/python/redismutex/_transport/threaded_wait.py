@@ -17,7 +17,7 @@ from .._types import NativeSettings
 
 # The greenlet blocks for this long before it sleeps, which spares most free locks a whole poll.
 _FIRST_WAIT_SECONDS = 0.001
-# Its sleeps then grow from that time by this factor, so that a longer round trip is noticed soon too.
+# Its sleeps then grow from that time by this factor, so that a longer round trip is noticed soon.
 _SLEEP_GROWTH = 1.25
 
 

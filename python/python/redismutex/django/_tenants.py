@@ -128,7 +128,7 @@ async def _keys_with_tenant(outcomes: dict[Place, Outcome], attempt: Callable[[]
         return left
 
     for place, outcome in sorted(outcomes.items()):
-        # The error may hide a tenant. In the task it is expected, because Django refuses queries there.
+        # The error may hide a tenant. It is expected in the task, where Django refuses queries.
         if isinstance(outcome, Exception) and place is not Place.TASK:
             raise outcome
     assert isinstance(without_tenant, list), "the loop's thread made keys, and they were dropped"

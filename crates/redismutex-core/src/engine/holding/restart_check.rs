@@ -52,7 +52,7 @@ impl RestartCheck {
         self.warn_of_idle_locks(servers, leases);
     }
 
-    /// Only its holder's next extension restores an idle lock, so a rival may get it after the pause.
+    /// Only an extension restores an idle lock, so a rival may get it after the pause.
     fn warn_of_idle_locks<E: Env>(&self, servers: &Servers<E>, leases: &LeaseWatch) {
         let route = &servers.voters()[self.voter];
         let node = route.node(&self.keys);

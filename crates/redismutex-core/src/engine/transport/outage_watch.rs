@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Default)]
 pub(crate) struct OutageWatch {
-    /// Whether `outage` is other than [`Outage::None`]. Every reply reads this, so it needs no lock.
+    /// Whether `outage` is other than [`Outage::None`]. Each reply reads this without a lock.
     is_in_doubt: AtomicBool,
     outage: Mutex<Outage>,
 }

@@ -65,8 +65,8 @@ impl<E: Env> SeedDialer<E> {
         self.fault.clone().filter(Fault::is_wrong_setting)
     }
 
-    /// Records a seed's failure, so that the next seed is tried at once. A permanent fault or a wrong
-    /// password is kept for the error in preference to an outage.
+    /// Records a seed's failure, so that the next seed is tried at once. A permanent fault or a
+    /// wrong password is kept for the error in preference to an outage.
     pub(super) fn failed(&mut self, fault: Fault) {
         self.delay = None;
         let rank = |fault: &Fault| (fault.may_pass(), !fault.is_wrong_setting());
