@@ -16,8 +16,9 @@ use std::ffi::OsString;
 /// warning.
 ///
 /// The test lock needs a name that the user may write, which `doctor` takes from the user's ACL. If
-/// the ACL is unreadable, give the pattern of your keys. `era` appears if the user may not use the
-/// keys that record the failover pause, and names the missing rules.
+/// the ACL is unreadable, give the pattern of your keys. `acl` prints the rules that the user lacks
+/// for any kind of lock. Apply all its lines, and one round suffices. `era` appears if the user may
+/// not use the keys that record the failover pause.
 ///
 /// The last checks are about failovers. `unplanned` says how long the failover pause lasts after a
 /// crash. `mix` appears if the server's records show clients with other settings. `planned` says

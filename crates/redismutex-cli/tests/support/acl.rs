@@ -1,5 +1,6 @@
 //! Creates the ACL user that the manual recommends, and checks that it was denied nothing.
 
+use super::CommandOutput;
 use redismutex_testkit::{Flavor, Server, server};
 use std::thread;
 
@@ -29,4 +30,11 @@ pub(crate) fn run_documented_lines(server: &Server, count: usize) {
 pub(crate) fn assert_nothing_was_denied(server: &Server) {
     let log = server.admin().cmd(&["ACL", "LOG"]);
     assert!(log.parts().is_empty(), "{log:?}");
+}
+
+/// The rules of each `ACL SETUSER` command that `doctor` has printed for `user`.
+pub(crate) fn acl_advice<'a>(doctor: &'a CommandOutput, user: &str) -> Vec<Vec<&'a str>> {
+    let command = format!("ACL SETUSER {user} ");
+    let rules = doctor.stdout.lines().filter_map(|line| line.split_once(&command));
+    rules.map(|(_, rules)| rules.split_whitespace().collect()).collect()
 }

@@ -1,7 +1,7 @@
 //! `doctor`, on servers and as users that have something wrong with them.
 
-use crate::support::{ERA_RULE, LINEAGE_RULE, call, json, level, url_of};
-use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server, server};
+use crate::support::{ERA_RULE, acl_advice, call, json, level, url_of};
+use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server};
 
 #[test]
 fn all_is_well_and_nothing_is_left_behind() {
@@ -152,8 +152,8 @@ fn doctor_says_whether_once_will_fail() {
         let url = url_of(&server, "app", &[&rules, more].concat());
         let output = call(&url, &["doctor", "app:*"]);
         assert_eq!((output.code, &*level(&output, "once")), (0, expected), "{output:?}");
-        let row = output.stdout.lines().find(|line| line.contains("`once` will fail"));
-        assert_eq!(row.is_some_and(|it| it.contains("~redismutex:{app:*")), more.is_empty());
+        let advice = acl_advice(&output, "app").concat();
+        assert_eq!(advice.contains(&"~redismutex:{app:*"), more.is_empty());
         let ran = call(&url, &["once", "--every", "1d", "app:1", "true"]);
         assert_eq!(ran.code == 0, expected == "ok", "{ran:?}");
     }
@@ -170,44 +170,6 @@ fn doctor_warns_when_the_acl_denies_a_check() {
         assert_eq!(level(&output, check), "warning", "{check}: {output:?}");
     }
     assert!(!output.stdout.contains("pw"), "{output:?}");
-}
-
-/// Follows what `doctor` says until it says no more, and returns the rules that were given.
-fn healed(server: &Server, rules: &[&str]) -> String {
-    let url = url_of(server, "app", rules);
-    let mut given = String::new();
-    for _ in 0..10 {
-        let output = call(&url, &["doctor", "app:*"]);
-        let Some((_, rest)) = output.stdout.split_once("ACL SETUSER ") else {
-            for check in ["acquire", "scripting", "extend", "channels", "release"] {
-                assert_eq!(level(&output, check), "ok", "{rules:?} and {given}: {output:?}");
-            }
-            return given;
-        };
-        let rules: Vec<&str> = rest.lines().next().unwrap().split_whitespace().skip(1).collect();
-        server.admin().acl_setuser("app", &rules);
-        given += &rules.join(" ");
-        given.push(' ');
-    }
-    panic!("{rules:?} and {given} are not enough");
-}
-
-#[test]
-fn following_doctor_gives_a_lock_and_no_other_keys() {
-    for (flavor, _) in server::available() {
-        let server = Server::builder().flavor(flavor).start();
-        for rules in [
-            &["~app:*", "resetchannels", "&redismutex:*", "+@all"][..],
-            &["~app:*", "&*", "+@all", "-zadd", "-evalsha", "-publish"],
-            &["~app:*", "&*", "+@connection", "+subscribe"],
-        ] {
-            let given = healed(&server, rules);
-            let needed = ["~redismutex:{app:*", ERA_RULE, LINEAGE_RULE];
-            let keys = given.split(' ').filter(|rule| rule.starts_with(['~', '%']));
-            assert_eq!(keys.collect::<Vec<_>>(), needed, "{flavor}: {given}");
-            assert!(!given.contains('@') && !given.contains("allkeys"), "{flavor}: {given}");
-        }
-    }
 }
 
 #[test]
@@ -321,4 +283,31 @@ fn recommended_url_of_a_unix_socket_works() {
     let url =
         output.stdout.split_whitespace().find(|word| word.contains("longest_lease=")).unwrap();
     assert_eq!(call(url, &["ls"]).code, 0, "{url}");
+}
+
+#[test]
+fn longest_lease_alone_sets_the_pause_of_a_cache() {
+    let server = Server::start();
+    let output = call(&format!("{}?longest_lease=4", server.url()), &["doctor"]);
+    let output =
+        output.stdout_has("can be acquired for 4.0s. ").stdout_has("new locks wait for 4.0s\n");
+    assert!(!output.stdout.contains("or longer"), "{output:?}");
+    call(&server.url(), &["doctor"]).stdout_has("or for the longest expiry or timeout");
+}
+
+#[test]
+fn server_that_refuses_config_gets_the_names_of_its_settings() {
+    let managed = Server::builder().without("CONFIG").arg("maxmemory", "100mb");
+    let managed = managed.arg("maxmemory-policy", "allkeys-lru").start();
+    let _replicas = [(); 2].map(|()| Server::builder().replica_of(&managed));
+    let sentinel = redismutex_testkit::ManualSentinel::start(managed.address());
+    let output = call(&sentinel.url(), &["doctor"]).code(1);
+    assert!(!output.stdout.contains("CONFIG SET"), "{output:?}");
+    for setting in [
+        "maxmemory-policy to noeviction",
+        "appendonly to yes",
+        "min-replicas-to-write to 1, and min-replicas-max-lag to 1",
+    ] {
+        assert!(output.stdout.contains(&format!("set {setting} in your provider's")), "{output:?}");
+    }
 }

@@ -1,7 +1,7 @@
 //! The manual's ACL without the keys that record the failover pause.
 
 use crate::support::{
-    CommandOutput, ERA_RULE, LINEAGE_RULE, call, keyspace, level, on_each_version,
+    CommandOutput, ERA_RULE, LINEAGE_RULE, acl_advice, call, keyspace, level, on_each_version,
     run_documented_lines, until, url_of,
 };
 use redismutex::blocking::RedisMutex;
@@ -19,8 +19,7 @@ fn user_without(server: &Server, missing: &[&str]) -> String {
 
 /// The rules that `doctor` says are missing.
 fn advice(doctor: &CommandOutput) -> Vec<&str> {
-    let rules = doctor.stdout.lines().find_map(|line| line.split_once("ACL SETUSER app "));
-    rules.map_or(Vec::new(), |(_, rules)| rules.split_whitespace().collect())
+    acl_advice(doctor, "app").concat()
 }
 
 #[test]
@@ -80,7 +79,10 @@ fn doctor_finds_an_era_record_that_is_only_readable_and_leaves_it_alone() {
 fn grant_at_once_needs_no_era_record() {
     let server = Server::start();
     let url = user_without(&server, &[ERA_RULE, LINEAGE_RULE]) + "&after_restart=grant_at_once";
-    assert_eq!(advice(&call(&url, &["doctor", "app:*"]).code(0)), [""; 0]);
+    let doctor = call(&url, &["doctor", "app:*"]).code(0);
+    assert!(!doctor.stdout.contains("record the pause"), "{doctor:?}");
+    // Each handshake reads the record all the same, which would fill ACL LOG.
+    assert_eq!(advice(&doctor), [ERA_RULE, LINEAGE_RULE]);
     call(&url, &["run", "app:1", "true"]).code(0).stderr_is("");
 }
 

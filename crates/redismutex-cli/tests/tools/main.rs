@@ -11,6 +11,7 @@ mod alerts;
 mod cost;
 mod doctor;
 mod doctor_failover;
+mod doctor_rules;
 mod documents;
 mod era_keys;
 mod exporter;

@@ -1,6 +1,6 @@
 //! The subcommands that look at locks, on semaphores and read locks.
 
-use crate::support::{ERA_RULE, call, client, told, url_of};
+use crate::support::{ERA_RULE, acl_advice, call, client, level, told, url_of};
 use redismutex::blocking::Guard;
 use redismutex_testkit::Server;
 use serde_json::{Value, json};
@@ -71,14 +71,12 @@ fn doctor_names_the_rules_that_shares_need() {
         "-@dangerous",
         "+info",
     ];
-    let finding = |rules: &[&str]| {
-        let output = call(&url_of(&server, "app", rules), &["doctor", "--json", "app:*"]);
-        assert_eq!(output.code, 0, "{output:?}");
-        output.stdout.lines().find(|line| line.contains("\"shares\"")).unwrap().to_owned()
-    };
-    let allowed = finding(&rules);
-    assert!(allowed.contains("\"ok\""), "{allowed}");
-    let refused = finding(&[&rules[..], &["-@hash"]].concat());
-    assert!(refused.contains("\"warning\"") && refused.contains("+hget +hdel +hset"), "{refused}");
+    let doctor =
+        |rules: &[&str]| call(&url_of(&server, "app", rules), &["doctor", "app:*"]).code(0);
+    assert_eq!(level(&doctor(&rules), "shares"), "ok");
+    let refused = doctor(&[&rules[..], &["-@hash"]].concat());
+    assert_eq!(level(&refused, "shares"), "warning");
+    let advice = acl_advice(&refused, "app").concat();
+    assert!(["+hdel", "+hget", "+hset"].iter().all(|it| advice.contains(it)), "{refused:?}");
     assert_eq!(server.admin().keys_matching("*doctor*"), [""; 0]);
 }

@@ -1,18 +1,19 @@
 //! `redismutex doctor`: checks whether locks work on this server for this user.
 
+mod acl;
 mod cache;
 mod commands;
-mod era_keys;
 mod failover;
 mod info;
 mod lock;
+mod needs;
 mod once;
-mod permissions;
 mod records;
 mod server;
 mod shares;
 mod uptime;
 mod url;
+mod user;
 mod voters;
 
 use super::json::JsonRecord;
@@ -21,15 +22,15 @@ use super::output::Stdout;
 use super::table::wrapped_table;
 use crate::args::DoctorArgs;
 use crate::exit::{BUSY, Failure};
-use crate::server::{allowed, connect_quietly, shard};
+use crate::server::{allowed, connect_quietly, deployment, shard, summaries};
 use crate::text::clean_key;
-use permissions::prefix_of;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::pause::ignore_pauses;
 use redismutex::{Error, Value};
 use redismutex_core::text::printable;
 use std::os::unix::ffi::OsStrExt as _;
 use terminal_size::{Width, terminal_size_of};
+use user::{ASK_FOR_PATTERN, AclUser, prefix_of};
 
 /// Findings are truncated, because they may quote INFO or CONFIG values of any length.
 const MAX_FINDING_BYTES: usize = 1024;
@@ -92,13 +93,30 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         })?),
         None => None,
     };
-    let mutex = connect_quietly(&args.server)?;
+    let urls = summaries(&args.server)?;
+    let user_of = |mutex| AclUser::of(mutex, &urls, prefix).map_err(Failure::usage);
+    let mutex = match connect_quietly(&args.server) {
+        Ok(mutex) => mutex,
+        Err(failure) if acl::is_denial(&failure.message) => {
+            let user = user_of(None)?;
+            let mut findings = acl::without_connection(&urls, &user);
+            findings.extend(user.is_guess.then(|| Finding::remedy("acquire", ASK_FOR_PATTERN)));
+            report(args, findings)?;
+            return Err(failure);
+        }
+        Err(failure) => return Err(failure),
+    };
     let mut findings = vec![voters::answering(&args.server, &mutex)?];
     // The other checks would pass or fail by the slot of the test key.
     if let Some(fault) = shard::fault(&mutex) {
         findings.push(Finding::remedy(url::CHECK, fault));
         return report(args, findings);
     }
+    let mut user = user_of(Some(&mutex))?;
+    let skips_pause = failover::skips_pause(&deployment(&args.server)?);
+    let rules = acl::examine(&mutex, &urls, &user, skips_pause);
+    user.lacks_rules = !rules.is_empty();
+    findings.extend(rules);
     // A user that may not list locks can still see a pause.
     let listing = LockFinder::new(mutex.clone(), None).locks();
     let inspected = listing.map_or_else(|_| current_pause(&mutex), |seen| seen.pause);
@@ -111,7 +129,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         let tester = connect_quietly(&args.server)?;
         ignore_pauses(&tester);
         let expiry = allowed(&args.server, lock::EXPIRY);
-        findings.extend(lock::examine(&args.server, &tester, prefix, expiry));
+        findings.extend(lock::examine(&args.server, &tester, &user, expiry));
     }
     // If the server is gone, every further check would time out.
     match command(&mutex, &[b"PING"]) {
@@ -119,7 +137,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
             findings.push(Finding::remedy("server", format!("it stopped answering: {error}")));
         }
         _ => {
-            findings.extend(voters::examine(&args.server, &mutex, prefix)?);
+            findings.extend(voters::examine(&args.server, &mutex, &user)?);
             // The last checks would recommend a URL that has just been found wrong.
             if findings.iter().all(|it| it.check != url::CHECK) {
                 findings.extend(failover::examine(&args.server, &mutex)?);

@@ -1,7 +1,7 @@
 //! Checks that `once` works, which needs scripts and the companion key of the last run.
 
 use super::Finding;
-use super::permissions::AclUser;
+use super::user::AclUser;
 use redismutex::Once;
 use redismutex::blocking::RedisMutex;
 use std::time::Duration;

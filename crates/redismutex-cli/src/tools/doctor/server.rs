@@ -102,8 +102,9 @@ fn eviction(server: &Server) -> Finding {
         (Some(policy), true) => Finding::remedy(
             CHECK,
             format!(
-                "{policy}: when memory is short the server drops locks that are held; \
-                 CONFIG SET maxmemory-policy noeviction, or use a server of its own for locks"
+                "{policy}: when memory is short the server drops locks that are held; {}, or use \
+                 a server of its own for locks",
+                advice(Some(server), &[("maxmemory-policy", "noeviction")])
             ),
         ),
     }
@@ -113,6 +114,21 @@ pub(super) fn configured(server: &Server, name: &str) -> Option<String> {
     let reply = server.command(&["CONFIG", "GET", name]).ok()?;
     let Value::List(pair) = reply else { return None };
     string_of(pair.get(1)?)
+}
+
+/// How to change `settings`, each a name and a value. A managed server refuses CONFIG.
+pub(super) fn advice(server: Option<&Server>, settings: &[(&str, &str)]) -> String {
+    let joined = |between: &str| {
+        let each = settings.iter().map(|(name, value)| format!("{name}{between}{value}"));
+        each.collect::<Vec<_>>().join(", and ")
+    };
+    match server.and_then(|server| configured(server, settings.first()?.0)) {
+        Some(_) => format!("CONFIG SET {}", joined(" ")),
+        None => format!(
+            "set {} in your provider's settings, or in the server's configuration file",
+            joined(" to ")
+        ),
+    }
 }
 
 fn replication(
@@ -156,7 +172,10 @@ fn replication(
                     "add a second replica, because with one, any protection against that stops \
                         locks while either server is down"
                 }
-                _ => "CONFIG SET min-replicas-to-write 1, and min-replicas-max-lag 1",
+                _ => &advice(
+                    Some(server),
+                    &[("min-replicas-to-write", "1"), ("min-replicas-max-lag", "1")],
+                ),
             };
             Finding::warning(CHECK, format!("{RISK}: {advice}"))
         }
@@ -219,8 +238,10 @@ fn persistence(server: &Server) -> Finding {
         ),
         Some(_) => Finding::warning(
             CHECK,
-            "no append-only file: a restart of the server forgets locks that are held; \
-             CONFIG SET appendonly yes",
+            format!(
+                "no append-only file: a restart of the server forgets locks that are held; {}",
+                advice(Some(server), &[("appendonly", "yes")])
+            ),
         ),
         None => {
             Finding::warning(CHECK, "the server does not report whether it has an append-only file")

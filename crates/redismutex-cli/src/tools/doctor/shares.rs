@@ -1,7 +1,7 @@
 //! Checks that semaphores and read locks work, which need more keys and commands than a mutex.
 
 use super::Finding;
-use super::permissions::AclUser;
+use super::user::AclUser;
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 

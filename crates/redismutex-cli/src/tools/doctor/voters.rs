@@ -1,9 +1,9 @@
 //! Runs the server checks on a single server, on each node of a cluster, or on a quorum.
 
 use super::failover::skips_pause;
-use super::permissions::AclUser;
 use super::server::{examine as examine_each, name_in_cluster};
-use super::{Finding, era_keys, lock, uptime, url};
+use super::user::AclUser;
+use super::{Finding, lock, uptime, url};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
 use crate::server::{acknowledged_by, allowed, deployment, shard, voters};
@@ -26,11 +26,10 @@ pub(super) fn answering(args: &ServerArgs, mutex: &RedisMutex) -> Result<Finding
     Ok(Finding::ok("server", text))
 }
 
-/// `prefix` begins the key of the test lock.
 pub(super) fn examine(
     args: &ServerArgs,
     mutex: &RedisMutex,
-    prefix: Option<&[u8]>,
+    user: &AclUser,
 ) -> Result<Vec<Finding>, Failure> {
     let voters = voters(args)?;
     let settings = deployment(args)?;
@@ -40,10 +39,6 @@ pub(super) fn examine(
     let primaries = Primary::all(mutex, settings.longest_lease)?;
     let examine_all = |servers: &[(String, Server)], is_one_address| {
         let mut findings = examine_each(servers, replicas, is_one_address, skips_pause);
-        if !skips_pause {
-            let has_cluster = primaries.iter().any(Primary::is_in_cluster);
-            findings.extend(era_keys::examine(servers, has_cluster));
-        }
         if !skips_pause && settings.always_pauses {
             findings.extend(uptime::examine(servers));
         }
@@ -75,9 +70,7 @@ pub(super) fn examine(
                 let pause = pause(&voter, status);
                 // From here on, an inspection shows no pause.
                 ignore_pauses(&voter);
-                let tried = AclUser::of(&voter, prefix).and_then(|user| {
-                    lock::try_each_server(&voter, &user, allowed(args, lock::EXPIRY))
-                });
+                let tried = lock::try_each_server(&voter, user, allowed(args, lock::EXPIRY));
                 let refusal = tried.err().map(|why| format!("it fails the test lock: {why}"));
                 let reasons: Vec<_> = refusal.into_iter().chain(pause).collect();
                 voting += usize::from(reasons.is_empty());

@@ -1,0 +1,260 @@
+//! Finds the narrowest `ACL SETUSER` rules that a user lacks for every kind of lock.
+//!
+//! One round of them must suffice. A server checks the command before its keys and channels, so a
+//! denied command can hide whether those are allowed. Such rules get an `ACL SETUSER` of their own,
+//! because a server rejects the whole command if it adds a pattern after `~*` or `&*`.
+
+use super::Finding;
+use super::needs::{COMMANDS, KEY, Probe, Sender};
+use super::server::{merged, name_in_cluster};
+use super::url::has_sentinels;
+use super::user::AclUser;
+use redismutex::blocking::{RedisMutex, Server};
+use redismutex::unstable::UrlSummary;
+use redismutex::{Error, Value};
+use redismutex_core::protocol::era_of;
+use redismutex_core::protocol::failover::ERA;
+
+const CHECK: &str = "acl";
+/// What another check says instead of repeating the rules.
+pub(super) const SEE_RULES: &str = "apply the rules of the check acl";
+const CHANNELS: &str = "&redismutex:*";
+/// The last part of the name of each key that records the failover pause. Without the first, there
+/// is no pause.
+const RECORDS: &[&str] = &["era", "lineage"];
+const CLUSTER_RECORDS: &[&str] = &["era", "lineage", "inherited"];
+/// Any slot but that of [`ERA`], which the rules for a single server allow too.
+const PROBED_SLOT: u16 = 0;
+
+/// What the ACL says of a key or a channel.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Allowed,
+    Denied,
+    /// The commands that would show it are denied.
+    Hidden,
+}
+
+impl Access {
+    /// What the reply to a request says of the key or the channel in it.
+    fn by<T>(reply: &Result<T, Error>) -> Self {
+        let Err(error) = reply else { return Self::Allowed };
+        let error = error.to_string();
+        let Some((_, message)) = error.split_once("NOPERM ") else { return Self::Allowed };
+        // The wording differs between servers, but always has these words for a command.
+        match message.split(" (").next().unwrap_or_default().contains("to run the") {
+            true => Self::Hidden,
+            false => Self::Denied,
+        }
+    }
+}
+
+/// A key pattern that locks need.
+struct KeyRule {
+    rule: String,
+    /// A key that it matches.
+    example: Vec<u8>,
+}
+
+/// The rules that a user lacks at one server.
+#[derive(Default)]
+struct Missing {
+    denied: Vec<String>,
+    hidden_keys: Vec<String>,
+    hidden_channels: Vec<String>,
+    /// Commands that the server may not know.
+    newer_commands: Vec<String>,
+}
+
+/// Finds nothing if the user may do all that locks need. `urls` are those of the voters of `mutex`.
+pub(super) fn examine(
+    mutex: &RedisMutex,
+    urls: &[UrlSummary],
+    user: &AclUser,
+    skips_pause: bool,
+) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for (servers, url) in mutex.servers_by_voter().unwrap_or_default().iter().zip(urls) {
+        for server in servers {
+            let missing = match Missing::at(server, url, user) {
+                Ok(missing) => missing,
+                Err(error) if is_denial(&error.to_string()) => Missing::all(url, user),
+                // The other checks report a server that is down.
+                Err(_) => continue,
+            };
+            let mut findings = missing.findings(user);
+            findings.extend(missing.without_records(url).filter(|_| !skips_pause));
+            let node = is_cluster(url).then(|| name_in_cluster(server)).flatten();
+            found.push((node.unwrap_or_else(|| url.address.clone()), findings));
+        }
+    }
+    merged(found)
+}
+
+/// All rules, for a user whose ACL denies a command of the handshake, so that none can be tried.
+pub(super) fn without_connection(urls: &[UrlSummary], user: &AclUser) -> Vec<Finding> {
+    let findings = |url: &UrlSummary| (url.address.clone(), Missing::all(url, user).findings(user));
+    merged(urls.iter().map(findings).collect())
+}
+
+pub(super) fn is_denial(message: &str) -> bool {
+    message.contains("NOPERM")
+}
+
+/// Whether the ACL keeps `user` from the keys of its test lock, or hides that.
+pub(super) fn may_lack_own_keys(server: &Server, user: &AclUser) -> bool {
+    key_access(server, &user.key).is_ok_and(|access| access != Access::Allowed)
+}
+
+impl Missing {
+    fn at(server: &Server, url: &UrlSummary, user: &AclUser) -> Result<Self, Error> {
+        let mut missing = Self::default();
+        for KeyRule { rule, example } in key_rules(url, user) {
+            match key_access(server, &example)? {
+                Access::Allowed => {}
+                Access::Denied => missing.denied.push(rule),
+                Access::Hidden => missing.hidden_keys.push(rule),
+            }
+        }
+        let mut channels = Access::Hidden;
+        for command in COMMANDS.iter().filter(|it| sends(url, it.sender)) {
+            let access = match command.probe {
+                Probe::Request(words) => Access::by(&answer(server, words, &user.key)?),
+                Probe::Subscription(channel) => Access::by(&server.subscribe(channel)),
+            };
+            if access == Access::Hidden {
+                add(&mut missing.denied, format!("+{}", command.name));
+            } else if ["publish", "subscribe"].contains(&command.name) && channels != Access::Denied
+            {
+                channels = access;
+            }
+        }
+        match channels {
+            Access::Allowed => {}
+            Access::Denied => missing.denied.push(CHANNELS.into()),
+            Access::Hidden => missing.hidden_channels.push(CHANNELS.into()),
+        }
+        Ok(missing)
+    }
+
+    fn all(url: &UrlSummary, user: &AclUser) -> Self {
+        let mut missing = Self {
+            hidden_keys: key_rules(url, user).into_iter().map(|it| it.rule).collect(),
+            hidden_channels: vec![CHANNELS.into()],
+            ..Self::default()
+        };
+        for command in COMMANDS {
+            let rules = match command.sender {
+                Sender::ShardedPubSub => &mut missing.newer_commands,
+                _ => &mut missing.denied,
+            };
+            if sends(url, command.sender) || command.sender == Sender::Database {
+                add(rules, format!("+{}", command.name));
+            }
+        }
+        missing
+    }
+
+    fn findings(&self, user: &AclUser) -> Vec<Finding> {
+        let groups = [
+            (&self.denied, "locks need these rules on every server, also on replicas"),
+            (&self.hidden_keys, "its keys cannot be tried yet, so unless it has ~*, also"),
+            (&self.hidden_channels, "its channels cannot be tried yet, so unless it has &*, also"),
+            (&self.newer_commands, "unless the server is Redis 6, also"),
+        ];
+        let finding = |(rules, why): (&Vec<String>, &str)| {
+            Finding::warning(CHECK, format!("{why}: {}", user.setuser(rules)))
+        };
+        groups.into_iter().filter(|(rules, _)| !rules.is_empty()).map(finding).collect()
+    }
+
+    /// Says what denied records of the failover pause cost. The test lock cannot show that,
+    /// because it leaves them alone.
+    fn without_records(&self, url: &UrlSummary) -> Option<Finding> {
+        const CHECK: &str = "era";
+        let first = record_rules(url).iter().position(|it| self.denied.contains(&it.rule))?;
+        let text = |consequence| format!("this user may not {consequence}: {SEE_RULES}");
+        Some(match RECORDS.get(first) {
+            Some(&"era") => Finding::remedy(
+                CHECK,
+                text(
+                    "record the pause, so after a restart or a failover a lock may be granted twice",
+                ),
+            ),
+            _ => Finding::warning(
+                CHECK,
+                text("record the origin of a pause, so no proof can end one early"),
+            ),
+        })
+    }
+}
+
+fn add(rules: &mut Vec<String>, rule: String) {
+    if !rules.contains(&rule) {
+        rules.push(rule);
+    }
+}
+
+fn is_cluster(url: &UrlSummary) -> bool {
+    url.address.contains("+cluster:")
+}
+
+/// Whether every client with this URL sends the commands of `sender`.
+fn sends(url: &UrlSummary, sender: Sender) -> bool {
+    match sender {
+        Sender::All => true,
+        // A connection shows that SELECT is allowed or not needed.
+        Sender::Database => false,
+        Sender::Failover => is_cluster(url) || has_sentinels(url),
+        Sender::Cluster | Sender::ShardedPubSub => is_cluster(url),
+    }
+}
+
+fn key_rules(url: &UrlSummary, user: &AclUser) -> Vec<KeyRule> {
+    let own = KeyRule { rule: user.keys.clone(), example: user.key.clone() };
+    let companions = KeyRule { rule: user.companions.clone(), example: user.grant.clone() };
+    if user.is_guess {
+        record_rules(url)
+    } else if own.rule == "~*" {
+        // The server would reject any further pattern.
+        vec![own]
+    } else {
+        [own, companions].into_iter().chain(record_rules(url)).collect()
+    }
+}
+
+fn record_rules(url: &UrlSummary) -> Vec<KeyRule> {
+    let records = if is_cluster(url) { CLUSTER_RECORDS } else { RECORDS };
+    let era = if is_cluster(url) { era_of(PROBED_SLOT) } else { ERA.to_vec() };
+    let era = String::from_utf8_lossy(&era);
+    let prefix = era.trim_end_matches("era");
+    let pattern = if is_cluster(url) { "redismutex:*:" } else { prefix };
+    let rule = |record| KeyRule {
+        rule: format!("~{pattern}{record}"),
+        example: format!("{prefix}{record}").into(),
+    };
+    records.iter().map(rule).collect()
+}
+
+/// Whether this user may both read and write `key`. Changes nothing.
+fn key_access(server: &Server, key: &[u8]) -> Result<Access, Error> {
+    let access = |words| answer(server, words, key).map(|reply| Access::by(&reply));
+    // A script needs both permissions for each of its keys.
+    let both = access(&["EVAL", "return 1", "1", KEY])?;
+    if both != Access::Hidden {
+        return Ok(both);
+    }
+    // The server notices that the time is no number only after it has checked the ACL.
+    Ok(match [access(&["GET", KEY])?, access(&["PEXPIRE", KEY, "-"])?] {
+        [Access::Allowed, Access::Allowed] => Access::Allowed,
+        either if either.contains(&Access::Denied) => Access::Denied,
+        _ => Access::Hidden,
+    })
+}
+
+/// The server's reply to `words`, with `key` for [`KEY`]. The outer error says that none came.
+fn answer(server: &Server, words: &[&str], key: &[u8]) -> Result<Result<Value, Error>, Error> {
+    let words: Vec<_> =
+        words.iter().map(|it| if *it == KEY { key } else { it.as_bytes() }).collect();
+    Ok(server.commands(&[words])?.pop().unwrap_or(Ok(Value::Nil)))
+}

@@ -1,0 +1,109 @@
+//! The ACL user that `doctor` runs as, and the keys of its test lock.
+
+use super::acl::{SEE_RULES, may_lack_own_keys};
+use super::{command, string_of};
+use crate::identity;
+use crate::text::escaped;
+use redismutex::Value;
+use redismutex::blocking::RedisMutex;
+use redismutex::unstable::UrlSummary;
+use redismutex_core::protocol::LockKeys;
+
+/// The test key is the user's prefix, this mark and a random token.
+const MARK: &str = "doctor:";
+/// The prefix of the test key for a user that may use all keys.
+const ANYWHERE: &[u8] = b"redismutex:";
+pub(super) const ASK_FOR_PATTERN: &str =
+    "to see the rules for its keys, give their pattern, as in `redismutex doctor 'app:*'`";
+
+/// The current ACL user, and the keys of a test lock that the user should be able to take.
+pub(super) struct AclUser {
+    name: String,
+    /// Whether the user's key prefix is unknown, so that [`ANYWHERE`] is used instead.
+    pub(super) is_guess: bool,
+    pub(super) key: Vec<u8>,
+    /// The test lock's `:grant` key, which stores the holder's fence and label.
+    pub(super) grant: Vec<u8>,
+    /// The test lock's `:last` key, which stores the last run of `once`.
+    pub(super) last: Vec<u8>,
+    /// The rule for the user's locks.
+    pub(super) keys: String,
+    /// The rule for their companion keys.
+    pub(super) companions: String,
+    /// Whether the check `acl` has printed rules.
+    pub(super) lacks_rules: bool,
+}
+
+impl AclUser {
+    /// Without a `prefix`, takes one from the user's ACL if that is readable.
+    pub(super) fn of(
+        mutex: Option<&RedisMutex>,
+        urls: &[UrlSummary],
+        prefix: Option<&[u8]>,
+    ) -> Result<Self, String> {
+        let name = mutex.and_then(|it| string_of(&command(it, &[b"ACL", b"WHOAMI"]).ok()?));
+        let name = name.or_else(|| urls.first()?.user.clone()).unwrap_or_else(|| "default".into());
+        let prefix = prefix.map(<[u8]>::to_vec).or_else(|| own_prefix(mutex?, &name));
+        let is_guess = prefix.is_none();
+        let prefix = prefix.unwrap_or_else(|| ANYWHERE.to_vec());
+        let random = identity::token().unwrap_or_else(|| std::process::id().to_string());
+        let key = [&prefix, MARK.as_bytes(), random.as_bytes()].concat();
+        let lock = LockKeys::of(&key)?;
+        let grant = lock.grant().to_vec();
+        let last = lock.last().to_vec();
+        let companions = String::from_utf8_lossy(&grant);
+        let companions = companions.split(MARK).next().unwrap_or_default();
+        Ok(Self {
+            name,
+            is_guess,
+            keys: format!("~{}*", String::from_utf8_lossy(&prefix)),
+            companions: format!("~{companions}*"),
+            key,
+            grant,
+            last,
+            lacks_rules: false,
+        })
+    }
+
+    /// What to do about a failure that the ACL may have caused. `None` if no rule is missing.
+    pub(super) fn remedy(&self, mutex: &RedisMutex) -> Option<String> {
+        let servers = mutex.servers().unwrap_or_default();
+        if self.is_guess && servers.first().is_some_and(|it| may_lack_own_keys(it, self)) {
+            return Some(ASK_FOR_PATTERN.into());
+        }
+        self.lacks_rules.then(|| SEE_RULES.into())
+    }
+
+    /// The command that gives `rules` to this user.
+    pub(super) fn setuser(&self, rules: &[String]) -> String {
+        escaped(&format!("ACL SETUSER {} {}", self.name, rules.join(" ")))
+    }
+}
+
+/// A key prefix that the user's ACL allows. `None` if the ACL is unreadable or has none.
+fn own_prefix(mutex: &RedisMutex, name: &str) -> Option<Vec<u8>> {
+    let Ok(Value::List(fields)) = command(mutex, &[b"ACL", b"GETUSER", name.as_bytes()]) else {
+        return None;
+    };
+    let at = fields.iter().position(|field| string_of(field).as_deref() == Some("keys"))?;
+    // The patterns are one string since Redis 7, and a list in older versions.
+    let patterns = match fields.get(at + 1)? {
+        Value::List(patterns) => {
+            patterns.iter().filter_map(string_of).collect::<Vec<_>>().join(" ")
+        }
+        other => string_of(other)?,
+    };
+    let patterns = patterns.split(' ').map(|pattern| pattern.trim_start_matches('~').as_bytes());
+    let prefixes: Vec<&[u8]> = patterns.filter_map(prefix_of).collect();
+    if prefixes.contains(&&b""[..]) {
+        return Some(ANYWHERE.to_vec());
+    }
+    prefixes.into_iter().find(|prefix| !prefix.starts_with(ANYWHERE)).map(<[u8]>::to_vec)
+}
+
+/// The literal prefix of a pattern of the form `app:*`. `None` for any other pattern.
+pub(super) fn prefix_of(pattern: &[u8]) -> Option<&[u8]> {
+    let prefix = pattern.strip_suffix(b"*")?;
+    let is_literal = !prefix.iter().any(|byte| b"*?[]\\%".contains(byte));
+    is_literal.then_some(prefix)
+}
