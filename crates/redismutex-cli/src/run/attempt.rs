@@ -169,11 +169,13 @@ impl<'a> RunAttempt<'a> {
         signals: &Rc<Signals>,
         loss: &LossContext<'_>,
     ) -> ReleaseOutcome {
+        // This is read first, because `record_exit` may wait for the server until the lease ends.
+        let was_valid = lock.lease().is_valid();
         if let HeldLock::Turn(turn) = &lock {
             record_exit(turn, code, signals, self.report);
         }
         let rest = self.args.min_hold.unwrap_or_default().saturating_sub(loss.held_for());
-        release(lock, rest, signals, loss, self.report)
+        release(lock, was_valid, rest, signals, loss, self.report)
     }
 
     /// Runs the end hook.

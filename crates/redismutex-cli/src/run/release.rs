@@ -22,16 +22,17 @@ pub(super) enum ReleaseOutcome {
     Lost,
 }
 
-/// Releases the lock. The library keeps the key for the `rest` of `--min-hold`.
+/// Releases the lock. The library keeps the key for the `rest` of `--min-hold`. `was_valid` says
+/// whether the lease was valid when the command exited.
 pub(super) fn release(
     lock: HeldLock,
+    was_valid: bool,
     rest: Duration,
     signals: &Rc<Signals>,
     loss: &LossContext<'_>,
     report: &Reporter,
 ) -> ReleaseOutcome {
     let wait = InterruptibleWait::new(signals);
-    let was_valid = lock.lease().is_valid();
     let lease_end = BootInstant::now().after(lock.lease().valid_for());
     let message = match wait.during(|| lock.release()) {
         Ok(()) => {

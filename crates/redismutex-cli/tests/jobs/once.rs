@@ -146,3 +146,25 @@ fn repeat_keeps_nothing_of_the_runs_before() {
     // One of them may be under way.
     assert!(eventually(|| open() <= early + 4), "{early} descriptors became {}", open());
 }
+
+#[test]
+fn stall_after_the_job_has_ended_is_no_loss_as_with_run() {
+    let bench = Bench::new("stall");
+    let [mut run, mut once] = [&["run"][..], &["once", "--every", AGE]].map(|words| {
+        let name = words[0];
+        let options = ["--expiry", SHORT_LEASE, "--on-failure", "echo failed", name, "-c"];
+        let mut command = bench.program(&[words, &options].concat());
+        command.arg(format!(": > {name}; while [ -e {name} ]; do sleep 0.02; done"));
+        command.current_dir(bench.dir.path());
+        start(command)
+    });
+    let flags = ["run", "once"].map(|name| bench.file(name));
+    assert!(eventually(|| flags.iter().all(|flag| flag.exists())));
+    let stall = bench.server.pause();
+    flags.iter().for_each(|flag| std::fs::remove_file(flag).unwrap());
+    // The jobs' leases end meanwhile.
+    std::thread::sleep(std::time::Duration::from_secs(7));
+    drop(stall);
+    run.end().code(0).stdout_is("");
+    once.end().code(0).stdout_is("");
+}
