@@ -33,7 +33,7 @@ const EXAMPLES: &[(&str, &[Example])] = &[
     (
         "lead",
         &[(
-            "redismutex lead scheduler -- ./scheduler",
+            "redismutex lead leader-scheduler -- ./scheduler",
             "on every host: one of them runs it, and another takes over when that host fails",
         )],
     ),

@@ -66,9 +66,9 @@ pub(crate) struct RunArgs {
     pub(crate) share: ShareArgs,
     #[command(flatten)]
     pub(crate) busy: BusyArgs,
-    /// Keep trying to connect for this long, even with --nonblock, as for a pod whose network comes
-    /// up late. With --password-file, a refused password is retried too [default: --wait, none with
-    /// --nonblock, and otherwise 5s]
+    /// Wait this long until the key's server can answer, even with --nonblock, as for a pod whose
+    /// network comes up late, or a server that loads its data. With --password-file, a refused
+    /// password is retried too [default: --wait, none with --nonblock, and otherwise 5s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) wait_for_server: Option<Duration>,
     /// Exit with 0 and print nothing if the lock is busy.
@@ -148,7 +148,7 @@ impl RunArgs {
         std::iter::once(&self.key).chain(&self.also)
     }
 
-    /// How long to retry connecting.
+    /// How long to wait until the key's server can answer.
     pub(crate) fn connect_timeout(&self) -> Duration {
         let default = if self.busy.nonblock { Duration::ZERO } else { SERVER_RESTART_TIMEOUT };
         self.wait_for_server.or(self.busy.wait).unwrap_or(default)

@@ -1,5 +1,6 @@
 //! Waits until the lock is acquired, the timeout passes, or a signal arrives.
 
+use super::connect::may_retry;
 use super::held::HeldLock;
 use super::interrupt::interrupting_signal;
 use super::pause::WaitBudget;
@@ -77,7 +78,7 @@ pub(crate) fn acquire(
     if !args.busy.timeout().is_zero() {
         args.keys().try_for_each(|key| check_nesting(key, mutex))?;
     }
-    let wait = Wait::new(args, mutex, began);
+    let wait = Wait::new(args, mutex, began, is_standby);
     let on_tick = wait.on_tick(signals, report, is_standby);
     let schedule = periods.map(OnceSchedule::schedule).transpose()?;
     let outcome = wait.request_through_pauses(schedule.as_ref(), &on_tick);
@@ -139,6 +140,8 @@ struct Wait<'a> {
     /// The owner token of the first request.
     token: Option<String>,
     started: Instant,
+    /// When the attempt began to connect. `None` for a standby, which retries by itself.
+    connecting_since: Option<Instant>,
     /// The signal that has ended the wait.
     interrupted: Rc<Cell<Option<i32>>>,
     /// The error that has ended the wait, which only a new password could mend.
@@ -147,12 +150,13 @@ struct Wait<'a> {
 }
 
 impl<'a> Wait<'a> {
-    fn new(args: &'a RunArgs, mutex: &'a RedisMutex, began: Instant) -> Self {
+    fn new(args: &'a RunArgs, mutex: &'a RedisMutex, began: Instant, is_standby: bool) -> Self {
         Self {
             args,
             mutex,
             token: identity::token(),
             started: Instant::now(),
+            connecting_since: (!is_standby).then_some(began),
             interrupted: Rc::default(),
             refused_login: Rc::default(),
             budget: Rc::new(WaitBudget::new(args.busy.timeout(), began)),
@@ -196,6 +200,7 @@ impl<'a> Wait<'a> {
 
     /// Requests the lock. With `--wait-out-pause`, a request that a pause has ended is repeated.
     /// With `--wait`, so is a `once` that finds the server loading, where the library's gives up.
+    /// So is any request that the key's server cannot answer within `--wait-for-server`.
     fn request_through_pauses(
         &self,
         schedule: Option<&Schedule>,
@@ -213,8 +218,11 @@ impl<'a> Wait<'a> {
         let mut outcome = attempt(mutex.clone(), self.token.clone());
         let waits_for_load = schedule.is_some() && args.busy.wait.is_some();
         while let Err(error) = &outcome {
-            let retry = if waits_for_load && is_loading(error) {
-                self.budget.retry_in_load(on_tick.as_ref())
+            let retry = if self.waits_for_server(error) {
+                // Even if `--wait` is over, the server has yet to say whether the lock is free.
+                self.budget.retry_later(on_tick.as_ref()).map(|left| left.or(Some(Duration::ZERO)))
+            } else if waits_for_load && is_loading(error) {
+                self.budget.retry_later(on_tick.as_ref())
             } else if args.busy.wait_out_pause {
                 self.budget.retry(error, on_tick.as_ref())
             } else {
@@ -228,6 +236,18 @@ impl<'a> Wait<'a> {
             };
         }
         outcome
+    }
+
+    /// Whether `error` is part of the wait for the server. A connection alone does not end that
+    /// wait, because the server may still load its data, or the key may be at another shard.
+    fn waits_for_server(&self, error: &Error) -> bool {
+        let Error::Unavailable { cause, .. } = error else { return false };
+        // A request that may have taken the lock could make the next one find it busy.
+        if cause.fault().may_have_run() || error.retry_after().is_some() || self.args.is_optional()
+        {
+            return false;
+        }
+        self.connecting_since.is_some_and(|since| may_retry(self.args, since))
     }
 }
 

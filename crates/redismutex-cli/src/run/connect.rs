@@ -60,8 +60,7 @@ fn connect_with_retries(
 ) -> Result<(), Error> {
     loop {
         let Err(error) = redismutex::unstable::connect(mutex) else { return Ok(()) };
-        let is_late = began.elapsed() + RECONNECT_BACKOFF >= args.connect_timeout();
-        if is_late || !is_transient(args, &error) {
+        if !may_retry(args, began) || !is_transient(args, &error) {
             return Err(error);
         }
         if !args.quiet && began.elapsed() >= acquire::MESSAGE_AFTER {
@@ -70,6 +69,11 @@ fn connect_with_retries(
         }
         std::thread::sleep(RECONNECT_BACKOFF);
     }
+}
+
+/// Whether the wait for the server, which `began` then, has time for another try.
+pub(super) fn may_retry(args: &RunArgs, began: Instant) -> bool {
+    began.elapsed() + RECONNECT_BACKOFF < args.connect_timeout()
 }
 
 /// Whether connecting again may help. A refused password is retried only if the user has asked for

@@ -31,16 +31,16 @@ impl WaitBudget {
         }
     }
 
-    /// The block time of another try at a server that is loading, or `None` if the wait is over.
+    /// The block time of another try at a server that is not ready, or `None` if the wait is over.
     /// This sleeps first.
     ///
     /// # Errors
     /// [`Error::Interrupted`] if `is_interrupted` returns `true` after the sleep.
-    pub(super) fn retry_in_load(
+    pub(super) fn retry_later(
         &self,
         is_interrupted: impl Fn() -> bool,
     ) -> Result<Option<Duration>, Error> {
-        std::thread::sleep(RECONNECT_BACKOFF.min(self.left.get()));
+        std::thread::sleep(RECONNECT_BACKOFF);
         if is_interrupted() {
             return Err(Error::Interrupted);
         }

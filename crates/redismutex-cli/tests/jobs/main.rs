@@ -30,6 +30,7 @@ mod ignored_signals;
 mod input;
 mod json;
 mod keys;
+mod late_server;
 mod lead;
 mod local_server;
 mod lost;

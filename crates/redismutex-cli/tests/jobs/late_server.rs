@@ -1,0 +1,76 @@
+//! Jobs at a server that accepts connections, but cannot answer for their key yet.
+
+#![cfg(target_os = "linux")]
+
+use crate::support::{ENDLESS, Logged, output, program_at};
+use redismutex_testkit::proxy::{Action, Matcher, Proxy, Rule};
+use redismutex_testkit::{Cluster, Server, patient};
+use std::time::Duration;
+
+const LOADING: &str = "LOADING Redis is loading the dataset in memory";
+/// Longer than the library retries a try.
+const DELAY: Duration = Duration::from_secs(4);
+
+fn refusing(server: &Server, error: &'static str) -> Proxy {
+    let proxy = Proxy::start(server.address());
+    let scripts = Matcher::command("EVAL").or(Matcher::command("EVALSHA"));
+    proxy.rule(Rule::when(scripts.or(Matcher::command("GET"))).then(Action::Refuse(error)));
+    proxy
+}
+
+/// Starts each form of a job that may wait for the server, and calls `mend` after [`DELAY`].
+fn assert_jobs_outlast_the_delay(url: &str, mend: impl FnOnce()) {
+    let forms: [&[&str]; 7] = [
+        &["run", "-n", "--wait-for-server", ENDLESS, "--wait-out-pause", "--quiet-busy"],
+        &["run", "-w", "1", "--wait-for-server", ENDLESS],
+        &["run", "-n", "--wait-for-server", ENDLESS, "--also", "{job}:other"],
+        &["once", "--every", "1d", "-n", "--wait-for-server", ENDLESS],
+        &["once", "--every", "1d", "--wait-for-server", ENDLESS],
+        &["once", "--every", "1d", "-w", ENDLESS],
+        &["lead"],
+    ];
+    let start = |(at, form): (usize, &&[&str])| {
+        Logged::start(program_at(
+            url,
+            &[form, &[&*format!("{{job}}:{at}"), "echo", "ran"][..]].concat(),
+        ))
+    };
+    let mut jobs: Vec<_> = forms.iter().enumerate().map(start).collect();
+    std::thread::sleep(DELAY);
+    mend();
+    jobs.iter_mut().for_each(|job| _ = job.end().code(0).stdout_is("ran\n"));
+}
+
+#[test]
+fn wait_for_the_server_lasts_while_it_loads() {
+    let server = Server::start();
+    let proxy = refusing(&server, LOADING);
+    // A server that loads nothing looks like one that has lost its data.
+    let url = patient(proxy.url() + "?after_failover=grant_at_once");
+    let mut others = [&["wait", "free"][..], &["hold", "--pid", "0", "--max-hold", "5", "held"]]
+        .map(|words| Logged::start(program_at(&url, &[words, &["-w", ENDLESS]].concat())));
+    assert_jobs_outlast_the_delay(&url, || proxy.clear_rules());
+    others.iter_mut().for_each(|it| _ = it.end().code(0));
+}
+
+#[test]
+fn wait_for_the_server_lasts_while_the_shard_of_the_key_is_down() {
+    let cluster = Cluster::start();
+    let shard = cluster.owner_of_key("{job}");
+    let other = cluster.servers().iter().find(|it| it.port() != shard.port()).unwrap();
+    shard.kill9();
+    let url = patient(format!("redis+cluster://{}?after_failover=grant_at_once", other.address()));
+    assert_jobs_outlast_the_delay(&url, || shard.restart());
+}
+
+#[test]
+fn wait_for_the_server_ends_at_its_time_or_at_a_signal() {
+    let server = Server::start();
+    let proxy = refusing(&server, LOADING);
+    let job =
+        |time| program_at(&proxy.url(), &["run", "-n", "--wait-for-server", time, "k", "true"]);
+    let mut endless = Logged::start(job(ENDLESS));
+    output(job("3")).code(69).stderr_has("LOADING");
+    endless.says("LOADING");
+    endless.terminate().code(143);
+}
