@@ -148,3 +148,32 @@ fn standby_without_the_flag_names_the_signal_that_ends_it() {
     between_attempts.says("refused");
     end(between_attempts, SIGHUP);
 }
+
+/// A wrapper that forwards TERM, as `uv run` does, and a tool that logs each TERM until USR1.
+const WRAPPED_TOOL: &str = r#"#!/bin/sh
+if [ "$1" = tool ]; then
+    trap 'echo TERM' TERM; trap exit USR1; : > ready
+    while [ -e ready ]; do sleep 0.02; done
+    exit
+fi
+./deploy.sh tool & tool=$!
+trap 'sleep 0.5; kill $tool; sleep 0.5; kill -USR1 $tool' TERM
+: > wrapped; wait; wait
+"#;
+
+#[test]
+fn deployment_line_of_the_manual_gives_a_wrapped_tool_one_term() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let page = crate::support::document("integrations/cron.md");
+    let line = page.lines().find_map(|line| line.strip_prefix("- run: redismutex run "));
+    let bench = Bench::new("deploy");
+    let script = bench.file("deploy.sh");
+    std::fs::write(&script, WRAPPED_TOOL).unwrap();
+    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let mut command = bench.run_words(&line.unwrap().split(' ').collect::<Vec<_>>());
+    command.current_dir(bench.dir.path());
+    let mut job = start(command);
+    assert!(eventually(|| bench.file("ready").exists() && bench.file("wrapped").exists()));
+    job.signal(SIGTERM);
+    job.end().stdout_is("TERM\n");
+}
