@@ -6,6 +6,7 @@
 #
 # A prefix such as leader-outbox marks the key of a leader, whose hold and whose standbys' waits
 # have no end. Give each leader a prefix of its own: leader/a and leader/b would count as one.
+# apscheduler and redbeat are the prefixes of those schedulers' default keys.
 groups:
   - name: redismutex
     rules:
@@ -65,7 +66,7 @@ groups:
           description: "Another library has set the key, and its holder may be dead. `redismutex ls` shows it."
 
       - alert: RedismutexLongWait
-        expr: redismutex_longest_wait_seconds{prefix!~"leader([^a-z].*)?"} > 900
+        expr: redismutex_longest_wait_seconds{prefix!~"leader([^a-z].*)?|apscheduler|redbeat"} > 900
         for: 1m
         labels:
           severity: warning
@@ -74,7 +75,7 @@ groups:
           description: "`redismutex top` shows who holds it. A holder that hangs keeps it for as long as it lives."
 
       - alert: RedismutexLongHold
-        expr: redismutex_longest_hold_seconds{prefix!~"leader([^a-z].*)?"} > 6 * 3600
+        expr: redismutex_longest_hold_seconds{prefix!~"leader([^a-z].*)?|apscheduler|redbeat"} > 6 * 3600
         for: 1m
         labels:
           severity: warning
@@ -87,7 +88,7 @@ groups:
       - alert: RedismutexNoLeader
         expr: |
           (
-            max by (job, server, prefix) (max_over_time(redismutex_locks_held{prefix=~"leader([^a-z].*)?"}[7d])) > 0
+            max by (job, server, prefix) (max_over_time(redismutex_locks_held{prefix=~"leader([^a-z].*)?|apscheduler|redbeat"}[7d])) > 0
             unless on (job, server, prefix) avg_over_time(redismutex_locks_held[2m]) > 0.5
           ) and on (job, server) redismutex_once_keys_omitted
         for: 2m

@@ -113,6 +113,52 @@ fn cases_of_leaders() -> Vec<Case> {
     ]
 }
 
+/// The leaders' keys in the manual, the help and the API's examples, and the default keys of the
+/// schedulers.
+fn documented_leader_keys() -> BTreeSet<String> {
+    // Each file, and what stands right before a key in it.
+    let places = [
+        ("docs/guides/leader.md", ".lead(\""),
+        ("docs/guides/leader.md", ".lead_with_retry(\""),
+        ("docs/guides/leader.md", "redismutex lead "),
+        ("docs/integrations/containers.md", "Run `redismutex run "),
+        ("docs/reference/cli.md", "  redismutex lead "),
+        ("docs/switching/packages.md", "Run `redismutex inspect "),
+        ("crates/redismutex/src/blocking/leader.rs", ".lead(\""),
+        ("crates/redismutex/src/mutex/leader.rs", ".lead(\""),
+        ("crates/redismutex-tower/examples/service.rs", ".lead(\""),
+        ("python/examples/fastapi_leader.py", "PERIOD_SECONDS = \""),
+        ("python/examples/gunicorn_leader.py", "PERIOD_SECONDS = \""),
+        ("python/python/redismutex/apscheduler.py", "key: str = \""),
+        ("python/python/redismutex/mutex.py", ".lead(\""),
+    ];
+    let mut keys = BTreeSet::new();
+    for (file, before) in places {
+        let text = read(file);
+        assert!(text.contains(before), "{file} has no {before}");
+        let words = text.split(before).skip(1).filter_map(|rest| rest.split(['"', ' ']).next());
+        // A usage line has its options there.
+        keys.extend(words.filter(|word| !word.starts_with('[')).map(str::to_owned));
+    }
+    keys
+}
+
+fn cases_of_documented_leaders() -> Vec<Case> {
+    let cases = |key: String| {
+        let prefix = format!("prefix={:?}", key.split([':', '/']).next().unwrap());
+        let held = |values| ("locks_held", prefix.as_str(), values);
+        let for_a_day = |name| (name, prefix.as_str(), "86400+60x120");
+        let healthy =
+            [held(ALWAYS), for_a_day("longest_hold_seconds"), for_a_day("longest_wait_seconds")];
+        let name: &str = key.clone().leak();
+        [
+            Case { name, series: with(&healthy), alerts: &[] },
+            Case { name, series: with(&[held("1x59 0x60")]), alerts: &["NoLeader"] },
+        ]
+    };
+    documented_leader_keys().into_iter().flat_map(cases).collect()
+}
+
 fn cases_of_locks_and_jobs() -> Vec<Case> {
     let (board, job) = (r#"prefix="leaderboard""#, r#"key="backup""#);
     let one = |name, metric, label, values, alerts| Case {
@@ -172,7 +218,12 @@ fn each_alert_fires_in_its_cases_and_in_no_other() {
     if !is_installed("promtool") {
         return;
     }
-    let cases = [cases_of_the_server(), cases_of_leaders(), cases_of_locks_and_jobs()];
+    let cases = [
+        cases_of_the_server(),
+        cases_of_leaders(),
+        cases_of_documented_leaders(),
+        cases_of_locks_and_jobs(),
+    ];
     let (dir, rules) = (tempfile::tempdir().unwrap(), read("deploy/alerts.yml"));
     let tests: String = cases.iter().flatten().map(as_yaml).collect();
     fs::write(dir.path().join("alerts.yml"), &rules).unwrap();

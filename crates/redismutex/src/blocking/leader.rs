@@ -25,7 +25,7 @@ impl RedisMutex {
     /// static STOP: AtomicBool = AtomicBool::new(false); // set by a signal handler
     /// let stop = || STOP.load(Ordering::Relaxed);
     /// let ended = interruptible(stop, || {
-    ///     mutex.lead("outbox", |guard| {
+    ///     mutex.lead("leader-outbox", |guard| {
     ///         while !stop() && !guard.lost_within(Duration::from_millis(200)) {
     ///             publish_outbox(guard.fence());
     ///         }

@@ -23,7 +23,8 @@ impl RedisMutex {
     /// ```no_run
     /// # async fn publish_outbox(_: Option<redismutex::Fence>) {}
     /// # async fn run(mutex: redismutex::RedisMutex, shutdown: impl Future<Output = ()>) -> Result<(), redismutex::Error> {
-    /// let leading = mutex.lead("outbox", async |lease| publish_outbox(lease.fence()).await);
+    /// let leading =
+    ///     mutex.lead("leader-outbox", async |lease| publish_outbox(lease.fence()).await);
     /// tokio::select! {
     ///     ended = leading => ended?,
     ///     () = shutdown => {}
@@ -98,7 +99,7 @@ impl RedisMutex {
     /// # async fn run(mutex: redismutex::RedisMutex) {
     /// let mut leader = None;
     /// loop {
-    ///     match mutex.next_holder("outbox", leader.as_ref()).await {
+    ///     match mutex.next_holder("leader-outbox", leader.as_ref()).await {
     ///         Ok(next) => leader = next,
     ///         Err(_outage) => tokio::time::sleep(std::time::Duration::from_secs(1)).await,
     ///     }
