@@ -132,9 +132,10 @@ impl Ballot {
             None
         } else if refused >= can_refuse || self.is_split_by(granted + refused) {
             Some(self.close())
-        } else if refused + missing >= can_refuse || self.is_split_by(granted + refused + missing) {
-            None
-        } else if self.may_find_wrong_setting(missing) {
+        } else if refused + missing >= can_refuse
+            || self.is_split_by(granted + refused + missing)
+            || self.may_find_wrong_setting(missing)
+        {
             None
         } else {
             Some(self.unavailable(granted + refused))
