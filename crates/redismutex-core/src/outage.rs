@@ -3,8 +3,9 @@
 //! Such work can run beside a holder, so it needs a real outage. Three rules decide that:
 //!
 //! 1. **A server is silent only when a second has passed without any answer from it**, however many
-//!    calls were waiting. A step of a handshake is an answer. The request of a cancelled call
-//!    still counts, but by elapsed time ([`Outage::on_cancelled`]).
+//!    calls were waiting. A step of a handshake is an answer, and the client's own wait for its
+//!    turn to connect is no silence. The request of a cancelled call still counts, but by elapsed
+//!    time ([`Outage::on_cancelled`]).
 //! 2. **An answer outranks a guess.** A refusal to queue does not overrule "busy"
 //!    ([`may_refuse_only_the_queue`]). A wrong login or setting is an error, also while another
 //!    server is down, but one voter does not decide that for a quorum ([`is_wrong_for_quorum`]).

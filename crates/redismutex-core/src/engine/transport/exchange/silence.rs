@@ -6,13 +6,17 @@ use crate::engine::failover::phase::CheckPhase;
 use crate::engine::transport::node::Connecting;
 use crate::engine::{Connection, DialStage, Env};
 use crate::machine::Response;
+use crate::protocol::Fault;
 use crate::{Instant, ReplyDeadline};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 /// A blocked caller that reads the silent connection is not woken by the new one, so it polls.
 const REPLACEMENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Nothing wakes a caller when an attempt to connect gets its turn, from which silence counts.
+const TURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The timing of one [`Exchange`].
 pub(super) struct SilenceTimer<E: Env> {
@@ -88,11 +92,10 @@ impl<E: Env> Exchange<E> {
         if self.poll_replacement(cx).is_ready() {
             return Poll::Ready(None);
         }
-        let env = self.target.node.env();
-        let timer = &mut self.timer;
-        if timer.sleep.is_none() {
-            timer.sleep = Some(env.sleep_until(timer.first_check()));
+        if self.timer.sleep.is_none() {
+            self.check_at(self.timer.first_check());
         }
+        let timer = &mut self.timer;
         if let Some(sleep) = &mut timer.sleep {
             ready!(Pin::new(sleep).poll(cx));
         }
@@ -111,8 +114,28 @@ impl<E: Env> Exchange<E> {
             return Poll::Ready(Some(self.timed_out()));
         }
         let next_check = self.reconnect_if_due(now).min(until);
-        self.timer.sleep = Some(self.target.node.env().sleep_until(next_check));
+        self.check_at(next_check);
         Poll::Ready(None)
+    }
+
+    fn check_at(&mut self, mut when: Instant) {
+        let env = self.target.node.env();
+        let is_connecting = matches!(self.phase, Phase::Connecting(_) | Phase::Seeking(_));
+        if is_connecting && self.timer.deadline.counts_tcp_handshake {
+            when = when.min(env.now() + TURN_POLL_INTERVAL);
+        }
+        self.timer.sleep = Some(env.sleep_until(when));
+    }
+
+    /// For an optional call: the refusal of the slot's owner, after which a cluster's client asks
+    /// another node for a new owner. That answer outranks the outage of the other node.
+    pub(super) fn refusal_of_owner(&self) -> Option<Fault> {
+        let target = &self.target;
+        if !self.timer.deadline.counts_tcp_handshake || self.written_on.is_some() {
+            return None;
+        }
+        let owner = target.route.last_owner(&target.request.keys);
+        owner.refused_setting(target.lane).filter(|_| !Arc::ptr_eq(&owner, &target.node))
     }
 
     /// Whether the time has passed in waiting for an answer, and not for a turn to connect.
