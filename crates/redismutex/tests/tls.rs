@@ -3,12 +3,15 @@
 #![cfg(feature = "tls-rustls")]
 #![allow(clippy::unwrap_used, reason = "a test ends where something is missing")]
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+#[path = "support/certificates.rs"]
+mod certificates;
+
+use certificates::certificates;
 use redismutex::{Error, RedisMutex, blocking};
 use redismutex_testkit::server::Port;
 use redismutex_testkit::{
     BEYOND_PATIENCE, Flavor, LONG_LEASE, ManualSentinel, PATIENCE, RENEWED_LEASE, Server,
-    eventually, host_path, next_renewal, random_key,
+    eventually, host_path, next_renewal,
 };
 use std::path::PathBuf;
 
@@ -29,7 +32,7 @@ impl Encrypted {
         let port = reserved.number();
         let folder = std::env::temp_dir().join(format!("redismutex-tls-{port}"));
         std::fs::create_dir_all(&folder).unwrap();
-        let (authority, certificate, key) = certificates();
+        let (authority, certificate, key) = certificates("localhost");
         let file = |name: &str, text: &str| {
             let path = folder.join(name);
             std::fs::write(&path, text).unwrap();
@@ -55,20 +58,6 @@ impl Drop for Encrypted {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.folder);
     }
-}
-
-/// An authority's certificate, and a server's certificate and key.
-fn certificates() -> (String, String, String) {
-    let mut authority = CertificateParams::new(Vec::new()).unwrap();
-    // OpenSSL takes a certificate for self-signed if it has the name of its issuer.
-    authority.distinguished_name.push(DnType::CommonName, random_key());
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority_key = KeyPair::generate().unwrap();
-    let root = authority.self_signed(&authority_key).unwrap();
-    let key = KeyPair::generate().unwrap();
-    let issuer = Issuer::new(authority, authority_key);
-    let server = CertificateParams::new(vec!["localhost".into()]).unwrap();
-    (root.pem(), server.signed_by(&key, &issuer).unwrap().pem(), key.serialize_pem())
 }
 
 #[tokio::test]
@@ -163,7 +152,7 @@ fn plain_url_for_the_tls_port_is_told_the_scheme() {
 
 #[test]
 fn wrong_certificates_are_refused_when_built() {
-    let (authority, _, _) = certificates();
+    let (authority, _, _) = certificates("localhost");
     let build = |url: &str, pem: &str| {
         let built = blocking::RedisMutex::builder(url).tls_roots(pem).build();
         let error = built.map(drop).unwrap_err();
@@ -182,7 +171,7 @@ fn authority_file_in_the_url_is_read_at_each_connection() {
     let Some(server) = Encrypted::start() else { return };
     let file = server.folder.join("trusted.pem");
     let url = format!("{}?ssl_ca_certs={}", server.url(), file.display());
-    let (stranger, _, _) = certificates();
+    let (stranger, _, _) = certificates("localhost");
     std::fs::write(&file, stranger).unwrap();
     let mutex = blocking::RedisMutex::builder(url).block_time(PATIENCE).reply_timeout(PATIENCE);
     let mutex = mutex.expiry(LONG_LEASE).build().unwrap();
