@@ -24,7 +24,11 @@ class Flow:
 
 
 class Relay:
-    def __init__(self, port: int, round_trip: float = 0.0, bytes_per_second: int = 0) -> None:
+    def __init__(
+        self, port: int, round_trip: float = 0.0, bytes_per_second: int = 0, delays_connect: bool = True
+    ) -> None:
+        """A client's `connect` returns at once here. With `delays_connect`, the round trip of TCP's
+        handshake is added to the first request, which the client then sees as one long silence."""
         self._port = port
         self._listener = socket.create_server(("127.0.0.1", free_port()))
         self._sockets = [self._listener]
@@ -37,6 +41,7 @@ class Relay:
         self.replies_pass.set()
         self._held: Optional[Flow] = None
         self._round_trip = round_trip
+        self._connect_time = round_trip if delays_connect else 0.0
         self._bytes_per_second = bytes_per_second
         self.forwarded_bytes = 0
         self._flows: list[Flow] = []
@@ -83,8 +88,7 @@ class Relay:
                 self._sockets.append(client)
                 server = socket.create_connection(("127.0.0.1", self._port))
                 self._sockets.append(server)
-                # TCP's handshake takes a round trip too.
-                self._flows.append(Flow(established=time.monotonic() + self._round_trip))
+                self._flows.append(Flow(established=time.monotonic() + self._connect_time))
                 spawn(self._forward, self._flows[-1], client, server, True)
                 spawn(self._forward, self._flows[-1], server, client, False)
 

@@ -2,7 +2,10 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, CommandOutput, call, held, plant_foreign_era, program_at};
+use crate::support::{
+    Bench, CommandOutput, binary, call, held, output, plant_foreign_era, program_at,
+};
+use redismutex_testkit::Server;
 use std::time::{Duration, Instant};
 
 const RUN: [&str; 3] = ["run", "--on-unavailable", "run"];
@@ -21,6 +24,19 @@ fn command_runs_without_the_inherited_fence_and_keeps_its_exit_code_and_hooks() 
     run.env("REDISMUTEX_FENCE", "7").env("REDISMUTEX_VALUE", "outer");
     let output = CommandOutput::from(run.output().unwrap());
     output.code(3).stdout_is("none none key\nhook\n").stderr_has(r#""event":"without_lock""#);
+}
+
+#[test]
+fn hooks_of_a_nested_run_without_its_lock_get_no_fence_or_token() {
+    let (outer, inner) = (Bench::new("outer"), Bench::new("inner"));
+    inner.server.kill9();
+    let hook = "echo ${REDISMUTEX_FENCE-none} ${REDISMUTEX_FENCES-none} ${REDISMUTEX_VALUE-none}";
+    let url = format!("REDISMUTEX_URL={}", inner.server.url());
+    for (end, command, code) in [("--on-success", "true", 0), ("--on-failure", "false", 1)] {
+        let program = ["env", &url, binary().to_str().unwrap()];
+        let nested = [&program[..], &RUN, &[end, hook, "inner", command]].concat();
+        output(outer.run(&[], &nested)).code(code).stdout_is("none none none\n");
+    }
 }
 
 #[test]
@@ -59,6 +75,22 @@ mod timed {
         let output = optional(&bench.server.url(), &["key", "-c", SHOW]);
         output.code(3).stderr_has("running without the lock");
         assert!(began.elapsed() < Duration::from_millis(2900), "{:?}", began.elapsed());
+    }
+
+    #[test]
+    fn full_server_does_not_let_a_waiter_past_a_holder() {
+        let bench = Bench::new("full");
+        let _guard = held(&bench.server, "key", "holder");
+        bench.server.admin().config_set("maxmemory", "1");
+        optional(&bench.server.url(), &["-w", "0.5", "key", "-c", SHOW]).code(1).stdout_is("");
+    }
+
+    #[test]
+    fn voter_that_is_down_does_not_hide_a_wrong_password() {
+        let voters = [(); 3].map(|()| Server::builder().login("app", "new").start());
+        voters[0].kill9();
+        let urls = voters.each_ref().map(|it| it.url().replace(":new@", ":old@")).join(" ");
+        optional(&urls, &["key", "-c", SHOW]).stdout_is("").stderr_has("WRONGPASS").code(70);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Extension, Router};
 use redismutex::{Lease, RedisMutex};
-use redismutex_testkit::{PATIENCE, Server};
+use redismutex_testkit::{PATIENCE, Proxy, Server};
 use redismutex_tower::{MutexLayer, OnUnavailable};
 use std::time::{Duration, Instant};
 
@@ -85,6 +85,49 @@ mod timed {
         assert!(began.elapsed() < Duration::from_millis(2500), "{:?}", began.elapsed());
         drop(stopped);
         until_status(&app, StatusCode::CONFLICT).await;
+    }
+
+    #[tokio::test]
+    async fn clients_that_hang_up_do_not_get_the_next_one_past_the_limit() {
+        let server = Server::start();
+        let proxy = Proxy::start(server.address());
+        let app = telling(optional(RedisMutex::connect(proxy.url()).await.unwrap()));
+        let _guard = mutex(&server).acquire("/a").await.unwrap();
+        proxy.delay_all(Duration::from_millis(150));
+        let began = Instant::now();
+        let requests: Vec<_> = (0..30).map(|_| sending(&app, "/a")).collect();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        for request in requests {
+            request.abort();
+            drop(request.await);
+        }
+        let status = send(&app, "/a").await.status();
+        // This takes 0.4 s, so only a stall makes room for a second of silence.
+        let has_stalled = began.elapsed() >= Duration::from_secs(1);
+        assert!(status == StatusCode::CONFLICT || has_stalled, "{status}");
+    }
+
+    #[tokio::test]
+    async fn full_server_does_not_let_a_waiter_past_a_holder() {
+        let server = Server::start();
+        let _guard = mutex(&server).acquire("/a").await.unwrap();
+        server.admin().config_set("maxmemory", "1");
+        let app = telling(optional(mutex(&server)).wait(Duration::from_millis(500)));
+        assert_eq!(send(&app, "/a").await.status(), StatusCode::CONFLICT);
+        assert_eq!(send(&app, "/b").await.status(), StatusCode::ACCEPTED);
+    }
+
+    #[tokio::test]
+    async fn first_request_after_the_return_asks_the_server() {
+        let server = Server::start();
+        let proxy = Proxy::start(server.address());
+        let app = telling(optional(RedisMutex::connect(proxy.url()).await.unwrap()));
+        let _guard = mutex(&server).acquire("/a").await.unwrap();
+        proxy.cut();
+        assert_eq!(send(&app, "/a").await.status(), StatusCode::ACCEPTED);
+        proxy.heal();
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert_eq!(send(&app, "/a").await.status(), StatusCode::CONFLICT);
     }
 
     #[tokio::test]
