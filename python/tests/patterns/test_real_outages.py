@@ -9,7 +9,14 @@ from functools import partial
 import pytest
 import redis
 
-from redismutex import MutexConfigError, MutexError, MutexLockError, single_flight, with_redismutex
+from redismutex import (
+    BlockTimeExceedError,
+    MutexConfigError,
+    MutexError,
+    MutexLockError,
+    single_flight,
+    with_redismutex,
+)
 from support.relay import Relay
 from support.tls import Encrypted
 from support.waiting import LONG_LEASE, PATIENCE, done, end_other_tasks, eventually

@@ -98,7 +98,7 @@ pub(crate) async fn take_busy_locks(deployment: &Deployment) {
                 Flight::Ready(_) => panic!("nothing has been computed"),
             },
         }
-        // The holder may have only a majority, but the table needs a lock that is busy at each voter.
+        // The holder may have only a majority, but the table needs the lock at each voter.
         if deployment.topology == Topology::Quorum {
             let voters = deployment.answering_servers();
             let record = voters.iter().find_map(|voter| voter.get(&key)).unwrap();

@@ -1,7 +1,7 @@
 //! The table of docs/guides/optional-locks.md, on real servers: work runs without its lock in
 //! exactly the cells that the manual names.
 //!
-//! A deployment goes through one state after another, and all cells of a state run at the same time.
+//! A deployment goes through one state after another, and the cells of a state run concurrently.
 //! It has a process of its own, because the clients of a process share one reactor thread.
 //! `ONLY=Full,Slow` selects states, and `--nocapture` shows the time of each.
 
