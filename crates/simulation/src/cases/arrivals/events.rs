@@ -153,7 +153,9 @@ impl World {
 
     fn replace_primary_of_service(&mut self, event: Event, file: &SimulatedServer) {
         let old = self.primary;
-        let new = (old + 1) % self.servers.len();
+        // The primary that an earlier event has ended may still be down.
+        let mut others = (1..self.servers.len()).map(|step| (old + step) % self.servers.len());
+        let new = others.find(|it| self.is_up(*it)).expect("one replica runs");
         match event {
             Event::PlannedFailover => self.switch_over(new),
             Event::ForcedFailover => {
