@@ -117,7 +117,7 @@ async def test_first_call_after_the_return_asks_the_server(own_server, work):
 async def test_full_server_does_not_let_a_waiter_past_a_holder(own_server, work):
     server = server_with_holder(own_server)
     server.client().config_set("maxmemory", 1)
-    with unless_stalled(server), pytest.raises(MutexLockError):
+    with unless_stalled(server), pytest.raises(BlockTimeExceedError):
         await done(optional(server.url, work, blocking=True, block_time=0.5)())
 
 
