@@ -87,6 +87,24 @@ impl Outage {
         *self = Self::Failed(Failure { fault, at: now, silent, probed: None });
     }
 
+    /// Takes a call that has failed on a quorum. Its `fault` does not say which voters are to
+    /// blame, so the answers of this one since `asked_at` decide.
+    pub(crate) fn on_quorum_failed(
+        &mut self,
+        fault: Fault,
+        asked_at: Instant,
+        link: Option<Link>,
+        now: Instant,
+    ) {
+        match link {
+            // A refusal on an open connection costs no wait, and the next lock may be busy.
+            Some(link) if link.connection.is_some() && link.has_answered_since(asked_at) => {}
+            // The other voters have decided before this one had its second.
+            Some(_) if now < asked_at + SILENCE => self.on_cancelled(asked_at, link, now),
+            _ => self.on_failed(fault, link, now),
+        }
+    }
+
     /// Takes a call that was cancelled while it waited for its request of `asked_at`.
     pub(crate) fn on_cancelled(&mut self, asked_at: Instant, link: Option<Link>, now: Instant) {
         self.update(link, now);
@@ -185,6 +203,21 @@ mod tests {
             outage.on_failed(Fault::unknown("no reply"), link(1, 0), at(1000));
             assert_eq!(outage.check(link(id, 1200), at(1300)).is_some(), skips);
         }
+    }
+
+    #[test]
+    fn failure_of_a_quorum_counts_only_for_a_voter_that_is_silent_or_down() {
+        let skips = |link, failed_ms, checked_ms| {
+            let mut outage = Outage::None;
+            outage.on_quorum_failed(Fault::unknown("too few"), at(1000), link, at(failed_ms));
+            outage.check(link, at(checked_ms)).is_some()
+        };
+        assert!(!skips(link(1, 1010), 1020, 1030), "it has refused");
+        assert!(!skips(link(1, 1010), 2000, 2010), "it has answered, and another has not");
+        assert!(!skips(link(1, 0), 1020, 1030), "it may be slower than the others");
+        assert!(skips(link(1, 0), 1020, 2000));
+        assert!(skips(link(1, 0), 2000, 2010));
+        assert!(skips(None, 1020, 1030));
     }
 
     #[test]

@@ -40,7 +40,8 @@ enum Api {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Call {
-    /// A try, by the only kind of client that has not connected before the state.
+    /// A try, by the only kind of client that has not connected before the state. Then one on the
+    /// free lock, whose failure must not decide the next on the busy one.
     Try,
     Wait,
     /// A try right after many calls that were cancelled.
@@ -169,6 +170,10 @@ impl Caller {
             cancelled.collect::<JoinSet<_>>().join_all().await;
         }
         let mut cells = self.on_both_locks().await;
+        if self.call == Call::Try {
+            cells.push(self.cell(Lock::Free).await);
+            cells.push(self.cell(Lock::Busy).await);
+        }
         if self.call == Call::Rare {
             sleep(IDLE).await;
             cells.extend(self.on_both_locks().await);

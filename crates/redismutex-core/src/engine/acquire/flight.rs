@@ -77,7 +77,7 @@ pub async fn join_flight<E: Env>(
                 break Failure::Permanent(fault.at(why));
             }
             (Err(Failure::Unavailable(fault)), _) if skips_outage => {
-                servers.note_unavailable(keys, &fault);
+                servers.note_unavailable(keys, &fault, call.asked_at);
                 break Failure::Unavailable(fault);
             }
             (Err(failure), _) => break failure,

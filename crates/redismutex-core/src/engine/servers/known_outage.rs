@@ -40,17 +40,20 @@ impl<E: Env> Servers<E> {
         down.pop().map(|skip| skip.fault)
     }
 
-    /// Begins an outage, unless `fault` is a reply on an open connection, which costs no wait. In a
-    /// quorum, each server's next reply ends its own.
-    pub(crate) fn note_unavailable(&self, keys: &LockKeys, fault: &Fault) {
+    /// Takes the `fault` of a request of `asked_at`. It begins an outage, unless it is a reply on
+    /// an open connection, which costs no wait.
+    pub(crate) fn note_unavailable(&self, keys: &LockKeys, fault: &Fault, asked_at: Instant) {
         // Later calls have to get this error too.
         if fault.is_wrong_setting() {
             return;
         }
         for node in self.servers_of(keys) {
-            if fault.code.is_empty() || node.current(Lane::Callers).is_none() {
-                let link = node.link();
-                node.outage.change(|outage| outage.on_failed(fault.clone(), link, self.env.now()));
+            let link = node.link();
+            let now = self.env.now();
+            if self.is_quorum() {
+                node.outage.change(|it| it.on_quorum_failed(fault.clone(), asked_at, link, now));
+            } else if fault.code.is_empty() || node.current(Lane::Callers).is_none() {
+                node.outage.change(|it| it.on_failed(fault.clone(), link, now));
             }
         }
     }
