@@ -11,7 +11,7 @@
 //!    server is down, but one voter does not decide that for a quorum ([`is_wrong_for_quorum`]).
 //! 3. **A call skips a server only if that has failed within the last 3 s** ([`Outage::check`]).
 //!    The call then has it probed, and an unanswered probe counts as failing. So an idle process
-//!    needs no probe, and a busy one never waits.
+//!    needs no probe, and a busy one never waits. Nor does a vote wait for such a server alone.
 
 use crate::protocol::{Fault, FaultKind};
 use crate::quorum::majority;
@@ -118,6 +118,10 @@ impl Outage {
             Self::Failed(_) => return,
         };
         *self = Self::Unanswered { since, last_cancelled: now };
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        matches!(self, Self::Failed(_))
     }
 
     /// Whether a call skips the server.

@@ -118,8 +118,8 @@ pub struct ReplyDeadline {
     /// Each reply of the server keeps the request alive for this long, until `cap`.
     pub(crate) after_reply: Duration,
     pub(crate) cap: Instant,
-    /// Whether a host that accepts a connection has answered too.
-    pub(crate) counts_tcp_handshake: bool,
+    /// Whether the rules of [`crate::outage`] say when the server is silent.
+    pub(crate) is_optional: bool,
     /// After this much silence a new connection is opened. `None` unless the caller will repeat the
     /// request on it.
     pub(crate) reconnect_after: Option<Duration>,
@@ -142,7 +142,7 @@ impl From<Instant> for ReplyDeadline {
             until,
             after_reply: Duration::ZERO,
             cap: until,
-            counts_tcp_handshake: false,
+            is_optional: false,
             reconnect_after: None,
             patience,
         }

@@ -209,6 +209,33 @@ def test_quorum_without_a_majority_is_skipped_until_it_has_one(own_server):
     eventually(lambda: conn.delete("key") == 0 and call(), 3)
 
 
+@pytest.mark.timed
+@pytest.mark.parametrize("fault", ["stall", "kill"])
+def test_quorum_with_a_full_voter_does_not_wait_for_one_that_is_down(own_server, fault):
+    servers = [own_server() for _ in range(3)]
+    urls = [server.url for server in servers]
+    call = with_redismutex(urls, lambda key: key, blocking=False, on_unavailable="run")(lambda key: key)
+    eventually(lambda: call("warm"))
+    for server in servers:
+        server.client().set("busy", "somebody")
+    servers[0].client().config_set("maxmemory", 1)
+    servers[1].signal("SIGSTOP") if fault == "stall" else servers[1].kill()
+    call("first")
+    call("second")
+    with Stopwatch() as watch:
+        for number in range(20):
+            assert call(f"free:{number}")
+    assert watch.seconds < 5
+
+    def is_busy():
+        try:
+            return not call("busy")
+        except MutexLockError:
+            return True
+
+    eventually(is_busy)
+
+
 def test_address_without_a_server_is_logged_as_a_warning(caplog):
     with caplog.at_level(logging.WARNING):
         assert with_redismutex(f"redis://127.0.0.1:{free_port()}", "key", on_unavailable="run")(lambda: 7)() == 7

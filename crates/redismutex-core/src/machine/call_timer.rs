@@ -80,7 +80,7 @@ impl CallTimer {
             until,
             after_reply: if is_first { timeout } else { limits.last_reply() },
             cap: self.started + self.limits.slow_call(),
-            counts_tcp_handshake: self.is_optional,
+            is_optional: self.is_optional,
             reconnect_after: (self.faults == 0).then_some(late_reply),
             patience: self.patience,
         }

@@ -103,6 +103,29 @@ impl<E: Env> QuorumRequest<E> {
         Poll::Ready(())
     }
 
+    /// Takes the `response` of a `vote` that has left `pending`, and counts it unless `decided`.
+    fn on_response(
+        &mut self,
+        vote: Exchange<E>,
+        response: Response,
+        decided: &mut Option<Response>,
+    ) {
+        self.was_written |= vote.written_on().is_some();
+        let may_come_late = response.reply.as_ref().is_err_and(Fault::may_have_run);
+        if decided.is_none() {
+            let mut response = self.counted_once(&vote, response);
+            if let Some(left) = self.ballot.pause_left(&response)
+                && let Some((node, _)) = vote.answered_by()
+            {
+                response.reply = Err(pause::met(&node, None, response.sent, left));
+            }
+            *decided = self.ballot.count(response);
+        }
+        if may_come_late {
+            self.in_doubt.push(vote);
+        }
+    }
+
     /// Polls for the decision. Once it is made, `detach` receives each request that is still in
     /// flight, and the time at which the vote began.
     pub(crate) fn poll(
@@ -118,25 +141,20 @@ impl<E: Env> QuorumRequest<E> {
                 Poll::Pending => index += 1,
                 Poll::Ready(response) => {
                     let vote = self.pending.remove(index);
-                    self.was_written |= vote.written_on().is_some();
-                    let may_come_late = response.reply.as_ref().is_err_and(Fault::may_have_run);
-                    if decided.is_none() {
-                        let mut response = self.counted_once(&vote, response);
-                        if let Some(left) = self.ballot.pause_left(&response)
-                            && let Some((node, _)) = vote.answered_by()
-                        {
-                            response.reply = Err(pause::met(&node, None, response.sent, left));
-                        }
-                        decided = self.ballot.count(response);
-                    }
-                    if may_come_late {
-                        self.in_doubt.push(vote);
-                    }
+                    self.on_response(vote, response, &mut decided);
                 }
             }
         }
         if decided.is_none() && self.ballot.is_split() {
             decided = self.poll_split_timeout(cx).is_ready().then(|| self.ballot.close());
+        }
+        // After a split vote, the lock is busy.
+        let awaits_skipped = || self.pending.iter().all(Exchange::may_skip_server);
+        if decided.is_none() && !self.ballot.is_split() && awaits_skipped() {
+            for vote in std::mem::take(&mut self.pending) {
+                let response = vote.timed_out();
+                self.on_response(vote, response, &mut decided);
+            }
         }
         debug_assert!(decided.is_some() || !self.pending.is_empty(), "the last vote decides");
         let Some(decided) = decided else { return Poll::Pending };

@@ -65,7 +65,7 @@ impl<E: Env> SilenceTimer<E> {
 impl<E: Env> Exchange<E> {
     /// Records the last reply that the current phase has seen.
     pub(super) fn note_replies(&mut self) {
-        let last_answer = match self.timer.deadline.counts_tcp_handshake {
+        let last_answer = match self.timer.deadline.is_optional {
             true => Connecting::last_step,
             false => Connecting::last_reply,
         };
@@ -121,17 +121,23 @@ impl<E: Env> Exchange<E> {
     fn check_at(&mut self, mut when: Instant) {
         let env = self.target.node.env();
         let is_connecting = matches!(self.phase, Phase::Connecting(_) | Phase::Seeking(_));
-        if is_connecting && self.timer.deadline.counts_tcp_handshake {
+        if is_connecting && self.timer.deadline.is_optional {
             when = when.min(env.now() + TURN_POLL_INTERVAL);
         }
         self.timer.sleep = Some(env.sleep_until(when));
+    }
+
+    /// Whether this is an optional call to a server that such calls skip.
+    pub(crate) fn may_skip_server(&self) -> bool {
+        let outage = &self.target.node.outage;
+        self.timer.deadline.is_optional && outage.change(|outage| outage.has_failed())
     }
 
     /// For an optional call: the refusal of the slot's owner, after which a cluster's client asks
     /// another node for a new owner. That answer outranks the outage of the other node.
     pub(super) fn refusal_of_owner(&self) -> Option<Fault> {
         let target = &self.target;
-        if !self.timer.deadline.counts_tcp_handshake || self.written_on.is_some() {
+        if !self.timer.deadline.is_optional || self.written_on.is_some() {
             return None;
         }
         let owner = target.route.last_owner(&target.request.keys);
