@@ -27,6 +27,8 @@ use std::time::{Duration, Instant, SystemTime};
 pub(super) const MESSAGE_AFTER: Duration = Duration::from_secs(1);
 /// The check for a pause looks at every key, so it is not repeated for each key that is acquired.
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The check for a refused login reads all keys, so it must not run at each request of `--also`.
+const LOGIN_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[allow(clippy::large_enum_variant, reason = "there is one in the whole run")]
 pub(crate) enum AcquireOutcome {
@@ -180,6 +182,7 @@ impl<'a> Wait<'a> {
             .then(|| wait_status::updater(&mutex, keys.clone(), token, &report, is_standby));
         let line = RefCell::new(line);
         let next_pause_check = Cell::new(args.busy.wait_out_pause.then_some(started));
+        let next_login_check = Cell::new(started);
         Rc::new(move || {
             interrupted.set(interrupting_signal(&signals));
             if next_pause_check.get().is_some_and(|when| when <= Instant::now()) {
@@ -191,7 +194,13 @@ impl<'a> Wait<'a> {
             if let Some(start) = line.borrow_mut().take_if(|_| started.elapsed() >= MESSAGE_AFTER) {
                 start();
             }
-            let refusal = login.ends_wait(keys.iter().filter_map(|key| mutex.wait_trouble(key)));
+            let mut refusal = None;
+            if next_login_check.get() <= Instant::now() {
+                refusal = login.ends_wait(keys.iter().filter_map(|key| mutex.wait_trouble(key)));
+                if refusal.is_none() {
+                    next_login_check.set(Instant::now() + LOGIN_CHECK_INTERVAL);
+                }
+            }
             let gives_up = refusal.is_some();
             refused_login.set(refusal);
             interrupted.get().is_some() || gives_up
