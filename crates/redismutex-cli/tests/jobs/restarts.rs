@@ -6,7 +6,7 @@
 
 use crate::support::{Bench, ENDLESS, Logged, call, long_lease, patience, program_at};
 use nix::sys::signal::Signal;
-use redismutex_testkit::{Cluster, Proxy, Server, patient};
+use redismutex_testkit::{Cluster, Proxy, Server, eventually, patient};
 use std::time::Duration;
 
 const PAUSE_WARNING: &str = "paused for";
@@ -91,6 +91,14 @@ fn services_follow_an_address_that_moves_and_pause_at_its_new_server() {
         let words = [service, &["--json", &bench.key, "-c", job]].concat();
         let mut process = Logged::start(program_at(&proxy.url(), &words));
         process.says(r#""acquired""#);
+        if service[0] == "lead" {
+            // A watchdog that connected to the new server would restore the lock there instead.
+            let mut left = i64::MAX;
+            eventually(|| {
+                let before = std::mem::replace(&mut left, bench.server.admin().pttl(&bench.key));
+                before < left
+            });
+        }
         proxy.turn_to(new.address());
         bench.server.admin().del(&bench.key);
         process.says(PAUSE_WARNING);
