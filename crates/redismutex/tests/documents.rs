@@ -21,8 +21,8 @@ fn sources(folder: &Path, into: &mut String) {
     }
 }
 
-/// URL parameters and values that look like the name of a test.
-const PARAMETERS: &[&str] = &["ssl_ca_certs", "grant_at_once"];
+/// Parameters and values that look like the name of a test.
+const PARAMETERS: &[&str] = &["ssl_ca_certs", "grant_at_once", "retry_on_error"];
 
 /// Words in backticks that look like the name of a test: several words joined by underscores.
 fn named(document: &str) -> impl Iterator<Item = &str> {
