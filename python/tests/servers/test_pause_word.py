@@ -12,5 +12,7 @@ def test_pause_and_settle_mean_the_same_and_the_error_names_pause(server, name):
     for word in ("pause", "settle"):
         with RedisMutex(server.url, **{name: word}).acquire(f"word:{name}") as guard:
             assert guard.fence
-    with pytest.raises(MutexConfigError, match=f"{name} is 'pause' or 'grant_at_once', not 'wait'"):
+    with pytest.raises(
+        MutexConfigError, match=f"{name} is 'pause'(, 'always_pause')? or 'grant_at_once', not 'wait'"
+    ):
         RedisMutex(server.url, **{name: "wait"})

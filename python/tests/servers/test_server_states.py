@@ -137,11 +137,14 @@ def state(request: pytest.FixtureRequest) -> Callable[[Admin], Any]:
 
 
 def test_passing_refusal_costs_no_lock(
-    own_server: Callable[..., Server], key: str, make: Make, state: Callable[[Admin], Any]
+    own_server: Callable[..., Server], key: str, make: Make, state: Callable[[Admin], Any], transport: str
 ) -> None:
     server = own_server()
     admin = server.client()
-    mutex, renewing = make(server, **PATIENT), make(server, expiry=SHORT_LEASE, renew=True)
+    # READONLY ends with a promotion, after which a native client would pause for its long lease.
+    pauses = state is STATES["READONLY"] and transport == "native"
+    no_pause = {"after_restart": "grant_at_once"} if pauses else {}
+    mutex, renewing = make(server, **PATIENT, **no_pause), make(server, expiry=SHORT_LEASE, renew=True)
     kept, released, found = renewing.acquire(key), mutex.acquire(f"{key}:released"), list[Any]()
 
     def release() -> None:

@@ -31,7 +31,7 @@ def failover(
     longest = optional_lease("longest_lease", longest_lease)
     if after_restart not in (None, *get_args(AfterRestart)):
         raise MutexConfigError(
-            f"after_restart is 'pause' or 'grant_at_once', or 'always_pause', not {after_restart!r}"
+            f"after_restart is 'pause', 'always_pause' or 'grant_at_once', not {after_restart!r}"
         )
     if after_failover not in (None, *get_args(AfterFailover)):
         raise MutexConfigError(f"after_failover is 'pause' or 'grant_at_once', not {after_failover!r}")
