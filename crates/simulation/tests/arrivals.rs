@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-use redismutex_simulation::{Cell, LongRecord, Ruling, play_cells};
+use redismutex_simulation::{Cell, Holders, LongRecord, Ruling, play_cells};
 use std::collections::BTreeSet;
 use std::fs;
 
@@ -40,6 +40,15 @@ fn promised_cells_have_one_holder_and_the_others_their_recorded_outcome() {
          than it was: mend that, or say so in the upgrade notes. Then run this test with \
          UPDATE=1.\n{changes}"
     );
+}
+
+/// Its other voters answer at once, while a proxy holds the attempt at the restarted one.
+#[test]
+fn holder_of_a_quorum_begins_a_spare_attempt_at_the_one_silent_voter() {
+    let name = "Quorum Defaults Record SlowLoad+1700ms+EmptyRestart rival-at-first Guard \
+                BehindHungProxy NewLater";
+    let cell = Cell::pairs().into_iter().find(|cell| cell.to_string() == name).unwrap();
+    assert_eq!(play_cells(&[cell], 1)[0].holders, Holders::One);
 }
 
 #[test]

@@ -18,6 +18,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub(crate) struct LeaseWatch {
     background: Arc<JobSchedule>,
     state: Mutex<WatchState>,
+    /// Shared with each [`PendingCheck`].
+    pending_checks: Arc<()>,
+}
+
+/// Exists while the check of one server has no outcome.
+pub(crate) struct PendingCheck {
+    _count: Arc<()>,
 }
 
 #[derive(Default)]
@@ -32,7 +39,7 @@ struct WatchState {
 
 impl LeaseWatch {
     pub(super) fn new(background: Arc<JobSchedule>) -> Self {
-        Self { background, state: Mutex::default() }
+        Self { background, state: Mutex::default(), pending_checks: Arc::default() }
     }
 
     pub(crate) fn on_close(&self, now: Instant) {
@@ -61,9 +68,14 @@ impl LeaseWatch {
         }
     }
 
-    /// Whether this client has leases to check, and no server has answered that check yet.
+    /// Whether this client has leases to check at a server that has not answered yet. The answer of
+    /// one voter or node says nothing of the others.
     pub(crate) fn is_checking(&self) -> bool {
-        lock(&self.state).reports_from.is_some()
+        Arc::strong_count(&self.pending_checks) > 1 || lock(&self.state).reports_from.is_some()
+    }
+
+    pub(crate) fn pending_check(&self) -> PendingCheck {
+        PendingCheck { _count: self.pending_checks.clone() }
     }
 
     pub(crate) fn take_due_check(&self) -> bool {

@@ -1,7 +1,7 @@
 //! The watchdog's check of a server at which a lease runs, after a connection has closed.
 
 use crate::Instant;
-use crate::engine::failover::lease_watch::LeaseWatch;
+use crate::engine::failover::lease_watch::{LeaseWatch, PendingCheck};
 use crate::engine::{Connection as _, Env, EventKind, Exchange, Lane, Servers};
 use crate::protocol::LockKeys;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ pub(super) struct RestartCheck {
     voter: usize,
     /// A lock of this server.
     keys: Arc<LockKeys>,
+    _pending: PendingCheck,
 }
 
 impl RestartCheck {
@@ -32,7 +33,8 @@ impl RestartCheck {
             // While a cluster's node is down, `Route::node` would hide it behind another.
             let server_of = |keys: &LockKeys| route.last_owner(keys).env().address();
             for request in leases.begin_check(now, server_of) {
-                let check = Self { began: now, voter, keys: request.keys.clone() };
+                let keys = request.keys.clone();
+                let check = Self { began: now, voter, keys, _pending: leases.pending_check() };
                 let ask =
                     Exchange::new(route, Lane::Background, request, now, Instant::NEVER.into());
                 checks.push((check, ask.only_checks()));
