@@ -29,7 +29,8 @@ fn of_run(args: &RunArgs) -> Option<String> {
     let mut words = line.as_bytes().split(u8::is_ascii_whitespace);
     let program = words.find(|word| !word.is_empty())?.rsplit(|byte| *byte == b'/').next()?;
     let switch = USER_SWITCHES.into_iter().find(|name| name.as_bytes() == program);
-    match (args.on_lost(), switch.filter(|_| !geteuid().is_root())) {
+    let switch = if geteuid().is_root() { None } else { switch };
+    match (args.on_lost(), switch) {
         (OnLost::Warn, _) => None,
         (_, Some(name)) => Some(format!(
             "if the lock is lost, redismutex cannot stop a job that {name} runs as another user: \

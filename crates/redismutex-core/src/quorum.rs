@@ -102,8 +102,10 @@ impl Ballot {
 
     /// The rest of a server's failover pause, if that is why it has not granted the lock.
     pub(crate) fn pause_left(&self, answered: &Response) -> Option<Duration> {
-        let takes = matches!(self.kind, RequestKind::Acquire | RequestKind::Adopt);
-        match AcquireReply::parse(answered.reply.as_ref().ok().filter(|_| takes)?) {
+        if !matches!(self.kind, RequestKind::Acquire | RequestKind::Adopt) {
+            return None;
+        }
+        match AcquireReply::parse(answered.reply.as_ref().ok()?) {
             Ok(AcquireReply::Busy(BusyReply { pause_left, .. })) => pause_left,
             _ => None,
         }

@@ -29,7 +29,7 @@ impl<M: Send> ConnectionOwner<M> {
 
     /// `None` in a forked child.
     pub(crate) fn mutex(&self) -> Option<&M> {
-        self.mutex.as_ref().filter(|_| self.is_in_this_process())
+        if self.is_in_this_process() { self.mutex.as_ref() } else { None }
     }
 }
 

@@ -12,7 +12,7 @@ pub(super) fn of(text: &str, title: &str) -> String {
     let line = |line: &str| {
         let text = line.trim_end().to_owned();
         let color = if text.is_empty() { None } else { colors.next() };
-        let color = color.filter(|_| text.trim_start().starts_with("worker"));
+        let color = if text.trim_start().starts_with("worker") { color } else { None };
         vec![svg::Span { text, color, ..svg::Span::default() }]
     };
     svg::of(&text.lines().map(line).collect::<Vec<_>>(), title)

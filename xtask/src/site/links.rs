@@ -3,7 +3,9 @@
 /// Maps each link's target through `to`. Code is unchanged.
 pub(super) fn map_links(text: &str, mut to: impl FnMut(&str) -> String) -> String {
     let mut map = |line: &str| {
-        if let Some((name, target)) = line.split_once("]: ").filter(|_| line.starts_with('[')) {
+        if line.starts_with('[')
+            && let Some((name, target)) = line.split_once("]: ")
+        {
             return format!("{name}]: {}", to(target));
         }
         let mut parts = line.split("](");
@@ -23,7 +25,8 @@ pub(super) fn map_links(text: &str, mut to: impl FnMut(&str) -> String) -> Strin
 pub(super) fn unlink_empty(text: &str) -> String {
     let parts = text.split("```").enumerate().map(|(at, part)| {
         let mut part = part.to_owned();
-        while let Some(end) = part.find("]()").filter(|_| at % 2 == 0) {
+        let is_prose = at % 2 == 0;
+        while is_prose && let Some(end) = part.find("]()") {
             part.replace_range(end..end + "]()".len(), "");
             if let Some(start) = part[..end].rfind('[') {
                 part.remove(start);

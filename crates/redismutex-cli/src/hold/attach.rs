@@ -76,8 +76,10 @@ fn accept(mut stream: &UnixStream, watched: &Mutex<WatchedShells>) -> Option<()>
     let parent = parent_id(peer).or(claimed_parent.parse().ok());
     let mut shell = Shell::of(parent.filter(shares_session)?)?;
     // Kept only as a last resort: a reader of it sees no end even if the shell closes it.
-    shell.errors =
-        errors.filter(|_| notice::reopen_errors(shell.process).is_none()).map(File::from);
+    shell.errors = match errors {
+        Some(errors) if notice::reopen_errors(shell.process).is_none() => Some(File::from(errors)),
+        _ => None,
+    };
     let warning = unstoppable::of_shell(shell.process.pid()).unwrap_or_default();
     let mut watched = lock(watched);
     if watched.is_closed {

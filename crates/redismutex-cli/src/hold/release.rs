@@ -92,17 +92,9 @@ fn own_token(mutex: &RedisMutex, key: &[u8]) -> Result<Option<String>, Error> {
 pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8, Failure> {
     let is_held = || mutex.inspect(key).map(|inspection| is_held_by(&inspection, value));
     // If the lock is no longer held, the holder may have exited and its PID been reused.
-    let holder = holder_from_env(value).filter(|_| is_held().unwrap_or(false));
-    let Some(holder) = holder else {
-        // `value` is empty if the script passed an unset variable to `--value`.
-        return match !value.is_empty() && release_of(mutex, key, value)? {
-            true => {
-                release_outvoted(mutex, key, value)?;
-                Ok(0)
-            }
-            false if own_token(mutex, key)?.is_some() => Err(Failure::new(LOST, OTHER_TOKEN)),
-            false => Err(Failure::new(LOST, "--value: the lock is not held with this token")),
-        };
+    let holder = match holder_from_env(value) {
+        Some(holder) if is_held().unwrap_or(false) => holder,
+        _ => return release_at_server(mutex, key, value),
     };
     let _ = kill(holder, RELEASE_SIGNAL);
     let deadline = Instant::now() + HOLDER_TIMEOUT;

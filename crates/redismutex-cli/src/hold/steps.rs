@@ -52,7 +52,7 @@ impl StepFinder {
         let is_own = |it: &Process| parent_id(it.pid()) == Some(shell.pid());
         let is_copy = |it: &Process| *it != shell && stack(*it) == stack(shell);
         let is_first = of_session(session).filter(is_copy).all(|it| is_own(&it));
-        let stack = stack(shell).filter(|_| is_first);
+        let stack = if is_first { stack(shell) } else { None };
         let marks = BackgroundJobSigns::of(shell);
         let foreground = None;
         let found = Vec::new();

@@ -36,8 +36,10 @@ impl Handle {
 
     pub(crate) fn open(process: Process) -> Self {
         // The pidfd refers to `process` only if that still has its PID afterwards.
-        let pidfd = pidfd(process.pid).filter(|_| process.is_alive());
-        let identity = pidfd.map_or(Identity::StartTime(process), Identity::Pidfd);
+        let identity = match pidfd(process.pid) {
+            Some(pidfd) if process.is_alive() => Identity::Pidfd(pidfd),
+            _ => Identity::StartTime(process),
+        };
         Self { pid: process.pid, identity }
     }
 
@@ -78,7 +80,9 @@ pub(super) fn probe_children() -> impl Iterator<Item = i32> {
     let mut left = if is_child_alive(0).is_some() { PID_LIMIT } else { 0 };
     let mut pids = (own_id() + 1..PID_LIMIT).chain(1..own_id());
     std::iter::from_fn(move || {
-        while let Some(pid) = pids.next().filter(|_| left > 0) {
+        while left > 0
+            && let Some(pid) = pids.next()
+        {
             left -= 1;
             if let Some(is_alive) = is_child_alive(pid) {
                 left = PROBES_AFTER_CHILD;

@@ -76,8 +76,10 @@ impl Listing {
             ps.kill().ok()?;
         }
         // `wait` fails if SIGCHLD is ignored.
-        let is_whole = !ps.wait().is_ok_and(|status| !status.success());
-        let output = output.filter(|_| is_whole)?;
+        if ps.wait().is_ok_and(|status| !status.success()) {
+            return None;
+        }
+        let output = output?;
         let mut entries: BTreeMap<_, _> =
             output.lines().filter_map(Entry::parse).map(|it| (it.pid, it)).collect();
         // A `ps` that is not listed as our child shows the PIDs of another namespace.

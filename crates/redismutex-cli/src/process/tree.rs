@@ -328,7 +328,11 @@ impl ProcessTree {
         let sent = self.signals.iter().try_for_each(|number| handle::send(-group, *number));
         self.has_signalled_group = sent.is_ok();
         // While a member is known, its own refusal names it better.
-        self.refusals.extend(sent.err().filter(|_| self.alive(group).is_none()));
+        if let Err(refusal) = sent
+            && self.alive(group).is_none()
+        {
+            self.refusals.extend([refusal]);
+        }
     }
 
     fn send(&mut self, pid: i32) {

@@ -110,7 +110,7 @@ impl Reporter {
         if event.is_setback() {
             HAS_LOGGED_SETBACK.store(true, Ordering::Relaxed);
         }
-        let detail = || event.detail().filter(|_| state.verbose);
+        let detail = || if state.verbose { event.detail() } else { None };
         if let Some(sentence) = event.sentence().or_else(detail) {
             state.print_error(&sentence);
         }

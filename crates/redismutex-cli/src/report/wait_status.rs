@@ -97,7 +97,7 @@ impl WaitStatus {
         let behind = token.map(|_| inspection.waiters.len());
         let turn = turn(place, behind, inspection.waiting);
         // A grant that does not count yet is no reason for the wait: the fault behind it is.
-        let other = held_by(inspection).filter(|_| !is_ours(inspection, token));
+        let other = if is_ours(inspection, token) { None } else { held_by(inspection) };
         let mut line = Self::held(name, turn, other, held);
         if let (None, Some(pause)) = (holder, pause) {
             line.state = pause.to_string();
@@ -132,7 +132,7 @@ impl WaitStatus {
     }
 
     fn held(name: &str, turn: String, holder: Option<String>, held: Option<Duration>) -> Self {
-        let held = held.filter(|_| holder.is_some());
+        let held = if holder.is_some() { held } else { None };
         let held_for = held.map(|age| format!(" for {}", text::span(age))).unwrap_or_default();
         let state = match &holder {
             Some(who) => format!("held by {who}"),

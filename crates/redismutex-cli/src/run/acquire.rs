@@ -113,7 +113,8 @@ pub(crate) fn acquire(
             Ok(AcquireOutcome::Interrupted(number))
         }
         (Err(ref error @ Error::BlockTimeExceeded { ref key, waiting, .. }), _) => {
-            let cause = timeout_cause(error, waiting).filter(|_| !args.busy.timeout().is_zero());
+            let is_try = args.busy.timeout().is_zero();
+            let cause = if is_try { None } else { timeout_cause(error, waiting) };
             busy(args, OsStr::from_bytes(key.as_bytes()), cause, mutex, report);
             Ok(AcquireOutcome::Busy)
         }
@@ -295,7 +296,11 @@ fn timeout_cause(error: &Error, waiting: Option<u64>) -> Option<String> {
 
 /// Prints the library's warning for each failover pause that is new.
 fn warn_of_pauses(quiet: bool, report: &Reporter) {
-    for message in redismutex::unstable::take_pause_warnings().iter().filter(|_| !quiet) {
+    let warnings = redismutex::unstable::take_pause_warnings();
+    if quiet {
+        return;
+    }
+    for message in &warnings {
         report.emit(&Event::Warning { message });
     }
 }

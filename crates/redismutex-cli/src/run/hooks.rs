@@ -71,7 +71,10 @@ impl<'a> Hooks<'a> {
         };
         let line = if code == 0 { &self.args.on_success } else { &self.args.on_failure };
         let cannot_start = matches!(code, exit::NOT_EXECUTABLE | exit::NOT_FOUND);
-        let line = line.as_ref().filter(|_| self.has_started.get() || cannot_start)?;
+        if !self.has_started.get() && !cannot_start {
+            return None;
+        }
+        let line = line.as_ref()?;
         self.run(line, code, &captured, signals)
     }
 
@@ -83,8 +86,9 @@ impl<'a> Hooks<'a> {
         failure: Failure,
         caught: Option<&Rc<Signals>>,
     ) -> Result<u8, Failure> {
-        let Some(line) = args.on_failure.as_ref().filter(|_| failure.code != exit::USAGE) else {
-            return Err(failure);
+        let line = match &args.on_failure {
+            Some(line) if failure.code != exit::USAGE => line,
+            _ => return Err(failure),
         };
         let signals = match caught {
             Some(signals) => signals,

@@ -58,7 +58,7 @@ impl<'a> LossContext<'a> {
         fault: Option<String>,
     ) -> LossReason {
         let is_at_max_hold = self.lease.max_hold_ends_within(self.margin() + MAX_HOLD_MARGIN);
-        if let Some(most) = self.args.max_hold.filter(|_| is_at_max_hold) {
+        if is_at_max_hold && let Some(most) = self.args.max_hold {
             return LossReason::MaxHold(most);
         }
         if stopped {

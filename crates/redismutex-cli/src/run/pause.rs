@@ -62,7 +62,8 @@ impl WaitBudget {
         self.update(pause.is_some());
         let left = Some(self.left.get()).filter(|left| *left >= SHORTEST_DELAY);
         let Some(pause) = pause else {
-            return Ok(left.filter(|_| matches!(error, Error::BlockTimeExceeded { .. })));
+            let was_busy = matches!(error, Error::BlockTimeExceeded { .. });
+            return Ok(if was_busy { left } else { None });
         };
         let until = Instant::now() + pause.min(POLL_INTERVAL);
         while let Some(rest) = until.checked_duration_since(Instant::now()) {

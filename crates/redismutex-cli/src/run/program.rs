@@ -42,9 +42,11 @@ impl Program {
         let file = executable::find(&name).map_err(|failure| {
             // The number of `-n 3` has become the key, or behind the key the command.
             let hint = [&args.key, &name].into_iter().find_map(|it| hints::limit(it.to_str()?));
-            match hint.filter(|_| args.busy.nonblock) {
-                Some(hint) => Failure::new(failure.code, format!("{}. {hint}", failure.message)),
-                None => failure,
+            match hint {
+                Some(hint) if args.busy.nonblock => {
+                    Failure::new(failure.code, format!("{}. {hint}", failure.message))
+                }
+                _ => failure,
             }
         })?;
         Ok(Self { name, file, args: rest })

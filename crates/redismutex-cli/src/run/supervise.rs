@@ -127,7 +127,8 @@ impl Supervisor<'_> {
 
     /// Waits for a signal, a notice or the next lease check. Sends a renewed lease to the guardian.
     fn wait(&mut self) {
-        let Some(loss) = self.loss.filter(|_| !self.lost) else {
+        let watched = if self.lost { None } else { self.loss };
+        let Some(loss) = watched else {
             self.signals.wait(Some(self.notices.socket().as_fd()), None);
             return;
         };

@@ -75,8 +75,8 @@ fn free_port() -> u16 {
 
 /// The other servers of the tests are built without TLS.
 fn tls_server() -> Option<std::path::PathBuf> {
-    let server = Flavor::Redis70.find_or_say("encrypted connections");
-    server.filter(|_| redismutex_testkit::is_installed("openssl"))
+    let server = Flavor::Redis70.find_or_say("encrypted connections")?;
+    redismutex_testkit::is_installed("openssl").then_some(server)
 }
 
 #[test]

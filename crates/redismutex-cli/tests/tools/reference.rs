@@ -37,7 +37,8 @@ impl Help {
             let (first, rest) = block.split_once('\n').unwrap_or((block, ""));
             if first.starts_with("Usage: ") || first == "Examples:" {
                 help.code.push(block.to_owned());
-            } else if let Some(title) = first.strip_suffix(':').filter(|_| rest.starts_with(' '))
+            } else if let Some(title) = first.strip_suffix(':')
+                && rest.starts_with(' ')
                 && !title.starts_with(' ')
             {
                 help.lists.push((title.to_owned(), Vec::new()));

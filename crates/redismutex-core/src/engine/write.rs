@@ -33,7 +33,9 @@ pub async fn write<E: Env>(
 ) -> Result<(), Error> {
     let env = servers.env();
     let reused = write.reused_token.take();
-    if let Some((key, token)) = reused.as_ref().filter(|_| !write.is_release()) {
+    if !write.is_release()
+        && let Some((key, token)) = &reused
+    {
         let earlier = servers.outwait_releases(key, token, env.now()).await;
         earlier.map_err(|fault| Error::Fault { key: key.clone(), fault })?;
     }
@@ -53,7 +55,9 @@ pub async fn write<E: Env>(
                 let ask = servers.ask(Lane::Callers, request.with_fence(fence), deadline);
                 let is_final = released.is_some() && reused.is_some();
                 let response = if is_final { ask.ending_at_decision() } else { ask }.await;
-                released.filter(|_| !is_final).inspect(|token| servers.released_by_token(token));
+                if !is_final && let Some(token) = &released {
+                    servers.released_by_token(token);
+                }
                 write.answered(env.now(), response.reply);
             }
             Step::Wait(sleep) => env.sleep_until(env.now() + sleep).await,

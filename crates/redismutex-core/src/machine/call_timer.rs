@@ -69,8 +69,13 @@ impl CallTimer {
         let timeout = limits.reply_timeout;
         let call_end = self.retries_until.max(self.started + timeout);
         let own = call_end.min(now + timeout).max(now + limits.last_reply());
-        let shared = self.last_until.filter(|_| std::mem::take(&mut self.shares_deadline));
-        let until = shared.unwrap_or(own);
+        let until = match self.last_until {
+            Some(shared) if self.shares_deadline => {
+                self.shares_deadline = false;
+                shared
+            }
+            _ => own,
+        };
         let is_first = self.last_until.replace(until).is_none();
         let late_reply = match self.patience.silence() {
             Some(silence) => limits.late_reply().min(silence / 2),

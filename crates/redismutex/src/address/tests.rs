@@ -19,7 +19,7 @@ fn configuration(mut topology: Topology) -> (String, [String; 4], [Option<Vec<St
         (topology.to_string(), matches!(topology, Topology::Sentinel { .. }));
     let access = topology.access_mut().clone();
     let logins = [access.login.user, access.login.password, sentinel.user, sentinel.password];
-    let tls = [access.tls, access.sentinel_tls.filter(|_| is_sentinel)];
+    let tls = [access.tls, if is_sentinel { access.sentinel_tls } else { None }];
     (servers, logins.map(Option::unwrap_or_default), tls.map(|it| Some(it?.names.to_vec())))
 }
 

@@ -76,8 +76,10 @@ impl Lease {
 
     /// The least `time` of any key; zero in a forked child.
     fn shortest(&self, time: fn(&EngineLease, Instant) -> Duration) -> Duration {
-        let here = self.all().filter(|_| self.origin.is_here());
-        here.map(|lease| time(lease, clock::now())).min().unwrap_or_default()
+        if !self.origin.is_here() {
+            return Duration::ZERO;
+        }
+        self.all().map(|lease| time(lease, clock::now())).min().unwrap_or_default()
     }
 
     /// The first key that is lost, and why.
@@ -92,7 +94,7 @@ impl Lease {
     /// The fencing token of the grant. `None` if the server does not allow scripts, and for several
     /// keys, each of which has [its own](crate::MultiGuard::fence).
     pub fn fence(&self) -> Option<Fence> {
-        self.lease.fence.filter(|_| self.others().is_empty())
+        if self.others().is_empty() { self.lease.fence } else { None }
     }
 
     /// Whether the lock is guaranteed to be held now; see
@@ -131,7 +133,10 @@ impl Lease {
     /// Why the last renewal failed; `None` after one that succeeded. The lock is ours until the
     /// lease ends.
     pub fn renewal_fault(&self) -> Option<Cause> {
-        self.all().filter(|_| self.origin.is_here()).find_map(|it| it.renewal_fault()).map(Cause)
+        if !self.origin.is_here() {
+            return None;
+        }
+        self.all().find_map(|it| it.renewal_fault()).map(Cause)
     }
 
     /// Completes when the lock is lost, or at once in a forked child. Never completes after a
@@ -277,8 +282,9 @@ impl Lease {
     /// Replaces the rest of `min_hold`, for the command line and the Python package.
     #[doc(hidden)]
     pub fn keep_for(&self, min_hold: Duration) {
-        let here = self.all().filter(|_| self.origin.is_here());
-        here.for_each(|lease| lease.keep_for(clock::now(), min_hold));
+        if self.origin.is_here() {
+            self.all().for_each(|lease| lease.keep_for(clock::now(), min_hold));
+        }
     }
 
     /// Renews a timed lock for at most `time` from now, for the Python package.

@@ -104,7 +104,9 @@ impl TurnsInner {
 
     fn clear_fault(&mut self) {
         let client = &self.mutex.client;
-        if let Some(id) = self.fault.take().filter(|_| client.env().is_of_this_process()) {
+        if let Some(id) = self.fault.take()
+            && client.env().is_of_this_process()
+        {
             client.servers.wait_faults().replace(id, None);
         }
     }

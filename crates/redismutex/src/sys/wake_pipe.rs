@@ -64,7 +64,10 @@ mod os {
 
         /// Becomes readable by `until`. An earlier alarm stays, which saves a system call.
         pub(super) fn alarm(&self, now: Instant, until: Instant) -> Option<PollFd<'_>> {
-            let timer = self.timer.as_ref().filter(|_| now < until)?;
+            if until <= now {
+                return None;
+            }
+            let timer = self.timer.as_ref()?;
             let rings_at = Instant(self.rings_at.load(Ordering::Relaxed));
             if rings_at <= now || until < rings_at {
                 let it_value = Duration::from_nanos(until.0).try_into().ok()?;

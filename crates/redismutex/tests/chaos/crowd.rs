@@ -117,7 +117,10 @@ impl Crowd {
         }
         drop(watch);
         // A control must be found to wait for long, whatever else stalls.
-        stops.extend(stalls.join().unwrap().into_iter().filter(|_| self.manner == "honest"));
+        let stalls = stalls.join().unwrap();
+        if self.manner == "honest" {
+            stops.extend(stalls);
+        }
         let complaints = complaints(&members);
         self.assert_clean();
         Verdict::of(&read(&self.history).unwrap(), &stops, done, complaints)

@@ -68,9 +68,11 @@ impl Plain {
     }
 
     fn is_confirmed(&mut self) -> bool {
-        let Some(connection) = self.connection.take().filter(|_| self.waits) else {
-            return !self.waits;
-        };
+        let connection = self.connection.take();
+        if !self.waits {
+            return true;
+        }
+        let Some(connection) = connection else { return false };
         let replicas = connection.try_cmd_within(REPLY_TIMEOUT, &["WAIT", "1", "100"]);
         let is_confirmed = replicas.is_ok_and(|it| it.int() >= Some(1));
         self.connection = Some(connection);

@@ -84,7 +84,7 @@ fn sharded_service_that_restarts_warns_once_of_two_holders() {
         let server = Server::start();
         let proxy = sharded(&server);
         let mutex = mutex(proxy.url()).with_expiry(ms(3000));
-        let guard = Some(mutex.acquire("k").unwrap()).filter(|_| is_held);
+        let guard = is_held.then_some(mutex.acquire("k").unwrap());
         server.restart_empty();
         assert!(guard.is_none_or(|guard| guard.lost_within(PATIENCE)));
         for _ in 0..2 {

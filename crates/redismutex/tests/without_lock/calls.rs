@@ -221,7 +221,8 @@ impl Caller {
             let guard = OptionalMutex::new(mutex).acquire(key.as_bytes()).await?;
             return Ok(guard.map(redismutex::Guard::leak).is_some());
         }
-        let (owner, own_key) = (self.owner.clone().filter(|_| asks_server), key.to_owned());
+        let owner = if asks_server { self.owner.clone() } else { None };
+        let own_key = key.to_owned();
         let is_locked = move || Admin::connect_unix(owner?).unwrap().get(&own_key);
         let compute = async move || spawn_blocking(is_locked).await.unwrap().unwrap_or_default();
         Ok(!mutex.get_or_compute(key, LONG_LEASE, compute).await?.is_empty())

@@ -211,7 +211,7 @@ impl ExternalWorker {
         let env = &self.env;
         let is_skipped =
             env.sim.with(|world| world.plan.has_bug(InjectedBug::ExternalCleanupIsSkipped));
-        if let Some(cleanup) = cleanup.filter(|_| !is_skipped) {
+        if !is_skipped && let Some(cleanup) = cleanup {
             self.tasks.spawn(env.process, self.clone().run_cleanup(token.clone(), cleanup));
         }
     }

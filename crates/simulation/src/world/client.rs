@@ -79,7 +79,8 @@ impl World {
         let now = self.clock(process);
         for slot in expected {
             let broke = format!("the connection broke: {why}");
-            let reply = match self.plan.injected_bug().filter(|_| before == ConnectionPhase::Open) {
+            let bug = if before == ConnectionPhase::Open { self.plan.injected_bug() } else { None };
+            let reply = match bug {
                 Some(InjectedBug::SilenceIsSuccess) => Ok(Value::Int(1)),
                 Some(InjectedBug::SilenceIsNotSent) => Err(Fault::not_sent(broke)),
                 _ => Err(Fault::unknown(broke)),

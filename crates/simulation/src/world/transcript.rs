@@ -47,7 +47,10 @@ impl Transcript {
     pub(crate) fn add_request(&mut self, now: Nanos, served: &ServedRequest<'_>) {
         let is_unknown_script =
             matches!(served.reply, Reply::Error(text) if text.starts_with("NOSCRIPT"));
-        let Some(name) = name_of(served.call).filter(|_| !is_unknown_script) else { return };
+        if is_unknown_script {
+            return;
+        }
+        let Some(name) = name_of(served.call) else { return };
         if served.call.is_plain_info() && !self.readings.insert((served.process, served.server)) {
             return;
         }

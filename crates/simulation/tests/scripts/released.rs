@@ -104,7 +104,10 @@ fn arguments(
     let (holder, ends) = server.peek(b"lock").unwrap_or_default();
     let holding = (0..CLIENTS).find(|it| token(kind, *it).as_bytes() == holder);
     let among = *rng.pick(&[4, CLIENTS]);
-    let client = holding.filter(|_| rng.chance(0.6)).unwrap_or_else(|| rng.below(among));
+    let client = match holding {
+        Some(holder) if rng.chance(0.6) => holder,
+        _ => rng.below(among),
+    };
     let (own, other, channel) =
         (token(kind, client), token(kind, rng.below(4)), channels[client % channels.len()]);
     let id = client % 3 * 100_000_000_000_000 + client + 1;

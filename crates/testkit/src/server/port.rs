@@ -84,7 +84,9 @@ impl Port {
 impl Drop for Port {
     fn drop(&mut self) {
         // A socket that was connected to itself ends in TIME_WAIT, which keeps its port taken.
-        if let Some(socket) = self.kept.first().filter(|_| cfg!(target_os = "linux")) {
+        if cfg!(target_os = "linux")
+            && let Some(socket) = self.kept.first()
+        {
             let _ = socket.connect(&loopback(self.number).into());
         }
     }

@@ -144,7 +144,8 @@ impl Guardian {
             true => Some(Handle::child(pid)),
             // Init reaps the command, so in another session its PID may be a stranger's.
             false => {
-                Process::of(pid).filter(|_| session_id(pid) == session_id(0)).map(Handle::open)
+                let process = Process::of(pid)?;
+                (session_id(pid) == session_id(0)).then(|| Handle::open(process))
             }
         };
         let mut tree = ProcessTree::new(roots.into_iter().filter_map(open), Orphans::Adopted);

@@ -83,7 +83,9 @@ pub(super) fn examine(
                 Err(_) => continue,
             };
             let mut findings = missing.findings(user);
-            findings.extend(missing.without_records(url).filter(|_| !skips_pause));
+            if !skips_pause {
+                findings.extend(missing.without_records(url));
+            }
             let node = is_cluster(url).then(|| name_in_cluster(server)).flatten();
             found.push((node.unwrap_or_else(|| url.address.clone()), findings));
         }

@@ -50,7 +50,8 @@ pub(super) fn examine(
     }
     let statuses: Vec<_> =
         primaries.iter().filter_map(|it| Some((it.address(), it.status().ok()?))).collect();
-    let length = statuses.iter().filter_map(|(_, it)| it.length).max().filter(|_| !skips_pause);
+    let length =
+        if skips_pause { None } else { statuses.iter().filter_map(|(_, it)| it.length).max() };
     let mut servers = Vec::new();
     let mut findings = Vec::new();
     let mut addresses = Vec::new();

@@ -25,8 +25,9 @@ impl<E: Env> HeldLock<E> {
         now: Instant,
     ) -> Self {
         claim.granted();
+        let votes = claim.votes.take();
         // A grant without a fence was made without scripts, which a fill needs.
-        lease.grant_votes = claim.votes.take().filter(|_| lease.fence.is_some());
+        lease.grant_votes = if lease.fence.is_some() { votes } else { None };
         let lease = Arc::new(lease);
         claim.attach_guard(lease.clone());
         let renewal = Renewal::new(claim.servers().env().clone(), &claim, lease, now);

@@ -228,7 +228,7 @@ impl JobSchedule {
     /// than `at_most`. Jobs are ignored unless the watchdog `has_room` for another request.
     pub(crate) fn sleep(&self, waker: &Waker, at_most: Instant, has_room: bool) -> Instant {
         let mut state = lock(&self.0);
-        let next = state.jobs.first_key_value().filter(|_| has_room);
+        let next = if has_room { state.jobs.first_key_value() } else { None };
         let next = next.map_or(Instant::NEVER, |(&(due, _), _)| due);
         let until = next.min(at_most).min(state.check_at.unwrap_or(Instant::NEVER));
         match &mut state.waker {

@@ -70,9 +70,10 @@ impl<E: Env> QuorumRequest<E> {
     /// Turns `response` into a fault if the same server has already voted under another name.
     fn counted_once(&mut self, vote: &Exchange<E>, response: Response) -> Response {
         // A fault is not a vote, so the server may still vote under its other name.
-        let Some(voted) = self.voted.as_mut().filter(|_| response.reply.is_ok()) else {
+        if response.reply.is_err() {
             return response;
-        };
+        }
+        let Some(voted) = &mut self.voted else { return response };
         voted.extend(vote.answered_by());
         match find_duplicate(voted) {
             Some(fault) => {

@@ -122,7 +122,7 @@ impl Queueing {
         window: Duration,
     ) {
         let is_sent = self.sent_entry.is_some();
-        if let Some(lease) = self.first_lease.filter(|_| !is_sent) {
+        if !is_sent && let Some(lease) = self.first_lease {
             self.first_entry = match subscription {
                 Subscription::Stands(channel) => {
                     let delivery = Delivery::Channel(channel);

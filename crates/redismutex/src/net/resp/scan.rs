@@ -48,7 +48,7 @@ impl FrameScan {
             let end = self.searched + end;
             self.at += end + 1;
             self.searched = 0;
-            let line = rest[..end].strip_suffix(b"\r").filter(|_| end <= MAX_LINE_BYTES);
+            let line = if end <= MAX_LINE_BYTES { rest[..end].strip_suffix(b"\r") } else { None };
             if !line.is_some_and(|line| self.pass(line)) {
                 return true;
             }

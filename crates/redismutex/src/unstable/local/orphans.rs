@@ -50,7 +50,8 @@ pub fn server_pids(directory: &Path) -> Vec<i32> {
     // The PIDs in the /proc of another namespace mean other processes here.
     let is_ours = fs::read_link("/proc/self")
         .is_ok_and(|it| it == Path::new(&std::process::id().to_string()));
-    let processes = fs::read_dir("/proc").into_iter().filter(|_| is_ours).flatten().flatten();
+    let listing = if is_ours { fs::read_dir("/proc").ok() } else { None };
+    let processes = listing.into_iter().flatten().flatten();
     let servers = processes.filter_map(|process| {
         let pid = process.file_name().to_str()?.parse().ok()?;
         let cwd = fs::read_link(process.path().join("cwd")).ok()?;

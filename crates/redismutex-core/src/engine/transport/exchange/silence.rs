@@ -141,7 +141,10 @@ impl<E: Env> Exchange<E> {
             return None;
         }
         let owner = target.route.last_owner(&target.request.keys);
-        owner.refused_setting(target.lane).filter(|_| !Arc::ptr_eq(&owner, &target.node))
+        if Arc::ptr_eq(&owner, &target.node) {
+            return None;
+        }
+        owner.refused_setting(target.lane)
     }
 
     /// Whether the time has passed in waiting for an answer, and not for a turn to connect.
@@ -213,7 +216,8 @@ impl<E: Env> Exchange<E> {
             self.phase,
             Phase::Failover(_, CheckPhase::AskingSentinels(..) | CheckPhase::Proving)
         );
-        match self.connection().map(|it| it.id()).filter(|_| !awaits_others) {
+        let silent = if awaits_others { None } else { self.connection().map(|it| it.id()) };
+        match silent {
             Some(silent) => {
                 let replace = || self.target.node.replacement(self.target.lane, silent);
                 self.timer.replacement.get_or_insert_with(replace);

@@ -67,7 +67,9 @@ fn caller_connects_soon_however_often_the_server_cuts() {
             if lane == Lane::Callers {
                 let since = *missing_since.get_or_insert(now);
                 assert!(since.until(now) <= Duration::from_millis(500), "at {ms} ms");
-                missing_since = missing_since.filter(|_| polled.is_pending());
+                if polled.is_ready() {
+                    missing_since = None;
+                }
             }
         }
         node.request_succeeded();

@@ -45,8 +45,10 @@ impl<E: Env> SeedDialer<E> {
                 self.delay = None;
             }
             let Some(number) = self.untried.next() else {
-                let fault = self.fault.clone().filter(|_| self.attempts.is_empty());
-                return fault.map_or(Poll::Pending, |fault| Poll::Ready(Err(fault)));
+                return match &self.fault {
+                    Some(fault) if self.attempts.is_empty() => Poll::Ready(Err(fault.clone())),
+                    _ => Poll::Pending,
+                };
             };
             let seed = &self.cluster.seeds[number % self.cluster.seeds.len()];
             let node = self.cluster.known(&mut lock(&self.cluster.state), seed.clone());

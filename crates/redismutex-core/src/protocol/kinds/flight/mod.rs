@@ -39,7 +39,7 @@ pub fn is_token(token: &str) -> bool {
 /// The stored result, if the reply to an acquire carries one.
 pub(crate) fn result_in(reply: &Value) -> Option<&[u8]> {
     let [tag, result] = reply.list()? else { return None };
-    result.bytes().filter(|_| *tag == Value::Int(0))
+    if *tag == Value::Int(0) { result.bytes() } else { None }
 }
 
 /// How long a caller waits unless `block_time` is set: for the lease of a caller that died, and

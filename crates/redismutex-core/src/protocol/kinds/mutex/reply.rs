@@ -158,7 +158,7 @@ impl Inspection {
             return None;
         };
         // Without scripts, the key can vanish between GET and PTTL, which then answers -2.
-        let token = token.bytes().filter(|_| left.int() != Some(-2)).map(<[u8]>::to_vec);
+        let token = if left.int() == Some(-2) { None } else { token.bytes().map(<[u8]>::to_vec) };
         let mut grant = GrantRecord::parse(grant);
         let former_grant = grant.take_if(|grant| Some(&grant.token) != token.as_ref());
         let waiters = waiters
