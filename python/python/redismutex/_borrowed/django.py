@@ -1,0 +1,176 @@
+"""What the package borrows from Django: mostly attributes of a database connection, here `db`.
+
+This module does not import Django, because every lock asks it for the open transactions.
+"""
+
+from __future__ import annotations
+
+import sys
+from functools import cache
+from typing import Any, Callable
+
+from .base import Borrowed, Library
+
+DJANGO = Library("Django", "django")
+
+_TRANSACTION = ["in_atomic_block", "atomic_blocks", "needs_rollback", "run_on_commit"]
+_COMMIT = ["commit_on_exit", "run_and_clear_commit_hooks", "connection", "autocommit", "errors_occurred"]
+
+_CANNOT_FOLLOW = "follow a transaction"
+_WITHOUT_ATOMIC = "take the lock outside the transaction, without atomic="
+ATOMIC_CONNECTION = Borrowed(DJANGO, _TRANSACTION + _COMMIT, cannot=_CANNOT_FOLLOW, remedy=_WITHOUT_ATOMIC)
+ATOMIC_BLOCK = Borrowed(DJANGO, ["_from_testcase"], cannot=_CANNOT_FOLLOW, remedy=_WITHOUT_ATOMIC)
+
+_CANNOT_WATCH = "warn of a lock that is released before its transaction commits"
+WATCHED_CONNECTION = Borrowed(DJANGO, [*_TRANSACTION, "execute_wrappers"], cannot=_CANNOT_WATCH)
+WATCHED_BLOCK = Borrowed(DJANGO, ["_from_testcase"], cannot=_CANNOT_WATCH)
+
+ISOLATION = Borrowed(DJANGO, ["isolation_level"], cannot="warn of a lock that joins under REPEATABLE READ")
+
+CACHES = Borrowed(DJANGO, ["settings"], cannot="find the server of a cache", remedy="use a RedisMutex")
+REDIS_CACHE = Borrowed(
+    DJANGO,
+    ["_cache", "_cache.get_client"],
+    cannot="find the client of a RedisCache",
+    remedy="add a 'LOCK_SERVER' with the server's URL to this entry of CACHES",
+)
+CACHE_MODULE = Borrowed(DJANGO, ["default_key_func"], cannot="spare async code the search for its tenant")
+LAZY_OBJECT = Borrowed(
+    DJANGO, ["_wrapped", "_setup"], cannot="see the client in a lazy object", remedy="pass the client itself"
+)
+
+
+@cache
+def can_watch() -> bool:
+    """Whether `early_release` can follow transactions. Django's apps must be ready."""
+    # Django is supported from 4.2. The names came with 4.1, so an older one has not lost them.
+    if sys.modules["django"].VERSION < (4, 1):
+        return False
+    from django.db import connections, transaction
+
+    return WATCHED_CONNECTION.is_usable(connections["default"]) and WATCHED_BLOCK.is_usable(transaction.atomic())
+
+
+def open_transactions() -> list[Any]:
+    """The caller's connections that are in an atomic block other than that of a `TestCase`. It
+    opens no connection."""
+    connections = sys.modules["django.db"].connections.all(initialized_only=True)
+    return [db for db in connections if in_transaction(db) and not all(_from_tests(db)[-1:])]
+
+
+def _from_tests(db: Any) -> list[bool]:
+    try:
+        return [block._from_testcase for block in db.atomic_blocks]
+    except AttributeError:
+        raise ATOMIC_BLOCK.refusal("_from_testcase") from None
+
+
+def in_transaction(db: Any) -> bool:
+    return bool(db.in_atomic_block)
+
+
+def in_test_case(db: Any) -> bool:
+    """Whether the transaction belongs to a `TestCase`, which never commits it."""
+    return any(_from_tests(db))
+
+
+def needs_rollback(db: Any) -> bool:
+    return bool(db.needs_rollback)
+
+
+def is_committed_by_hand(db: Any) -> bool:
+    return not (db.commit_on_exit if in_transaction(db) else db.get_autocommit())
+
+
+def is_repeatable_read(db: Any) -> bool:
+    """Whether `OPTIONS` set that level. MySQL has a string for it, and PostgreSQL an enum."""
+    if db.vendor in ("postgresql", "mysql") and "isolation_level" in db.settings_dict["OPTIONS"]:
+        ISOLATION.is_usable(db)
+    level = getattr(db, "isolation_level", None)
+    return "repeatable" in str(getattr(level, "name", level)).lower()
+
+
+def execute_wrappers(db: Any) -> list[Any]:
+    """The list that `db.execute_wrapper()` appends to and pops from."""
+    wrappers: list[Any] = db.execute_wrappers
+    return wrappers
+
+
+def commit_callbacks(db: Any) -> list[Any]:
+    return [entry[1] for entry in db.run_on_commit]
+
+
+def on_commit_first(db: Any, callback: Callable[[], None]) -> None:
+    """Like `on_commit`, but `callback` runs before those that are registered already."""
+    entries = db.run_on_commit
+    db.on_commit(callback)
+    entries.insert(0, entries.pop())
+
+
+def take_commit_callbacks(db: Any, but: list[Any]) -> list[Any]:
+    """Removes the commit callbacks other than `but`, and returns them for `run_commit_callbacks`."""
+    entries = db.run_on_commit
+    kept = set(map(id, but))
+    db.run_on_commit = [entry for entry in entries if id(entry[1]) in kept]
+    return [entry for entry in entries if id(entry[1]) not in kept]
+
+
+def run_commit_callbacks(db: Any, taken: list[Any]) -> None:
+    db.run_on_commit = taken
+    db.run_and_clear_commit_hooks()
+
+
+def driver_connection(db: Any) -> Any:
+    return db.connection
+
+
+def has_ended_cleanly(db: Any, connection: object) -> bool:
+    """Whether the database has confirmed the end of the transaction on `connection`. Otherwise
+    Django has replaced that connection, or could not turn its autocommit on again."""
+    return bool(db.autocommit) and driver_connection(db) is connection
+
+
+def has_failed_to_end(db: Any) -> bool:
+    """While Django drops its commit callbacks: whether COMMIT or ROLLBACK got no answer. After a
+    rollback that succeeds, Django clears `errors_occurred` first."""
+    return bool(db.errors_occurred) and not in_transaction(db)
+
+
+def cache_settings(caches: Any, using: str) -> Any:
+    """The entry from which `caches` makes that cache. A program may have replaced the entries, so
+    they can differ from the setting `CACHES`."""
+    try:
+        entries = caches.settings
+    except AttributeError:
+        raise CACHES.refusal("settings") from None
+    return entries.get(using, {})
+
+
+def redis_cache_client(backend: Any) -> Any:
+    """The client of Django's own `RedisCache` or of a backend like it, and otherwise `None`."""
+    get_client = getattr(getattr(backend, "_cache", None), "get_client", None)
+    if callable(get_client):
+        return get_client(write=True)
+    module = sys.modules.get("django.core.cache.backends.redis")
+    if module is not None and isinstance(backend, module.RedisCache):
+        REDIS_CACHE.require(backend)
+    return None
+
+
+@cache
+def default_key_function() -> object:
+    """The `key_func` of a cache without a `KEY_FUNCTION`, or else an object that no cache has."""
+    from django.core.cache.backends import base
+
+    return base.default_key_func if CACHE_MODULE.is_usable(base) else object()
+
+
+def unwrap_lazy(lazy: Any) -> Any:
+    """What a `LazyObject` stands for, or else `lazy` itself, which forwards each call."""
+    # The object would forward the question for a missing name.
+    if not LAZY_OBJECT.is_usable(type(lazy)):
+        return lazy
+    # Before `_setup`, this is Django's `empty`, a plain `object()`.
+    if type(lazy._wrapped) is object:
+        lazy._setup()
+    return lazy._wrapped
