@@ -14,18 +14,23 @@ import sys
 from collections.abc import Coroutine, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import Any, Callable, Optional
+from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Union
 
 from opentelemetry.metrics import Histogram, Meter, MeterProvider, get_meter
 
 from . import __version__, _log
 from ._calls import NO_GRANT, Adopt
 from ._runtime.scheduler import pending_releases
+from ._types import MeasuredGrant
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexUnavailableError
+
+if TYPE_CHECKING:
+    from ._types import AnyGrant, TimedGrant
 
 __all__ = ["measure"]
 
 Attributes = dict[str, str]
+_G = TypeVar("_G", bound="Union[AnyGrant, TimedGrant]")
 
 # The SDK never drops a time series, so labels beyond this number are counted as "others".
 _MAX_LABELS = 256
@@ -119,10 +124,12 @@ class _Instruments:
             self.wait.record(_log.now() - since, attributes)
 
 
-class _MeasuredGrant:
+class _MeasuredGrant(MeasuredGrant, Generic[_G]):
     """Wraps a grant to record its end, whether it is released, leaked or dropped."""
 
-    def __init__(self, grant: Any, to: _Instruments, attributes: Attributes) -> None:
+    unmeasured: _G
+
+    def __init__(self, grant: _G, to: _Instruments, attributes: Attributes) -> None:
         self.unmeasured = grant
         self._to = to
         self._attributes = attributes
@@ -159,7 +166,7 @@ class _MeasuredGrant:
         self.unmeasured.give_back()
         self._end_in_background()
 
-    def set_timed(self, in_block: bool) -> None:
+    def set_timed(self: _MeasuredGrant[TimedGrant], in_block: bool) -> None:
         # A timed `Lock` may expire by design or be released elsewhere, so its end is unknown.
         self.end(self.unmeasured.is_lost())
         self.unmeasured.set_timed(in_block)

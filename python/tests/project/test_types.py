@@ -10,6 +10,15 @@ PACKAGE = ROOT / "python/python/redismutex"
 WRONG_CALL = ("Inspect(self._lookup_name", "ReleaseByForce(self._lookup_name", 'incompatible type "bool"')
 # For each file: the right text, the mistake that replaces it, and a part of mypy's error.
 MISTAKES = {
+    "_frameworks/transactions.py": [
+        ("if not each.is_valid():", "if not each.is_valid:", "[truthy-function]"),
+        ("if guard.is_valid() else", "if guard.is_vaild() else", '"is_vaild"'),
+        ("mutex._lookup_name(", "mutex._lookup_nmae(", '"_lookup_nmae"'),
+        ("each.value, is_strict", "each.fence, is_strict", '"InspectAsOwner" has incompatible type'),
+        ('holder["holders"]', 'holder["holdres"]', '"holdres"'),
+        ("each.remaining())", "each.remaining)", '"max"'),
+        ("guard.leak()", "guard.laek()", '"laek"'),
+    ],
     "_lock/acquire.py": [("guard.leak()", "guard.laek()", '"laek"')],
     "_lock/extend.py": [('["holders"]', '["holdres"]', '"holdres"')],
     "_lock/state.py": [
@@ -37,7 +46,9 @@ def test_mypy_rejects_mistakes_in_the_package(tmp_path):
             expected.append((f"redismutex/{name}:", error))
         changed.write_text(text)
         command += ["--shadow-file", str(PACKAGE / name), str(changed)]
-    ran = run_program([*command, str(PACKAGE / "__init__.py")], 4 * PATIENCE, cwd=tmp_path)
+    # `__init__.py` does not import the integrations, which alone use `transactions.py`.
+    roots = [str(PACKAGE / name) for name in ("__init__.py", "_frameworks/transactions.py")]
+    ran = run_program([*command, *roots], 4 * PATIENCE, cwd=tmp_path)
     lines = ran.stdout.splitlines()
     accepted = [(file, error) for file, error in expected if not any(file in it and error in it for it in lines)]
-    assert not accepted, ran.stdout
+    assert not accepted, f"mypy accepts {accepted}:\n{ran.stdout}"

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, Optional, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, Optional, TypeVar
 
 from .. import _core
 from .._keys import Key, quoted
 from .._settings import Seconds
 from ..errors import MutexUnlockError
-from ..guard import Guard, Holding, Lost
+from ..guard import Guard, Lost
 from .stack import HeldLock
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
+    from .._types import SingleGuard
     from ..mutex import RedisMutex
 
 M = TypeVar("M")
@@ -22,7 +23,7 @@ M = TypeVar("M")
 HANDLE_SLOTS = ("_mutex", "_hold", "_unentered")
 
 
-G = TypeVar("G", bound=Holding)
+G = TypeVar("G", bound="SingleGuard")
 
 
 class CurrentLockMixin(Generic[G]):
@@ -94,7 +95,7 @@ class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
         self._hold.forget()
         return guard
 
-    def _follow(self, other: Any) -> None:
+    def _follow(self, other: HeldMutexBase[M, G]) -> None:
         """Makes this object refer to the lock of `other` if its own is released. In 1.0.0, `m`
         refers to b after `m = mutex.acquire_lock(a)`, `m.release_lock()` and
         `m.acquire_lock(b)`."""
@@ -104,7 +105,7 @@ class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
     def reset(self) -> None:
         """Forgets the lock without releasing it. The key stays locked until the lease ends."""
         if not self._hold.guard._done:
-            cast(Any, self._take()).leak()
+            self._take().leak()
 
     if not TYPE_CHECKING:
 

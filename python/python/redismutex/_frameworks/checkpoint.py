@@ -32,9 +32,7 @@ class JobCheckpoint:
     """The checkpoint of the schedulers that compete for `key`."""
 
     def __init__(self, conn: Any, key: str, settings: Mapping[str, Any]) -> None:
-        self._mutex: _TimestampedMutex = connect(
-            _TimestampedMutex, conn, {**settings, "renew": False, "max_hold": None}
-        )
+        self._mutex = connect(_TimestampedMutex, conn, {**settings, "renew": False, "max_hold": None})
         self._key = key
         self._slots = {f"{key}:fired:0": 0.0, f"{key}:fired:1": 0.0}
         self._read_at: Optional[float] = None

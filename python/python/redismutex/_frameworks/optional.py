@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Mapping
+from collections.abc import Awaitable, Generator, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any, Callable, Optional
+from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union
 
 from .. import _core, _log
 from .._holding.blocks import single_guards
@@ -16,6 +16,11 @@ from .._redis_py import topology
 from .._runtime.steps import Action
 from .._runtime.threads import ProcessLocal
 from ..errors import LockLost, MutexConfigError, MutexError, MutexUnavailableError
+
+if TYPE_CHECKING:
+    from .._types import AnyGuard, AnyMutex, SingleGuard
+
+G = TypeVar("G", bound="AnyGuard")
 
 # By `detection.lock_place`.
 _logs: ProcessLocal[dict[object, _core.SkipLog]] = ProcessLocal(dict)
@@ -43,7 +48,7 @@ def make_optional(mutex: BaseMutex) -> None:
 class OptionalCall:
     """One call of a decorated function. `acquire` and `release` are generators of actions."""
 
-    def __init__(self, mutex: Any, keys: list[Any], function_name: str) -> None:
+    def __init__(self, mutex: AnyMutex, keys: list[Any], function_name: str) -> None:
         if not keys:
             raise MutexConfigError(NO_KEYS)
         self._mutex = mutex
@@ -51,7 +56,7 @@ class OptionalCall:
         self._function_name = function_name
         self._place, self._name = mutex._lock_id(mutex._prefixed_name(keys[0]))
 
-    def acquire(self, acquire: Callable[[], Any]) -> Generator[Action, Any, Any]:
+    def acquire(self, acquire: Callable[[], Union[G, Awaitable[G]]]) -> Generator[Action, Any, Optional[G]]:
         """The guard, or `None` if the function is to run without one."""
         outage = self._outage()
         if outage is not None and not outage.admits_call():
@@ -59,7 +64,7 @@ class OptionalCall:
             return None
         asked_at = _log.now()
         try:
-            guard = yield acquire
+            guard: G = yield acquire
         except MutexError as error:
             if not _allows_running(error):
                 if outage is not None:
@@ -74,7 +79,7 @@ class OptionalCall:
         self._log_grant(guard)
         return guard
 
-    def release(self, guard: Any) -> Generator[Action, Any, None]:
+    def release(self, guard: AnyGuard) -> Generator[Action, Any, None]:
         """Releases `guard`. The work is done, so no failure of that is raised."""
         outage = self._outage()
         if outage is not None and outage.is_ongoing:
@@ -102,14 +107,14 @@ class OptionalCall:
         if len(self._keys) > 1 and (has_replied or topology.is_cluster(self._mutex.redis)):
             for key in self._keys:
                 try:
-                    unused = yield partial(self._mutex.acquire, key, blocking=False)
+                    unused: SingleGuard = yield partial(self._mutex.acquire, key, blocking=False)
                     unused._grant.keep_for(0.0)
                     yield unused.release
                 except MutexError as other:
                     if not _allows_running(other):
                         raise
 
-    def _log_grant(self, guard: Any) -> None:
+    def _log_grant(self, guard: AnyGuard) -> None:
         log = _logs().get(self._place)
         if log is None or (skipped := log.last_skipped) is None:
             return

@@ -11,7 +11,7 @@ import threading
 import weakref
 from collections.abc import Generator, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Union, cast
+from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Union
 
 from .. import _calls, _core, _log
 from .._keys import Key, KeyLike, Name, quoted
@@ -27,6 +27,7 @@ from ..periods import Turn, skipped
 from .base import BaseMutex
 
 if TYPE_CHECKING:
+    from .._types import AnyMutex
     from .aio_guard import Guard as AsyncGuard
     from .aio_guard import Turn as AsyncTurn
 
@@ -45,7 +46,7 @@ class Attempts:
     """When a leader or a repeating job asks the server again."""
 
     def __init__(
-        self, mutex: BaseMutex, key: KeyLike, machine: _core.Repeat, stop: Optional[threading.Event]
+        self, mutex: AnyMutex, key: KeyLike, machine: _core.Repeat, stop: Optional[threading.Event]
     ) -> None:
         if stop is not None and (not hasattr(stop, "is_set") or isinstance(stop, type)):
             raise TypeError(f"stop must be a threading.Event, not {stop!r}")
@@ -88,7 +89,7 @@ class Attempts:
         """Whether a login that has worked is refused. A native connection reports that as an outage."""
         if not isinstance(error, MutexConfigError) or error._code not in ("NOAUTH", "WRONGPASS"):
             return False
-        transport = cast(Any, self._mutex)._transport()
+        transport = self._mutex._transport()
         return isinstance(transport, BaseClientTransport) and transport.has_worked
 
     def _on_outage(self, error: Exception) -> None:
@@ -116,7 +117,7 @@ class Candidate(Attempts, Generic[H]):
     _is_refused = False
 
     def __init__(
-        self, mutex: BaseMutex, key: KeyLike, retry_delay: Optional[Seconds], stop: Optional[threading.Event] = None
+        self, mutex: AnyMutex, key: KeyLike, retry_delay: Optional[Seconds], stop: Optional[threading.Event] = None
     ) -> None:
         delay = None if retry_delay is None else seconds("retry_delay", retry_delay)
         super().__init__(mutex, key, _core.Repeat.leader(delay), stop)
@@ -128,7 +129,7 @@ class Candidate(Attempts, Generic[H]):
         call = _calls.Acquire(self.name, self._mutex._token(), True, self._stop_check())
         return call, {**self._mutex._native_settings(block_time=None), "renew": True, "wait_for_release": True}
 
-    def elected(self, kind: Callable[..., H], grant: object) -> None:
+    def elected(self, kind: Callable[[Key, R], H], grant: R) -> None:
         self.guard = self._mutex._track(kind(self.key, grant), self._since, renews=True)
 
     @contextlib.contextmanager
@@ -209,7 +210,7 @@ class Job(Attempts):
 
     def __init__(
         self,
-        mutex: BaseMutex,
+        mutex: AnyMutex,
         key: KeyLike,
         when: Schedule,
         retries: int,

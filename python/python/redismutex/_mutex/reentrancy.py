@@ -10,7 +10,7 @@ import os
 import threading
 import weakref
 from functools import partial
-from typing import TYPE_CHECKING, Any, Callable, NoReturn, Optional, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, NoReturn, Optional, TypeVar, Union
 
 from .. import _core
 from .._calls import give_back
@@ -23,6 +23,7 @@ from ..errors import LockLost, MutexLockError, MutexUnlockError
 from ..guard import Guard, Holding
 
 if TYPE_CHECKING:
+    from .._types import AnyGrant, SingleGuard
     from .base import BaseMutex
 
 G = TypeVar("G", bound=Holding)
@@ -36,10 +37,10 @@ _locks: dict[object, weakref.ref[ReentrantLock]] = {}
 class ReentrantLock:
     """One lock on the server, and the acquisitions of its thread or task that have not ended."""
 
-    def __init__(self, guard: Holding, client: object) -> None:
+    def __init__(self, guard: SingleGuard, client: object) -> None:
         # Keeps the client alive, because its `id` may be part of the lock's identity.
         self.client = client
-        self.grant: Any = guard._grant
+        self.grant: AnyGrant = guard._grant
         self.is_renewed = guard._is_renewed
         self.watch = guard._watch
         self.process = os.getpid()
@@ -56,7 +57,7 @@ class CountedGrant:
 
     def __init__(self, lock: ReentrantLock, key: Key) -> None:
         self._lock: Optional[ReentrantLock] = lock
-        self._grant = lock.grant
+        self._grant: Union[AnyGrant, _EndedGrant] = lock.grant
         self._key = key
         # `dict.pop` is the callback because a Python callback would swallow a signal handler's
         # exception.
@@ -68,15 +69,15 @@ class CountedGrant:
     def release(self) -> Any:
         return self._grant.release() if self._end() else self._raise_if_lost()
 
-    def end_if_last(self) -> Any:
-        """If no other acquisition needs the lock, ends this one and returns the grant to release.
-        Otherwise `None`."""
+    def end_if_last(self) -> bool:
+        """Ends this acquisition if no other one needs the lock. Returns whether it did, and then the
+        caller must release `_grant`."""
         lock = self._lock
         if lock is None or lock.process != os.getpid():
-            return None
+            return False
         with lock.mutex:
             is_last = len(lock.acquisitions) == 1 and lock.pending_leak is None
-            return self._grant if is_last and self._end() else None
+            return is_last and self._end()
 
     def give_back(self) -> None:
         self._end()
@@ -160,12 +161,12 @@ class _EndedGrant:
     downgrade = extend = note_end = release
 
 
-def register(mutex: BaseMutex, guard: Holding, owner: object) -> None:
+def register(mutex: BaseMutex, guard: SingleGuard, owner: object) -> None:
     """Lets `owner`, or else the caller, re-enter the lock that `guard` has just acquired."""
     is_blocking = isinstance(guard, Guard)
     identity = _identity(mutex, guard.key, is_blocking, owner)
     lock = ReentrantLock(guard, proxies.unwrap(mutex.redis))
-    guard._grant = _count(lock, guard.key, is_blocking)  # type: ignore[misc]  # a slot of the subclasses
+    guard._grant = _count(lock, guard.key, is_blocking)
     _locks[identity] = weakref.ref(lock, partial(_locks.pop, identity))
 
 
@@ -201,7 +202,7 @@ def reenter(
         raise
 
 
-def _count(lock: ReentrantLock, key: Key, is_blocking: bool) -> Any:
+def _count(lock: ReentrantLock, key: Key, is_blocking: bool) -> CountedGrant:
     return (CountedGrant if is_blocking else AsyncCountedGrant)(lock, key)
 
 
@@ -219,7 +220,7 @@ def _identity(mutex: BaseMutex, key: Key, is_blocking: bool, owner: object) -> o
     return os.getpid(), owner or lock_owner(), is_blocking, mutex._lock_id(key_name(key))
 
 
-def _check_nested(key: Key, grant: Any, wanted: ShareOptions) -> None:
+def _check_nested(key: Key, grant: BaseGrant, wanted: ShareOptions) -> None:
     """Raises unless the held `grant` covers an acquisition of the share `wanted`."""
     if not grant.is_valid():
         raise LockLost(
