@@ -6,14 +6,14 @@ import os
 from collections.abc import Generator
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Optional, Union
+from typing import TYPE_CHECKING, Any, Optional
 
 from .. import _core, _log
 from .._holding.blocks import enclosing_tokens, self_wait_error
 from .._holding.kept_guards import kept_guards
 from .._runtime.steps import Action
 from .._settings import WHOLE_LOCK, Options, Seconds
-from .._types import NewLease, TimedGrant
+from .._types import NewLease, TimedGrant, is_native
 from ..errors import (
     BlockTimeExceedError,
     LockLost,
@@ -38,11 +38,8 @@ from .state import (
 )
 
 if TYPE_CHECKING:
-    from .. import aio
-    from ..guard import Guard
+    from .._types import SingleGuard
     from .base import BaseLock
-
-    AnyGuard = Union[Guard, aio.Guard]
 
 
 def acquire_steps(
@@ -63,33 +60,12 @@ def acquire_steps(
     mutex = lock.__redismutex_mutex__
     began = _log.now()
     until = began + (wait if blocking else 0.0)
-    renews = not lock.timeout
-    if mutex._frozen.delay != sleep or mutex._frozen.renew != renews:
-        mutex.delay = sleep
-        mutex.renew = renews
-    options = mutex._frozen
-    binding = mutex._binding
-    name = mutex._prefixed_name(lock.name)
-    # Other types may not be hashable.
-    given = lock.timeout if isinstance(lock.timeout, (int, float)) else checked_timeout(lock)
     # A guard would not know what a hook has done.
     can_guard = is_untouched or not hooks.has_any(lock)
-    may_renew = lock.__redismutex_renews__ and can_guard and binding.server is not None and entered.get() is lock
-    plan = plan_for(options, os.getpid(), binding.longest_lease, binding.patience, given, wait, may_renew)
-    lease = plan.lease
-    min_remaining = plan.min_remaining
+    request, min_remaining, plan = _first_request(lock, sleep, blocking, wait, can_guard)
     retries = None
-    request: Action
-    if not blocking or wait <= 0 or binding.is_quorum:
-        # On a quorum, only a try fails at once if the servers are down.
-        request = partial(mutex.try_acquire, lock.name, expiry=lease)
-        min_remaining = 0.0
-    elif enclosing_tokens(name):
-        request = partial(mutex.acquire, lock.name, block_time=wait, expiry=lease)
-    else:
-        request = partial(mutex._acquire_with, name, plan.settings)
     while True:
-        guard: Optional[AnyGuard] = None
+        guard: Optional[SingleGuard] = None
         pause = None
         try:
             guard = yield request
@@ -118,8 +94,33 @@ def acquire_steps(
                     raise pause
                 pause_log.report(lock, pause)
             return False
-        request = partial(mutex.acquire, lock.name, block_time=left, expiry=min(lease, plan.handed))
+        request = partial(mutex.acquire, lock.name, block_time=left, expiry=min(plan.lease, plan.handed))
         min_remaining = inf
+
+
+def _first_request(
+    lock: BaseLock, sleep: float, blocking: bool, wait: float, can_guard: bool
+) -> tuple[Action, float, Plan]:
+    """Gives the mutex the settings that the lock has now. Returns the request, the least rest of its
+    lease that needs no extension, and the plan of the whole call."""
+    mutex = lock.__redismutex_mutex__
+    renews = not lock.timeout
+    if mutex._frozen.delay != sleep or mutex._frozen.renew != renews:
+        mutex.delay = sleep
+        mutex.renew = renews
+    binding = mutex._binding
+    name = mutex._prefixed_name(lock.name)
+    # Other types may not be hashable.
+    given = lock.timeout if isinstance(lock.timeout, (int, float)) else checked_timeout(lock)
+    may_renew = lock.__redismutex_renews__ and can_guard and binding.server is not None and entered.get() is lock
+    plan = plan_for(mutex._frozen, os.getpid(), binding.longest_lease, binding.patience, given, wait, may_renew)
+    if not blocking or wait <= 0 or binding.is_quorum:
+        # On a quorum, only a try fails at once if the servers are down.
+        return partial(mutex.try_acquire, lock.name, expiry=plan.lease), 0.0, plan
+    if enclosing_tokens(name):
+        # Only `acquire` notices that the caller would wait for its own lock.
+        return partial(mutex.acquire, lock.name, block_time=wait, expiry=plan.lease), plan.min_remaining, plan
+    return partial(mutex._acquire_with, name, plan.settings), plan.min_remaining, plan
 
 
 def _acquire_plain(
@@ -137,18 +138,19 @@ def _acquire_plain(
 
 
 def _keep(
-    lock: BaseLock, guard: AnyGuard, plan: Plan, can_guard: bool, is_fresh: bool
+    lock: BaseLock, guard: SingleGuard, plan: Plan, can_guard: bool, is_fresh: bool
 ) -> Generator[Action, Any, None]:
     """Makes the lock of `guard` outlive this object. `is_fresh`: whether the grant has the lease
     that the plan asks for, and nearly all of it is left."""
-    grant: Any = guard._grant
+    grant = guard._grant
     token = grant.value.encode()
     options = lock.__redismutex_mutex__._frozen
     if options.share != WHOLE_LOCK and (earlier := kept_guards.get(local_token(lock))) and earlier[0].is_valid():
         # Its token would be overwritten, so it would be renewed until the process ends.
         raise lock_error(lock, "This object already holds a share of the lock: make a Lock for each holder")
     # The grant tells the transport, because a proxy or a TLS fallback chooses it at each call.
-    timed: Optional[TimedGrant] = grant if can_guard and plan.can_restore and hasattr(grant, "renew_for") else None
+    restorable = grant if plan.can_restore and is_native(grant) else None
+    timed = restorable if can_guard else None
     expiry: Optional[float] = plan.lease if plan.is_renewed and timed is not None else plan.timeout
     if is_fresh and expiry == plan.lease:
         expiry = None
@@ -171,7 +173,7 @@ def _keep(
             timed.set_timed(False)
     elif lock.timeout:
         hold.mode = LEAKED
-        if not can_guard and plan.can_restore and hasattr(grant, "renew_for"):
+        if restorable is not None:
             hooked.warn_unrestored(lock, hooks.replaced_methods(lock))
         guard.leak()
     else:

@@ -160,7 +160,7 @@ def noting_cached_scripts(original: type) -> Iterator[None]:
             _cached_scripts[id(script)] = script
 
 
-def copy_scripts(original: type, lock: Any) -> None:
+def copy_scripts(original: type, lock: BaseLock) -> None:
     """Gives `lock` the scripts that a program has assigned to `original`, unless it has its own."""
     texts = _released_texts(original)
     scripts = _scripts_of(original)
