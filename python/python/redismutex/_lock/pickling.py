@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import copy
 import copyreg
+import threading
 from importlib import import_module
 from operator import methodcaller
 from typing import Any, NoReturn
@@ -24,7 +25,7 @@ _RELEASED_NAMES = {
     "__redismutex_on_pause__": "_on_pause",
     "__redismutex_renews__": "_renews_in_block",
 }
-# The modules of `threading.local`, and of the classes that replace it.
+# The modules of the classes that `threading.local` may have been before or after a patch.
 _THREAD_LOCALS = ("_thread", "_threading_local", "gevent", "eventlet")
 _HELD = (
     "a Lock that this thread holds cannot be pickled or deep-copied, because the copy would not have its token: "
@@ -88,7 +89,8 @@ class _State(dict[str, Any]):
 def _is_thread_local(local: object) -> bool:
     """Whether `local` is a `threading.local`, and the program has no rule of its own to pickle it."""
     kind = type(local)
-    return kind.__module__.partition(".")[0] in _THREAD_LOCALS and kind not in copyreg.dispatch_table
+    is_local = kind is threading.local or kind.__module__.partition(".")[0] in _THREAD_LOCALS
+    return is_local and kind not in copyreg.dispatch_table
 
 
 def _new_local(local: object) -> object:

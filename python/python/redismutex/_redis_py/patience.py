@@ -30,6 +30,7 @@ from types import ModuleType
 from typing import Any, NamedTuple, Optional
 
 from .. import _core
+from .._borrowed import redis_py
 from .._types import FailoverSettings, Patience
 from . import topology
 
@@ -101,6 +102,9 @@ def patience_of(
     if not isinstance(settings, dict):
         return None
     reply_timeout = failover["reply_timeout"]
+    redis_py.check_retry(settings.get("retry"))
+    if is_cluster:
+        redis_py.check_retry(getattr(client, "retry", None))
     try:
         if is_cluster:
             has_retries = bool(_count(settings.get("retry")) or _cluster_count(client))
@@ -134,7 +138,7 @@ def _pool_limits(pool: Any, settings: dict[str, Any], moment: Moment) -> _Limits
     retry = settings.get("retry")
     retried = _retried_outages(
         *_library_of(pool),
-        getattr(retry, "_supported_errors", ()),
+        redis_py.errors_of(retry),
         tuple(settings.get("retry_on_error") or ()),
         has_sentinels=hasattr(pool, "sentinel_manager"),
         sends_ping=bool(settings.get("health_check_interval") or getattr(pool, "check_connection", False)),
@@ -205,8 +209,7 @@ def _has_implied_retry(settings: dict[str, Any]) -> bool:
 
 
 def _count(retry: Any) -> int:
-    """The number of retries. `Retry` has no public way to read this in every version."""
-    count = getattr(retry, "_retries", 0)
+    count = redis_py.retries_of(retry)
     # `Retry` only compares it, so it may be a float. A negative number and NaN set no limit.
     return int(count) if 0 <= count < sys.maxsize else sys.maxsize
 
@@ -220,20 +223,18 @@ def _retry_seconds(retry: Any, moment: Moment) -> float:
     """For how long `retry` can go on. Jitter counts in full, so that no call fails which the client
     might have saved."""
     count = _count(retry)
-    backoff = getattr(retry, "_backoff", None)
+    backoff = redis_py.backoff_of(retry)
     if backoff is None or count == 0:
         return 0.0
     kind = type(backoff)
     if (kind.__module__, kind.__name__) in _CONSTANT_BACKOFFS:
-        return _total([backoff._backoff], count)
-    if hasattr(backoff, "_cap") and hasattr(backoff, "_base"):
-        # `DecorrelatedJitterBackoff` can triple its sleep.
-        factor = 3.0 if hasattr(backoff, "_previous_backoff") else 2.0
-        return _exponential_total(backoff._base, factor, backoff._cap, count)
+        return _total([backoff.compute(1)], count)
+    if (growth := redis_py.growth_of(backoff)) is not None:
+        return _exponential_total(*growth, count)
     if moment is Moment.BEFORE_FAILURE:
         return _core.LONGEST_RETRIES
     # A backoff may have state. Each connection of the client copies the whole `Retry` too.
-    return _total(_sleeps_of(deepcopy(retry)._backoff, count), count)
+    return _total(_sleeps_of(redis_py.backoff_of(deepcopy(retry)), count), count)
 
 
 def _sleeps_of(backoff: Any, count: int) -> Iterator[float]:

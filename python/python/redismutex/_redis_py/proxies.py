@@ -5,7 +5,13 @@ from __future__ import annotations
 from types import GetSetDescriptorType
 from typing import Any
 
+from .._borrowed import django, flask_redis, werkzeug
+
 _MAX_DEPTH = 8
+_CONTEXT_PROXIES = {
+    ("werkzeug.local", "LocalProxy"): werkzeug.LOCAL_PROXY,
+    ("celery.local", "Proxy"): werkzeug.CELERY_PROXY,
+}
 
 
 def unwrap(connection: Any) -> Any:
@@ -22,29 +28,23 @@ def unwrap(connection: Any) -> Any:
 
 def depends_on_context(connection: Any) -> bool:
     """Whether the proxy may refer to a different client in each application, request or thread."""
-    # Looked up on the type, because the proxy forwards every attribute lookup.
-    return hasattr(type(connection), "_get_current_object")
+    return werkzeug.is_context_proxy(connection)
 
 
 def _unwrap_once(connection: Any) -> Any:
-    if depends_on_context(connection):
-        # Werkzeug's `LocalProxy` (Flask, Quart) or Celery's `Proxy`.
-        return connection._get_current_object()
-    if _is(connection, "django.utils.functional", "LazyObject"):
-        # Before `_setup`, this is Django's `empty`, a plain `object()`.
-        if type(connection._wrapped) is object:
-            connection._setup()
-        return connection._wrapped
-    if _is(connection, "flask_redis.client", "FlaskRedis"):
-        if connection._redis_client is None:
-            raise RuntimeError("this FlaskRedis has no server yet: call its init_app(app) first")
-        return connection._redis_client
+    if werkzeug.is_context_proxy(connection):
+        return werkzeug.current_object(connection)
+    for kind in type(connection).__mro__:
+        # By name, which avoids importing the libraries.
+        name = (kind.__module__, kind.__name__)
+        if name in _CONTEXT_PROXIES:
+            # As an unknown wrapper, it would be bound to the client of the first tenant.
+            _CONTEXT_PROXIES[name].require(kind)
+        elif name == ("django.utils.functional", "LazyObject"):
+            return django.unwrap_lazy(connection)
+        elif name == ("flask_redis.client", "FlaskRedis"):
+            return flask_redis.client_of(connection, kind)
     return connection.__wrapped__ if _is_transparent_wrapper(connection) else connection
-
-
-def _is(connection: Any, module: str, name: str) -> bool:
-    """`isinstance` by class name, which avoids importing the library."""
-    return any(cls.__module__ == module and cls.__name__ == name for cls in type(connection).__mro__)
 
 
 def _is_transparent_wrapper(connection: Any) -> bool:

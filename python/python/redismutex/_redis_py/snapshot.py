@@ -5,6 +5,7 @@ from __future__ import annotations
 import weakref
 from typing import Any, Optional
 
+from .._borrowed import redis_py
 from . import overrides, topology
 from .address_remap import remap_of
 from .detection import NEUTRAL_SETTINGS, trusted_roots
@@ -72,7 +73,7 @@ def _read_pool(client: Any) -> tuple[dict[str, Any], Optional[list[object]]]:
             pool.is_master,
             pool.service_name,
             manager.min_other_sentinels,
-            vars(manager).get("_force_master_ip"),
+            redis_py.forced_address(manager),
         )
         for sentinel in manager.sentinels:
             settings = {**sentinel.connection_pool.connection_kwargs}

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Optional, Union
 from urllib.parse import quote, urlencode
 
+from .._borrowed import redis_py
 from .address_remap import RemapCallback, remap_of
 from .login import LoginEncoding
 from .patches import qualified_name
@@ -63,7 +64,8 @@ def from_sentinels(pool: Any, neutral: set[str]) -> Optional[Union[Endpoint, str
     if qualified_name(type(pool)) not in _SENTINEL_POOLS:
         return None
     manager = pool.sentinel_manager
-    if manager.min_other_sentinels or getattr(manager, "_force_master_ip", None):
+    redis_py.SENTINEL.is_usable(type(manager))
+    if manager.min_other_sentinels or redis_py.forced_address(manager):
         return "it has been given min_other_sentinels or force_master_ip"
     asked = [sentinel.connection_pool.connection_kwargs for sentinel in manager.sentinels]
     unsupported = sorted(

@@ -8,6 +8,8 @@ from contextvars import ContextVar
 from types import FrameType
 from typing import Any, Callable, Optional
 
+from .._borrowed import cpython, eventlet, gevent
+from .._borrowed.cpython import GET_RUNNING_LOOP, THREAD_POOL_MODULE
 from .threads import thread_id
 
 
@@ -30,9 +32,15 @@ class ControlFlow:
 def _task() -> Optional[weakref.ref[Any]]:
     """The running task, as a weak reference because the task's context owns the `ControlFlow`."""
     # Look asyncio up instead of importing it: if it is not loaded, there are no tasks.
-    running_loop = getattr(sys.modules.get("asyncio.events"), "_get_running_loop", None)
+    events = sys.modules.get("asyncio.events")
+    if events is None:
+        return None
+    running_loop = getattr(events, GET_RUNNING_LOOP, None)
+    if running_loop is None:
+        cpython.check_running_loop()
+        running_loop = cpython.running_loop
     # Without a running loop `current_task` raises, which is slow.
-    if running_loop is None or running_loop() is None:
+    if running_loop() is None:
         return None
     task = sys.modules["asyncio.tasks"].current_task()
     return None if task is None else weakref.ref(task)
@@ -61,17 +69,13 @@ def is_inherited(flow: object) -> bool:
     return _flow.get() is flow
 
 
-# The functions of pools that run a caller's function, by name and module. Each frame of these
-# runs one call.
-_CALL_RUNNERS = {("run", "concurrent.futures.thread"), ("__run_task", "gevent.threadpool")}
-# These run one call after another, so the frame of the called function stands for the call.
-_CALL_LOOPS = {
-    *((name, "multiprocessing.pool") for name in ("worker", "mapstar", "starmapstar")),
-    *((name, "concurrent.futures.process") for name in ("_process_worker", "_process_chunk", "<listcomp>")),
-    ("_worker", "concurrent.futures.thread"),
-    ("tworker", "eventlet.tpool"),
+_POOLS = {
+    THREAD_POOL_MODULE: cpython.THREAD_POOL,
+    "concurrent.futures.process": cpython.PROCESS_POOL,
+    "multiprocessing.pool": cpython.MULTIPROCESSING_POOL,
+    "gevent.threadpool": gevent.POOL,
+    "eventlet.tpool": eventlet.POOL,
 }
-_POOL_FUNCTIONS = {name for name, _ in _CALL_RUNNERS | _CALL_LOOPS}
 
 
 def lock_owner() -> object:
@@ -84,12 +88,16 @@ def lock_owner() -> object:
 def _pool_call() -> object:
     called = sys._getframe(1)
     while (frame := called.f_back) is not None:
-        if frame.f_code.co_name in _POOL_FUNCTIONS:
-            function = frame.f_code.co_name, frame.f_globals.get("__name__")
-            if function in _CALL_RUNNERS:
+        # By module and not by function, so that a renamed function is noticed.
+        pool = _POOLS.get(frame.f_globals.get("__name__", ""))
+        if pool is not None:
+            if not pool.is_checked:
+                pool.require(frame)
+            if frame.f_code.co_name in pool.runners:
                 # `f_lasti` tells the call from its future's callbacks, which the same frame runs.
                 return _mark_of(frame), frame.f_lasti
-            if function in _CALL_LOOPS:
+            if frame.f_code.co_name in pool.loops:
+                # The frame of the called function stands for the call.
                 return _mark_of(called)
         called = frame
     return None
@@ -108,16 +116,10 @@ def pool_call_end(caller: Optional[FrameType]) -> Callable[[], bool]:
         # A worker of anyio or trio called `acquire_lock` directly, so its call ends on return.
         return lambda: True
     while caller is not None:
-        if caller.f_code.co_name == "run" and _is_work_item(caller):
+        if caller.f_globals.get("__name__") == THREAD_POOL_MODULE and (running := cpython.future_of(caller)):
             # A weak reference, because the future's result may be the lock. The pool keeps the
             # future until it is done.
-            reference = weakref.ref(caller.f_locals["self"].future)
+            reference = weakref.ref(running)
             return lambda: (future := reference()) is None or future.done()
         caller = caller.f_back
     return lambda: False
-
-
-def _is_work_item(frame: FrameType) -> bool:
-    """Uses the frame's own globals, because `sys.modules` may have dropped the pool's module."""
-    names = frame.f_globals
-    return names.get("__name__") == "concurrent.futures.thread" and frame.f_code is names["_WorkItem"].run.__code__

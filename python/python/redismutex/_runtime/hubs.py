@@ -9,6 +9,8 @@ import time
 from importlib import import_module
 from typing import Optional
 
+from .._borrowed import eventlet, gevent
+
 LIBRARIES = ("gevent", "eventlet")
 
 
@@ -33,17 +35,5 @@ def switching_library() -> Optional[str]:
     library = patching_library()
     if library is None:
         return None
-    hub = _hub_of_gevent() if library == "gevent" else _hub_of_eventlet()
+    hub = gevent.existing_hub() if library == "gevent" else eventlet.existing_hub()
     return None if hub is None or hub is import_module("greenlet").getcurrent() else library
-
-
-def _hub_of_gevent() -> object:
-    """Neither library has a public way to ask for a hub without making one."""
-    hub = import_module("gevent.hub")
-    return getattr(hub, "_get_hub", hub.get_hub)()
-
-
-def _hub_of_eventlet() -> object:
-    hubs = import_module("eventlet.hubs")
-    hub = getattr(hubs._threadlocal, "hub", None) if hasattr(hubs, "_threadlocal") else hubs.get_hub()
-    return None if hub is None else hub.greenlet

@@ -10,6 +10,7 @@ import threading
 from functools import partial
 from typing import Any, Callable, Optional
 
+from .._borrowed import cpython
 from .._log import now
 from .shutdown import at_exit
 from .threads import ProcessLocal, new_queue, sleep, start
@@ -49,6 +50,7 @@ class Scheduler:
     unresponsive server therefore blocks only its own jobs."""
 
     def __init__(self) -> None:
+        cpython.check_child_hooks()
         # Carries jobs and their due times to the timer thread. Its `put` is safe in a finalizer.
         self._new: queue.SimpleQueue[tuple[float, Job]] = new_queue()
         self._started = False

@@ -6,6 +6,7 @@ import atexit
 import sys
 from typing import Callable
 
+from .._borrowed import cpython
 from .threads import after_fork_in_child
 
 _hooks: list[Callable[[], None]] = []
@@ -24,20 +25,11 @@ def _run_hooks() -> None:
             hook()
 
 
-def _at_end_of_child(run: Callable[[], None]) -> None:
-    """Registers `run` with `multiprocessing`, whose children skip `atexit` before Python 3.13."""
-    sys.modules["multiprocessing.util"].Finalize(None, run, exitpriority=0)
-
-
 @after_fork_in_child
 def _register_in_child() -> None:
-    util = sys.modules.get("multiprocessing.util")
-    if util is not None:
-        # `multiprocessing` clears its finalizers after this fork hook, so it must call back later.
-        util.register_after_fork(_run_hooks, _at_end_of_child)
+    cpython.call_at_end_of_forked_child(_run_hooks)
 
 
-_process = sys.modules.get("multiprocessing.process")
-if _process is not None and _process.parent_process() is not None and "multiprocessing.util" in sys.modules:
+if cpython.is_child():
     # This module was first imported inside a `multiprocessing` child.
-    _at_end_of_child(_run_hooks)
+    cpython.call_at_end_of_child(_run_hooks)

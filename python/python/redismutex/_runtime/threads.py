@@ -22,6 +22,7 @@ from types import BuiltinFunctionType, SimpleNamespace
 from typing import Any, Callable, Generic, Optional, TypeVar
 
 from .. import _core
+from .._borrowed import cpython
 from .._interpreter import once_per_interpreter
 from . import hubs
 
@@ -173,9 +174,10 @@ def new_queue() -> Any:
     """A queue that is safe to `put` into from a finalizer."""
     if _greenlet_library() or not starts_greenlets():
         return _Queue()
+    if queue.SimpleQueue.__module__.partition(".")[0] in ("queue", *hubs.LIBRARIES):
+        return queue.SimpleQueue()
     # After `patch_thread` alone, the queue that is written in C would block all greenlets.
-    would_block = queue.SimpleQueue.__module__ == "_queue"
-    return vars(queue)["_PySimpleQueue"]() if would_block else queue.SimpleQueue()
+    return cpython.python_queue() or _Queue(polls=True)
 
 
 class Wakeup:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, Optional
+from typing import TYPE_CHECKING, Any, Callable, Optional
 
 from .._calls import AcquireAll, Call
 from .._keys import Name
@@ -10,11 +10,14 @@ from .._redis_py import overrides, proxies
 from .._settings import remember
 from .._types import NativeSettings
 
+if TYPE_CHECKING:
+    from .._types import AnyTransport
+
 
 class KeyMappedTransport:
     """Applies a client's key mapping before each request to a blocking or asyncio transport."""
 
-    def __init__(self, transport: Any, names: Callable[[Name], bytes]) -> None:
+    def __init__(self, transport: AnyTransport, names: Callable[[Name], bytes]) -> None:
         self._transport = transport
         self._names = names
 
@@ -24,18 +27,18 @@ class KeyMappedTransport:
         return self._transport.call(call._replace(key=self._names(call.key)), settings)
 
 
-def with_key_mapping(transport: Any, names: Optional[Callable[[Name], bytes]]) -> Any:
+def with_key_mapping(transport: AnyTransport, names: Optional[Callable[[Name], bytes]]) -> AnyTransport:
     return transport if names is None else KeyMappedTransport(transport, names)
 
 
 class ProxyTransport:
     """Resolves a context-local proxy on each request, and uses the transport of that client."""
 
-    def __init__(self, proxy: Any, make_transport: Callable[[Any, NativeSettings], Any]) -> None:
+    def __init__(self, proxy: Any, make_transport: Callable[[Any, NativeSettings], AnyTransport]) -> None:
         self._proxy = proxy
         self._make_transport = make_transport
         # Each client has its own transport, because one mutex may serve several applications.
-        self._transports: dict[object, Any] = {}
+        self._transports: dict[object, AnyTransport] = {}
 
     def call(self, call: Call, settings: NativeSettings) -> Any:
         client = proxies.unwrap(self._proxy)
@@ -46,8 +49,8 @@ class ProxyTransport:
 
 
 def through_client(
-    transport: Callable[..., Any], client: Any, traits: Optional[overrides.ClientTraits] = None
-) -> Any:
+    transport: Callable[..., AnyTransport], client: Any, traits: Optional[overrides.ClientTraits] = None
+) -> AnyTransport:
     """Builds a client transport that honours the proxies and key mapping of `client`. `traits` are
     given only for a client that is known to have neither."""
     if traits is not None:

@@ -7,6 +7,7 @@ import weakref
 from typing import Any, Callable, Optional
 
 from .. import _core
+from .._borrowed import cpython
 from .._redis_py import detection
 from .._redis_py.patience import LOCK_REPLY_TIMEOUT_SECONDS
 from .._runtime.wait_log import M, wait_log
@@ -17,6 +18,7 @@ class SharedConnections:
     """The native mutexes of a process or an event loop, one for each server and login."""
 
     def __init__(self) -> None:
+        cpython.check_child_hooks()
         # Reentrant, because a signal handler may acquire a lock while its thread holds this one.
         self._lock = threading.RLock()
         self._mutexes: weakref.WeakValueDictionary[Any, Any] = weakref.WeakValueDictionary()

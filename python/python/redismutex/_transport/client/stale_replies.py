@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Callable
 
 from ... import _core
+from ..._borrowed import redis_py
 from ..._redis_py import topology
 
 
@@ -78,8 +79,8 @@ def close_idle_connections(client: Any) -> Generator[Callable[[], Any], Any, Non
                     yield from close_idle_connections(node.redis_connection)
                 else:
                     # The nodes of an asyncio cluster client have no pool object.
-                    for connection in list(node._free):
-                        if connection in node._free:
+                    for connection in list(redis_py.idle_connections(node)):
+                        if connection in redis_py.idle_connections(node):
                             yield connection.disconnect
         elif getattr(client, "connection", None) is not None:
             yield client.connection.disconnect

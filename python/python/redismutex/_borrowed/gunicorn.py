@@ -1,0 +1,23 @@
+"""The undocumented name of gunicorn: the function that calls the hook `post_fork`."""
+
+from __future__ import annotations
+
+import sys
+import traceback
+
+from .base import Borrowed, Library
+
+ARBITER = Borrowed(
+    Library("gunicorn", "gunicorn"),
+    ["Arbiter.spawn_worker"],
+    cannot="tell whether a gevent or eventlet worker is about to patch the threads of this scheduler",
+    remedy="make sure that the scheduler starts in post_worker_init",
+)
+
+
+def is_spawning_worker() -> bool:
+    """Whether the caller runs in a worker of gunicorn, or in one of its hooks."""
+    arbiter = sys.modules.get("gunicorn.arbiter")
+    if arbiter is not None:
+        ARBITER.is_usable(arbiter)
+    return any(frame.f_code.co_name == "spawn_worker" for frame, _ in traceback.walk_stack(None))
