@@ -8,14 +8,11 @@ The guide is docs/integrations/apscheduler.md.
 
 from __future__ import annotations
 
-import asyncio
 import atexit
-import concurrent.futures.thread
 import contextlib
 import logging
 import sys
 import threading
-import traceback
 import warnings
 from datetime import datetime, timezone
 from functools import partial
@@ -30,12 +27,13 @@ if hasattr(apscheduler, "AsyncScheduler"):
     )
 
 from apscheduler.events import EVENT_JOBSTORE_ADDED, EVENT_SCHEDULER_SHUTDOWN, EVENT_SCHEDULER_STARTED
-from apscheduler.executors.asyncio import AsyncIOExecutor
 from apscheduler.jobstores.memory import MemoryJobStore
 from apscheduler.schedulers import SchedulerAlreadyRunningError, SchedulerNotRunningError
 from apscheduler.schedulers.base import STATE_RUNNING
 from apscheduler.schedulers.blocking import BlockingScheduler
 
+from ._borrowed import apscheduler as apscheduler_internals
+from ._borrowed import cpython, gunicorn
 from ._frameworks.checkpoint import JobCheckpoint
 from ._frameworks.common import connect, renewing
 from ._keys import quoted
@@ -113,6 +111,7 @@ def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apschedule
     settings = renewing({"on_lost": "log", **settings})
     if settings.get("limit") is not None or switch("shared", settings.get("shared", False)):
         raise MutexConfigError("limit and shared would let several schedulers run each job: leave them out")
+    apscheduler_internals.check(scheduler)
     mutex = connect(RedisMutex, redis_conn, settings)
     candidate = _LeaderElectionThread(scheduler, mutex, key, JobCheckpoint(redis_conn, key, settings))
     scheduler.add_listener(
@@ -126,7 +125,7 @@ def _gunicorn_will_patch() -> bool:
     """Whether the caller is the `post_fork` hook of a gevent or eventlet worker."""
     if greenlets() or not any(f"gunicorn.workers.{name}" in sys.modules for name in ("ggevent", "geventlet")):
         return False
-    return any(frame.f_code.co_name == "spawn_worker" for frame, _ in traceback.walk_stack(None))
+    return gunicorn.is_spawning_worker()
 
 
 class _LeaderElectionThread(threading.Thread):
@@ -150,22 +149,21 @@ class _LeaderElectionThread(threading.Thread):
             # The scheduler is being restarted, so remove this thread's listener and patches.
             self._scheduler.remove_listener(self.on_event)
             vars(self._scheduler).pop("shutdown", None)
-            for store in self._scheduler._jobstores.values():
+            for store in apscheduler_internals.job_stores(self._scheduler):
                 vars(store).pop("get_due_jobs", None)
         elif self._scheduler.running:
-            for store in list(self._scheduler._jobstores.values()):
+            for store in apscheduler_internals.job_stores(self._scheduler):
                 store.get_due_jobs = partial(self._claim_due_jobs, store)
             if event.code == EVENT_SCHEDULER_STARTED:
-                for executor in self._scheduler._executors.values():
-                    if isinstance(executor, AsyncIOExecutor):
-                        executor.shutdown = partial(_shut_down_asyncio, executor)
+                for executor in apscheduler_internals.executors(self._scheduler):
+                    apscheduler_internals.spare_thread_jobs(executor)
                 self._scheduler.shutdown = self._shut_down
                 self.start()
 
     def _shut_down(self, *args: Any, **kwargs: Any) -> None:
         """Replaces `scheduler.shutdown`. Waits for the lock of the job stores, so that jobs that
         are already claimed still get submitted."""
-        with self._scheduler._jobstores_lock:
+        with apscheduler_internals.job_stores_lock(self._scheduler):
             self._ended.set()
         type(self._scheduler).shutdown(self._scheduler, *args, **kwargs)
 
@@ -205,20 +203,24 @@ class _LeaderElectionThread(threading.Thread):
             with contextlib.suppress(SchedulerNotRunningError):
                 self._scheduler.pause()
             # Taking this lock waits until the scheduler has finished submitting jobs.
-            with self._scheduler._jobstores_lock:
+            with apscheduler_internals.job_stores_lock(self._scheduler):
                 self._guard = None
             while self._has_running_jobs() and not guard.lost.wait(0.05):
                 pass
 
     def _is_ending(self) -> bool:
-        # At exit, thread pools refuse new jobs before `atexit` calls `end`, so check their
-        # `_shutdown` flag too.
-        exits = concurrent.futures.thread._shutdown and isinstance(self._scheduler, BlockingScheduler)
-        return self._ended.is_set() or exits or not self._scheduler.running or _has_closed_loop(self._scheduler)
+        # At exit, thread pools refuse new jobs before `atexit` calls `end`.
+        exits = isinstance(self._scheduler, BlockingScheduler) and cpython.thread_pools_have_ended()
+        if self._ended.is_set() or exits or not self._scheduler.running:
+            return True
+        return apscheduler_internals.has_closed_loop(self._scheduler)
 
     def _has_running_jobs(self) -> bool:
-        executors = [one for one in list(self._scheduler._executors.values()) if not _has_closed_loop(one)]
-        return any(any(list(executor._instances.values())) for executor in executors)
+        return any(
+            apscheduler_internals.has_running_jobs(executor)
+            for executor in apscheduler_internals.executors(self._scheduler)
+            if not apscheduler_internals.has_closed_loop(executor)
+        )
 
     def _claim_due_jobs(self, store: Any, now: datetime) -> list[Any]:
         """Replaces `store.get_due_jobs`, to record each fire time before the scheduler submits the
@@ -244,8 +246,8 @@ class _LeaderElectionThread(threading.Thread):
     def _drop_fired(self) -> None:
         """Advances the in-memory jobs past the fire times that a leader has already run."""
         self._checkpoint.read()
-        with self._scheduler._jobstores_lock:
-            for store in self._scheduler._jobstores.values():
+        with apscheduler_internals.job_stores_lock(self._scheduler):
+            for store in apscheduler_internals.job_stores(self._scheduler):
                 for job in list(store.get_all_jobs()) if isinstance(store, MemoryJobStore) else []:
                     # With jitter, the leader may have drawn an earlier time for the same run.
                     jitter = getattr(job.trigger, "jitter", None) or 0
@@ -275,15 +277,3 @@ def _advance_stored(store: Any, job: Any, now: datetime) -> bool:
     finally:
         job.next_run_time = due
     return True
-
-
-def _shut_down_asyncio(executor: Any, wait: bool = True) -> None:
-    """Shuts the executor down, but cancels only coroutine jobs. A cancelled thread job would count
-    as ended while it still runs."""
-    executor._pending_futures = {one for one in executor._pending_futures if isinstance(one, asyncio.Task)}
-    type(executor).shutdown(executor, wait)
-
-
-def _has_closed_loop(owner: Any) -> bool:
-    loop = getattr(owner, "_eventloop", None)
-    return loop is not None and bool(loop.is_closed())

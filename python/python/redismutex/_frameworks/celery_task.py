@@ -10,13 +10,16 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, Callable, NoReturn
+from typing import Any, Callable, NoReturn, Optional, TypeVar
 
 from .._keys import Key
 from .._log import logger
 from .._settings import seconds, waiting
 from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError, MutexUnavailableError
 from ..mutex import RedisMutex
+
+# What an acquisition returns: a guard of any kind, or the context manager of `atomic=`.
+Held = TypeVar("Held")
 
 # The share of its time limit that a delivery may spend waiting; the rest is for the body.
 _WAIT_SHARE = 0.1
@@ -39,7 +42,7 @@ def is_redelivered(task: Any) -> bool:
     return bool((task.request.delivery_info or {}).get("redelivered"))
 
 
-def acquire_unless_far_off(mutex: RedisMutex, acquire: Callable[..., Any]) -> Any:
+def acquire_unless_far_off(mutex: RedisMutex, acquire: Callable[..., Held]) -> Held:
     """Calls `acquire`, but raises at once if `min_hold` keeps the permits beyond `block_time`."""
     if mutex._frozen.min_hold and mutex.blocking:
         try:
@@ -149,7 +152,7 @@ def time_limited_wait(task: Any, key: Key, headers: Callable[[], dict[str, Any]]
         requeue()
 
 
-def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Any, acquire: Callable[..., Any]) -> Any:
+def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Any, acquire: Callable[..., Held]) -> Optional[Held]:
     """Waits out the lease of an earlier delivery if `function` is the body of a Celery task that
     was retried or redelivered. Returns the guard from `acquire`, and `None` for any other call."""
     task = task_of(function)
@@ -179,8 +182,9 @@ def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Any, acquire: Cal
 
 def task_of(function: Any) -> Any:
     """The running task if a worker has just called `function` as the task's body, else `None`."""
-    state = sys.modules.get("celery._state")
-    task = None if state is None else state.get_current_task()
+    # This proxy is false outside a task. Its app has the task itself.
+    current = getattr(sys.modules.get("celery"), "current_task", None)
+    task = current.app.current_task if current else None
     if task is None or task.request.is_eager or task.request.called_directly:
         return None
     if inspect.unwrap(task.run) is not inspect.unwrap(function):

@@ -24,6 +24,7 @@ from enum import Enum, IntEnum, auto
 from functools import cache
 from typing import Callable, NamedTuple, Optional, Union
 
+from .._borrowed import asgiref as asgiref_internals
 from .._keys import KeyLike
 from .._log import logger
 from . import _threads
@@ -81,9 +82,10 @@ async def find_candidates(make: Callable[[], Keys], shares_result: bool) -> Cand
         except Exception as error:
             return error
 
-    _threads.reveal_inherited_locals()
+    asgiref_internals.require()
+    asgiref_internals.reveal_inherited_locals()
     # These two come before any `await`, during which another task may change the thread's tenant.
-    outcomes = {Place.LOOP_THREAD: _threads.call_without_loop(attempt), Place.TASK: attempt()}
+    outcomes = {Place.LOOP_THREAD: asgiref_internals.call_without_loop(attempt), Place.TASK: attempt()}
     thread, outcome = await _threads.call_in_sync_thread(attempt)
     if outcome is not None:
         outcomes[_PLACES[thread]] = outcome

@@ -1,0 +1,73 @@
+"""What `transaction_lock` borrows from SQLAlchemy, which has no event directly before a COMMIT."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from types import CodeType
+from typing import Any, Callable, Optional
+
+from sqlalchemy import util
+from sqlalchemy.orm import Session, SessionTransaction
+
+from .base import Borrowed, Library
+
+SQLALCHEMY = Library("SQLAlchemy", "sqlalchemy")
+
+_CANNOT = "check the locks before a commit"
+_REMEDY = "put mutex.acquire around the transaction"
+
+SESSION = Borrowed(SQLALCHEMY, ["_flushing", "_is_clean"], cannot=_CANNOT, remedy=_REMEDY)
+TRANSACTION = Borrowed(SQLALCHEMY, ["_prepare_impl"], cannot=_CANNOT, remedy=_REMEDY)
+UTIL = Borrowed(SQLALCHEMY, ["await_only"], cannot="lock in an AsyncSession", remedy=_REMEDY)
+
+
+def call_before_commits(session: Session, callback: Callable[[Session], None]) -> None:
+    """Calls `callback` when a commit finds the session clean, which is after all listeners and
+    flushes. It does so for savepoints too, until `stop_calling`.
+
+    No event comes at that point. `before_commit` precedes the flushes, which can wait long for a
+    row or take locks, and its listeners cannot change while they run. An exception in the
+    connection's `commit` event leaves the transaction open, and the pool's next user commits it."""
+    SESSION.require(session)
+    commit_code = _commit_code()
+
+    def is_clean() -> bool:
+        result = type(session)._is_clean(session)
+        # `flush` and `rollback` ask too.
+        if result and sys._getframe(1).f_code is commit_code:
+            callback(session)
+        return result
+
+    vars(session)["_is_clean"] = is_clean
+
+
+def stop_calling(session: Session) -> None:
+    vars(session).pop("_is_clean", None)
+
+
+def is_flushing(session: Session) -> bool:
+    """Only for a session that `call_before_commits` has accepted."""
+    return session._flushing
+
+
+def _commit_code() -> CodeType:
+    """The code of the method that runs a commit's listeners and flushes."""
+    prepare = getattr(SessionTransaction, "_prepare_impl", None)
+    if prepare is None:
+        raise TRANSACTION.refusal("_prepare_impl")
+    code: CodeType = inspect.unwrap(prepare).__code__
+    if "_is_clean" not in code.co_names:
+        # The method may exist, but a commit does not call it.
+        raise SESSION.refusal("_is_clean")
+    return code
+
+
+def await_function() -> Callable[[Any], Any]:
+    """The function that awaits inside `AsyncSession.run_sync`, and in its listeners."""
+    # SQLAlchemy 2.1 has renamed it, and announces that the old name will be deprecated.
+    function: Optional[Callable[[Any], Any]] = getattr(util, "await_", None)
+    if function is not None:
+        return function
+    UTIL.require(util)
+    return util.await_only
