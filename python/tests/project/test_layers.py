@@ -67,3 +67,92 @@ def test_no_module_imports_from_a_higher_layer() -> None:
 )
 def test_upward_import_is_found_in_every_form(source: str) -> None:
     assert len(list(upward_imports(PurePath("_transport/native.py"), source))) == 1
+
+
+def is_private(name: str) -> bool:
+    return name.startswith("_") and not name.endswith("__")
+
+
+def defined_names(tree: ast.AST) -> Iterator[str]:
+    """What a module defines: functions, classes, their variables, and attributes of `self`."""
+    for node in ast.walk(tree):
+        if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)):
+            yield node.name
+        if isinstance(node, (ast.Module, ast.ClassDef)):
+            for statement in node.body:
+                if isinstance(statement, (ast.Assign, ast.AnnAssign)):
+                    targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
+                    yield from (it.id for it in targets if isinstance(it, ast.Name))
+        is_assigned = isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
+        if is_assigned and ast.unparse(node.value) in ("self", "cls"):
+            yield node.attr
+
+
+NAMESPACE = re.compile(r"vars\(.*\)|.*\.(__dict__|f_locals|f_globals)|sys\.modules")
+LOOK_UPS = {"getattr", "hasattr", "setattr", "delattr", "attrgetter", "import_module"}
+
+
+def looked_up(node: ast.AST) -> list[ast.expr]:
+    """The expressions that `node` takes for the name of an attribute or a module."""
+    if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
+        return node.args[:2] if node.func.id in LOOK_UPS else []
+    if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
+        namespace, names = node.func.value, node.args[:1]
+    elif isinstance(node, ast.Subscript):
+        namespace, names = node.value, [node.slice]
+    elif isinstance(node, ast.Compare):
+        namespace, names = node.comparators[0], [node.left]
+    else:
+        return []
+    return names if NAMESPACE.fullmatch(ast.unparse(namespace)) else []
+
+
+def foreign_private_names(source: str, ours: set[str]) -> Iterator[str]:
+    """The private names that `source` imports from other packages, or uses although they are not in
+    `ours`. So it misses another library's attribute that has the name of one of ours."""
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Attribute):
+            names = {node.attr} - ours
+        elif isinstance(node, (ast.Import, ast.ImportFrom)) and not getattr(node, "level", 0):
+            paths = (f"{getattr(node, 'module', '')}.{it.name}".strip(".").split(".") for it in node.names)
+            names = {part for path in paths if path[0] != "redismutex" for part in path}
+        else:
+            texts = (str(it.value) for it in looked_up(node) if isinstance(it, ast.Constant))
+            names = {part for text in texts for part in text.split(".")} - ours
+        yield from filter(is_private, names)
+
+
+DOCUMENTED_BY_PYTHON = {"_exit", "_fields", "_getframe", "_replace", "_thread"}
+# The package's own notes on Celery's request.
+OURS_ON_OTHER_OBJECTS = {"_mutex_called", "_redismutex_called"}
+
+
+def test_private_names_of_other_libraries_stand_only_in_borrowed() -> None:
+    sources = {file: (PACKAGE / file).read_text(encoding="utf-8") for file in FILES}
+    ours = {name for source in sources.values() for name in defined_names(ast.parse(source))}
+    ours |= {part for file in FILES for part in file.with_suffix("").parts}
+    found = {
+        f"{file} uses {name}"
+        for file, source in sources.items()
+        if top_module(file) != "_borrowed"
+        for name in foreign_private_names(source, ours)
+        if name not in DOCUMENTED_BY_PYTHON | OURS_ON_OTHER_OBJECTS
+    }
+    assert sorted(found) == []
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "executor._instances",
+        "self._instances.clear()",
+        "getattr(executor, '_instances', None)",
+        "vars(session)['_is_clean'] = hook",
+        "'_cache' in backend.__dict__",
+        "sys.modules.get('celery._state')",
+        "import celery._state",
+        "from asgiref.sync import _restore_context",
+    ],
+)
+def test_private_name_is_found_in_every_form(source: str) -> None:
+    assert len(list(foreign_private_names(f"{source}\nguard._done", ours={"_done"}))) == 1
