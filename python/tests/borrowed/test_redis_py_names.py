@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import random
 from importlib import import_module
 from types import ModuleType
@@ -111,7 +112,8 @@ def test_forced_address_is_found_or_its_loss_is_reported(library, module):
     sentinel = part(library, module).Sentinel
     assert redis_py.SENTINEL.is_usable(sentinel)
     assert redis_py.forced_address(sentinel([])) is None
-    if library == "valkey" or import_module("redis").VERSION < (5, 3):
+    if "force_master_ip" not in inspect.getsource(part(library, module)):
+        # valkey-py and the older versions of redis-py have no such setting.
         return
     pool = sentinel([], force_master_ip="127.0.0.1").master_for("main").connection_pool
     assert "force_master_ip" in topology.from_sentinels(pool, set())
@@ -194,5 +196,6 @@ def test_pipelines_are_told_from_clients(library, module):
         own = {"execute": lambda _: None, "__del__": lambda _: None}
         return object.__new__(type("Own", (kind,), own))
 
-    assert detection.is_client(blank(client))
+    # The cluster client of redis-py 4.1 runs no scripts.
+    assert detection.is_client(blank(client)) == hasattr(client, "evalsha")
     assert not detection.is_client(blank(pipeline))
