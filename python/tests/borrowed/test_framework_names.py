@@ -16,7 +16,7 @@ from apscheduler.jobstores.memory import MemoryJobStore
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.schedulers.background import BackgroundScheduler
 from asgiref.local import Local
-from asgiref.sync import SyncToAsync, ThreadSensitiveContext, async_to_sync, sync_to_async
+from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, async_to_sync, sync_to_async
 from celery import Celery
 from sqlalchemy import create_engine, event
 from sqlalchemy.ext.asyncio import AsyncSession
@@ -95,17 +95,16 @@ async def test_apscheduler_cancels_coroutines_but_still_counts_a_spared_thread()
 
 
 def test_apscheduler_shows_that_its_loop_has_closed():
-    scheduler = AsyncIOScheduler(timezone="UTC")
-
-    def closed():
+    def closed(scheduler):
         return [apscheduler.has_closed_loop(one) for one in (scheduler, *apscheduler.executors(scheduler))]
 
     async def start():
+        scheduler = AsyncIOScheduler(timezone="UTC")
         scheduler.start(paused=True)
-        return closed()
+        assert closed(scheduler) == [False, False]
+        return scheduler
 
-    assert in_new_thread(lambda: asyncio.run(start())) == [False, False]
-    assert closed() == [True, True]
+    assert closed(in_new_thread(lambda: asyncio.run(start()))) == [True, True]
 
 
 def test_celery_hides_a_setting():
@@ -189,11 +188,11 @@ async def test_asgiref_refuses_only_its_shared_thread_and_shows_it():
 
 
 def test_asgiref_refuses_a_call_from_the_sync_thread_itself():
-    async def loop_in_sync_thread():
-        await sync_to_async(lambda: asyncio.run(sync_to_async(lambda: None)()))()
+    async def submit_in_sync_thread():
+        await sync_to_async(AsyncToSync.executors.current.submit)(lambda: None)
 
     with pytest.raises(RuntimeError) as refusal:
-        in_new_thread(async_to_sync(loop_in_sync_thread))
+        in_new_thread(async_to_sync(submit_in_sync_thread))
     assert asgiref.is_refusal_of_own_thread(refusal.value)
     assert not asgiref.is_refusal_of_shared_thread(refusal.value)
 
