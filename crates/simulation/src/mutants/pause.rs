@@ -121,7 +121,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "holder that has shown itself to a voter is enough",
         Quorum,
         "protocol/failover/restore.lua",
-        "pause and ARGV[7] == '0' then",
+        "pause and is_alone then",
         "pause then",
     ),
     script(

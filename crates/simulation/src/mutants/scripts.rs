@@ -106,8 +106,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "waiter that gives up stays in the queue",
         Calm,
         "protocol/kinds/mutex/release.lua",
-        "queue, me)\n  call('ZREM', queue, me)",
-        "queue, me)",
+        "queue, own_entry)\n  call('ZREM', queue, own_entry)",
+        "queue, own_entry)",
     ),
     script(
         "first entry stays beside its replacement",
@@ -177,7 +177,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "fence is kept forever",
         Calm,
         "protocol/lua/fence.lua",
-        "record, 'PX', kept, 'GET')",
+        "record, 'PX', record_ttl, 'GET')",
         "record, 'GET')",
     ),
     script(
@@ -242,8 +242,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "batch answers with a fence that is too low",
         SetBack,
         "protocol/kinds/mutex/acquire_batch.lua",
-        "head .. token .. label, kept)",
-        "head .. token .. label, kept) and now_us",
+        "head .. token .. label, record_ttl)",
+        "head .. token .. label, record_ttl) and now_us",
     ),
     script(
         "batch is granted while the server pauses",

@@ -228,9 +228,11 @@ fn scripts_do_what_those_of_the_last_release_did() {
 
 #[test]
 fn comparison_finds_planted_bugs() {
-    for (right, wrong) in
-        [("lasts >= expected", "true"), ("kept - lease + left", "kept"), ("2 * QUEUE", "QUEUE")]
-    {
+    for (right, wrong) in [
+        ("lasts >= expected", "true"),
+        ("record_ttl - lease + left", "record_ttl"),
+        ("2 * QUEUE", "QUEUE"),
+    ] {
         assert!(difference(|source| source.replace(right, wrong)).is_some(), "{right}");
     }
 }

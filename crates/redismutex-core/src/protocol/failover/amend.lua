@@ -43,7 +43,7 @@ else
   end
   longest, lineage.longest, lineage.setter = new, ARGV[3], ARGV[4]
 end
-local kept = math.max(redis.call('PTTL', KEYS[1]), 2 * longest)
-write_era(KEYS[1], history, { since = since, state = state }, longest, kept)
+local record_ttl = math.max(redis.call('PTTL', KEYS[1]), 2 * longest)
+write_era(KEYS[1], history, { since = since, state = state }, longest, record_ttl)
 if lineage.history == history then write_lineage(KEYS[1], lineage) end
 return 1

@@ -3,15 +3,14 @@
 -- one of the granting servers fails.
 --
 -- KEYS    lock, queue, seen, grant, era, shown (see keys.lua and era.lua)
--- ARGV[1] token    owner token of the holder
--- ARGV[2] expiry   ms from now
--- ARGV[3] owner    the grant record after the fence
--- ARGV[4] kept     ms for which the grant record is kept
--- ARGV[5] fence    of the holder's grant
--- ARGV[6] history  replication id, read on this connection before the holder's validity was checked
--- ARGV[7] vote     0: this server decides alone; 1: it is part of a quorum; 2: as 1, and a majority
---                  has renewed the lease since this server first refused a renewal;
---                  3: as 0, but the lock may have been granted during a pause
+-- ARGV[1] token       owner token of the holder
+-- ARGV[2] expiry      ms from now
+-- ARGV[3] owner       the grant record after the fence
+-- ARGV[4] record_ttl  ms for which the grant record is kept
+-- ARGV[5] fence       of the holder's grant
+-- ARGV[6] history     replication id, read on this connection before the holder's validity was
+--                     checked
+-- ARGV[7] vote        one of the four below
 -- returns 1 it lasts for expiry at least, 0 not ours
 
 --#include keys.lua
@@ -19,12 +18,21 @@
 --#include era.lua
 --#include last_grant.lua
 --#include touch.lua
-local token, expiry, owner, kept, own_fence = ARGV[1], ARGV[2], ARGV[3], ARGV[4], tonumber(ARGV[5])
+local token, expiry, owner, record_ttl, own_fence = ARGV[1], ARGV[2], ARGV[3], ARGV[4], tonumber(ARGV[5])
+local vote = ARGV[7]
+-- This server decides alone.
+local is_alone = vote == '0'
+-- It is part of a quorum.
+local is_voter = vote == '1'
+-- It is part of a quorum, whose majority has renewed the lease since it first refused a renewal.
+local is_owed = vote == '2'
+-- With '3', it decides alone, but the lock may have been granted during a pause. So the restore
+-- ends no pause.
 
 local now_us, failure = read_clock()
 if failure then return failure end
 local holder = try('GET', lock)
-failure = touch_record(grant, kept, holder == token) or type(holder) == 'table' and holder
+failure = touch_record(grant, record_ttl, holder == token) or type(holder) == 'table' and holder
 if failure then return failure end
 local left, pause, history, refusal = server_pause(KEYS[5], now_us)
 if refusal then return refusal end
@@ -33,7 +41,7 @@ local has_shown = pause and try('GET', KEYS[6]) == pause
 
 local fence, granted = last_grant()
 fence = tonumber(fence or 0)
-local votes, is_owed = ARGV[7] == '1' or ARGV[7] == '2', ARGV[7] == '2'
+local votes = is_voter or is_owed
 -- Whether a server of a quorum lacks the holder's lock and may set it. If the grant record names
 -- this holder, the lock may have been released by force, so a majority must have renewed it since.
 local lacks_vote = votes and left == 0 and not holder and (is_owed or granted ~= token)
@@ -53,13 +61,13 @@ else
   call('SET', lock, token, 'PX', expiry)
   -- Keep the recorded fence if it is greater than the holder's. That happens if this server voted
   -- last, executed a repeated request, or briefly gave its vote to a rival.
-  call('SET', grant, string.format('%.0f', math.max(fence, own_fence)) .. owner, 'PX', kept)
+  call('SET', grant, string.format('%.0f', math.max(fence, own_fence)) .. owner, 'PX', record_ttl)
   remove_entries(token)
 end
 -- Record the restore, which ends the pause for this lock. A server of a quorum must not do so,
 -- because another client may hold the lock with a vote that this server has forgotten.
-if is_paused and pause and ARGV[7] == '0' then
-  call('SET', KEYS[6], pause, 'PX', kept)
+if is_paused and pause and is_alone then
+  call('SET', KEYS[6], pause, 'PX', record_ttl)
   --#include watchers.lua
   -- Wake the waiters at the end of this lease; they would otherwise sleep until the pause ends.
   if not has_shown then hint_first(call('PTTL', lock)) end

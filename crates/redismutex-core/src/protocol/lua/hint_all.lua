@@ -5,9 +5,9 @@
 --#include publish.lua
 
 -- Tells the waiters of every process to queue again.
-local function hint_all(me)
+local function hint_all(own_entry)
   -- In a cluster each slot has channels of its own.
-  local slot = string.match(channel_of(me) or '', '^redismutex:{%d+}:')
+  local slot = string.match(channel_of(own_entry) or '', '^redismutex:{%d+}:')
   local channels = try('PUBSUB', slot and 'SHARDCHANNELS' or 'CHANNELS', (slot or 'redismutex:') .. '*')
   for _, channel in ipairs(channels) do publish(channel, '0') end
 end

@@ -7,7 +7,7 @@
 -- fields of its entry. A polling waiter has no `id`, because it gets no message: the lock is only
 -- reserved until its next poll is overdue. `known` is for `has_listener`.
 local function live_waiter(waiter, waited_us, now_us, known)
-  local lease, kept, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
+  local lease, record_ttl, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
   if not channel then return end
   -- The name of a real channel is longer, which saves each hand-off a call.
   local token, window = string.sub(named, 1, length), #channel < 20 and string.match(channel, '^-(%d+)')
@@ -20,7 +20,7 @@ local function live_waiter(waiter, waited_us, now_us, known)
     -- `left` is too long if the clock was set back. The entry stays in `seen`, so that the next
     -- poll recognises the reservation and starts the lease.
     left = math.min(left, tonumber(window))
-    return token, string.format('%.0f', left), kept - lease + left, length, channel, nil, named
+    return token, string.format('%.0f', left), record_ttl - lease + left, length, channel, nil, named
   end
   local is_alive = has_listener(channel, known)
   if waited_us > SLOW_US then
@@ -31,5 +31,5 @@ local function live_waiter(waiter, waited_us, now_us, known)
       return
     end
   end
-  if is_alive then return token, lease, kept, length, channel, id, named end
+  if is_alive then return token, lease, record_ttl, length, channel, id, named end
 end

@@ -12,8 +12,8 @@
 --#include publish.lua
 
 -- Returns the first entry, the first entry of another process, and the rank of that. It stops at
--- the first entry if its channel is `led`, and after about `most` entries that were not known.
-local function watchers(led, most)
+-- the first entry if its channel is `former_first`, and after about `most` entries that were not known.
+local function watchers(former_first, most)
   local PAGE, LONGEST_PAGE = 10, 500
   local page = try('ZRANGE', queue, '0', '9')
   -- ZRANGE fails in a migrating slot if the queue was just emptied: its key counts as moved.
@@ -24,7 +24,7 @@ local function watchers(led, most)
     local channel = channel_of(waiter)
     if channel and channel ~= leader then
       if first then return first, waiter, at - 1 end
-      if channel == led then return waiter end
+      if channel == former_first then return waiter end
       first, leader = waiter, channel
     end
   end
@@ -61,12 +61,12 @@ local function watchers(led, most)
   return first, second, from
 end
 
--- Tells the watchers that the holder's lease ends in `left` ms, so that they wake then. `led` is
+-- Tells the watchers that the holder's lease ends in `left` ms, so that they wake then. `former_first` is
 -- the channel of the process that was first before, and is passed only if the lease ends no earlier
 -- than before. If that process is still first, the second needs no message.
-local function hint_first(left, led)
+local function hint_first(left, former_first)
   -- The search is limited, so that it does not block the server. The next one goes on from there.
-  local first, second = watchers(led, 10000)
+  local first, second = watchers(former_first, 10000)
   left = string.format('%.0f', left)
   for _, waiter in ipairs({ first, second }) do
     local _, _, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')

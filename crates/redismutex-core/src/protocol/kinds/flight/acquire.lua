@@ -9,7 +9,7 @@
 
 --#include keys.lua
 --#include clock.lua
-local result, token, me = KEYS[#KEYS], ARGV[1], ARGV[5]
+local result, token, own_entry = KEYS[#KEYS], ARGV[1], ARGV[5]
 
 local stored = try('GET', result)
 if type(stored) == 'table' then return stored end
@@ -34,11 +34,11 @@ if stored_us and (extra == '0'
       return { 0, string.sub(stored, start) }
     end
   end
-  if is_holder or (me and call('ZSCORE', queue, me)) then
+  if is_holder or (own_entry and call('ZSCORE', queue, own_entry)) then
     local function release(ARGV)
       --#script release.lua
     end
-    local released = release({ token, me })
+    local released = release({ token, own_entry })
     if type(released) == 'table' then return released end
   end
   return { 0, string.sub(stored, start) }
@@ -48,8 +48,8 @@ local function acquire()
   --#script acquire.lua
 end
 local reply = acquire()
-if ARGV[8] and not (type(reply) == 'table' and reply.err) and call('ZSCORE', queue, me) then
-  call('ZADD', seen, string.format('%.3f', read_clock() / 1000 - ARGV[8]), me)
+if ARGV[8] and not (type(reply) == 'table' and reply.err) and call('ZSCORE', queue, own_entry) then
+  call('ZADD', seen, string.format('%.3f', read_clock() / 1000 - ARGV[8]), own_entry)
   call('PEXPIRE', seen, QUEUE_KEPT_MS)
 end
 return reply

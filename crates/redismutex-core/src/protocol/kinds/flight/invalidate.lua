@@ -1,7 +1,7 @@
 -- flight/invalidate.lua: delete the stored result, and keep a running computation from storing one.
 --
 -- KEYS    lock, queue, seen, grant (see keys.lua), then result (see store.lua)
--- ARGV[1] kept    ms for which a running computation is remembered
+-- ARGV[1] record_ttl  ms for which a running computation is remembered
 -- returns 1
 
 --#include keys.lua

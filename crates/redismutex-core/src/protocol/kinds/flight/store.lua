@@ -41,10 +41,10 @@ end
 local LONGEST_SLEEP_MS = 60000
 -- The waiters for the previous result may not have read it yet, so the key's life never shrinks.
 local is_awaited = served[1] or waiters[SEARCHED]
-local kept = math.max(ttl, is_awaited and LONGEST_SLEEP_MS or 1, has_result and call('PTTL', result) or 1)
-local record = now_us .. string.format(' %.0f ', kept - ttl) .. ARGV[3]
+local record_ttl = math.max(ttl, is_awaited and LONGEST_SLEEP_MS or 1, has_result and call('PTTL', result) or 1)
+local record = now_us .. string.format(' %.0f ', record_ttl - ttl) .. ARGV[3]
 -- This is the first write, so that a server at maxmemory refuses it.
-local set = try('SET', result, record, 'PX', string.format('%.0f', kept))
+local set = try('SET', result, record, 'PX', string.format('%.0f', record_ttl))
 if set.err then return set end
 
 local is_told = {}

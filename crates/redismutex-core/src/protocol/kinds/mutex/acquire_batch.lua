@@ -3,11 +3,11 @@
 --
 -- KEYS    n locks, then their n queue keys, n seen keys and n grant keys (see keys.lua); then, if
 --         the server may have forgotten grants, era (see era.lua)
--- ARGV[1] tokens  the n owner tokens, one after the other
--- ARGV[2] length  of each token
--- ARGV[3] expiry  ms that each lease lasts
--- ARGV[4] kept    ms for which the grant records are kept
--- ARGV[5] label   of all holders
+-- ARGV[1] tokens      the n owner tokens, one after the other
+-- ARGV[2] length      of each token
+-- ARGV[3] expiry      ms that each lease lasts
+-- ARGV[4] record_ttl  ms for which the grant records are kept
+-- ARGV[5] label       of all holders
 -- ARGV[6] and on: the n entries in the queues; absent: do not queue
 -- returns {fence, position, reply, position, reply, ...}  each listed position (from 1) has its own
 --         reply of acquire.lua; all other locks are granted with `fence`
@@ -16,7 +16,7 @@
 --#include clock.lua
 --#include fence.lua
 local keys, sub = KEYS, string.sub
-local tokens, length, expiry, kept, label = ARGV[1], tonumber(ARGV[2]), ARGV[3], ARGV[4], ARGV[5]
+local tokens, length, expiry, record_ttl, label = ARGV[1], tonumber(ARGV[2]), ARGV[3], ARGV[4], ARGV[5]
 local count = #tokens / length
 
 local now_us, failure = read_clock()
@@ -41,11 +41,11 @@ for at = 1, count do
   local reply
   if not (has_queues and call('EXISTS', keys[count + at]) == 1)
     and call('SET', keys[at], token, 'NX', 'PX', expiry) then
-    reply = next_fence(grant, now_us, head .. token .. label, kept)
+    reply = next_fence(grant, now_us, head .. token .. label, record_ttl)
   else
     local owner = ' ' .. ARGV[2] .. ' ' .. token .. label
     reply = acquire({ keys[at], keys[count + at], keys[2 * count + at], grant },
-      { token, expiry, owner, kept, ARGV[5 + at] })
+      { token, expiry, owner, record_ttl, ARGV[5 + at] })
   end
   if reply ~= now_us then
     replies[#replies + 1] = at

@@ -3,11 +3,11 @@
 -- lock. Idempotent by the new owner token.
 --
 -- KEYS    lock, queue, seen, grant (see keys.lua)
--- ARGV[1] token   owner token of the new holder
--- ARGV[2] expiry  ms that the lease lasts
--- ARGV[3] owner   the grant record after the fence: " <length of token> <token><label>"
--- ARGV[4] kept    ms for which the grant record is kept
--- ARGV[5] giver   current owner token of the lock
+-- ARGV[1] token       owner token of the new holder
+-- ARGV[2] expiry      ms that the lease lasts
+-- ARGV[3] owner       the grant record after the fence: " <length of token> <token><label>"
+-- ARGV[4] record_ttl  ms for which the grant record is kept
+-- ARGV[5] giver       current owner token of the lock
 -- returns fence              ours: the lease lasts for expiry
 --         -server time us    the lock has another token, or is free
 --         {server time us, 0, 0, 0, ms}  refused until the failover pause ends in ms

@@ -1,11 +1,11 @@
 -- extend.lua: replace the length of the lease. Never recreates an expired lock.
 --
 -- KEYS    lock, queue, seen, grant (see keys.lua)
--- ARGV[1] token   owner token of the holder
--- ARGV[2] expiry  ms from now; replaces the remaining time, even if that is longer
--- ARGV[3] kept    ms for which the grant record is kept
--- ARGV[4] seen_end  optional: the condition for shortening the lease (see stale_cut.lua)
--- ARGV[5] fence   of a quorum's holder (see raise_fence.lua); `seen_end` may then be empty
+-- ARGV[1] token       owner token of the holder
+-- ARGV[2] expiry      ms from now; replaces the remaining time, even if that is longer
+-- ARGV[3] record_ttl  ms for which the grant record is kept
+-- ARGV[4] seen_end    optional: the condition for shortening the lease (see stale_cut.lua)
+-- ARGV[5] fence       of a quorum's holder (see raise_fence.lua); `seen_end` may then be empty
 -- ARGV[6] reports_time  optional: see extended.lua; `seen_end` and `fence` may then be empty
 -- returns 1 or -server time ms: it lasts for expiry; 0 not ours; or the end of a lease that was not
 --         shortened

@@ -3,17 +3,17 @@
 --
 -- KEYS    n locks, then their n queue keys (see keys.lua); then, if the server may have forgotten
 --         grants, era (see era.lua). The other keys are derived, which is cheaper than sending them
--- ARGV[1] tokens  the n owner tokens, one after the other
--- ARGV[2] length  of each token
--- ARGV[3] kept    as in release.lua
--- ARGV[4] fences  only on a quorum: n arguments, each as in release.lua
+-- ARGV[1] tokens      the n owner tokens, one after the other
+-- ARGV[2] length      of each token
+-- ARGV[3] record_ttl  as in release.lua
+-- ARGV[4] fences      only on a quorum: n arguments, each as in release.lua
 -- returns {1, position, reply, position, reply, ...}  each listed position (from 1) has its own
 --         reply of release.lua, or nil if that failed; all other locks are released
 
 --#include calls.lua
 --#include holders.lua
 local keys, sub, unpack = KEYS, string.sub, table.unpack or unpack
-local tokens, length, kept = ARGV[1], tonumber(ARGV[2]), ARGV[3] ~= '' and ARGV[3]
+local tokens, length, record_ttl = ARGV[1], tonumber(ARGV[2]), ARGV[3] ~= '' and ARGV[3]
 local count = #tokens / length
 
 local function release(KEYS, ARGV)
@@ -31,7 +31,7 @@ for at = 1, count do
       --#include raise_fence.lua
       raise_fence(sub(keys[count + at], 1, -#'queue' - 1) .. 'grant', ARGV[3 + at])
     end
-    if kept then try('PEXPIRE', sub(keys[count + at], 1, -#'queue' - 1) .. 'grant', kept) end
+    if record_ttl then try('PEXPIRE', sub(keys[count + at], 1, -#'queue' - 1) .. 'grant', record_ttl) end
   else
     others[#others + 1] = at
   end
@@ -44,7 +44,7 @@ for _, at in ipairs(others) do
   local stem = sub(keys[count + at], 1, -#'queue' - 1)
   local has_run, reply = pcall(release,
     { keys[at], stem .. 'queue', stem .. 'seen', stem .. 'grant', keys[2 * count + 1], stem .. 'shown' },
-    { sub(tokens, (at - 1) * length + 1, at * length), '-', kept, '', ARGV[3 + at] })
+    { sub(tokens, (at - 1) * length + 1, at * length), '-', record_ttl, '', ARGV[3 + at] })
   replies[#replies + 1] = at
   replies[#replies + 1] = has_run and type(reply) == 'number' and reply
 end

@@ -3,9 +3,9 @@
 -- A late renewal from another connection must not shorten an extension.
 --
 -- KEYS[1] lock, KEYS[2] grant (see keys.lua)
--- ARGV[1] token   owner token of the holder
--- ARGV[2] expiry  ms from now
--- ARGV[3] kept    ms for which the grant record is kept
+-- ARGV[1] token       owner token of the holder
+-- ARGV[2] expiry      ms from now
+-- ARGV[3] record_ttl  ms for which the grant record is kept
 -- returns 1 it lasts for expiry at least, 0 not ours
 
 --#include role.lua

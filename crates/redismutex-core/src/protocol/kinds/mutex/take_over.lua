@@ -10,7 +10,7 @@ local function record_grant(caller, now_us)
     call('ZREM', queue, caller.entry)
     call('ZREM', seen, caller.entry)
   end
-  return next_fence(grant, now_us, now_us .. caller.owner, caller.kept)
+  return next_fence(grant, now_us, now_us .. caller.owner, caller.record_ttl)
 end
 
 -- The lock is the caller's: a reply or a message was lost, or it was reserved for this polling

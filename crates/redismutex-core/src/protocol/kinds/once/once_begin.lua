@@ -5,13 +5,13 @@
 -- KEYS[2] last    string: the last run, "<due ms> <started ms> <finished ms> <tries> <exit code>
 --                 <length of token> <token><label>"; finished is 0 while it runs, tries is 0 if it
 --                 did not begin after all
--- ARGV[1] token   owner token of the holder; empty: only read the state
--- ARGV[2] due     ms: since when the run is due, by the server's clock
--- ARGV[3] next    ms: when the next run is due
--- ARGV[4] tries   maximum number of attempts; only a failed run is repeated
--- ARGV[5] kept    ms that the record is kept
--- ARGV[6] owner   " <length of token> <token><label>"
--- ARGV[7] delay   ms from a recorded failure until the next attempt; optional
+-- ARGV[1] token       owner token of the holder; empty: only read the state
+-- ARGV[2] due         ms: since when the run is due, by the server's clock
+-- ARGV[3] next        ms: when the next run is due
+-- ARGV[4] tries       maximum number of attempts; only a failed run is repeated
+-- ARGV[5] record_ttl  ms that the record is kept
+-- ARGV[6] owner       " <length of token> <token><label>"
+-- ARGV[7] delay       ms from a recorded failure until the next attempt; optional
 -- returns {turn, server time ms, last run or nil, 1 if that run is in progress, else 0}; turn is
 --         run     the run has begun
 --         done    the period has had its run, or the next attempt is delayed until the server time

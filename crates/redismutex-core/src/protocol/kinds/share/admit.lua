@@ -13,16 +13,16 @@ local function admit(group, caller)
     local waiter = head[1]
     if not waiter or waiter == caller then return true end
     local waited_us = group.now_us - head[2]
-    local token, lease, kept, length, channel, id, named = live_waiter(waiter, waited_us, group.now_us, known)
+    local token, lease, record_ttl, length, channel, id, named = live_waiter(waiter, waited_us, group.now_us, known)
     -- A dead waiter is removed even if it does not fit, or it would block everyone behind it.
     if token and not fits(group, token) then return false end
     call('ZREM', queue, waiter)
     if token then
       local fence, is_share = give(group, token, string.sub(named, length + 1), lease), string.find(token, SHARE)
-      admitted, group.retention = admitted + 1, kept - lease
+      admitted, group.retention = admitted + 1, record_ttl - lease
       if waited_us > SLOW_US then
         local is_no_shorter = group.stored_end and group.now + lease >= group.stored_end
-        group.needs_hint, group.led = true, not group.needs_hint and is_no_shorter and channel or nil
+        group.needs_hint, group.former_first = true, not group.needs_hint and is_no_shorter and channel or nil
       end
       if id then
         -- Without the "s", a share asks again, and that request admits the waiters behind it.

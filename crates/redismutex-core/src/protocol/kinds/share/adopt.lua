@@ -29,7 +29,7 @@ if holds(group, giver) or holds(group, token) then
   fence = give(group, token, label_of(ARGV[3], token), ARGV[2])
   if giver ~= token then leave(group, giver) end
   admit(group)
-  group.needs_hint, group.led = true, nil
+  group.needs_hint, group.former_first = true, nil
 end
 save(group, queue_exists)
 return fence

@@ -20,8 +20,8 @@
 --   retention                the ms by which the grant record outlives the longest lease
 --   covered_end              after a renewal, the end of the lease that the record was kept for
 --   messages                 the arguments of each `publish` that `save` has to make
---   needs_hint, led          whether the first waiters may sleep past the end of a lease, and the
---                            argument for `hint_first`
+--   needs_hint               whether the first waiters may sleep past the end of a lease
+--   former_first             the argument for `hint_first`, or nil
 
 --#include keys.lua
 --#include last_grant.lua
@@ -131,7 +131,7 @@ local function replace_lease(group, token, lease)
   else
     call('PEXPIRE', lock, lease)
   end
-  group.ends, group.needs_hint, group.led = nil, true, nil
+  group.ends, group.needs_hint, group.former_first = nil, true, nil
 end
 
 local function set_label(token, fence, label)
@@ -158,11 +158,11 @@ local function record(group, fence, label)
   group.new_owner = ' ' .. #group.holder .. ' ' .. group.holder .. (group.is_group and GROUP_LABEL or label)
 end
 
--- Keeps the grant record for `kept` ms, for a holder that renews `lease` ms. `save` keeps it for
+-- Keeps the grant record for `record_ttl` ms, for a holder that renews `lease` ms. `save` keeps it for
 -- longer if another holder has a longer lease.
-local function keep_record(group, kept, lease)
-  call('PEXPIRE', grant, kept)
-  group.covered_end, group.retention = group.now + lease + 1, kept - lease
+local function keep_record(group, record_ttl, lease)
+  call('PEXPIRE', grant, record_ttl)
+  group.covered_end, group.retention = group.now + lease + 1, record_ttl - lease
 end
 
 -- Grants `lease` ms to `token`, which holds the lock already or fits. Returns the fence.
@@ -215,11 +215,11 @@ local function save(group, queue_exists)
     group_end = group_end or tonumber(call('ZRANGE', shares, '-1', '-1', 'WITHSCORES')[2])
     if group_end ~= stored_end then
       call('SET', lock, group.holder, 'PXAT', text(group_end))
-      local kept = text(group_end - group.now + '$FENCE_RETENTION_MS')
-      call('PEXPIRE', shares, kept)
-      try('PEXPIRE', labels, kept)
+      local group_ttl = text(group_end - group.now + '$FENCE_RETENTION_MS')
+      call('PEXPIRE', shares, group_ttl)
+      try('PEXPIRE', labels, group_ttl)
       -- A waiting mutex sleeps until the lock key expires, which is now earlier.
-      if stored_end and group_end < stored_end then group.needs_hint, group.led = true, nil end
+      if stored_end and group_end < stored_end then group.needs_hint, group.former_first = true, nil end
     elseif group.new_owner then
       try('PEXPIRE', labels, text(group_end - group.now + '$FENCE_RETENTION_MS'))
     end
@@ -233,6 +233,6 @@ local function save(group, queue_exists)
   for _, message in ipairs(group.messages) do publish((table.unpack or unpack)(message)) end
   if group.needs_hint and queue_exists and group.holder then
     --#include watchers.lua
-    hint_first(math.max(1, first_lease_left(group)), group.led)
+    hint_first(math.max(1, first_lease_left(group)), group.former_first)
   end
 end

@@ -2,11 +2,11 @@
 -- recreates an expired share.
 --
 -- KEYS    lock, queue, seen, grant (see keys.lua), then shares, labels (see group.lua)
--- ARGV[1] token     owner token of the holder
--- ARGV[2] expiry    ms from now
--- ARGV[3] kept      ms for which the grant record is kept
--- ARGV[4] replaces  present: the lease lasts for expiry even if that shortens it
--- ARGV[5] seen_end  optional: the condition for shortening the lease (see stale_cut.lua)
+-- ARGV[1] token       owner token of the holder
+-- ARGV[2] expiry      ms from now
+-- ARGV[3] record_ttl  ms for which the grant record is kept
+-- ARGV[4] replaces    present: the lease lasts for expiry even if that shortens it
+-- ARGV[5] seen_end    optional: the condition for shortening the lease (see stale_cut.lua)
 -- ARGV[6] reports_time  optional: see extended.lua; `seen_end` may then be empty
 -- returns 1 or -server time ms: it lasts for expiry at least; 0 not ours; or the end of a lease
 --         that was not shortened
@@ -16,11 +16,11 @@
 --#include group.lua
 --#include role.lua
 --#include touch.lua
-local token, expiry, kept = ARGV[1], ARGV[2], ARGV[3]
+local token, expiry, record_ttl = ARGV[1], ARGV[2], ARGV[3]
 
 local reply = extended_reply(ARGV[6])
 local now_us, failure = read_clock()
-failure = failure or touch_record(grant, kept, false) or select(2, read_replication())
+failure = failure or touch_record(grant, record_ttl, false) or select(2, read_replication())
 if failure then return failure end
 local holder = try('GET', lock)
 if type(holder) == 'table' then return holder end
@@ -33,7 +33,7 @@ end
 
 local group = load_group(holder, now_us)
 local is_ours, lease_end = holds(group, token), nil
-if is_ours then keep_record(group, kept, expiry) end
+if is_ours then keep_record(group, record_ttl, expiry) end
 if is_ours and not ARGV[4] then
   lengthen(group, token, expiry)
 elseif is_ours then
