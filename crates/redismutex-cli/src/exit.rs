@@ -65,15 +65,8 @@ pub(crate) fn of_signal(signal: i32) -> u8 {
     u8::try_from(signal).map_or(u8::MAX, |signal| SIGNALLED.saturating_add(signal))
 }
 
-/// Exits with 0 from the middle of a subcommand.
-pub(crate) fn early() -> ! {
-    crate::releases::await_all();
-    std::process::exit(0)
-}
-
 /// The last call of `main`. If `code` came from [`of_signal`], the process dies of that signal.
 pub(crate) fn finish(code: u8) -> ExitCode {
-    crate::releases::await_all();
     let signal = FATAL_SIGNAL.load(Ordering::Relaxed);
     if signal != 0 && code == of_signal(signal) {
         reraise(signal);

@@ -31,6 +31,7 @@ fn main() -> ExitCode {
         .or_else(hold::holder_step)
         .or_else(local::step)
         .unwrap_or_else(|| dispatch(parse::command()));
+    releases::await_all();
     exit::finish(code)
 }
 

@@ -6,6 +6,7 @@ use crate::env::HELD;
 use crate::exit::{Failure, LOST, UNAVAILABLE};
 use crate::process::procfs;
 use crate::report::holders::is_held_by;
+use crate::report::{LOST_PREFIX, NOT_RELEASED_PREFIX};
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use redismutex::Error;
@@ -38,7 +39,7 @@ pub(crate) fn check_held() -> Result<(), Failure> {
 
 /// Signals the background process of `hold` that has the owner token `value` (by default, a token
 /// of this shell) to release the lock. Returns `false` if there is no such process.
-pub(crate) fn release_local(key: &[u8], value: Option<&str>) -> Result<bool, Failure> {
+pub(crate) fn signal_holder(key: &[u8], value: Option<&str>) -> Result<bool, Failure> {
     let held = std::env::var(HELD).unwrap_or_default();
     let holder = match value {
         Some(value) => find(key, value),
@@ -60,7 +61,7 @@ pub(crate) fn release_local(key: &[u8], value: Option<&str>) -> Result<bool, Fai
         return Ok(false);
     };
     for message in output.lines().filter_map(|line| line.strip_prefix("redismutex: ")) {
-        for (start, code) in [("the lock was lost", LOST), ("not released", UNAVAILABLE)] {
+        for (start, code) in [(LOST_PREFIX, LOST), (NOT_RELEASED_PREFIX, UNAVAILABLE)] {
             if message.starts_with(start) {
                 return Err(Failure::new(code, message));
             }
@@ -70,9 +71,9 @@ pub(crate) fn release_local(key: &[u8], value: Option<&str>) -> Result<bool, Fai
 }
 
 /// Releases the lock on `key` that `hold` took for this shell.
-pub(crate) fn release_own(mutex: &RedisMutex, key: &[u8]) -> Result<u8, Failure> {
+pub(crate) fn release_shells_lock(mutex: &RedisMutex, key: &[u8]) -> Result<u8, Failure> {
     let not_held = Failure::new(LOST, "this shell has no `hold` on the key, or has lost the lock");
-    release(mutex, key, &own_token(mutex, key)?.ok_or(not_held)?)
+    release_by_token(mutex, key, &own_token(mutex, key)?.ok_or(not_held)?)
 }
 
 /// The lock's owner token, if a `hold` of this shell has the lock. The token of an enclosing `run`
@@ -89,12 +90,12 @@ fn own_token(mutex: &RedisMutex, key: &[u8]) -> Result<Option<String>, Error> {
 
 /// Releases the lock with the owner token `value`. If a background process of `hold` has that
 /// token, that process is told to release, because it would treat a direct release as a loss.
-pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8, Failure> {
+pub(crate) fn release_by_token(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8, Failure> {
     let is_held = || mutex.inspect(key).map(|inspection| is_held_by(&inspection, value));
     // If the lock is no longer held, the holder may have exited and its PID been reused.
     let holder = match holder_from_env(value) {
         Some(holder) if is_held().unwrap_or(false) => holder,
-        _ => return release_at_server(mutex, key, value),
+        _ => return release_without_holder(mutex, key, value),
     };
     let _ = kill(holder, RELEASE_SIGNAL);
     let deadline = Instant::now() + HOLDER_TIMEOUT;
@@ -107,8 +108,25 @@ pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8,
     Ok(0)
 }
 
+/// As [`release_by_token`], for a token that no background process of this shell has.
+fn release_without_holder(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8, Failure> {
+    // `value` is empty if the script passed an unset variable to `--value`.
+    if !value.is_empty() && adopt_and_release(mutex, key, value)? {
+        release_outvoted(mutex, key, value)?;
+        return Ok(0);
+    }
+    match own_token(mutex, key)? {
+        Some(_) => Err(Failure::new(LOST, OTHER_TOKEN)),
+        None => Err(Failure::new(LOST, "--value: the lock is not held with this token")),
+    }
+}
+
 /// Releases the lock if it is held by this owner token. Returns whether it was.
-pub(crate) fn release_of(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<bool, Error> {
+pub(crate) fn adopt_and_release(
+    mutex: &RedisMutex,
+    key: &[u8],
+    value: &str,
+) -> Result<bool, Error> {
     match mutex.adopt(key, value).and_then(Guard::release) {
         Ok(()) => Ok(true),
         Err(Error::Lost { .. }) => Ok(false),
@@ -116,7 +134,7 @@ pub(crate) fn release_of(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<
     }
 }
 
-/// The adoption in [`release_of`] ends at a quorum's majority, so a distant server may still have
+/// The adoption in [`adopt_and_release`] ends at a quorum's majority, so a distant server may still have
 /// the old token. The others answer that they lack it.
 fn release_outvoted(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<(), Error> {
     if is_quorum(mutex) {

@@ -14,6 +14,11 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::{Duration, SystemTime};
 
+/// How the message of each loss begins. `release` takes its exit code from this and from
+/// [`NOT_RELEASED_PREFIX`], in the output of the background process of `hold`.
+pub(crate) const LOST_PREFIX: &str = "the lock was lost";
+pub(crate) const NOT_RELEASED_PREFIX: &str = "not released";
+
 /// Something that happened in a run or a wait, to be reported as a sentence or as JSON.
 pub(crate) enum Event<'a> {
     Acquired {
@@ -159,18 +164,18 @@ impl Event<'_> {
                     OnLost::Kill => ": the command was killed",
                     OnLost::Warn => ": the command runs on without it",
                 };
-                Some(format!("the lock was lost: {}{done}", reason.sentence()))
+                Some(format!("{LOST_PREFIX}: {}{done}", reason.sentence()))
             }
             Self::LostBeforeStart { reason } => {
-                Some(format!("the lock was lost before the command began: {}", reason.sentence()))
+                Some(format!("{LOST_PREFIX} before the command began: {}", reason.sentence()))
             }
             Self::LostBeforeExit { reason } => {
-                Some(format!("the lock was lost before the command ended: {}", reason.sentence()))
+                Some(format!("{LOST_PREFIX} before the command ended: {}", reason.sentence()))
             }
             Self::Refused { refusal } => Some(refusal_sentence(refusal)),
-            Self::NotReleased { message } => {
-                Some(format!("not released: the lock is free when its lease ends: {message}"))
-            }
+            Self::NotReleased { message } => Some(format!(
+                "{NOT_RELEASED_PREFIX}: the lock is free when its lease ends: {message}"
+            )),
             Self::NotRecorded { message } => Some(format!(
                 "the server does not know how the run ended, so others may treat it as failed: {message}"
             )),

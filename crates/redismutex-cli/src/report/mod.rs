@@ -12,7 +12,9 @@ pub(crate) mod pause;
 pub(crate) mod wait_status;
 mod writer;
 
-pub(crate) use event::{Event, LossReason, refusal_sentence, refusal_target};
+pub(crate) use event::{
+    Event, LOST_PREFIX, LossReason, NOT_RELEASED_PREFIX, refusal_sentence, refusal_target,
+};
 
 use crate::exit::Failure;
 use crate::text;

@@ -9,6 +9,8 @@ use redismutex::{Cause, Error, Inspection};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// The status line appears only after this time.
+pub(crate) const MESSAGE_AFTER: Duration = Duration::from_secs(1);
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns a function that spawns a thread, which updates the status line until the wait is over.

@@ -23,8 +23,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// The status line appears only after this time.
-pub(super) const MESSAGE_AFTER: Duration = Duration::from_secs(1);
 /// The check for a pause looks at every key, so it is not repeated for each key that is acquired.
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The check for a refused login reads all keys, so it must not run at each request of `--also`.
@@ -192,7 +190,9 @@ impl<'a> Wait<'a> {
                 next_pause_check.set(Some(Instant::now() + PAUSE_CHECK_INTERVAL));
             }
             warn_of_pauses(quiet, &report);
-            if let Some(start) = line.borrow_mut().take_if(|_| started.elapsed() >= MESSAGE_AFTER) {
+            if let Some(start) =
+                line.borrow_mut().take_if(|_| started.elapsed() >= wait_status::MESSAGE_AFTER)
+            {
                 start();
             }
             let mut refusal = None;

@@ -1,11 +1,10 @@
 //! Connects to the server, and retries while the server restarts.
 
-use super::acquire;
 use super::kept_mutex::{KeptMutex, new_mutex};
 use crate::args::RunArgs;
 use crate::exit::Failure;
 use crate::report::Reporter;
-use crate::report::wait_status::WaitStatus;
+use crate::report::wait_status::{MESSAGE_AFTER, WaitStatus};
 use crate::{identity, server, text};
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
@@ -63,7 +62,7 @@ fn connect_with_retries(
         if !may_retry(args, began) || !is_transient(args, &error) {
             return Err(error);
         }
-        if !args.quiet && began.elapsed() >= acquire::MESSAGE_AFTER {
+        if !args.quiet && began.elapsed() >= MESSAGE_AFTER {
             let key = text::clean(&args.key.to_string_lossy());
             report.waiting(&WaitStatus::unknown(&key, &error));
         }

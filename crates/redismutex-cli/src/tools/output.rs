@@ -24,7 +24,8 @@ impl Write for Stdout {
 
 fn exit_on_broken_pipe<T>(written: io::Result<T>) -> io::Result<T> {
     if matches!(&written, Err(error) if error.kind() == ErrorKind::BrokenPipe) {
-        crate::exit::early();
+        crate::releases::await_all();
+        std::process::exit(0);
     }
     written
 }

@@ -5,7 +5,7 @@ use super::output::Stdout;
 use super::table::key_text;
 use crate::args::ReleaseArgs;
 use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE};
-use crate::hold::release::{release_local, release_of};
+use crate::hold::release::{adopt_and_release, signal_holder};
 use crate::report::holders::held_by;
 use crate::server::{connect, summaries, voters};
 use redismutex::blocking::RedisMutex;
@@ -22,16 +22,16 @@ const NOT_RELEASED: u8 = BUSY;
 
 pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes();
-    if (!args.force || args.value.is_some()) && release_local(key, args.value.as_deref())? {
+    if (!args.force || args.value.is_some()) && signal_holder(key, args.value.as_deref())? {
         return Ok(0);
     }
     if !args.force && args.value.is_none() {
         crate::hold::release::check_held()?;
-        return crate::hold::release::release_own(&connect(&args.server)?, key);
+        return crate::hold::release::release_shells_lock(&connect(&args.server)?, key);
     }
     let mutex = connect(&args.server)?;
     if let Some(value) = &args.value {
-        return crate::hold::release::release(&mutex, key, value);
+        return crate::hold::release::release_by_token(&mutex, key, value);
     }
     let votes = stray_votes(args, &mutex)?;
     if !votes.is_empty() {
@@ -77,7 +77,7 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
 /// Releases the lock if it has the value `token`. Returns whether it had.
 fn release_token(mutex: &RedisMutex, key: &[u8], token: &str) -> Result<bool, Failure> {
     // An empty value cannot be an owner token.
-    let is_released = !token.is_empty() && release_of(mutex, key, token)?;
+    let is_released = !token.is_empty() && adopt_and_release(mutex, key, token)?;
     // A value that is not UTF-8 was decoded lossily, so it would never match.
     if !is_released && (token.is_empty() || token.contains(char::REPLACEMENT_CHARACTER)) {
         let name = key_text(key);
@@ -135,7 +135,7 @@ fn votes_of(args: &ReleaseArgs) -> Result<Vec<Vote>, Failure> {
 fn remove_votes_for(args: &ReleaseArgs, token: &str) -> Result<(), Failure> {
     for vote in votes_of(args)?.iter().filter(|vote| vote.token == token) {
         // A majority has released the lock, so a failure here changes no result.
-        let _ = release_of(&vote.voter, args.key.as_bytes(), token);
+        let _ = adopt_and_release(&vote.voter, args.key.as_bytes(), token);
     }
     Ok(())
 }

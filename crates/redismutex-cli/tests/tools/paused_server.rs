@@ -61,7 +61,7 @@ fn restart_with_data_delays_a_job_and_the_tools_name_each_pause() {
 }
 
 #[test]
-fn doctor_says_when_snapshots_alone_make_a_clean_restart_whole() {
+fn doctor_says_when_snapshots_alone_make_a_clean_pause_full() {
     const REMEDY: &str = "`appendonly yes` prevents both";
     let doctor = |url: &str| call(url, &["doctor"]).code(0).stdout;
     let server = Server::start();
@@ -74,7 +74,7 @@ fn doctor_says_when_snapshots_alone_make_a_clean_restart_whole() {
 }
 
 #[test]
-fn replica_makes_a_restart_whole_only_without_an_append_only_file() {
+fn replica_makes_a_pause_full_only_without_an_append_only_file() {
     for has_aof in [false, true] {
         let server = Server::builder().persist(has_aof).start();
         let mutex = RedisMutex::builder(patient(server.url())).expiry(LONG_LEASE).build().unwrap();

@@ -8,7 +8,7 @@ use super::Finding;
 use super::needs::{COMMANDS, KEY, Probe, Sender};
 use super::server::{merged, name_in_cluster};
 use super::url::has_sentinels;
-use super::user::AclUser;
+use super::user::{ASK_FOR_PATTERN, AclUser};
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::UrlSummary;
 use redismutex::{Error, Value};
@@ -17,7 +17,7 @@ use redismutex_core::protocol::failover::ERA;
 
 const CHECK: &str = "acl";
 /// What another check says instead of repeating the rules.
-pub(super) const SEE_RULES: &str = "apply the rules of the check acl";
+const SEE_RULES: &str = "apply the rules of the check acl";
 const CHANNELS: &str = "&redismutex:*";
 /// The last part of the name of each key that records the failover pause. Without the first, there
 /// is no pause.
@@ -103,8 +103,17 @@ pub(super) fn is_denial(message: &str) -> bool {
     message.contains("NOPERM")
 }
 
+/// What to do about a failure that the ACL may have caused. `None` if no rule is missing.
+pub(super) fn remedy(user: &AclUser, mutex: &RedisMutex) -> Option<String> {
+    let servers = mutex.servers().unwrap_or_default();
+    if user.is_guess && servers.first().is_some_and(|it| may_lack_own_keys(it, user)) {
+        return Some(ASK_FOR_PATTERN.into());
+    }
+    user.lacks_rules.then(|| SEE_RULES.into())
+}
+
 /// Whether the ACL keeps `user` from the keys of its test lock, or hides that.
-pub(super) fn may_lack_own_keys(server: &Server, user: &AclUser) -> bool {
+fn may_lack_own_keys(server: &Server, user: &AclUser) -> bool {
     key_access(server, &user.key).is_ok_and(|access| access != Access::Allowed)
 }
 

@@ -113,7 +113,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         return report(args, findings);
     }
     let mut user = user_of(Some(&mutex))?;
-    let skips_pause = failover::skips_pause(&deployment(&args.server)?);
+    let skips_pause = url::skips_pause(&deployment(&args.server)?);
     let rules = acl::examine(&mutex, &urls, &user, skips_pause);
     user.lacks_rules = !rules.is_empty();
     findings.extend(rules);

@@ -19,7 +19,7 @@ pub(super) fn examine(mutex: &RedisMutex, account: &AclUser) -> Finding {
     match ran {
         Ok(()) => Finding::ok(CHECK, "this user may record the runs of `once`"),
         Err(error) => {
-            let remedy = account.remedy(mutex).unwrap_or_else(|| error.to_string());
+            let remedy = super::acl::remedy(account, mutex).unwrap_or_else(|| error.to_string());
             Finding::warning(CHECK, format!("`once` will fail: {remedy}"))
         }
     }

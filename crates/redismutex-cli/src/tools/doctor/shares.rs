@@ -24,7 +24,10 @@ pub(super) fn examine(mutex: &RedisMutex, account: &AclUser, has_queue: bool) ->
         }
         Err(error) => ("semaphores and read locks do not work", error.to_string()),
     };
-    Finding::warning(CHECK, format!("{problem}: {}", account.remedy(mutex).unwrap_or(cause)))
+    Finding::warning(
+        CHECK,
+        format!("{problem}: {}", super::acl::remedy(account, mutex).unwrap_or(cause)),
+    )
 }
 
 /// How many of two holders the server lists with their label. `None` if it did not admit both.

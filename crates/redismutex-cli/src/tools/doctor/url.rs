@@ -3,10 +3,14 @@
 //! `grant_at_once` cancels.
 
 use super::Finding;
-use super::failover::skips_pause;
 use redismutex::unstable::UrlSummary;
-use redismutex_core::{AfterFailover, AfterRestart};
+use redismutex_core::{AfterFailover, AfterRestart, Deployment};
 use std::time::Duration;
+
+pub(super) fn skips_pause(settings: &Deployment) -> bool {
+    settings.after_restart == Some(AfterRestart::GrantAtOnce)
+        || settings.after_failover == Some(AfterFailover::GrantAtOnce)
+}
 
 pub(super) const CHECK: &str = "url";
 /// A lease that outlasts a failover with the documented settings of the servers.

@@ -1,6 +1,5 @@
 //! The ACL user that `doctor` runs as, and the keys of its test lock.
 
-use super::acl::{SEE_RULES, may_lack_own_keys};
 use super::{command, string_of};
 use crate::identity;
 use crate::text::escaped;
@@ -63,15 +62,6 @@ impl AclUser {
             last,
             lacks_rules: false,
         })
-    }
-
-    /// What to do about a failure that the ACL may have caused. `None` if no rule is missing.
-    pub(super) fn remedy(&self, mutex: &RedisMutex) -> Option<String> {
-        let servers = mutex.servers().unwrap_or_default();
-        if self.is_guess && servers.first().is_some_and(|it| may_lack_own_keys(it, self)) {
-            return Some(ASK_FOR_PATTERN.into());
-        }
-        self.lacks_rules.then(|| SEE_RULES.into())
     }
 
     /// The command that gives `rules` to this user.

@@ -1,7 +1,7 @@
 //! Runs the server checks on a single server, on each node of a cluster, or on a quorum.
 
-use super::failover::skips_pause;
 use super::server::{examine as examine_each, name_in_cluster};
+use super::url::skips_pause;
 use super::user::AclUser;
 use super::{Finding, lock, uptime, url};
 use crate::args::ServerArgs;
