@@ -8,13 +8,12 @@
 //!    time ([`Outage::on_cancelled`]).
 //! 2. **An answer outranks a guess.** A refusal to queue does not overrule "busy"
 //!    ([`may_refuse_only_the_queue`]). A wrong login or setting is an error, also while another
-//!    server is down, but one voter does not decide that for a quorum ([`is_wrong_for_quorum`]).
+//!    server is down, but one voter does not decide that for a quorum (`is_wrong_for_quorum`).
 //! 3. **A call skips a server only if that has failed within the last 3 s** ([`Outage::check`]).
 //!    The call then has it probed, and an unanswered probe counts as failing. So an idle process
 //!    needs no probe, and a busy one never waits. Nor does a vote wait for such a server alone.
 
 use crate::protocol::{Fault, FaultKind};
-use crate::quorum::majority;
 use crate::{ConnectionId, Instant};
 use std::time::Duration;
 
@@ -28,12 +27,6 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// full one refuses the entry in the queue with the same error as a grant.
 pub(crate) fn may_refuse_only_the_queue(fault: &Fault) -> bool {
     fault.kind == FaultKind::Refusing && fault.pause_left().is_none() && !fault.is_wrong_setting()
-}
-
-/// Whether a quorum of `voters` fails because of the client's settings, if `wrong` of them say so.
-/// That takes so many that the others have no majority.
-pub(crate) fn is_wrong_for_quorum(wrong: usize, voters: usize) -> bool {
-    voters - wrong < majority(voters)
 }
 
 /// The way on which callers' requests reach a server: a connection, or an attempt to open one.
@@ -222,11 +215,5 @@ mod tests {
         assert!(skips(link(1, 0), 1020, 2000));
         assert!(skips(link(1, 0), 2000, 2010));
         assert!(skips(None, 1020, 1030));
-    }
-
-    #[test]
-    fn one_voter_of_three_does_not_decide_that_a_setting_is_wrong() {
-        assert_eq!([1, 2].map(|wrong| is_wrong_for_quorum(wrong, 3)), [false, true]);
-        assert_eq!([2, 3].map(|wrong| is_wrong_for_quorum(wrong, 5)), [false, true]);
     }
 }

@@ -8,7 +8,6 @@ mod reading;
 pub use reading::Question;
 
 use crate::machine::Response;
-use crate::outage::is_wrong_for_quorum;
 use crate::protocol::{
     AcquireReply, BusyReply, Effect, Fault, FaultKind, Inspection, OwnerReply, Request, Value,
     failover,
@@ -290,6 +289,12 @@ pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
+/// Whether a quorum of `voters` fails because of the client's settings, if `wrong` of them say so.
+/// That takes so many that the others have no majority.
+pub(crate) fn is_wrong_for_quorum(wrong: usize, voters: usize) -> bool {
+    voters - wrong < majority(voters)
+}
+
 /// The message for a missing majority. `did` is a verb phrase, such as "answered".
 pub(crate) fn too_few<'a>(
     count: usize,
@@ -451,5 +456,11 @@ mod tests {
         let mut ballot = ballot(3);
         assert_eq!(ballot.count(answer(Vote::Granted, 5)), None);
         assert_eq!(ballot.count(answer(Vote::Granted, 9)).unwrap().sent, Instant(5));
+    }
+
+    #[test]
+    fn one_voter_of_three_does_not_decide_that_a_setting_is_wrong() {
+        assert_eq!([1, 2].map(|wrong| is_wrong_for_quorum(wrong, 3)), [false, true]);
+        assert_eq!([2, 3].map(|wrong| is_wrong_for_quorum(wrong, 5)), [false, true]);
     }
 }

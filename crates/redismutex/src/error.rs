@@ -165,10 +165,7 @@ pub struct Cause(pub(crate) Fault);
 
 impl Cause {
     fn about(&self) -> &'static str {
-        match self.code() {
-            Some("SETTLING") => "not granted yet: ",
-            _ => "",
-        }
+        if self.0.is_pause() { "not granted yet: " } else { "" }
     }
 
     /// The first word of the server's error, such as `OOM`; `None` if no server answered.

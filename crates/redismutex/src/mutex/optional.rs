@@ -8,10 +8,6 @@ use redismutex_core::engine::{Env as _, Event, EventKind, lock};
 use redismutex_core::{Instant, Settings};
 use std::time::Duration;
 
-/// Why an optional lock refuses `acknowledged_by`.
-pub const OPTIONAL_AND_ACKNOWLEDGED: &str = "running without the lock allows two holders, which \
-    acknowledged_by is meant to prevent: remove one of them";
-
 /// A mutex whose work goes on without the lock while the server is down, full or paused. Its
 /// guards are released without a long wait.
 #[derive(Clone, Debug)]

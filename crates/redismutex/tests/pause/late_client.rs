@@ -3,7 +3,7 @@
 #[path = "../support/late_client.rs"]
 mod stage;
 
-use stage::{LONG_AGO, Migration, assert_whole_pause, client, first_client_is_not_paused};
+use stage::{LONG_AGO, Migration, assert_full_pause, client, first_client_is_not_paused};
 
 #[test]
 fn promotion_of_long_ago_starts_no_pause() {
@@ -15,5 +15,5 @@ fn copy_that_was_promoted_long_ago_pauses_when_the_sentinel_names_it() {
     let migration = Migration::prepare(client, LONG_AGO);
     client(migration.sentinel.url()).connect().unwrap().acquire("key").unwrap().leak();
     migration.switch();
-    assert_whole_pause(client(migration.sentinel.url()));
+    assert_full_pause(client(migration.sentinel.url()));
 }

@@ -28,14 +28,14 @@ fn save(server: &Server) {
 }
 
 /// Whether the era record has a pause that lasts for more than half of a lease.
-fn is_pause_whole(server: &Server) -> bool {
+fn is_pause_full(server: &Server) -> bool {
     let record = server.admin().get(str::from_utf8(ERA).unwrap()).unwrap_or_default();
     let times: Vec<u128> = record.split(' ').skip(1).filter_map(|it| it.parse().ok()).collect();
     matches!(times[..], [over, since, ..] if over - since > LONG_LEASE.as_micros() / 2)
 }
 
 #[track_caller]
-fn assert_whole_pause(mutex: &RedisMutex, key: &str) {
+fn assert_full_pause(mutex: &RedisMutex, key: &str) {
     let error = mutex.try_until_answered(key).unwrap_err();
     assert!(error.retry_after().is_some(), "{error}");
 }
@@ -54,7 +54,7 @@ fn restart_with_data_delays_a_try_and_keeps_held_locks() {
         save(&server);
         server.restart();
         if !reports_data {
-            return assert_whole_pause(&rival, "free");
+            return assert_full_pause(&rival, "free");
         }
         assert!(rival.try_until_answered("free").unwrap().is_some(), "{flavor:?}");
         assert!(rival.try_acquire("held").unwrap().is_none());
@@ -69,7 +69,7 @@ fn restart_with_data_delays_a_try_and_keeps_held_locks() {
 }
 
 #[test]
-fn emptied_server_makes_the_whole_pause_even_with_an_append_only_file() {
+fn emptied_server_makes_the_full_pause_even_with_an_append_only_file() {
     for (flavor, _) in available() {
         let server = Server::builder().flavor(flavor).persist(true).start();
         let mutex = connect(&server);
@@ -98,15 +98,15 @@ fn holder_without_a_guard_reports_a_lost_grant_or_extension_by_itself() {
         }
         guard.leak();
         server.restart();
-        eventually(|| is_pause_whole(&server));
-        assert_whole_pause(&rival, "free");
+        eventually(|| is_pause_full(&server));
+        assert_full_pause(&rival, "free");
     }
 }
 
 /// A host that has vanished told no holder. One that accepts connections has a server that is only
 /// busy, as with saving its data, and its exit will tell them all.
 #[test]
-fn silence_before_a_restart_makes_the_whole_pause_unless_the_host_accepts_connections() {
+fn silence_before_a_restart_makes_the_full_pause_unless_the_host_accepts_connections() {
     for is_host_up in [false, true] {
         let server = Server::start();
         let rival = builder(server.url()).reply_timeout(Duration::from_secs(1)).build().unwrap();
@@ -122,7 +122,7 @@ fn silence_before_a_restart_makes_the_whole_pause_unless_the_host_accepts_connec
         server.restart();
         let outcome = rival.try_until_answered("other");
         assert_eq!(outcome.is_ok(), is_host_up, "{outcome:?}");
-        assert_eq!(is_pause_whole(&server), !is_host_up);
+        assert_eq!(is_pause_full(&server), !is_host_up);
     }
 }
 
@@ -138,12 +138,12 @@ fn holder_connects_again_beside_an_attempt_that_a_proxy_never_answers() {
     server.restart();
     assert!(lost.wait_fired(PATIENCE));
     let hung_at = Instant::now();
-    eventually(|| is_pause_whole(&server));
+    eventually(|| is_pause_full(&server));
     assert!(hung_at.elapsed() < DEFAULT_REPLY_TIMEOUT, "the attempt had to time out first");
 }
 
 #[test]
-fn slow_check_makes_the_pause_whole_only_if_an_extension_is_lost() {
+fn slow_check_makes_the_pause_full_only_if_an_extension_is_lost() {
     let lease = Duration::from_secs(20);
     for (limit, is_lost) in [(None, false), (None, true), (Some(2), false), (Some(2), true)] {
         let server = Server::start();
@@ -164,7 +164,7 @@ fn slow_check_makes_the_pause_whole_only_if_an_extension_is_lost() {
         proxy.rule(Rule::when(Matcher::test(is_check)).then(delay));
         server.restart();
         eventually(|| server.admin().exists(str::from_utf8(ERA).unwrap()));
-        assert_eq!(is_pause_whole(&server), is_lost, "{limit:?}");
+        assert_eq!(is_pause_full(&server), is_lost, "{limit:?}");
     }
 }
 
@@ -227,7 +227,7 @@ fn holder_returns_while_its_runtime_is_blocked() {
     let mutex = mutex.reply_timeout(PATIENCE).build().unwrap();
     runtime.block_on(mutex.acquire("key")).unwrap().leak();
     server.restart();
-    eventually(|| is_pause_whole(&server));
+    eventually(|| is_pause_full(&server));
 }
 
 #[test]
@@ -246,18 +246,18 @@ fn longest_lease_waits_although_the_recorded_pause_is_over() {
     server.restart_empty();
     drop(brief.acquire("first").unwrap());
     let strict = builder(server.url()).longest_lease(BEYOND_PATIENCE).connect().unwrap();
-    assert_whole_pause(&strict, "other");
+    assert_full_pause(&strict, "other");
 }
 
 #[test]
-fn longest_lease_makes_a_short_pause_whole_for_all() {
+fn longest_lease_makes_a_short_pause_full_for_all() {
     let server = Server::start();
     let (plain, strict) = (connect(&server), crate::connect(server.url()));
     save(&server);
     server.restart();
     assert!(plain.try_until_answered("first").unwrap().is_some());
-    assert_whole_pause(&strict, "other");
-    assert_whole_pause(&plain, "other");
+    assert_full_pause(&strict, "other");
+    assert_full_pause(&plain, "other");
 }
 
 #[test]
@@ -271,9 +271,9 @@ fn flush_begins_a_pause_only_while_the_known_one_runs() {
     assert!(mutex.try_acquire("key").unwrap().is_some());
 
     server.restart_empty();
-    assert_whole_pause(&mutex, "key");
+    assert_full_pause(&mutex, "key");
     server.admin().flush_all();
-    assert_whole_pause(&mutex, "key");
+    assert_full_pause(&mutex, "key");
 }
 
 #[test]

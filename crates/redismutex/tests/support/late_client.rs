@@ -24,7 +24,7 @@ pub(super) fn use_once(client: Builder, primary: &Server, replicas: &[&Server]) 
 
 /// Asserts that a new client waits for a full pause, which outlasts every forgotten lease.
 #[track_caller]
-pub(super) fn assert_whole_pause(client: Builder) {
+pub(super) fn assert_full_pause(client: Builder) {
     let asked = Instant::now();
     let _guard = client.connect().unwrap().acquire("key").unwrap();
     assert!(asked.elapsed() > PAUSE - PAUSE / 50, "granted after {:?}", asked.elapsed());

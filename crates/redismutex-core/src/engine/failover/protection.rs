@@ -6,7 +6,7 @@
 //! | an era record for each | server | server | service | slot |
 //! | a proof can end the pause | no | no | yes | yes |
 //! | a handshake looks for a promotion | the first | never | each | never |
-//! | after a restart with data | short pause, without `longest_lease` | whole | whole | whole |
+//! | after a restart with data | short pause, without `longest_lease` | full | full | full |
 //! | a young server, with `always_pause` | the client waits | the client waits | it pauses | it pauses |
 //! | the primary must be confirmed | no | no | without `acknowledged_by` | no |
 

@@ -184,7 +184,7 @@ fn single_server_args(request: &ShortPauseRequest) -> RawCommand {
     let accepted = match request.accepted {
         AcceptedPause::Short => "short",
         AcceptedPause::ShortIfBegun => "untold",
-        AcceptedPause::Whole => "whole",
+        AcceptedPause::Full => "whole",
     };
     let only_if_recorded = if request.only_if_recorded { "recorded" } else { "" };
     let mut args: RawCommand = ["server", accepted, only_if_recorded].map(Vec::from).into();

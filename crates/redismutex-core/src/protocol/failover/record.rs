@@ -64,7 +64,7 @@ impl EraRecord {
     }
 
     /// Whether a new client has to run `check_era.lua`: the server is in its failover pause, its
-    /// short pause may still become whole, or it has started after this record was last written.
+    /// short pause may still become full, or it has started after this record was last written.
     ///
     /// `now_us` and `uptime` are the server's time in microseconds and its uptime in seconds.
     /// `history` is its replication id, or empty if unknown.

@@ -16,7 +16,7 @@ pub(crate) enum AcceptedPause {
     /// The short pause only if another client has begun it. This client's connection outlasted the
     /// server's start, so holders may not know of the restart either.
     ShortIfBegun,
-    Whole,
+    Full,
 }
 
 /// A grant or an extension that the server must still have, unless it has lost data.
@@ -44,7 +44,7 @@ pub struct ShortPauseRequest {
 
 impl ShortPauseRequest {
     /// The request of a client with the default settings that has never had a lock.
-    pub(crate) const OF_NEW_CLIENT: Self =
+    pub const OF_NEW_CLIENT: Self =
         Self { accepted: AcceptedPause::Short, only_if_recorded: false, writes: Vec::new() };
 }
 

@@ -25,7 +25,7 @@ struct KnownPause {
 static PAUSES: Mutex<BTreeMap<String, KnownPause>> = Mutex::new(BTreeMap::new());
 static HAS_UNREAD: AtomicBool = AtomicBool::new(false);
 
-/// Records a pause, and returns whether it is new. A short pause that has become whole is.
+/// Records a pause, and returns whether it is new. A short pause that has become full is.
 pub(super) fn record(server: &str, since: Option<&str>, fault: &Fault) -> bool {
     let Ok(mut pauses) = PAUSES.try_lock() else { return false };
     let now = clock::now();

@@ -8,9 +8,7 @@ use crate::answered::TryUntilAnswered;
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex_testkit::{ManualSentinel, PATIENCE, RENEWED_LEASE, Server, eventually};
-use stage::{
-    LONG_AGO, Migration, assert_whole_pause, client, first_client_is_not_paused, use_once,
-};
+use stage::{LONG_AGO, Migration, assert_full_pause, client, first_client_is_not_paused, use_once};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -69,7 +67,7 @@ fn holder_restores_its_lock_after_a_blue_green_migration() {
 /// The Sentinel sees no change of role, so only the replica's age shows the restart.
 #[test]
 #[ignore = "sleeps for 21 s: cargo xtask failovers --rules"]
-fn restart_from_a_file_starts_a_whole_pause() {
+fn restart_from_a_file_starts_a_full_pause() {
     let (sentinel, primary, [replica]) = service();
     primary.admin().cmd(&["SAVE"]);
     sleep(LONG_AGO);
@@ -79,45 +77,45 @@ fn restart_from_a_file_starts_a_whole_pause() {
     assert!(!primary.admin().exists("key"));
     // Clients refuse the server until the Sentinel has read its new run id.
     eventually(|| client(sentinel.url()).connect().is_ok());
-    assert_whole_pause(client(sentinel.url()));
+    assert_full_pause(client(sentinel.url()));
 }
 
 /// The era record names neither the primary's replication id nor its previous one.
 #[test]
 #[ignore = "sleeps for 21 s: cargo xtask failovers --rules"]
-fn two_failovers_without_a_client_between_start_a_whole_pause() {
+fn two_failovers_without_a_client_between_start_a_full_pause() {
     let (sentinel, first, [second, third, replica]) = service();
     first.kill9();
     promote(&sentinel, &second, &[&third, &replica]);
     second.kill9();
     promote(&sentinel, &third, &[&replica]);
     sleep(LONG_AGO);
-    assert_whole_pause(client(sentinel.url()));
+    assert_full_pause(client(sentinel.url()));
 }
 
 #[test]
 #[ignore = "sleeps for 21 s: cargo xtask failovers --rules"]
-fn flushall_long_after_a_promotion_starts_a_whole_pause() {
+fn flushall_long_after_a_promotion_starts_a_full_pause() {
     let (sentinel, old, [new, replica]) = service();
     old.kill9();
     promote(&sentinel, &new, &[&replica]);
     sleep(LONG_AGO);
     leak(client(sentinel.url()));
     new.admin().flush_all();
-    assert_whole_pause(client(sentinel.url()));
+    assert_full_pause(client(sentinel.url()));
 }
 
 /// The old primary gets leases acknowledged until its last replica leaves, so the youngest replica
 /// of the new primary decides.
 #[test]
 #[ignore = "sleeps for 21 s: cargo xtask failovers --rules"]
-fn replica_that_stayed_on_the_old_primary_starts_a_whole_pause() {
+fn replica_that_stayed_on_the_old_primary_starts_a_full_pause() {
     let (sentinel, old, [new, early, late]) = service();
     promote(&sentinel, &new, &[&early]);
     sleep(LONG_AGO);
     leak(acknowledged(old.url()));
     late.follow(&new);
-    assert_whole_pause(acknowledged(sentinel.url()));
+    assert_full_pause(acknowledged(sentinel.url()));
 }
 
 /// `CLIENT LIST` shows such a connection as an old replica, but it acknowledges nothing.
@@ -134,5 +132,5 @@ fn old_connection_that_sends_sync_shortens_no_pause() {
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
     leak(acknowledged(old.url()));
     late.follow(&new);
-    assert_whole_pause(acknowledged(sentinel.url()));
+    assert_full_pause(acknowledged(sentinel.url()));
 }

@@ -1,9 +1,12 @@
 //! Cases about the end of a short pause, at an old server, with very short leases, or after a
-//! whole one.
+//! full one.
 
 use super::{Case, ScriptFixture};
 use crate::time::{SECOND, ms};
-use redismutex_core::protocol::failover::{ERA, EraScope, ReplicaConfirmation, check_era};
+use redismutex_core::protocol::failover::short_pause::ShortPauseRequest;
+use redismutex_core::protocol::failover::{
+    ERA, EraCall, EraScope, KnownHistory, ReplicaConfirmation, ScriptForm, check_era,
+};
 use redismutex_testkit::Replication;
 use std::time::Duration;
 
@@ -11,7 +14,7 @@ pub(super) const CASES: &[(&str, Case)] = &[
     ("a server skips the short pause before it is a minute old", pauses_while_young),
     ("a server that is over a minute old makes a short pause", grants_at_once_when_old),
     ("a short lease cuts the short pause for longer ones", begins_a_cut_pause_again),
-    ("a second restart cuts a full pause", keeps_a_whole_pause),
+    ("a second restart cuts a full pause", keeps_a_full_pause),
 ];
 
 const MINUTE: Duration = ms(60_000);
@@ -34,10 +37,11 @@ impl ScriptFixture {
 
     /// Runs `check_era.lua` as a client that accepts the short pause and misses no write.
     fn pauses_briefly(&mut self, longest: Duration, known: &str) {
-        let mut command =
-            check_era(ERA, longest, known, ReplicaConfirmation::NotNeeded, EraScope::Server);
-        command.extend([b"short".to_vec(), Vec::new()]);
-        self.send(command);
+        let request = ShortPauseRequest::OF_NEW_CLIENT;
+        let known = KnownHistory { id: known, has_restarted: false };
+        let call =
+            EraCall { known, ..EraCall::new(ERA, longest, EraScope::SingleServer(&request)) };
+        self.send(call.command(ScriptForm::Source));
     }
 
     /// Whether the pause ends between two and four seconds from now.
@@ -72,7 +76,7 @@ fn begins_a_cut_pause_again(fixture: &mut ScriptFixture) -> bool {
 }
 
 /// The second client has not met the full pause, so only the era record tells of it.
-fn keeps_a_whole_pause(fixture: &mut ScriptFixture) -> bool {
+fn keeps_a_full_pause(fixture: &mut ScriptFixture) -> bool {
     let known = fixture.reloads(0);
     fixture.send(check_era(ERA, MINUTE, &known, ReplicaConfirmation::NotNeeded, EraScope::Server));
     fixture.server.set_run("f".repeat(40));

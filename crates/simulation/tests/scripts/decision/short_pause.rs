@@ -10,7 +10,7 @@ pub(super) const LOADED_KEYS: &str = "rdb_last_load_keys_loaded:5\r\n";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pause {
     Short(i64),
-    Whole(i64),
+    Full(i64),
 }
 
 /// A server that began a second ago, and a client that saw it restart.
@@ -33,28 +33,28 @@ fn kept_grant(needed: &str) -> State {
 }
 
 pub(super) fn rows() -> Vec<(u32, State, Pause)> {
-    use Pause::{Short, Whole};
+    use Pause::{Full, Short};
     let recorded =
         |over, longest| reloaded().key(ERA, format!("{THIS} {over} {} {longest} {BEGUN}", ago(1)));
     let ends_in = |ms| format!("5000@{}", START / 1000 + ms);
     vec![
-        (19, reloaded().arg(7, "recorded"), Whole(0)),
-        (20, reloaded().arg(6, "whole"), Whole(59_001)),
-        (20, reloaded().knew(""), Whole(0)),
-        (21, wrote("0"), Whole(59_001)),
-        (21, wrote("0").key("grant", "99 5 other"), Whole(59_001)),
-        (21, kept_grant("5000").lease(4_000), Whole(59_001)),
-        (21, kept_grant(&ends_in(5_000)).lease(4_000), Whole(59_001)),
-        (21, kept_grant(&ends_in(1_000)).lease(1_000), Whole(59_001)),
-        (22, reloaded().record(THIS, 10, BEGUN), Whole(50_001)),
+        (19, reloaded().arg(7, "recorded"), Full(0)),
+        (20, reloaded().arg(6, "whole"), Full(59_001)),
+        (20, reloaded().knew(""), Full(0)),
+        (21, wrote("0"), Full(59_001)),
+        (21, wrote("0").key("grant", "99 5 other"), Full(59_001)),
+        (21, kept_grant("5000").lease(4_000), Full(59_001)),
+        (21, kept_grant(&ends_in(5_000)).lease(4_000), Full(59_001)),
+        (21, kept_grant(&ends_in(1_000)).lease(1_000), Full(59_001)),
+        (22, reloaded().record(THIS, 10, BEGUN), Full(50_001)),
         (23, recorded(START + 2 * SECOND, 60_000), Short(2_000)),
         (23, recorded(START + 2 * SECOND, 60_000).arg(6, "untold"), Short(2_000)),
         (24, recorded(START + SECOND - 1, 2_000), Short(3_000)),
-        (25, reloaded().arg(6, "untold"), Whole(59_001)),
-        (25, reloaded().knew(THIS), Whole(60_001)),
-        (25, restarted(), Whole(59_001)),
-        (25, reloaded().promoted(), Whole(60_001)),
-        (26, reloaded().record(UNRELATED, 20, BEGUN), Whole(59_001)),
+        (25, reloaded().arg(6, "untold"), Full(59_001)),
+        (25, reloaded().knew(THIS), Full(60_001)),
+        (25, restarted(), Full(59_001)),
+        (25, reloaded().promoted(), Full(60_001)),
+        (26, reloaded().record(UNRELATED, 20, BEGUN), Full(59_001)),
         (27, State { uptime: 70, ..reloaded().arg(1, "90000") }, Short(0)),
         (28, reloaded(), Short(3_000)),
         (28, reloaded().arg(1, "2500"), Short(1_500)),
@@ -71,7 +71,7 @@ fn each_row_holds() {
         let (reply, _) = state.run(&machine, script);
         let left = reply.parts()[1].int().unwrap();
         let is_short = reply.parts().len() == 7;
-        let pause = if is_short { Pause::Short(left) } else { Pause::Whole(left) };
+        let pause = if is_short { Pause::Short(left) } else { Pause::Full(left) };
         assert_eq!(pause, expected, "row {row}: {state:#?}");
     }
 }
