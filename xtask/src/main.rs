@@ -12,6 +12,7 @@ mod image;
 mod installs;
 mod lowest;
 mod matrix;
+mod newest;
 mod package;
 mod pictures;
 mod platforms;
@@ -67,6 +68,7 @@ Other platforms and versions:
   released -- PROGRAM...  run a program with the last release and with today's code
     --with PACKAGE          also install that Python package, such as redis==5.3.1; repeatable
   lowest                  an application with our lowest dependencies, and TLS with each provider
+  newest                  the names that Python borrows, with the newest release of each library
   windows                 check and lint for Windows, then test under Wine against Linux servers
     --only STEP             one step: check, rust, python
 
@@ -175,6 +177,7 @@ fn parse(
             Box::new(move || platforms::command(only.as_deref()))
         }
         "lowest" => Box::new(lowest::command),
+        "newest" => Box::new(newest::command),
         "windows" => {
             let only = option::<String>(args, "--only")?;
             Box::new(move || windows::command(only.as_deref()))
