@@ -108,7 +108,7 @@ def test_subclasses_without_the_names_are_no_changed_library(library):
 
 
 @pytest.mark.parametrize("module", ["sentinel", "asyncio.sentinel"])
-def test_forced_address_is_found_or_its_loss_is_reported(library, module):
+async def test_forced_address_is_found_or_its_loss_is_reported(library, module):
     sentinel = part(library, module).Sentinel
     assert redis_py.SENTINEL.is_usable(sentinel)
     assert redis_py.forced_address(sentinel([])) is None
@@ -158,12 +158,12 @@ async def test_pool_shows_its_idle_and_its_busy_connections(library, server):
     assert not detection.may_be_open(pool)
 
 
-def test_blocking_pool_of_asyncio_is_no_changed_library(library):
+async def test_blocking_pool_of_asyncio_is_no_changed_library(library):
     assert not redis_py.pooled_connections(part(library, "asyncio.connection").BlockingConnectionPool())
 
 
 @pytest.mark.parametrize("name", redis_py.ASYNCIO_POOL.by_library["redis"].names)
-def test_pool_without_a_list_counts_as_open(library, name):
+async def test_pool_without_a_list_counts_as_open(library, name):
     pool = renamed(part(library, "asyncio.connection").__name__, name).ConnectionPool()
     with warns_once(redis_py.ASYNCIO_POOL.by_library[library], library, name):
         assert detection.may_be_open(pool)

@@ -43,6 +43,12 @@ const LINUX_ONLY: &[&str] =
 
 /// The main files of `python/tests`.
 const PYTHON: &[&str] = &[
+    // What a library's private names do can differ with the version of Python.
+    "borrowed/test_cpython_names.py",
+    "borrowed/test_framework_names.py",
+    "borrowed/test_greenlet_names.py",
+    "borrowed/test_proxy_names.py",
+    "borrowed/test_redis_py_names.py",
     "compat/test_api_of_1_0_0.py",
     "compat/test_released.py",
     "lock/test_lock.py",
@@ -51,8 +57,9 @@ const PYTHON: &[&str] = &[
 ];
 
 /// The packages of `python/requirements-test.txt` that the wheel and the files of [`PYTHON`] need.
-const PYTHON_PACKAGES: &str = "apscheduler celery django gevent maturin opentelemetry-sdk \
-    pytest pytest-asyncio pytest-timeout pytest-xdist redis sqlalchemy[asyncio] valkey";
+const PYTHON_PACKAGES: &str = "apscheduler celery django eventlet flask flask-redis gevent \
+    gunicorn maturin opentelemetry-sdk pytest pytest-asyncio pytest-timeout pytest-xdist redis \
+    sqlalchemy[asyncio] valkey wrapt";
 
 impl Suite {
     pub(super) fn of(binary: &TestBinary, test: &str) -> Self {
