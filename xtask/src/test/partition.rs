@@ -58,8 +58,8 @@ const PYTHON: &[&str] = &[
 
 /// The packages of `python/requirements-test.txt` that the wheel and the files of [`PYTHON`] need.
 const PYTHON_PACKAGES: &str = "apscheduler celery django eventlet flask flask-redis gevent \
-    gunicorn maturin opentelemetry-sdk pytest pytest-asyncio pytest-timeout pytest-xdist redis \
-    sqlalchemy[asyncio] valkey wrapt";
+    gunicorn maturin mock opentelemetry-sdk pytest pytest-asyncio pytest-timeout pytest-xdist \
+    redis sqlalchemy[asyncio] valkey wrapt";
 
 impl Suite {
     pub(super) fn of(binary: &TestBinary, test: &str) -> Self {
