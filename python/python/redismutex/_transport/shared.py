@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import weakref
-from typing import Any, Callable, Optional
+from typing import Any, Callable, Generic, Optional
 
 from .. import _core
 from .._borrowed import cpython
@@ -14,19 +14,19 @@ from .._runtime.wait_log import M, wait_log
 from .._types import NativeSettings, ServerConfig
 
 
-class SharedConnections:
+class SharedConnections(Generic[M]):
     """The native mutexes of a process or an event loop, one for each server and login."""
 
     def __init__(self) -> None:
         cpython.check_child_hooks()
         # Reentrant, because a signal handler may acquire a lock while its thread holds this one.
         self._lock = threading.RLock()
-        self._mutexes: weakref.WeakValueDictionary[Any, Any] = weakref.WeakValueDictionary()
+        self._mutexes: weakref.WeakValueDictionary[Any, M] = weakref.WeakValueDictionary()
         #: The mutexes of each owner by their failover settings, so that a program that creates a
         #: mutex for each call does not reconnect each time.
-        self.kept: weakref.WeakKeyDictionary[Any, dict[Any, Any]] = weakref.WeakKeyDictionary()
+        self.kept: weakref.WeakKeyDictionary[Any, dict[Any, M]] = weakref.WeakKeyDictionary()
 
-    def get(self, server: ServerConfig, owner: Optional[object], connect: Callable[[], Any]) -> Any:
+    def get(self, server: ServerConfig, owner: Optional[object], connect: Callable[[], M]) -> M:
         """The mutex for `server`. It lives while it is in use or `owner` is alive."""
         identity = detection.identity(server)
         with self._lock:
