@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import weakref
-from typing import Any, Callable, Generic, Optional
+from typing import Any, Callable, Generic, Optional, TypeVar
 
 from .. import _core
 from .._borrowed import cpython
@@ -13,20 +13,22 @@ from .._redis_py.patience import LOCK_REPLY_TIMEOUT_SECONDS
 from .._runtime.wait_log import M, wait_log
 from .._types import NativeSettings, ServerConfig
 
+T = TypeVar("T")
 
-class SharedConnections(Generic[M]):
+
+class SharedConnections(Generic[T]):
     """The native mutexes of a process or an event loop, one for each server and login."""
 
     def __init__(self) -> None:
         cpython.check_child_hooks()
         # Reentrant, because a signal handler may acquire a lock while its thread holds this one.
         self._lock = threading.RLock()
-        self._mutexes: weakref.WeakValueDictionary[Any, M] = weakref.WeakValueDictionary()
+        self._mutexes: weakref.WeakValueDictionary[Any, T] = weakref.WeakValueDictionary()
         #: The mutexes of each owner by their failover settings, so that a program that creates a
         #: mutex for each call does not reconnect each time.
-        self.kept: weakref.WeakKeyDictionary[Any, dict[Any, M]] = weakref.WeakKeyDictionary()
+        self.kept: weakref.WeakKeyDictionary[Any, dict[Any, T]] = weakref.WeakKeyDictionary()
 
-    def get(self, server: ServerConfig, owner: Optional[object], connect: Callable[[], M]) -> M:
+    def get(self, server: ServerConfig, owner: Optional[object], connect: Callable[[], T]) -> T:
         """The mutex for `server`. It lives while it is in use or `owner` is alive."""
         identity = detection.identity(server)
         with self._lock:
