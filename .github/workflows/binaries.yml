@@ -19,6 +19,14 @@ env:
   CARGO_PROFILE_RELEASE_LTO: thin
 
 jobs:
+  # What is published cannot be taken back, so a wrong tag must stop it.
+  tag:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v6
+      - if: startsWith(github.ref, 'refs/tags/v')
+        run: python3 .github/scripts/check_tag.py "$GITHUB_REF_NAME"
+
   build:
     strategy:
       fail-fast: false
@@ -58,7 +66,7 @@ jobs:
 
   publish:
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: build
+    needs: [tag, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -5,7 +5,7 @@ on:
   push:
     tags: ["v*"]
   pull_request:
-    paths: [".github/workflows/wheels.yml", "pyproject.toml", "python/Cargo.toml", "python/backend/**"]
+    paths: [".github/workflows/wheels.yml", ".github/scripts/**", "pyproject.toml", "python/Cargo.toml", "python/backend/**"]
   workflow_dispatch:
 
 permissions:
@@ -19,6 +19,14 @@ env:
   SCRIPTS: redismutex._core.data/scripts
 
 jobs:
+  # What is published cannot be taken back, so a wrong tag must stop it.
+  tag:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v6
+      - if: startsWith(github.ref, 'refs/tags/v')
+        run: python3 .github/scripts/check_tag.py "$GITHUB_REF_NAME"
+
   linux:
     name: ${{ matrix.libc }} ${{ matrix.arch }}
     runs-on: ${{ matrix.arch == 'aarch64' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
@@ -62,6 +70,15 @@ jobs:
             python -c "import redis, redismutex; print(redismutex.__version__)"
             python -m redismutex --version
           '
+      # The job `free-threaded` takes locks with glibc. Threads, sockets and clocks differ in musl.
+      - name: Take a lock with it
+        if: matrix.libc == 'musllinux_1_2'
+        run: |
+          docker run --rm -v "$PWD/dist:/dist:ro" -v "$PWD/.github/scripts:/scripts:ro" ${{ matrix.image }} sh -ec '
+            apk add redis
+            pip install /dist/redismutex-*-abi3-*.whl
+            sh /scripts/take_lock.sh
+          '
       - name: Install and import it where there is no global interpreter lock
         run: |
           docker run --rm -v "$PWD/dist:/dist:ro" quay.io/pypa/${{ matrix.libc }}_${{ matrix.arch }} sh -ec '
@@ -87,7 +104,7 @@ jobs:
         with:
           name: wheels-manylinux_2_28-x86_64
           path: dist
-      - run: sudo apt-get install --yes redis-server
+      - run: sudo apt-get update && sudo apt-get install --yes redis-server
       - run: pip install dist/redismutex-*-cp314t-*.whl redis pytest pytest-asyncio pytest-timeout pytest-xdist
       - run: >
           pytest -q -n 4 python/tests/clients/test_contention.py python/tests/compat/test_api_of_1_0_0.py
@@ -173,7 +190,7 @@ jobs:
 
   publish:
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [linux, free-threaded, macos, windows, source]
+    needs: [tag, linux, free-threaded, macos, windows, source]
     runs-on: ubuntu-24.04
     environment: pypi
     permissions:

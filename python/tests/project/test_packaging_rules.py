@@ -6,6 +6,8 @@ import subprocess
 import sys
 import time
 
+import pytest
+
 from support.host import ROOT, unix_only
 from support.waiting import PATIENCE
 
@@ -24,10 +26,30 @@ def __getattr__(name):
 BUILD = "import build_backend as it; print('begins', flush=True); print(it.build_wheel('dist'))"
 
 
-def test_publishing_waits_for_every_other_job():
-    jobs = (ROOT / ".github/workflows/wheels.yml").read_text().partition("\njobs:\n")[2]
+@pytest.mark.parametrize("workflow", ["wheels.yml", "binaries.yml"])
+def test_publishing_waits_for_every_other_job(workflow):
+    jobs = (ROOT / ".github/workflows" / workflow).read_text().partition("\njobs:\n")[2]
     needs = re.search(r"\n  publish:\n.*?needs: \[(.*?)\]", jobs, re.DOTALL)[1].split(", ")
     assert {*needs, "publish"} == set(re.findall(r"^  ([\w-]+):$", jobs, re.MULTILINE))
+
+
+@pytest.mark.parametrize(
+    ("tag", "repository", "complaint"),
+    [
+        ("v9.8.7", "https://example.org/lock", None),
+        ("v9.8.70", "https://example.org/lock", "the version in Cargo.toml is 9.8.7"),
+        ("v9.8.7", "", "`repository` in Cargo.toml is empty"),
+    ],
+)
+def test_tag_needs_its_version_and_a_repository(tmp_path, tag, repository, complaint):
+    manifest = (ROOT / "Cargo.toml").read_text()
+    for name, value in {"version": "9.8.7", "repository": repository}.items():
+        manifest = re.sub(rf'^{name} = ".*"$', f'{name} = "{value}"', manifest, flags=re.MULTILINE)
+    (tmp_path / "Cargo.toml").write_text(manifest)
+    command = [sys.executable, str(ROOT / ".github/scripts/check_tag.py"), tag]
+    check = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert check.returncode == (1 if complaint else 0)
+    assert complaint in check.stderr if complaint else not check.stderr
 
 
 def test_the_description_has_no_relative_link():
