@@ -58,6 +58,7 @@ impl Ending {
             biased;
             outcome = call => assert!(matches!(outcome, Err(Error::Unavailable { .. }))),
             () = caught, if self == Self::IsCancelled => {}
+            () = tokio::time::sleep(PATIENCE) => panic!("the call has not ended"),
         }
         assert!(rule.wait_fired(PATIENCE));
     }
