@@ -2,6 +2,7 @@
 
 use crate::runtime::client::Client;
 use crate::runtime::os::OsEnv;
+use crate::runtime::telemetry::{self, exit::REPORT_TIMEOUT};
 use crate::sys::clock;
 use crate::sys::releases::{DetachedRelease, check};
 use crate::sys::threads::Threads;
@@ -42,7 +43,7 @@ impl Client {
         self.env().threads().releases.add(key, release);
     }
 
-    /// Waits for all background releases, and returns whether each was confirmed.
+    /// Waits for all background releases and events, and returns whether each release was confirmed.
     pub(crate) async fn flush(&self) -> bool {
         let env = self.env();
         let background = &self.servers.inbox().background;
@@ -51,6 +52,10 @@ impl Client {
         }
         let until = env.now() + RELEASE_TIMEOUT;
         while self.is_releasing() && env.now() < until {
+            env.sleep_until(env.now() + POLL_INTERVAL).await;
+        }
+        let until = until.min(env.now() + REPORT_TIMEOUT);
+        while telemetry::is_reporting() && env.now() < until {
             env.sleep_until(env.now() + POLL_INTERVAL).await;
         }
         background.take_given_up() == 0 && !self.is_releasing()

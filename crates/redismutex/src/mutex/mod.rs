@@ -221,7 +221,8 @@ impl RedisMutex {
     /// are not touched.
     ///
     /// Call this before the process exits. Otherwise a release may never be sent, and the next
-    /// holder waits until the lease has ended.
+    /// holder waits until the lease has ended. Up to one of the two seconds also lets the
+    /// background's events, such as a loss, reach the `tracing` subscriber.
     ///
     /// Returns whether the server has confirmed all such releases since the last call.
     ///

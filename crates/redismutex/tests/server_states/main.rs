@@ -5,6 +5,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod busy_error;
+#[cfg(all(unix, feature = "tracing"))]
+mod exit;
 #[cfg(feature = "tracing")]
 mod fallbacks;
 mod login;

@@ -1,0 +1,86 @@
+//! A program that ends at once keeps the warnings of the library's own threads.
+
+use redismutex_testkit::{PATIENCE, RENEWED_LEASE, Server, child, eventually};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use tracing::span;
+
+/// How long an exit waits for the subscriber.
+const EXIT_LIMIT: Duration = Duration::from_secs(1);
+
+static IS_WRITING: AtomicBool = AtomicBool::new(false);
+
+/// Takes this long to write an error.
+struct SlowSubscriber(Duration);
+
+impl tracing::Subscriber for SlowSubscriber {
+    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
+        *metadata.level() == tracing::Level::ERROR
+    }
+
+    fn event(&self, _: &tracing::Event<'_>) {
+        child::say("begins");
+        IS_WRITING.store(true, Ordering::SeqCst);
+        std::thread::sleep(self.0);
+        child::say("written");
+    }
+
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
+}
+
+#[test]
+#[ignore = "a child of the tests below"]
+fn program() {
+    let Some(ending) = child::role() else { return };
+    let delay = if ending == "hangs" { PATIENCE * 2 } else { Duration::from_millis(200) };
+    tracing::subscriber::set_global_default(SlowSubscriber(delay)).unwrap();
+    let url = std::env::var("SERVER").unwrap();
+    let mutex = crate::builder(url).expiry(RENEWED_LEASE / 2).connect().unwrap();
+    let _guard = mutex.acquire(&ending).unwrap();
+    child::say("holds");
+    eventually(|| IS_WRITING.load(Ordering::SeqCst));
+    match &*ending {
+        "exits" => std::process::exit(0),
+        "flushes" => {
+            mutex.flush();
+            // The exit of another thread runs no destructor of this one.
+            std::thread::spawn(|| std::process::exit(0)).join().unwrap()
+        }
+        _ => {}
+    }
+}
+
+/// Takes the program's lock away. Returns whether its loss was written, and how long its end took.
+fn lose_lock(ending: &str) -> (bool, Duration) {
+    let server = Server::start();
+    let program = child::spawn("exit::program", ending, &[("SERVER", &server.url())]);
+    assert!(program.heard("holds", PATIENCE));
+    server.admin().del(ending);
+    assert!(program.heard("begins", PATIENCE));
+    let began = Instant::now();
+    assert!(program.wait(PATIENCE).is_some_and(|status| status.success()), "{ending}");
+    let took = began.elapsed();
+    (program.heard("written", EXIT_LIMIT), took)
+}
+
+#[test]
+fn loss_is_written_before_the_program_ends() {
+    // Only glibc is known to run thread-local destructors in `exit`.
+    let endings = ["returns", "flushes"].into_iter();
+    for ending in endings.chain(cfg!(target_env = "gnu").then_some("exits")) {
+        let (is_written, took) = lose_lock(ending);
+        assert!(is_written || took > EXIT_LIMIT * 9 / 10, "{ending}: {took:?}");
+    }
+}
+
+#[test]
+fn subscriber_that_hangs_does_not_prevent_the_end() {
+    assert!(!lose_lock("hangs").0);
+}
