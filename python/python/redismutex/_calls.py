@@ -90,7 +90,8 @@ class Once(NamedTuple):
     when: Schedule
     retries: int
     check_stop: CheckStop = None
-    retry_delay: float = 0.0
+    #: Only a repeating job has one. It also retries a server that loads its data by itself.
+    retry_delay: Optional[float] = None
 
     def outcome(self, grant: G) -> Union[G, DoneRecord]:
         raise NotImplementedError

@@ -25,6 +25,7 @@ enum OnceResult {
 #[pymethods]
 impl Once {
     #[new]
+    #[pyo3(signature = (key, token, settings, when, retries, retry_delay))]
     fn new(
         py: Python<'_>,
         key: KeyBytes,
@@ -32,7 +33,7 @@ impl Once {
         settings: Settings,
         when: ScheduleArgs,
         retries: u32,
-        retry_delay: Seconds,
+        retry_delay: Option<Seconds>,
     ) -> PyResult<Self> {
         let schedule = when.schedule(py)?;
         let due_at = move |now_ms| schedule.due_at(now_ms).map_err(|error| error.to_string());
@@ -40,7 +41,11 @@ impl Once {
         let tries = retries.saturating_add(1);
         external::Once::new(&key.0, token, &settings.into(), due_at, tries, clock::now())
             .map(|started| {
-                Self(Mutex::new(started.max_late(when.max_late()).retry_delay(retry_delay.0)))
+                let started = started.max_late(when.max_late());
+                Self(Mutex::new(match retry_delay {
+                    Some(Seconds(delay)) => started.retry_delay(delay),
+                    None => started,
+                }))
             })
             .map_err(|error| step_error(py, error))
     }

@@ -58,7 +58,12 @@ fn request(
     let Some(schedule) = schedule else {
         return mutex.acquire(key).map(|guard| Ok(HeldLock::Single(guard)));
     };
-    Ok(match mutex.once(key, schedule.clone())? {
+    let schedule = match args.busy.wait {
+        Some(_) => schedule.clone(),
+        // The default wait has no limit, and is meant for another host's run.
+        None => schedule.clone().without_wait_for_load(),
+    };
+    Ok(match mutex.once(key, schedule)? {
         Once::Run(turn) => Ok(HeldLock::Turn(turn)),
         Once::Done { last, next, server_time, .. } => Err((last, next, server_time)),
     })
@@ -209,7 +214,6 @@ impl<'a> Wait<'a> {
     }
 
     /// Requests the lock. With `--wait-out-pause`, a request that a pause has ended is repeated.
-    /// With `--wait`, so is a `once` that finds the server loading, where the library's gives up.
     /// So is any request that the key's server cannot answer within `--wait-for-server`.
     fn request_through_pauses(
         &self,
@@ -226,13 +230,10 @@ impl<'a> Wait<'a> {
             interruptible(move || on_tick(), || request(&own, args, schedule))
         };
         let mut outcome = attempt(mutex.clone(), self.token.clone());
-        let waits_for_load = schedule.is_some() && args.busy.wait.is_some();
         while let Err(error) = &outcome {
             let retry = if self.waits_for_server(error) {
                 // Even if `--wait` is over, the server has yet to say whether the lock is free.
                 self.budget.retry_later(on_tick.as_ref()).map(|left| left.or(Some(Duration::ZERO)))
-            } else if waits_for_load && is_loading(error) {
-                self.budget.retry_later(on_tick.as_ref())
             } else if args.busy.wait_out_pause {
                 self.budget.retry(error, on_tick.as_ref())
             } else {
@@ -259,10 +260,6 @@ impl<'a> Wait<'a> {
         }
         self.connecting_since.is_some_and(|since| may_retry(self.args, since))
     }
-}
-
-fn is_loading(error: &Error) -> bool {
-    matches!(error, Error::Unavailable { cause, .. } if cause.code() == Some("LOADING"))
 }
 
 /// Reports that this period's run has already started, or was missed.

@@ -75,8 +75,9 @@ impl Once {
         // A run needs the whole lock, because its record names one holder.
         let settings = Settings { share: ShareSettings::default(), ..settings.clone() };
         let acquisition = Acquisition::new(key, owner_token, &settings, true, now)?;
+        let machine = machine::Once::new(settings.label.clone(), tries);
         Ok(Self {
-            machine: machine::Once::new(settings.label.clone(), tries),
+            machine: machine.awaits_load_until(now + settings.block_time),
             due_at,
             keys: keys_of(key)?,
             first_token: owner_token.into(),
@@ -95,16 +96,18 @@ impl Once {
         Self { machine: self.machine.max_late(max_late), ..self }
     }
 
-    /// See [`machine::Once::retry_delay`].
+    /// For one attempt of a repeating job, which retries a loading server by itself. See
+    /// [`machine::Once::retry_delay`].
     #[must_use]
     pub fn retry_delay(self, retry_delay: Duration) -> Self {
-        Self { machine: self.machine.retry_delay(retry_delay), ..self }
+        let machine = self.machine.retry_delay(retry_delay).awaits_load_until(self.started);
+        Self { machine, ..self }
     }
 
     /// The fault that the wait for the lock is retrying, if any.
     pub fn last_fault(&self) -> Option<&crate::protocol::Fault> {
         let LockState::Acquiring(acquisition) = &self.lock else { return None };
-        acquisition.last_fault()
+        self.machine.load_fault().or(acquisition.last_fault())
     }
 
     /// See [`machine::Once::period_end`].
@@ -199,6 +202,7 @@ impl Once {
                 let handled = self.machine.on_reply(now, reply, &self.due_at);
                 handled.map_err(|message| Error::Invalid { message })
             }
+            Err(fault) if self.machine.awaits_load(now, &fault) => Ok(()),
             Err(fault) => {
                 let is_held = matches!(&self.lock, LockState::Held(grant) if grant.is_valid(now));
                 match self.machine.on_fault(now, is_held && fault.may_pass()) {

@@ -2,13 +2,15 @@
 //! lock, and records the start of the run.
 
 use crate::Instant;
-use crate::protocol::{BeginReply, BegunRun, Command, DuePeriod, LastRun, Turn};
+use crate::protocol::{BeginReply, BegunRun, Command, DuePeriod, Fault, LastRun, Turn};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// While waiting for the lock, the sleep between two checks doubles from the first to the longest.
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const LONGEST_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The sleep between two checks at a server that loads its data.
+const LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The sleep before retrying a request that records the start or the end of a run.
 pub const ONCE_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -83,6 +85,10 @@ pub struct Once {
     state: OnceState,
     /// The earliest time for the next request.
     send_at: Instant,
+    /// Until when the first check is repeated at a server that loads its data.
+    awaits_load_until: Instant,
+    /// The last fault of that wait, until the server answers the check.
+    load_fault: Option<Fault>,
 }
 
 impl Once {
@@ -99,7 +105,20 @@ impl Once {
             clock: ServerClock::default(),
             state,
             send_at: Instant(0),
+            awaits_load_until: Instant(0),
+            load_fault: None,
         }
+    }
+
+    /// Lets the first check wait for a server that loads its data: see [`Self::awaits_load`].
+    #[must_use]
+    pub fn awaits_load_until(self, awaits_load_until: Instant) -> Self {
+        Self { awaits_load_until, ..self }
+    }
+
+    /// The fault that the wait for a loading server is retrying, if any.
+    pub fn load_fault(&self) -> Option<&Fault> {
+        self.load_fault.as_ref()
     }
 
     /// Limits how late the first try of a run may start. `None`: until the next run is due.
@@ -133,6 +152,9 @@ impl Once {
                 return OnceStep::Acquire { check_at: self.send_at };
             }
             OnceState::Starting(_) if now < self.send_at => return OnceStep::Wait(self.send_at),
+            OnceState::Checking { was_busy: false } if now < self.send_at => {
+                return OnceStep::Wait(self.send_at);
+            }
             OnceState::Releasing(end) => return OnceStep::Release { retries: end.is_none() },
             OnceState::Ended(step) => return step.clone(),
             OnceState::Starting(token) => token.clone(),
@@ -156,6 +178,7 @@ impl Once {
         due_at: impl FnOnce(u64) -> Result<DuePeriod, E>,
     ) -> Result<(), E> {
         self.back_off(now);
+        self.load_fault = None;
         self.clock = ServerClock { server_ms: reply.now_ms, read: now };
         self.due.next_ms = reply.retry_at_ms.unwrap_or(self.due.next_ms);
         let due = self.due;
@@ -184,6 +207,24 @@ impl Once {
             _ => return Ok(()),
         };
         Ok(())
+    }
+
+    /// Takes the fault of an [`OnceStep::Send`], and returns whether the first check is repeated.
+    /// Otherwise call [`Self::on_fault`].
+    ///
+    /// LOADING is an answer, so from then on the call outlasts faults as an acquisition does. It
+    /// does not acquire meanwhile, because only a check can tell that the run is missed.
+    #[must_use]
+    pub fn awaits_load(&mut self, now: Instant, fault: &Fault) -> bool {
+        let is_first_check = matches!(self.state, OnceState::Checking { was_busy: false });
+        let has_found_load = &*fault.code == "LOADING" || self.load_fault.is_some();
+        let has_time = now < self.awaits_load_until;
+        if !(is_first_check && has_found_load && has_time && fault.may_pass()) {
+            return false;
+        }
+        self.send_at = self.awaits_load_until.min(now + LOAD_CHECK_INTERVAL);
+        self.load_fault = Some(fault.clone());
+        true
     }
 
     /// Handles a failed [`OnceStep::Send`]. `may_retry` tells whether the fault is transient and

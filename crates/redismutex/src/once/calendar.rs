@@ -9,6 +9,9 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, ZonedDateTime};
 use redismutex_core::protocol::DuePeriod;
 
+/// Far above any calendar or zone. Errors quote both, and parsing megabytes takes seconds.
+const LONGEST_TEXT_BYTES: usize = 64 * 1024;
+
 /// A crontab schedule in a time zone.
 #[derive(Clone, Debug)]
 pub(crate) struct Calendar {
@@ -20,6 +23,7 @@ pub(crate) struct Calendar {
 impl Calendar {
     /// Parses the time fields of a crontab line, with an optional `CRON_TZ=ZONE` before them.
     pub(crate) fn parse(line: &str) -> Result<Self, Error> {
+        check_length("crontab schedule", line)?;
         let invalid = |why: &dyn std::fmt::Display| {
             Error::config(format!("{line:?} is not a valid crontab schedule: {why}"))
         };
@@ -117,10 +121,21 @@ fn foreign_form(fields: &[&str]) -> Option<&'static str> {
 /// The system's rules for the zone, or else the built-in ones. jiff itself falls back only if the
 /// system has no zone at all, but Debian, for one, ships names like `US/Eastern` separately.
 fn find_zone(name: &str) -> Result<TimeZone, Error> {
+    check_length("time zone", name)?;
     let zone = TimeZone::get(name.trim()).or_else(|_| TimeZoneDatabase::bundled().get(name.trim()));
     zone.ok().filter(|zone| !zone.is_unknown()).ok_or_else(|| {
         Error::config(format!("{name:?} is not a time zone: use a name like America/New_York"))
     })
+}
+
+fn check_length(what: &str, text: &str) -> Result<(), Error> {
+    if text.len() <= LONGEST_TEXT_BYTES {
+        return Ok(());
+    }
+    Err(Error::config(format!(
+        "the {what} is {} bytes long, more than {LONGEST_TEXT_BYTES}: check where it comes from",
+        text.len()
+    )))
 }
 
 #[cfg(test)]

@@ -35,6 +35,8 @@ pub struct Schedule {
     pub(crate) max_late: Option<Duration>,
     /// The retry delay that the server enforces. Only a repeating job has one.
     pub(crate) shared_delay: Duration,
+    /// Whether `once` waits for a server that loads its data.
+    pub(crate) awaits_load: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -52,6 +54,7 @@ impl From<Duration> for Schedule {
             retry_delay: None,
             max_late: None,
             shared_delay: Duration::ZERO,
+            awaits_load: true,
         }
     }
 }
@@ -81,6 +84,7 @@ impl Schedule {
             retry_delay: None,
             max_late: None,
             shared_delay: Duration::ZERO,
+            awaits_load: true,
         })
     }
 
@@ -133,7 +137,15 @@ impl Schedule {
     #[doc(hidden)]
     #[must_use]
     pub fn with_shared_delay(self, shared_delay: Duration) -> Self {
-        Self { shared_delay, ..self }
+        // The job retries by itself, and each attempt gets a `max_late` that is up to date.
+        Self { shared_delay, ..self }.without_wait_for_load()
+    }
+
+    /// This schedule for a call that fails at once if the server is loading its data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_wait_for_load(self) -> Self {
+        Self { awaits_load: false, ..self }
     }
 
     /// How long all processes that call [`repeat`](crate::RedisMutex::repeat) wait after a failed
@@ -222,6 +234,15 @@ mod tests {
             assert_eq!(hourly.due_at(due.next_ms).unwrap().since_ms, due.next_ms);
             assert_eq!(hourly.due_at(due.next_ms + 999).unwrap().since_ms, due.next_ms);
             assert_eq!(hourly.due_at(due.next_ms - 1).unwrap(), due);
+        }
+
+        #[test]
+        fn huge_line_or_zone_is_refused_and_not_echoed() {
+            let huge = "x".repeat(1 << 20);
+            for schedule in [Schedule::cron(&huge), Schedule::cron("@daily").unwrap().tz(&huge)] {
+                let error = schedule.unwrap_err().to_string();
+                assert!(error.len() < 200 && error.contains("1048576 bytes"), "{error:.200}");
+            }
         }
 
         #[test]

@@ -40,6 +40,22 @@ fn holding() -> Once {
 }
 
 #[test]
+fn first_check_outlasts_a_load_until_its_time_is_over() {
+    let end = NOW + Duration::from_secs(5);
+    let loading = Fault::of_server("LOADING the data");
+    let down = Fault::not_sent("refused");
+    assert!(!once().awaits_load(NOW, &loading), "a repeating job retries by itself");
+    let mut once = once().awaits_load_until(end);
+    assert!(!once.awaits_load(NOW, &down), "the server has never answered");
+    assert!(once.awaits_load(NOW, &loading) && once.awaits_load(NOW, &down));
+    assert!(matches!(once.step(NOW), OnceStep::Wait(_)));
+    assert!(sends(&once.step(NOW + LOAD_CHECK_INTERVAL), ""));
+    assert!(!once.awaits_load(NOW, &Fault::of_server("NOPERM no access")));
+    assert!(!once.awaits_load(end, &loading));
+    assert!(is_done(&reply(&mut once, Turn::Done)) && once.load_fault().is_none());
+}
+
+#[test]
 fn run_begins_under_the_lock() {
     let mut once = holding();
     assert!(sends(&reply(&mut once, Turn::Other), "token"));
