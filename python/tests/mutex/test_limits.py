@@ -1,4 +1,4 @@
-"""Keys and labels beyond their limits, and a server's text in errors."""
+"""Keys, labels and owner tokens beyond their limits, and a server's text in errors."""
 
 import asyncio
 
@@ -8,6 +8,7 @@ from redismutex import MutexConfigError, MutexError, RedisMutex, aio
 from support.waiting import PATIENT
 
 LONGEST_KEY = 512 * 1024
+LONGEST_TOKEN = 64 * 1024 * 1024
 
 
 @pytest.mark.parametrize("call", ["acquire", "try_acquire", "acquire_lock", "holder", "release_by_force"])
@@ -35,6 +36,17 @@ def test_longest_key_and_label_work(conn, transport):
 def test_oversized_label_is_refused(conn, transport, key):
     with pytest.raises(MutexConfigError, match="1026 bytes long, more than 1024"):
         RedisMutex(conn, transport=transport, label="ü" * 513).acquire(key)
+
+
+def test_oversized_owner_token_is_refused_and_not_echoed(conn, transport, key):
+    class Wasteful(RedisMutex):
+        def generate_unique_id(self):
+            return "t" * (LONGEST_TOKEN + 1)
+
+    with pytest.raises(MutexConfigError, match=f"bytes long, more than {LONGEST_TOKEN}") as raised:
+        Wasteful(conn, transport=transport).acquire(key)
+    assert "ttt" not in str(raised.value).replace(key, "")
+    assert not conn.exists(key)
 
 
 def test_error_of_a_server_is_escaped_and_cut(conn, key):

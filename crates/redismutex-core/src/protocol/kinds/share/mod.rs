@@ -8,6 +8,10 @@ use crate::protocol::flight;
 use crate::protocol::lua::LuaFile;
 use std::sync::Arc;
 
+/// The size of the longest reply that a client reads. With a longer owner token, nobody could
+/// inspect the lock or release it by force.
+const LONGEST_TOKEN_BYTES: usize = 64 * 1024 * 1024;
+
 pub(crate) const KIND: LockKind =
     LockKind { works_without_scripts: false, works_in_moving_slot: true };
 
@@ -98,8 +102,15 @@ impl ShareSettings {
     /// choice. `giver` is the token of the lock that is adopted: a share stays the same share.
     ///
     /// # Errors
-    /// A message for invalid settings, or for a reserved token.
+    /// A message for invalid settings, or for a token that is reserved or too long.
     pub fn token(self, unique: Arc<str>, giver: Option<&str>) -> Result<Arc<str>, String> {
+        if unique.len() > LONGEST_TOKEN_BYTES {
+            return Err(format!(
+                "the owner token is {} bytes long, more than {LONGEST_TOKEN_BYTES}: use a short \
+                 random one, such as a UUID",
+                unique.len()
+            ));
+        }
         if Share::is_reserved(&unique) {
             return Err(format!(
                 "an owner token must not begin with {TOKEN_PREFIX} or {GROUP_PREFIX} or {}: choose \
