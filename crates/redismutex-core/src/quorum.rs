@@ -4,8 +4,10 @@
 //! executed the request.
 
 mod reading;
+mod refusals;
 
 pub use reading::Question;
+pub(crate) use refusals::{Refusal, Refusals};
 
 use crate::machine::Response;
 use crate::protocol::{
@@ -36,6 +38,8 @@ pub struct Ballot {
     votes: Vec<(Vote, Response)>,
     /// For an inspect, the parsed reply of each vote that is no fault.
     reading: Reading,
+    /// How many of the votes that count as faults are of servers that were not asked.
+    skipped: usize,
 }
 
 /// What a ballot votes on, which decides how its replies are counted.
@@ -66,6 +70,7 @@ impl Ballot {
             begun,
             votes: Vec::with_capacity(voters),
             reading: Reading::new(voters),
+            skipped: 0,
         }
     }
 
@@ -110,6 +115,20 @@ impl Ballot {
         }
     }
 
+    /// Counts a server that the release of a failed try has skipped. A busy one would answer "not
+    /// ours". One that is down is no such answer, because the other votes may then block the lock.
+    pub(crate) fn skip(&mut self, refusal: Refusal) -> Option<Response> {
+        debug_assert_eq!(self.kind, RequestKind::Owner, "only a release skips servers");
+        let reply = match refusal {
+            Refusal::Busy => Ok(Value::Int(0)),
+            Refusal::NotRun => {
+                self.skipped += 1;
+                Err(Fault::not_sent("the server has not run the acquire"))
+            }
+        };
+        self.count(self.answered(self.begun, reply))
+    }
+
     /// Counts one server's response. Returns the combined response once the round is decided.
     pub fn count(&mut self, mut answered: Response) -> Option<Response> {
         debug_assert!(self.votes.len() < self.voters, "each server votes once");
@@ -127,8 +146,12 @@ impl Ballot {
         let missing = self.voters - self.votes.len();
         // With an even number of servers, half of them refusing already rules out a majority.
         let can_refuse = self.voters - quorum + 1;
+        // A release is done once every server that may have had a vote has answered.
+        let lacks_only_skipped = self.skipped > 0 && self.tally(Vote::Fault) == self.skipped;
         if granted >= quorum {
             Some(self.granted(quorum))
+        } else if lacks_only_skipped && refused < can_refuse {
+            (missing == 0).then(|| self.answered(self.begun, Ok(Value::Int(0))))
         } else if granted + missing >= quorum {
             None
         } else if refused >= can_refuse || self.is_split_by(granted + refused) {
@@ -330,6 +353,24 @@ mod tests {
             Vote::Fault => Err(Fault::unknown("silence")),
         };
         Response { sent: Instant(sent), read: Instant(sent), connection: None, reply }
+    }
+
+    #[test]
+    fn release_of_a_failed_try_is_repeated_only_if_a_stray_vote_can_block_the_lock() {
+        use {Refusal::*, Vote::*};
+        let is_done = |skipped: &[Refusal], votes: &[Vote]| {
+            let mut ballot = ballot(3);
+            let foregone = skipped.iter().find_map(|refusal| ballot.skip(*refusal));
+            let count = |vote: &Vote| ballot.count(answer(*vote, 1_000));
+            foregone.or_else(|| votes.iter().find_map(count)).unwrap().reply.is_ok()
+        };
+        assert!(is_done(&[Busy, Busy], &[]));
+        assert!(is_done(&[NotRun, NotRun, NotRun], &[]));
+        assert!(is_done(&[NotRun, Busy], &[Granted]));
+        assert!(is_done(&[NotRun, NotRun], &[Granted]));
+        assert!(is_done(&[Busy], &[Refused, Fault]));
+        assert!(!is_done(&[NotRun, Busy], &[Fault]));
+        assert!(!is_done(&[NotRun, NotRun], &[Fault]));
     }
 
     /// The first decision that the votes lead to, if any.

@@ -9,7 +9,7 @@ use crate::engine::transport::route::Route;
 use crate::engine::{Connection as _, Env, Lane};
 use crate::machine::Response;
 use crate::protocol::{Effect, Fault, Request};
-use crate::quorum::Ballot;
+use crate::quorum::{Ballot, Refusal, Refusals};
 use crate::{Instant, ReplyDeadline};
 use std::future::Future;
 use std::pin::Pin;
@@ -34,6 +34,10 @@ pub struct QuorumRequest<E: Env> {
     pub(crate) split_wait: Option<Arc<SplitWait>>,
     /// Whether the requests that are in flight at the decision go on.
     pub(crate) detaches_outvoted: bool,
+    /// For an acquire: the servers that have certainly not voted. `None` for other requests.
+    pub(crate) refusals: Option<Refusals>,
+    /// The decision, if the servers that [`skip`](Self::skip) has counted suffice for it.
+    foregone: Option<Response>,
 }
 
 impl<E: Env> QuorumRequest<E> {
@@ -59,6 +63,19 @@ impl<E: Env> QuorumRequest<E> {
             split_timeout: None,
             split_wait: None,
             detaches_outvoted: true,
+            refusals: (request.effect() == Effect::Takes).then(Refusals::default),
+            foregone: None,
+        }
+    }
+
+    /// Keeps a release from the servers that have refused its acquire. Comes before the first poll.
+    pub(crate) fn skip(&mut self, refusals: Refusals) {
+        for voter in (0..self.pending.len()).rev() {
+            let Some(refusal) = refusals.of(voter) else { continue };
+            self.pending.remove(voter);
+            if self.foregone.is_none() {
+                self.foregone = self.ballot.skip(refusal);
+            }
         }
     }
 
@@ -112,6 +129,13 @@ impl<E: Env> QuorumRequest<E> {
         decided: &mut Option<Response>,
     ) {
         self.was_written |= vote.written_on().is_some();
+        // A copy on an earlier connection may still take the lock.
+        if let (Some(refusals), Some(voter)) = (&mut self.refusals, vote.voter())
+            && !vote.has_moved()
+            && let Some(refusal) = Refusal::of(&response, vote.written_on().is_some())
+        {
+            refusals.add(voter, refusal);
+        }
         let may_come_late = response.reply.as_ref().is_err_and(Fault::may_have_run);
         if decided.is_none() {
             let mut response = self.counted_once(&vote, response);
@@ -134,7 +158,7 @@ impl<E: Env> QuorumRequest<E> {
         cx: &mut Context<'_>,
         detach: impl Fn(Exchange<E>, Instant),
     ) -> Poll<Response> {
-        let mut decided = None;
+        let mut decided = self.foregone.take();
         let mut index = 0;
         // Poll every request, even after the decision, so that each server receives it.
         while index < self.pending.len() {

@@ -8,7 +8,7 @@ use crate::engine::transport::exchange::Exchange;
 use crate::engine::{Env, JobSchedule, Lease};
 use crate::machine::{Doubt, Extension, PendingRelease, Response};
 use crate::protocol::Fault;
-use crate::quorum::Question;
+use crate::quorum::{Question, Refusals};
 use crate::{ConnectionId, Instant};
 use std::future::Future;
 use std::pin::Pin;
@@ -16,7 +16,6 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// One request to all servers that vote on it.
 #[allow(
     clippy::large_enum_variant,
     reason = "one server is the common case, and a box would cost it an allocation"
@@ -106,6 +105,23 @@ impl<E: Env> Dispatch<E> {
             votes.split_wait = split_wait.cloned();
         }
         self
+    }
+
+    /// Keeps a release from the servers of a quorum that have refused its acquire.
+    #[must_use]
+    pub(crate) fn skipping(mut self, refusals: Refusals) -> Self {
+        if let Self::Votes(votes, _) = &mut self {
+            votes.skip(refusals);
+        }
+        self
+    }
+
+    /// The servers of a quorum that have refused this request, if it is an acquire.
+    pub(crate) fn refusals(&self) -> Refusals {
+        match self {
+            Self::One(_) => Refusals::default(),
+            Self::Votes(votes, _) => votes.refusals.unwrap_or_default(),
+        }
     }
 
     /// The connections that may still execute the request.
