@@ -5,6 +5,7 @@
 
 mod bench;
 mod check;
+mod delays;
 mod demo;
 mod frameworks;
 mod generics;
@@ -56,8 +57,9 @@ The gate and its parts:
   ci                      the rest of the gate; as root, it installs Debian's tools for the tests
     --only STEP             rust, chaos, demo, python, wheel, lint, check, generics, doc
                             or oldest-rust
-  stress                  repeat `test` beside two busy loops, with stops of 3 s at random
+  stress                  repeat `test` beside two busy loops, with random stops and delays
     --rounds N              that many times (default 5)
+    --seed N                the stops and delays of the first round (default: from the clock)
   check                   format, clippy, ShellCheck, docs, import direction
   servers                 fetch the test servers into target/servers/
     --more                  also Redis 7.2 and 8.8 and Valkey 9.0, which the gate does not need
@@ -169,7 +171,8 @@ fn parse(
         }
         "stress" => {
             let rounds = option(args, "--rounds")?.unwrap_or(5);
-            Box::new(move || test::stress(rounds))
+            let seed = option(args, "--seed")?;
+            Box::new(move || test::stress(rounds, seed))
         }
         "check" => Box::new(check::command),
         "platforms" => {

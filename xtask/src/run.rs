@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::time::{Instant, UNIX_EPOCH};
 
-use crate::stops;
+use crate::{delays, stops};
 
 /// Errors are messages for the user.
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
@@ -139,11 +139,13 @@ pub(crate) fn tests(
 ) -> Result<(Result, String)> {
     let temp = TempDir::create().map_err(|e| format!("cannot make a temporary directory: {e}"))?;
     command.env("TMPDIR", &temp.0);
+    delays::preload(command, &temp.0)?;
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = command.spawn().map_err(|e| cannot_start(command, &e))?;
     let id = child.id();
     let (running, ended) = mpsc::channel();
-    let stops = with_stops.then(|| std::thread::spawn(move || stops::repeat(id, &ended)));
+    let random = stops::Random::new(delays::seed().unwrap_or_default(), name);
+    let stops = with_stops.then(|| std::thread::spawn(move || stops::repeat(id, random, &ended)));
     let output = child.wait_with_output().map_err(|e| cannot_start(command, &e))?;
     drop(running);
     stops.map_or(Ok(()), |thread| thread.join().expect("the stops do not panic"))?;

@@ -1,6 +1,6 @@
 //! Stops a test process and its servers at random moments, as a starved or swapping host does.
 
-use std::hash::{BuildHasher as _, RandomState};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
@@ -20,17 +20,18 @@ pub(crate) fn take_count() -> u32 {
 
 /// Stops the child process `test` and its descendants now and then, until `ended` disconnects. A
 /// stop hits the servers among them, the others, or all.
-pub(crate) fn repeat(test: u32, ended: &Receiver<()>) -> Result {
+pub(crate) fn repeat(test: u32, mut random: Random, ended: &Receiver<()>) -> Result {
     let has_ended = |time| ended.recv_timeout(time) != Err(RecvTimeoutError::Timeout);
     // Short delays are likelier at first, because some binaries end within a second.
-    let mut delay_ms = random(20 << random(8));
+    let doublings = random.below(8);
+    let mut delay_ms = random.below(20 << doublings);
     while !has_ended(Duration::from_millis(delay_ms)) {
         let table = run::quietly(program("ps").args(["-A", "-o", "pid=,ppid=,stat=,comm="]))?;
         let mut chosen = family(&table, test);
         // A process that its test has stopped must stay so.
         chosen.retain(|process| !process.is_stopped);
         if chosen.iter().any(|process| process.is_server) {
-            let spared = [Some(true), Some(false), None][random(3) as usize];
+            let spared = [Some(true), Some(false), None][random.below(3) as usize];
             chosen.retain(|process| Some(process.is_server) != spared);
         }
         chosen.iter().for_each(|process| process.signal(Signal::STOP));
@@ -38,13 +39,25 @@ pub(crate) fn repeat(test: u32, ended: &Receiver<()>) -> Result {
         has_ended(STOP);
         // Children go on first, so that a parent does not take the stop for job control.
         chosen.iter().rev().for_each(|process| process.signal(Signal::CONT));
-        delay_ms = 1000 + random(3000);
+        delay_ms = 1000 + random.below(3000);
     }
     Ok(())
 }
 
-fn random(below: u64) -> u64 {
-    RandomState::new().hash_one(()) % below
+/// The moments and the targets of the stops of one test process.
+pub(crate) struct Random(DefaultHasher);
+
+impl Random {
+    pub(crate) fn new(seed: u64, test: &str) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (seed, test).hash(&mut hasher);
+        Self(hasher)
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.0.write_u64(bound);
+        self.0.finish() % bound
+    }
 }
 
 #[derive(Clone, Copy)]

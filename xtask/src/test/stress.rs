@@ -1,9 +1,11 @@
 //! `cargo xtask stress`: the tests of `cargo xtask test` on a machine that is busy and stalls.
 
+use std::time::UNIX_EPOCH;
+
 use super::binaries::{self, Batch};
 use super::{Lanes, PREPARE_TEST, Step, Suite, batches, run_lanes, signals};
 use crate::run::{self, Result};
-use crate::{python, stops};
+use crate::{delays, python, stops};
 
 const BUSY_LOOPS: usize = 2;
 
@@ -16,11 +18,16 @@ const ROUND: Lanes = [
     &[Step { name: "python", about: "the main tests, with stops", run: python::stress }],
 ];
 
-/// Runs every round, even after a failure.
-pub(crate) fn command(rounds: u32) -> Result {
+/// Runs every round, even after a failure. Each has the seed after that of the last.
+pub(crate) fn command(rounds: u32, first_seed: Option<u64>) -> Result {
     signals::reset_for_children()?;
     run::on_path("ps").ok_or("needs `ps`: install the package procps")?;
     run_lanes(PREPARE_TEST, false)?;
+    if delays::ARE_AVAILABLE {
+        delays::build()?;
+    } else {
+        println!("left out, as they need Linux with glibc: the delays of single threads");
+    }
     for _ in 0..BUSY_LOOPS {
         // The threads end with this process.
         std::thread::spawn(|| {
@@ -30,12 +37,16 @@ pub(crate) fn command(rounds: u32) -> Result {
         });
     }
     let mut failures = Vec::new();
-    for round in 1..=rounds {
-        println!("round {round} of {rounds}");
+    let first_seed =
+        first_seed.unwrap_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+    for (round, seed) in (1..=rounds).zip(first_seed..=u64::MAX) {
+        println!("round {round} of {rounds}, with seed {seed}");
+        delays::set_seed(seed);
         let failure = run_lanes(ROUND, false).err();
         let verdict = if failure.is_some() { "FAILED" } else { "passed" };
         println!("round {round} {verdict}, with {} stops", stops::take_count());
-        failures.extend(failure.map(|error| format!("round {round}: {error}")));
+        let again = format!("To repeat it: cargo xtask stress --rounds 1 --seed {seed}");
+        failures.extend(failure.map(|error| format!("round {round}: {error}\n{again}")));
     }
     run::all_passed(failures).inspect(|()| println!("all {rounds} rounds passed"))
 }
