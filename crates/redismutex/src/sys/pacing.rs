@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
-/// A connection of this age that has received replies proves that the server is healthy.
+/// A connection that is still open this long after a reply proves that the server is healthy.
 const PROVED_AFTER: Duration = Duration::from_secs(1);
 /// How often a delayed attempt checks whether the server is healthy.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,8 +31,26 @@ struct ServerAttempts {
     last: Instant,
     /// Since when the first attempt in line waits, and when it last asked for its turn.
     first_in_line: Option<(Instant, Instant)>,
-    /// The connections opened since the last failed attempt, each with its opening time.
-    opened: Vec<(Instant, LastReplyGetter)>,
+    /// The connections opened since the last failed attempt.
+    opened: Vec<OpenedConnection>,
+}
+
+struct OpenedConnection {
+    since: Instant,
+    last_reply: LastReplyGetter,
+    /// The earliest reply after the handshake that a waiting attempt has seen.
+    replied: Option<Instant>,
+}
+
+impl OpenedConnection {
+    fn proves_health(&mut self, now: Instant) -> bool {
+        let Some(read) = (self.last_reply)() else { return false };
+        if read <= self.since {
+            return false;
+        }
+        let replied = *self.replied.get_or_insert(read);
+        replied + PROVED_AFTER <= now
+    }
 }
 
 impl ServerAttempts {
@@ -56,10 +74,8 @@ impl ServerAttempts {
         Some(now + RECHECK_INTERVAL)
     }
 
-    fn is_healthy(&self, now: Instant) -> bool {
-        self.opened.iter().any(|(since, last_reply)| {
-            *since + PROVED_AFTER <= now && last_reply().is_some_and(|read| read > *since)
-        })
+    fn is_healthy(&mut self, now: Instant) -> bool {
+        self.opened.iter_mut().any(|connection| connection.proves_health(now))
     }
 }
 
@@ -75,8 +91,8 @@ impl ReconnectLimiter {
 
     pub(crate) fn opened(&self, server: &str, last_reply: LastReplyGetter) {
         self.at(server, |attempts, now| {
-            attempts.opened.retain(|(_, last_reply)| last_reply().is_some());
-            attempts.opened.push((now, last_reply));
+            attempts.opened.retain(|connection| (connection.last_reply)().is_some());
+            attempts.opened.push(OpenedConnection { since: now, last_reply, replied: None });
         });
     }
 
@@ -95,15 +111,30 @@ impl ReconnectLimiter {
 mod tests {
     use super::*;
 
+    fn opened_at(since: Instant, replied: Instant) -> ServerAttempts {
+        let last_reply = Box::new(move || Some(replied));
+        let opened = vec![OpenedConnection { since, last_reply, replied: None }];
+        ServerAttempts { opened, ..ServerAttempts::default() }
+    }
+
     #[test]
     fn attempts_stand_in_line_only_until_the_server_has_proved_healthy() {
         let opened = Instant(0) + PROVED_AFTER;
-        let mut attempts = ServerAttempts::default();
-        attempts.opened.push((opened, Box::new(move || Some(opened + RECHECK_INTERVAL))));
+        let mut attempts = opened_at(opened, opened + RECHECK_INTERVAL);
         let mut admitted = |now| (0..10).filter(|_| attempts.take_turn(now, now).is_none()).count();
         assert_eq!(admitted(opened), 1);
         assert_eq!(admitted(opened + ATTEMPT_INTERVAL), 1);
-        assert_eq!(admitted(opened + PROVED_AFTER), 10);
+        assert_eq!(admitted(opened + RECHECK_INTERVAL + PROVED_AFTER), 10);
+    }
+
+    /// The server may close it a moment later, which the reader has not seen yet.
+    #[test]
+    fn first_reply_on_an_old_connection_proves_nothing_yet() {
+        let replied = Instant(0) + 5 * PROVED_AFTER;
+        let mut attempts = opened_at(Instant(0), replied);
+        let mut admitted = |now| (0..10).filter(|_| attempts.take_turn(now, now).is_none()).count();
+        assert_eq!(admitted(replied), 1);
+        assert_eq!(admitted(replied + PROVED_AFTER), 10);
     }
 
     #[test]
