@@ -5,6 +5,7 @@ mod confirm;
 mod cursor;
 pub(crate) mod doctor;
 pub(crate) mod exporter;
+mod forgotten_holder;
 pub(crate) mod inspect;
 mod json;
 mod key_sampler;

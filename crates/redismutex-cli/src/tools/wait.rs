@@ -1,5 +1,6 @@
 //! `redismutex wait KEY`: waits until the lock is free, without taking it or joining the queue.
 
+use super::forgotten_holder::HolderWatch;
 use super::poller::Poller;
 use super::table::key_text;
 use crate::args::WaitArgs;
@@ -8,10 +9,11 @@ use crate::report::Reporter;
 use crate::report::pause::LockState;
 use crate::report::wait_status::WaitStatus;
 use crate::run::check_nesting;
-use crate::server::connect;
 use crate::server::refused_login::{RefusedLogin, outage_cause};
+use crate::server::{connect, deployment};
 use crate::signals::Signals;
 use redismutex::Error;
+use redismutex_core::DEFAULT_LONGEST_LEASE;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
@@ -33,7 +35,9 @@ pub(crate) fn run(args: &WaitArgs) -> Result<u8, Failure> {
     // Signals are caught so that the status line can be erased before the exit.
     let signals = Signals::catch()?;
     let key = args.key.as_bytes().to_vec();
-    let poller = Poller::start(POLL_INTERVAL, move || LockState::read(&mutex, &key))?;
+    let longest_lease = deployment(&args.server)?.longest_lease.unwrap_or(DEFAULT_LONGEST_LEASE);
+    let mut watch = HolderWatch::new(longest_lease);
+    let poller = Poller::start(POLL_INTERVAL, move || watch.read(&mutex, &key))?;
     let code = until_free(args, &poller, &signals, &report);
     report.end_waiting();
     code

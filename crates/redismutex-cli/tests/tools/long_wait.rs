@@ -44,13 +44,14 @@ fn wait_outlives_a_restart_of_the_server() {
         eventually(|| asked("cmdstat_eval") || asked("cmdstat_evalsha"))
     };
     bench.server.admin().cmd(&["SET", &bench.key, "someone"]);
-    let mut waiting = start(bench.program(&["wait", &bench.key]));
+    let url = redismutex_testkit::patient(bench.server.url() + "?longest_lease=2");
+    let mut waiting = start(bench.program(&["wait", "--url", &url, &bench.key]));
     assert!(has_looked());
     bench.server.kill9();
     std::thread::sleep(Duration::from_millis(400));
     assert!(waiting.0.try_wait().unwrap().is_none(), "it gave up: {:?}", waiting.end());
     bench.server.restart();
-    // The server of a test forgets: nobody holds it any more.
+    // The server of a test forgets, and no holder returns within the longest lease.
     waiting.end().code(0);
     bench.server.admin().cmd(&["SET", &bench.key, "someone"]);
     bench.server.admin().cmd(&["CONFIG", "RESETSTAT"]);

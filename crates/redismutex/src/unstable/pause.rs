@@ -6,6 +6,7 @@ use crate::runtime::block_on::park_until;
 use crate::runtime::os::OsEnv;
 use redismutex_core::protocol::{Fault, LockKeys};
 use redismutex_core::{Instant, engine};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use redismutex_core::engine::{PauseStatus, ReplicaSurvey};
@@ -20,6 +21,12 @@ pub fn ignore_pauses(mutex: &RedisMutex) {
 pub fn young_wait(mutex: &RedisMutex, key: &[u8]) -> Option<Duration> {
     let keys = LockKeys::of(key).ok()?;
     Primary::wait(engine::Primary::young_wait(&mutex.0.client.servers, &keys)).ok()?
+}
+
+/// See [`engine::Primary::run_ids`]. Empty for an invalid key.
+pub fn run_ids(mutex: &RedisMutex, key: &[u8]) -> Vec<Option<Arc<str>>> {
+    let of = |keys| engine::Primary::run_ids(&mutex.0.client.servers, &keys);
+    LockKeys::of(key).map(of).unwrap_or_default()
 }
 
 /// The blocking form of [`engine::Primary`], which documents the methods and their errors.
