@@ -51,7 +51,7 @@ fn program() {
         "flushes" => {
             mutex.flush();
             // The exit of another thread runs no destructor of this one.
-            std::thread::spawn(|| std::process::exit(0)).join().unwrap()
+            std::thread::spawn(|| std::process::exit(0)).join().unwrap();
         }
         _ => {}
     }
