@@ -133,6 +133,23 @@ def test_holder_whose_write_was_lost_makes_the_pause_whole(durable: Server, runt
         assert worker.run("lock.reacquire()") == worker.run("lock.owned()") == "True"
 
 
+@pytest.mark.parametrize("runtime", ["threads", "asyncio-blocked"])
+def test_idle_holder_is_back_before_a_rival_gets_its_lock(durable: Server, runtime: str) -> None:
+    """On macOS a reply ends the watch for a close, and the reactor would then sleep through the pause."""
+    rival = RedisMutex(durable.url, expiry=LONG_LEASE)
+    rival.acquire("seen").release()
+    with worker_in(runtime, durable) as worker:
+        durable.client().save()
+        for _ in range(20):
+            assert worker.run("lock.acquire()") == "True"
+            assert worker.run("lock.release()") == "None"
+        assert worker.run("lock.acquire()") == "True"
+        durable.kill()
+        durable.start()
+        with pytest.raises(MutexPausedError):
+            rival.acquire(runtime, block_time=1)
+
+
 def test_no_entry_cuts_the_delay_short(durable: Server, caplog: pytest.LogCaptureFixture) -> None:
     import celery
 

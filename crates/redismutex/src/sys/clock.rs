@@ -1,6 +1,6 @@
 //! The clock that measures leases.
 //!
-//! On Linux and Windows it keeps counting while the machine is suspended, which
+//! On Linux, macOS and Windows it keeps counting while the machine is suspended, which
 //! [`std::time::Instant`] does not do on Linux. On Unix all processes of the machine share it. For
 //! drivers that use [`redismutex_core::external`].
 
@@ -11,18 +11,25 @@ pub fn now() -> Instant {
     Instant(nanoseconds())
 }
 
-#[cfg(unix)]
+/// `CLOCK_BOOTTIME` includes suspend.
+#[cfg(all(any(target_os = "linux", target_os = "android"), not(redismutex_other_unix)))]
 fn nanoseconds() -> u64 {
-    use rustix::time::{ClockId, clock_gettime};
+    read(rustix::time::ClockId::Boottime)
+}
 
-    /// `CLOCK_BOOTTIME` includes suspend. On other systems, a holder that was suspended past its
-    /// lease notices the loss at its next request.
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    const CLOCK: ClockId = ClockId::Boottime;
-    #[cfg(not(any(target_os = "linux", target_os = "android")))]
-    const CLOCK: ClockId = ClockId::Monotonic;
+/// `CLOCK_MONOTONIC` includes suspend on macOS. Where it does not, a holder that was suspended past
+/// its lease notices the loss at its next request.
+#[cfg(all(unix, any(not(any(target_os = "linux", target_os = "android")), redismutex_other_unix)))]
+fn nanoseconds() -> u64 {
+    /// The imitation of macOS has its steps of 1 µs.
+    const STEP: u64 = if cfg!(redismutex_other_unix) { 1000 } else { 1 };
 
-    let time = clock_gettime(CLOCK);
+    after_last_reading(read(rustix::time::ClockId::Monotonic) / STEP * STEP)
+}
+
+#[cfg(unix)]
+fn read(clock: rustix::time::ClockId) -> u64 {
+    let time = rustix::time::clock_gettime(clock);
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
@@ -30,16 +37,31 @@ fn nanoseconds() -> u64 {
 #[cfg(windows)]
 fn nanoseconds() -> u64 {
     use std::sync::LazyLock;
-    use std::sync::atomic::{AtomicU64, Ordering};
 
     /// The first reading is a day after zero, because `Instant(0)` stands for the distant past.
     const FIRST_READING: u64 = 86_400 * 1_000_000_000;
     static START: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
+
+    after_last_reading(FIRST_READING + START.elapsed().as_nanos() as u64)
+}
+
+/// Makes each reading later than the one before, because the engine orders replies and messages by
+/// their timestamps. The clock ticks only every 100 ns on Windows, and every 1 µs on macOS.
+#[cfg(any(not(any(target_os = "linux", target_os = "android")), redismutex_other_unix))]
+fn after_last_reading(counted: u64) -> u64 {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
     static LAST: AtomicU64 = AtomicU64::new(0);
 
-    // The counter ticks only every 100 ns, and the engine orders replies and messages by their
-    // timestamps, so each reading is made later than the one before.
-    let counted = FIRST_READING + START.elapsed().as_nanos() as u64;
     LAST.fetch_max(counted, Ordering::Relaxed);
     LAST.fetch_add(1, Ordering::Relaxed)
+}
+
+#[cfg(all(test, any(not(target_os = "linux"), redismutex_other_unix)))]
+mod tests {
+    #[test]
+    fn readings_within_one_tick_keep_their_order() {
+        let readings = Vec::from_iter((0..10_000).map(|_| super::now()));
+        assert!(readings.is_sorted_by(|one, next| one < next));
+    }
 }

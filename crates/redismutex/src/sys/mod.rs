@@ -4,6 +4,7 @@
 //! The reactor runs the library's futures and reads its connections.
 
 pub mod clock;
+mod close_watch;
 pub(crate) mod host;
 pub(crate) mod label;
 pub(crate) mod limits;

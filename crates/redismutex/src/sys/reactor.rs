@@ -3,11 +3,13 @@
 //! Blocking calls and user code must never run on this thread.
 
 use super::clock;
+use super::close_watch::CloseWatch;
 use super::sleep::poll_with_deadline;
+use super::socket::PollFd;
 use super::wake_pipe::WakePipe;
 use redismutex_core::Instant;
 use redismutex_core::engine::lock;
-use rustix::event::{PollFd, PollFlags};
+use rustix::event::PollFlags;
 use rustix::fd::BorrowedFd;
 use std::collections::HashMap;
 use std::io;
@@ -145,11 +147,13 @@ struct EventLoop {
     shared: Arc<ReactorInner>,
     tasks: HashMap<u64, TaskState>,
     sources: Vec<Arc<dyn EventSource>>,
+    close_watch: CloseWatch,
 }
 
 impl EventLoop {
     fn new(shared: Arc<ReactorInner>) -> Self {
-        Self { shared, tasks: HashMap::new(), sources: Vec::new() }
+        let close_watch = CloseWatch::default();
+        Self { shared, tasks: HashMap::new(), sources: Vec::new(), close_watch }
     }
 
     fn run(mut self) {
@@ -213,12 +217,14 @@ impl EventLoop {
         let interests: Vec<_> = self.sources.iter().map(|source| source.interest()).collect();
         let mut kept = interests.iter().map(Option::is_some);
         self.sources.retain(|_| kept.next().unwrap_or(false));
-        let interests = interests.into_iter().flatten();
-        let sockets = self.sources.iter().zip(interests);
+        let interests = interests.iter().flatten().copied();
+        let recheck_at = self.close_watch.begin();
+        let requests = interests.clone().map(|interest| self.close_watch.request(interest));
+        let sockets = self.sources.iter().zip(requests);
         let mut sockets: Vec<_> =
             sockets.map(|(it, wants)| PollFd::from_borrowed_fd(it.socket(), wants)).collect();
         self.shared.is_asleep.store(true, Ordering::Release);
-        let next = self.tasks.values().map(|it| it.next_poll).min().unwrap_or(Instant::NEVER);
+        let next = self.tasks.values().map(|it| it.next_poll).fold(recheck_at, Instant::min);
         // Do not sleep if the loop should end: the last task may just have stopped the reactor.
         let has_work = {
             let queue = lock(&self.shared.queue);
@@ -227,7 +233,9 @@ impl EventLoop {
         let until = if has_work { Instant(0) } else { next.min(clock::now() + MAX_SLEEP) };
         self.shared.wake_pipe.poll(&mut sockets, until);
         self.shared.is_asleep.store(false, Ordering::Release);
-        let events: Vec<_> = sockets.iter().map(PollFd::revents).collect();
+        let events = interests.zip(sockets.iter().map(PollFd::revents));
+        let events: Vec<_> =
+            events.map(|(interest, events)| self.close_watch.filter(interest, events)).collect();
         let ready = self.sources.iter().zip(&events).filter(|(_, events)| !events.is_empty());
         for (source, events) in ready {
             let _ = catch_unwind(AssertUnwindSafe(|| source.ready(*events)));

@@ -1,8 +1,9 @@
 //! A `poll` that ends at a deadline, or when another thread ends it.
 
-use super::{clock, socket};
+use super::clock;
+use super::socket::{self, PollFd};
 use redismutex_core::Instant;
-use rustix::event::{PollFd, PollFlags};
+use rustix::event::PollFlags;
 use std::io::{Read, Write};
 
 pub(crate) use os::WakePipe;
@@ -19,7 +20,7 @@ impl WakePipe {
         let count = sockets.len();
         let now = clock::now();
         sockets.push(PollFd::new(&self.receiver, PollFlags::IN));
-        #[cfg(target_os = "linux")]
+        #[cfg(all(target_os = "linux", not(redismutex_other_unix)))]
         sockets.extend(self.alarm(now, until));
         socket::poll(sockets, now.until(until));
         if !sockets[count].revents().is_empty() {
@@ -31,7 +32,7 @@ impl WakePipe {
 
 /// After SIGSTOP or a frozen cgroup, Linux resumes `ppoll` with the timeout that was left before.
 /// A timerfd counts that time, and a suspend too.
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", not(redismutex_other_unix)))]
 mod os {
     use redismutex_core::Instant;
     use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd};
@@ -80,7 +81,7 @@ mod os {
     }
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(any(not(target_os = "linux"), redismutex_other_unix))]
 mod os {
     use crate::sys::socket::{self, LocalStream};
     use std::io;

@@ -13,9 +13,9 @@ pub(crate) use std::os::unix::net::UnixStream as LocalStream;
 pub(crate) use tokio::net::UnixStream as TokioStream;
 
 /// The event to poll for in order to learn of a close by the peer, but not of input.
-#[cfg(any(target_os = "linux", target_os = "android"))]
+#[cfg(all(any(target_os = "linux", target_os = "android"), not(redismutex_other_unix)))]
 pub(crate) const CLOSED_BY_PEER: PollFlags = PollFlags::RDHUP;
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
+#[cfg(any(not(any(target_os = "linux", target_os = "android")), redismutex_other_unix))]
 pub(crate) const CLOSED_BY_PEER: PollFlags = PollFlags::HUP;
 
 /// Makes a write to a closed peer return an error instead of raising `SIGPIPE`.
@@ -41,7 +41,7 @@ pub(crate) fn detect_dead_peer(socket: &socket2::Socket, idle: Duration, unackno
     // Linux waits for the interval, 75 s by default, even after a probe that was answered.
     let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(idle));
     let _millis = unacknowledged.as_millis().min(i32::MAX as u128) as u32;
-    #[cfg(any(target_os = "linux", target_os = "android"))]
+    #[cfg(all(any(target_os = "linux", target_os = "android"), not(redismutex_other_unix)))]
     let _ = rustix::net::sockopt::set_tcp_user_timeout(socket, _millis);
 }
 
