@@ -121,25 +121,25 @@ pub(super) fn attach() -> Result<(), Failure> {
     ))
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(has_linux_calls)]
 fn address(name: &str) -> io::Result<SocketAddr> {
     use std::os::linux::net::SocketAddrExt as _;
     SocketAddr::from_abstract_name(name)
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(has_linux_calls)]
 fn peer(stream: &UnixStream) -> Option<i32> {
     let peer = rustix::net::sockopt::socket_peercred(stream).ok()?;
     Some(peer.pid.as_raw_nonzero().get())
 }
 
 /// A stub, because on other systems `hold` requires `--pid`, and then no shell attaches.
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(has_linux_calls))]
 fn address(_: &str) -> io::Result<SocketAddr> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(has_linux_calls))]
 fn peer(_: &UnixStream) -> Option<i32> {
     None
 }

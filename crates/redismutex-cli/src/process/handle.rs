@@ -1,6 +1,6 @@
 //! A process that is kept for a later signal, and the report of a signal that it has refused.
 
-use super::{Process, linux, own_id, procfs};
+use super::{Process, exists, linux, own_id, procfs, ps};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -126,6 +126,13 @@ impl Refusal {
     fn new(pid: i32, signal: i32, error: Errno) -> Self {
         let name = procfs::read(pid, "comm").unwrap_or_default();
         Self { signal, error, pid, name: String::from_utf8_lossy(name.trim_ascii()).into_owned() }
+    }
+
+    /// Whether nobody is left who has refused: macOS answers `EPERM` for a group of zombies too.
+    /// This may run `ps`, so no signal should wait for it.
+    pub(super) fn is_of_ended_group(&self) -> bool {
+        let may_be_zombies = !cfg!(has_linux_calls) && self.pid < 0 && self.error == Errno::EPERM;
+        may_be_zombies && (ps::has_only_zombies(-self.pid) || !exists(self.pid))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The system calls that only Linux has. On other systems they fail as on a Linux that refuses
 //! them, so callers choose their fallback at run time, and it can be tested on Linux.
 
-#![cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "the calls are left out"))]
+#![cfg_attr(not(has_linux_calls), allow(unused_variables, reason = "the calls are left out"))]
 
 use nix::sys::signal::SigSet;
 use std::ffi::CStr;
@@ -9,9 +9,9 @@ use std::os::fd::OwnedFd;
 
 macro_rules! on_linux {
     ($call:expr) => {{
-        #[cfg(target_os = "linux")]
+        #[cfg(has_linux_calls)]
         let outcome = $call.ok();
-        #[cfg(not(target_os = "linux"))]
+        #[cfg(not(has_linux_calls))]
         let outcome = None;
         outcome
     }};

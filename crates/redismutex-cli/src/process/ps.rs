@@ -130,6 +130,13 @@ pub(super) fn children(parent: i32) -> Option<Vec<i32>> {
     Some(latest()?.children(parent).map(|it| it.pid).collect())
 }
 
+/// Whether a new listing shows processes in `group`, and all of them are zombies.
+pub(super) fn has_only_zombies(group: i32) -> bool {
+    let Some(listing) = Listing::take(Instant::now() + TIMEOUT) else { return false };
+    let mut members = listing.entries.values().filter(|it| it.group == group).peekable();
+    members.peek().is_some() && members.all(|it| it.is_zombie)
+}
+
 /// The children of init that have started since `time`, to the second.
 pub(crate) fn orphans_since(time: Instant) -> Vec<i32> {
     let Some(listing) = refresh().then(latest).flatten() else { return Vec::new() };

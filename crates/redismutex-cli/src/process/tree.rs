@@ -206,6 +206,7 @@ impl ProcessTree {
 
     /// The signals that were refused since the last call.
     pub(crate) fn take_refusals(&mut self) -> Vec<Refusal> {
+        self.refusals.retain(|refusal| !refusal.is_of_ended_group());
         std::mem::take(&mut self.refusals)
     }
 
@@ -429,5 +430,30 @@ impl ProcessTree {
             }
             Orphans::Recognised(recognise) => recognise(process),
         })
+    }
+}
+
+#[cfg(all(test, not(has_linux_calls)))]
+mod tests {
+    use super::*;
+    use nix::errno::Errno;
+    use std::os::unix::process::CommandExt as _;
+    use std::process::{Command, Stdio};
+
+    #[test]
+    fn group_of_zombies_has_refused_nothing() {
+        let mut child = Command::new("cat").stdin(Stdio::piped()).process_group(0).spawn().unwrap();
+        let group = child.id().cast_signed();
+        let is_reported = || {
+            let mut tree = ProcessTree::new([], Orphans::Ignored);
+            let name = String::new();
+            tree.refusals.push(Refusal { signal: SIGTERM, error: Errno::EPERM, pid: -group, name });
+            !tree.take_refusals().is_empty()
+        };
+        assert!(is_reported(), "a living process may refuse");
+        child.kill().unwrap();
+        redismutex_testkit::eventually(|| !is_reported());
+        child.wait().unwrap();
+        assert!(!is_reported());
     }
 }

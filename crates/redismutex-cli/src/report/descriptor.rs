@@ -26,7 +26,7 @@ pub(super) fn open(fd: u32) -> Result<Destination, Failure> {
 }
 
 /// Duplicates `fd`. Unlike [`by_name`], this works for sockets too.
-#[cfg(target_os = "linux")]
+#[cfg(has_linux_calls)]
 fn duplicate(fd: u32) -> Result<File, Errno> {
     use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
     let us = pidfd_open(getpid(), PidfdFlags::empty())?;
@@ -34,7 +34,7 @@ fn duplicate(fd: u32) -> Result<File, Errno> {
     pidfd_getfd(us, fd, PidfdGetfdFlags::empty()).map(File::from)
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(has_linux_calls))]
 fn duplicate(_fd: u32) -> Result<File, Errno> {
     Err(Errno::NOSYS)
 }
@@ -44,6 +44,9 @@ fn by_name(fd: u32) -> Result<File, Errno> {
     use rustix::fs::{Mode, open};
     let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CLOEXEC | OFlags::NONBLOCK;
     let file = File::from(open(format!("/dev/fd/{fd}"), flags, Mode::empty())?);
-    fcntl_setfl(&file, OFlags::APPEND)?;
+    // macOS duplicates the descriptor instead, so its flags are those of the caller.
+    if !cfg!(target_vendor = "apple") {
+        fcntl_setfl(&file, OFlags::APPEND)?;
+    }
     Ok(file)
 }

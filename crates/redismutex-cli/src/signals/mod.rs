@@ -185,10 +185,12 @@ impl Signals {
         let mut fds = vec![readable(delivery.get_read().as_fd())];
         fds.extend(input.map(readable));
         fds.extend(self.uncommon.iter().map(|uncommon| readable(uncommon.fd())));
+        #[cfg(not(has_linux_calls))]
+        let timeout = timeout.map(|timeout| timeout.min(LONGEST_POLL));
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
-        #[cfg(target_os = "linux")]
+        #[cfg(has_linux_calls)]
         let alarm = timeout.and_then(alarm);
-        #[cfg(target_os = "linux")]
+        #[cfg(has_linux_calls)]
         fds.extend(alarm.iter().map(|alarm| readable(alarm.as_fd())));
         // The only expected error is EINTR, which also means that a signal has arrived.
         let _ = poll(&mut fds, timeout.as_ref());
@@ -196,9 +198,13 @@ impl Signals {
     }
 }
 
+/// Without `ppoll`, a longer timeout fails at once, and the caller would spin.
+#[cfg(not(has_linux_calls))]
+const LONGEST_POLL: Duration = Duration::from_millis(i32::MAX as u64);
+
 /// A timer that becomes readable after `timeout`. Unlike the timeout of `ppoll`, it counts the time
 /// in which the process is frozen.
-#[cfg(target_os = "linux")]
+#[cfg(has_linux_calls)]
 fn alarm(timeout: Timespec) -> Option<rustix::fd::OwnedFd> {
     use rustix::time::{self, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags};
     let timer = time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC).ok()?;

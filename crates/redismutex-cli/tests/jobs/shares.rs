@@ -44,7 +44,8 @@ fn readers_run_together_and_do_not_overtake_a_writer() {
 fn hold_releases_only_its_own_permit_and_refuses_to_nest() {
     let bench = Bench::new("hold");
     let _other = bench.hold(&["--limit", "3", "--label", "other"]);
-    let text = "eval \"$(redismutex hold --limit 3 $K)\" || exit; redismutex ls; \
+    let text = "[ -e /proc/self ] || pid=\"--pid $$\"; \
+                eval \"$(redismutex hold $pid --limit 3 $K)\" || exit; redismutex ls; \
                 redismutex run $K true; echo nested $?; \
                 redismutex run --limit 3 $K true; echo again $?; \
                 redismutex release $K; echo released $?; redismutex ls";

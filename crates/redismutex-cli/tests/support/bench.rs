@@ -65,6 +65,9 @@ impl Bench {
 
     /// Checks that `command` has ended or has its SIGTERM when the next holder starts.
     pub(crate) fn assert_told_before_the_next(&self, command: i32) {
+        if !redismutex_testkit::has_procfs("whether the command is told before the next starts") {
+            return;
+        }
         let look = format!("cat /proc/{command}/status 2>/dev/null; true");
         let seen = output(self.run(&["-w", patience()], &["sh", "-c", &look])).code(0).stdout;
         assert!(is_ending(&seen), "it works on: {seen}");

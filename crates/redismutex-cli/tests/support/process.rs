@@ -125,10 +125,15 @@ impl Drop for Logged {
     }
 }
 
-/// Whether the process exists and has not ended, from /proc.
+/// Whether the process exists and has not ended, from /proc or else from `ps`.
 pub(crate) fn is_alive(pid: i32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let state = stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
+    let state = if std::path::Path::new("/proc/self").exists() {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next())
+    } else {
+        let ps = Command::new("/bin/ps").args(["-o", "stat=", "-p", &pid.to_string()]).output();
+        String::from_utf8_lossy(&ps.unwrap().stdout).trim_start().chars().next()
+    };
     state.is_some_and(|state| state != 'Z' && state != 'X')
 }
 

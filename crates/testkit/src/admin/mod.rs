@@ -174,11 +174,11 @@ impl Socket {
         let read = match self {
             #[cfg(unix)]
             Socket::Unix(socket) => {
-                socket.set_read_timeout(Some(timeout))?;
+                unless_closed(socket.set_read_timeout(Some(timeout)))?;
                 socket.read(chunk)
             }
             Socket::Tcp(socket) => {
-                socket.set_read_timeout(Some(timeout))?;
+                unless_closed(socket.set_read_timeout(Some(timeout)))?;
                 socket.read(chunk)
             }
         };
@@ -193,4 +193,13 @@ impl Socket {
             other => other,
         }
     }
+}
+
+/// macOS refuses a socket option with `EINVAL` once the peer has closed. A read then cannot block,
+/// and still finds the last reply.
+fn unless_closed(option_set: io::Result<()>) -> io::Result<()> {
+    option_set.or_else(|error| match error.kind() {
+        io::ErrorKind::InvalidInput => Ok(()),
+        _ => Err(error),
+    })
 }

@@ -47,9 +47,25 @@ impl ShutdownWatcher {
 }
 
 /// Returns when the other end of the terminal on standard input is closed.
+#[cfg(has_linux_calls)]
 fn wait_until_gone() {
     let terminal = io::stdin();
     // `poll` reports a hang-up even if no events are requested.
     let mut polled = [PollFd::new(terminal.as_fd(), PollFlags::empty())];
     while !matches!(poll(&mut polled, PollTimeout::NONE), Ok(1..)) {}
+}
+
+/// On macOS, `poll` watches only for requested events, and a key press ends a watch for a hang-up.
+#[cfg(not(has_linux_calls))]
+fn wait_until_gone() {
+    const INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
+    let terminal = io::stdin();
+    loop {
+        let mut polled = [PollFd::new(terminal.as_fd(), PollFlags::POLLHUP)];
+        let _ = poll(&mut polled, PollTimeout::ZERO);
+        if polled[0].revents().is_some_and(|events| events.contains(PollFlags::POLLHUP)) {
+            return;
+        }
+        std::thread::sleep(INTERVAL);
+    }
 }
