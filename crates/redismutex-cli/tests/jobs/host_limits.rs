@@ -38,6 +38,24 @@ fn private_server_inherits_no_descriptor_without_proc() {
 }
 
 #[test]
+fn stalled_private_server_gets_no_rival_without_proc() {
+    // The log's lock is missing in the second case, as with a server of an earlier release.
+    for accident in ["rm local/redis.sock", "rm local/server.log", ":"] {
+        let bench = Bench::new("stalled");
+        let script = format!(
+            r#"mount -t tmpfs none /proc; "$0" local start > /dev/null
+            server=$(grep -om1 '^[0-9]\+' local/server.log)
+            trap 'kill -KILL $server; "$0" local stop --force' EXIT
+            kill -STOP $server; {accident}
+            "$0" run --local k -- echo second || echo $?; trap - EXIT; kill -KILL $server
+            "$0" run --local k -- echo later; "$0" local stop"#
+        );
+        let Some(said) = as_root(&bench, &script) else { return };
+        said.code(0).stdout_is("69\nlater\n").stderr_has("does not answer");
+    }
+}
+
+#[test]
 fn hook_that_cannot_start_is_reported() {
     let bench = Bench::new("shell");
     for (hook, command, code) in [

@@ -269,6 +269,27 @@ fn local_lock_is_not_granted_twice_when_its_files_are_deleted() {
 }
 
 #[test]
+fn stalled_server_gets_no_rival_and_is_ended_by_force() {
+    use nix::sys::signal::{Signal, kill};
+
+    let home = Home::new();
+    output(home.program(&["local", "start"])).code(0);
+    let log = read(&home.dir().join("server.log"));
+    let server = log.lines().find_map(|line| line.split_once(':')?.0.parse().ok()).unwrap();
+    kill(nix::unistd::Pid::from_raw(server), Signal::SIGSTOP).unwrap();
+    let second = home.run("echo second");
+    let stopped = output(home.program(&["local", "stop", "--force"]));
+    let has_survived = !eventually(|| !crate::support::is_alive(server));
+    if has_survived {
+        kill(nix::unistd::Pid::from_raw(server), Signal::SIGKILL).unwrap();
+    }
+    second.code(69).stdout_is("").stderr_has(&format!("(process {server})"));
+    stopped.code(0);
+    assert!(!has_survived);
+    home.run("echo later").code(0).stdout_is("later\n");
+}
+
+#[test]
 fn local_stop_names_what_is_held_and_wants_force() {
     let home = Home::new();
     let up = home.0.path().join("up");

@@ -5,6 +5,7 @@
 mod install_hint;
 mod launch;
 mod orphans;
+mod server_log;
 
 #[cfg(feature = "testing")]
 pub(crate) use launch::OPTIONS;
@@ -154,8 +155,10 @@ impl<F: Frontend> LocalServer<F> {
         if !self.is_ready() {
             orphans::refuse(&self.frontend, &self.directory)?;
             let log_path = self.directory.join(LOG_FILE);
-            let log = File::create(&log_path).map_err(with_path(&log_path))?;
+            let log = server_log::create(&log_path).map_err(with_path(&log_path))?;
             launch::start(&self.frontend, &self.directory, &log)?;
+            // Only the server may keep the log's lock, and no child that is forked meanwhile.
+            drop(log);
             self.wait_until_ready()?;
         }
         Ok(())
@@ -182,7 +185,7 @@ impl<F: Frontend> LocalServer<F> {
             server.and_then(|mut it| it.write_all(b"SHUTDOWN NOSAVE\r\n")).map_err(unavailable)?;
             poll_until(&self.frontend, START_STOP_TIMEOUT, || !self.is_ready())?
         } else if force && orphans::kill_all(&self.directory) {
-            let is_gone = || server_pids(&self.directory).is_empty();
+            let is_gone = || !orphans::is_running(&self.directory);
             poll_until(&self.frontend, START_STOP_TIMEOUT, is_gone)?
         } else {
             orphans::refuse(&self.frontend, &self.directory)?;
