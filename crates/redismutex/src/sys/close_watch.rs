@@ -50,7 +50,8 @@ fn is_fragile(interest: PollFlags) -> bool {
     INPUT_ENDS_WATCH && interest == CLOSED_BY_PEER
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod timed {
     use super::*;
     use crate::sys::reactor::{EventSource, Reactor};
