@@ -15,6 +15,7 @@ type Step = fn() -> Result;
 const STEPS: &[(&str, Step)] = &[
     ("workflows", workflows),
     ("mac", lint_for_mac),
+    ("other-unix", crate::test::other_unix::command),
     ("oldest-python", || test_python("python-oldest", "python=3.9")),
     ("newest-python", || test_python("python-newest", "python=3.15")),
     ("free-threaded", || test_python("python-free-threaded", "python=3.14 python-freethreading")),

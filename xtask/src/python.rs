@@ -68,16 +68,33 @@ pub(crate) fn install() -> Result {
 /// Builds the extension together with the main tests of Rust. Only that gives the library the
 /// features that it has in those tests, so that Cargo compiles it once.
 pub(crate) fn build_extension() -> Result {
+    build_extension_with(cargo())
+}
+
+/// [`build_extension`] with the environment of the Cargo command `build`.
+pub(crate) fn build_extension_with(mut build: Command) -> Result {
     // `--bins` would build xtask again, with the features of the whole workspace.
     let is_kept = |arg: &&str| !["--exclude=redismutex-python", "--bins"].contains(arg);
     let selection = WORKSPACE.split(' ').chain(Suite::Main.cargo_targets()).filter(is_kept);
-    let mut build = cargo();
     build.args(["build", "--quiet"]).args(selection);
     run::run(build.env("PYO3_BUILD_EXTENSION_MODULE", "1").env("PYO3_PYTHON", "python3"))
 }
 
 pub(crate) fn main_tests() -> Result {
     pytest(&mut Venv::with_copy()?.suite_command(Suite::Main)?, false)
+}
+
+/// Runs the main tests and `more_files` through `launcher`, with the extension that Cargo has built
+/// in `profile`. The package that the environment has stays as it is.
+pub(crate) fn main_tests_through(launcher: &Path, profile: &str, more_files: &[&str]) -> Result {
+    let site = run::built()?.join(profile).join("python");
+    copy_package(profile, &site.join("redismutex"))?;
+    let venv = Venv::with_requirements(Suite::Main)?;
+    let plain = venv.suite_command(Suite::Main)?;
+    let mut tests = venv.activated(launcher);
+    tests.arg(plain.get_program()).args(plain.get_args()).args(more_files);
+    Suite::Main.choose_server(tests.env("PYTHONPATH", site))?;
+    pytest(&mut tests, false)
 }
 
 /// Runs the main tests: those with the mark `timed` undisturbed, and the others with stops.

@@ -1,6 +1,7 @@
 //! `cargo xtask test` and `cargo xtask ci`: together the gate, which every change must pass.
 
 mod binaries;
+pub(crate) mod other_unix;
 mod partition;
 mod signals;
 mod stress;

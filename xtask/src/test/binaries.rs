@@ -45,6 +45,8 @@ pub(super) struct TestBinary {
     pub(super) tests: Vec<String>,
     executable: PathBuf,
     pub(super) package: PathBuf,
+    /// A program that prepares the host, and then runs its arguments.
+    pub(super) launcher: Option<PathBuf>,
 }
 
 /// Tests of one binary that run in one process.
@@ -104,12 +106,16 @@ impl TestBinary {
             tests: Vec::new(),
             executable: field("executable")?.into(),
             package: Path::new(field("manifest_path")?).parent()?.to_owned(),
+            launcher: None,
         })
     }
 
     /// The binary in the directory and environment that `cargo test` would give it.
     pub(super) fn command(&self) -> Command {
-        let mut command = program(&self.executable);
+        let mut command = program(self.launcher.as_ref().unwrap_or(&self.executable));
+        if self.launcher.is_some() {
+            command.arg(&self.executable);
+        }
         command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
         command
     }
