@@ -26,13 +26,8 @@ const MORE_PYTHON: &[&str] =
     &["python/tests/lock/test_lock_restarts.py", "python/tests/servers/test_short_pause.py"];
 
 /// The tests that are not run, by a part of their name, each with the reason.
-const LEFT_OUT: &[(&str, &str)] = &[
-    ("system_authorities_are_those_of_ssl_cert_file", "`current_exe` needs /proc on Linux"),
-    (
-        "services_follow_an_address_that_moves",
-        "it restarts no server, and fails at times on a busy host",
-    ),
-];
+const LEFT_OUT: &[(&str, &str)] =
+    &[("system_authorities_are_those_of_ssl_cert_file", "`current_exe` needs /proc on Linux")];
 
 pub(crate) fn command() -> Result {
     let host = script("host.sh");

@@ -6,7 +6,8 @@
 
 use crate::support::{Bench, ENDLESS, Logged, call, long_lease, patience, program_at};
 use nix::sys::signal::Signal;
-use redismutex_testkit::{Cluster, Proxy, Server, eventually, patient};
+use redismutex_testkit::proxy::Matcher;
+use redismutex_testkit::{Cluster, PATIENCE, Proxy, Server, patient};
 use std::time::Duration;
 
 const PAUSE_WARNING: &str = "paused for";
@@ -84,21 +85,20 @@ fn former_leader_notices_a_restart_before_it_stands_again() {
 /// The old server lives on, and so closes no connection.
 #[test]
 fn services_follow_an_address_that_moves_and_pause_at_its_new_server() {
-    for service in [&["once", "--repeat", "--every", "2s"][..], &["lead", "--expiry", "6s"]] {
-        let (bench, new) = (Bench::new("moved"), Server::start());
+    for service in [&["once", "--repeat", "--every", "2s"][..], &["lead", "--expiry", "15s"]] {
+        let bench = Bench::new("moved");
         let proxy = Proxy::start(bench.server.address());
         let job = if service[0] == "lead" { "sleep 600" } else { "true" };
         let words = [service, &["--json", &bench.key, "-c", job]].concat();
         let mut process = Logged::start(program_at(&proxy.url(), &words));
         process.says(r#""acquired""#);
         if service[0] == "lead" {
-            // A watchdog that connected to the new server would restore the lock there instead.
-            let mut left = i64::MAX;
-            eventually(|| {
-                let before = std::mem::replace(&mut left, bench.server.admin().pttl(&bench.key));
-                before < left
-            });
+            // A watchdog that connected to the new server would restore the lock there instead. A
+            // renewal does not show its connection, because the first may use that of the callers.
+            assert!(proxy.wait_for(&Matcher::command("HELLO"), 2, PATIENCE));
         }
+        // The pause of an empty server ends one lease after its start.
+        let new = Server::start();
         proxy.turn_to(new.address());
         bench.server.admin().del(&bench.key);
         process.says(PAUSE_WARNING);
