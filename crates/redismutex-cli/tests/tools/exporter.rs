@@ -229,7 +229,8 @@ fn alerts_and_dashboard_ask_for_what_the_exporter_tells() {
     let told = exporter.get("/metrics");
     let names_told = told.lines().filter_map(|line| line.split(['{', ' ']).next());
     let exported: BTreeSet<&str> = names_told.collect();
-    for file in ["docs/operations/monitoring.md", "deploy/alerts.yml", "deploy/dashboard.json"] {
+    let guide = "docs/operations/monitoring.md";
+    for file in [guide, METRICS_PAGE, "deploy/alerts.yml", "deploy/dashboard.json"] {
         let text = read(file);
         // The library has numbers of its own.
         let text = text.split(OF_THE_LIBRARY).next().unwrap();
@@ -240,7 +241,7 @@ fn alerts_and_dashboard_ask_for_what_the_exporter_tells() {
 
 #[test]
 fn guide_names_the_numbers_that_the_library_counts() {
-    let guide = read("docs/operations/monitoring.md");
+    let guide = read(METRICS_PAGE);
     let source = ["telemetry.rs", "telemetry/in_flight.rs"];
     let source = source.map(|file| read(&format!("crates/redismutex/src/runtime/{file}"))).concat();
     let (_, promised) = guide.split_once(OF_THE_LIBRARY).unwrap();
@@ -250,7 +251,7 @@ fn guide_names_the_numbers_that_the_library_counts() {
 
 #[test]
 fn alerts_ask_for_the_timeouts_and_losses_that_the_library_counts() {
-    let [guide, alerts] = ["docs/operations/monitoring.md", "deploy/alerts.yml"].map(read);
+    let [guide, alerts] = [METRICS_PAGE, "deploy/alerts.yml"].map(read);
     // A histogram has a series with this suffix.
     let alerts = alerts.replace("_seconds_sum", "_seconds");
     let [counted, asked] =
@@ -259,6 +260,7 @@ fn alerts_ask_for_the_timeouts_and_losses_that_the_library_counts() {
     assert!(asked.is_subset(&counted), "{asked:?}");
 }
 
+const METRICS_PAGE: &str = "docs/reference/metrics.md";
 const OF_THE_LIBRARY: &str = "## In your application";
 
 pub(crate) fn read(file: &str) -> String {
