@@ -1,6 +1,6 @@
 //! Signals that the caller ignores stay ignored, and `run` ignores no others for its command.
 
-use crate::support::{Bench, eventually, guide, output, start};
+use crate::support::{Bench, document, eventually, output, start};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -65,7 +65,7 @@ fn manual_names_each_ignored_signal_that_the_command_does_not_ignore() {
     let reset = signals.iter().filter(|(number, _)| mask >> (number - 1) & 1 == 0);
     let reset: Vec<_> = reset.map(|(_, name)| *name).collect();
     assert_eq!(reset, ["PIPE", "CHLD"]);
-    let guide = guide();
-    let promise = guide.split("\n\n").find(|it| it.contains("as `nohup` does")).unwrap();
+    let page = document("reference/command-conditions.md");
+    let promise = page.split("\n\n").find(|it| it.contains("as `nohup` does")).unwrap();
     assert!(reset.iter().all(|name| promise.contains(name)), "{promise}");
 }
