@@ -32,7 +32,10 @@ pub(crate) const TABLE: &[(&str, &str)] = &[
     ("0", "success; also if busy with --quiet-busy, or if the run of `once` was already started"),
     ("1", "the lock is busy (-E changes this code); for other commands, a negative result"),
     ("2", "usage error: a bad option, variable or file, or no server given"),
-    ("69", "the server cannot be reached or does not answer"),
+    (
+        "69",
+        "the server cannot be reached or does not answer; or it is full, or in a failover pause",
+    ),
     (
         "70",
         "another error: access is denied, the key is not a lock, or a process cannot be started",

@@ -1,6 +1,6 @@
 //! The top-level parser. Server options may come before or after the subcommand.
 
-use super::{Command, ServerArgs, examples};
+use super::{Command, ServerArgs, examples, summaries};
 use crate::exit;
 use clap::{CommandFactory as _, Parser};
 
@@ -49,7 +49,8 @@ impl Cli {
 const HELP_LAYOUT: &str =
     "{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}";
 
-/// The clap parser, with the usage and the examples on the first screen of each help.
+/// The clap parser, with the usage and the examples on the first screen of each help, and with
+/// the summaries for `-h`.
 pub(crate) fn command_line() -> clap::Command {
     let with_examples = |command: clap::Command| {
         let description = command.get_long_about().map(ToString::to_string).unwrap_or_default();
@@ -66,7 +67,7 @@ pub(crate) fn command_line() -> clap::Command {
     let whole = with_examples(Cli::command());
     whole.mut_subcommands(|command| match examples::of(command.get_name()) {
         [] => command,
-        _ => with_examples(command),
+        _ => summaries::apply(with_examples(command)),
     })
 }
 

@@ -9,6 +9,7 @@ mod pause;
 mod run;
 mod server;
 mod share;
+mod summaries;
 
 pub(crate) use cli::{Cli, command_line};
 pub(crate) use doctor::DoctorArgs;

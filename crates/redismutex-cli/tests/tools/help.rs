@@ -50,6 +50,25 @@ fn help_equals_the_committed_file() {
 }
 
 #[test]
+fn short_help_has_every_option_on_one_line() {
+    fn option(line: &str) -> Option<&str> {
+        // clap indents a name by at most six columns, and the lines of its description further.
+        let is_row = line.starts_with("  -") || line.starts_with("      --");
+        line.split_whitespace().find(|word| is_row && word.starts_with("--"))
+    }
+    for command in ["run", "once", "lead", "hold"] {
+        let [short, long] = ["-h", "--help"].map(|flag| call(NO_URL, &[command, flag]).stdout);
+        let (_, rows) = short.split_once("\nOptions:\n").unwrap();
+        let wrapped: Vec<&str> = rows.lines().filter(|line| line.starts_with("       ")).collect();
+        assert!(wrapped.is_empty(), "{command}: {wrapped:#?}");
+        let [in_short, in_long] =
+            [&short, &long].map(|help| help.lines().filter_map(option).collect::<Vec<_>>());
+        assert!(in_short.contains(&"--expiry"), "{short}");
+        assert_eq!(in_short, in_long, "{command}");
+    }
+}
+
+#[test]
 fn the_exit_codes_stand_in_help_and_page_alike() {
     let help = call(NO_URL, &["run", "--help"]).stdout;
     let page = call(NO_URL, &["man", "run"]).stdout;
@@ -68,9 +87,8 @@ fn the_guide_has_the_same_exit_codes() {
         let start = format!("| {code} | ");
         let line = guide.lines().find(|line| line.starts_with(&start));
         let line = line.unwrap_or_else(|| panic!("{code} is not in the guide"));
-        // The guide may say it in other words behind the first.
-        let begin = meaning.split([';', ':']).next().unwrap().trim();
-        assert!(line.replace('`', "").contains(begin), "{line} does not say: {begin}");
+        let row = format!("{start}{} |", meaning.trim());
+        assert_eq!(line.replace('`', ""), row.replace('`', ""));
     }
 }
 
@@ -87,6 +105,7 @@ fn the_guide_names_no_option_that_is_not_there() {
         "operations/monitoring.md",
         "guides/once.md",
         "concepts/waiting.md",
+        "reference/command-conditions.md",
     ];
     let guide = guide() + &pages.map(document).concat();
     // Options of other programs.
