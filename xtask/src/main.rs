@@ -110,7 +110,7 @@ Measurements and documents:
   bench                   measure, and write docs/reference/benchmarks.md
     --quick                 one round of each; the page is marked as rough
     --page                  write the page again from the last results
-  scoreboard              other lock libraries when things go wrong: docs/start/comparison.md
+  scoreboard              other lock libraries when things go wrong: docs/reference/comparison.md
   pictures                draw docs/images/ with the program's own code
     --check                 only check whether they are up to date
   site                    the documents as a searchable site in target/site/
