@@ -10,6 +10,16 @@ from .. import _log
 from . import key_mapping, overrides, patches, proxies, topology
 
 
+def report_lock_settings(names: tuple[str, ...]) -> None:
+    """Warns once for each process that a client was made from a URL with parameters of redismutex."""
+    message = (
+        f"the client has been given {', '.join(names)}, which only redismutex understands. There it protects no "
+        "lock against a failover, and makes the client's commands fail. Pass it as an argument of the lock, or "
+        "give redismutex the URL itself. In Django, put that URL in the cache's LOCK_SERVER, not in LOCATION"
+    )
+    _log.once(_log.logger, message, topic=f"{os.getpid()} {message}")
+
+
 def report(connection: Any, reason: str) -> None:
     """Warns once for each process and reason, because a program may make a client per request."""
     client = proxies.unwrap(connection)
