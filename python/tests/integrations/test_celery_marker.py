@@ -41,7 +41,7 @@ def write_to_index(version):
 def shop(own_server, tmp_path):
     broker, locks = own_server(patient=True), own_server(patient=True)
     data = broker.client()
-    recipe = example("integrations/celery.md", "At most one copy waits")
+    recipe = example("integrations/celery-recipes.md", "At most one copy waits")
     recipe = recipe.replace("localhost:6379/0", f"127.0.0.1:{broker.port}/1")
     recipe = recipe.replace("redis://localhost:6379/1", locks.url)
     names = {"__name__": "tasks"}

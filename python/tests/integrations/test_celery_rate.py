@@ -1,5 +1,5 @@
-"""The example "N a second" of docs/integrations/celery.md in three worker processes, of which one is killed,
-and the recipes beside an unrelated task. `cargo xtask frameworks` has 200 and 150 tasks."""
+"""The example "N a second" of docs/integrations/celery-recipes.md in three worker processes, of which one is
+killed, and the recipes beside an unrelated task. `cargo xtask frameworks` has 200 and 150 tasks."""
 
 import collections
 import json
@@ -56,7 +56,8 @@ def smallest_gap(times):
 
 
 def recipe(heading, server):
-    tasks = "queue = app.conf.task_default_queue\n" + example("integrations/celery.md", heading)
+    page = "integrations/celery.md" if heading == "One at a time" else "integrations/celery-recipes.md"
+    tasks = "queue = app.conf.task_default_queue\n" + example(page, heading)
     return tasks.replace("localhost:6379/0", "localhost:6379/1").replace(
         "localhost:6379", f"127.0.0.1:{server.port}"
     )

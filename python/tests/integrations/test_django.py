@@ -82,6 +82,37 @@ except MutexConfigError as error:
     assert "LOCK_SERVER of the cache 'default' is empty" in project.script(script)
 
 
+@pytest.mark.parametrize(
+    ("using", "call"),
+    [
+        ("default", "cache_lock('key')"),
+        ("other", "cache_lock('key', using='other')"),
+        ("default", "cache_lock('key', longest_lease=15)"),
+        ("default", "asyncio.run(view())"),
+    ],
+)
+def test_lock_settings_in_the_location_get_a_warning_that_names_their_place(project, using, call):
+    script = f"""
+import asyncio, logging, sys
+import pytest
+from django.conf import settings
+from redismutex import MutexConfigError
+from redismutex.django import acache_lock, cache_lock
+
+async def view():
+    await acache_lock("key")
+
+logging.basicConfig(stream=sys.stdout)
+settings.CACHES[{using!r}]["LOCATION"] += "&longest_lease=15&after_restart=always_pause"
+for _ in range(2):
+    with pytest.raises((TypeError, MutexConfigError)):
+        {call}
+"""
+    (warning,) = project.script(script).splitlines()
+    assert re.search("after_restart, longest_lease.*LOCK_SERVER.*LOCATION", warning)
+    assert "transport='client'" not in warning
+
+
 def test_arguments_of_django_redis_get_their_new_names(project):
     script = """
 from redismutex.django import cache_lock
@@ -263,8 +294,11 @@ for client in (cache_client(), cache_client(), cache_client("other", raw_keys=Tr
     assert "does not exclude cache_lock('report'), whose key is 'app:1:report'" in line
 
 
-def test_cache_of_the_guide_keeps_its_locks_through_a_clear(own_server):
-    guide = (ROOT / "docs/integrations/django.md").read_text()
+@pytest.mark.parametrize(
+    ("page", "using"), [("integrations/django.md", "default"), ("reference/framework-conditions.md", "locks")]
+)
+def test_cache_of_the_guide_keeps_its_locks_through_a_clear(own_server, page, using):
+    guide = (ROOT / "docs" / page).read_text()
     caches = re.search(r"^CACHES = .*?^}$", guide, re.MULTILINE | re.DOTALL)[0]
     script = f"""
 {caches.replace("localhost:6379", f"127.0.0.1:{own_server().port}")}
@@ -272,7 +306,7 @@ from django.conf import settings
 settings.configure(CACHES=CACHES)
 from django.core.cache import cache
 from redismutex.django import cache_lock
-with cache_lock("report", using="locks"):
+with cache_lock("report", using={using!r}):
     cache.clear()
 """
     subprocess.run([sys.executable, "-c", script], check=True, timeout=PATIENCE)

@@ -1,4 +1,4 @@
-"""The Python recipes of docs/concepts/transactions.md, and its cures for a late commit, on PostgreSQL."""
+"""The manual's Python recipes for a transaction, and its cures for a late commit, on PostgreSQL."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +12,13 @@ from support.host import ROOT
 from support.processes import run_script
 from support.waiting import PATIENCE, PATIENT, eventually
 
-PAGE = "concepts/transactions.md"
+CONDITIONS = "reference/framework-conditions.md"
+# The page and the heading of each recipe.
+RECIPES = {
+    "Django": ("integrations/django.md", "Updating a balance"),
+    "SQLAlchemy": ("concepts/transactions.md", "SQLAlchemy"),
+    "Plain Python": ("concepts/transactions.md", "Plain Python"),
+}
 
 # Each defines `run(amount)`, which calls the recipe's `deposit`.
 CALLERS = {
@@ -70,7 +76,7 @@ def bank(database):
 
 @pytest.mark.parametrize("heading", CALLERS)
 def test_recipe_commits_nothing_after_a_loss_or_an_exception(heading, bank, quiet_server):
-    recipe = example(PAGE, heading).replace("redis://localhost:6379/1", quiet_server.url)
+    recipe = example(*RECIPES[heading]).replace("redis://localhost:6379/1", quiet_server.url)
     places = f"REDIS, URL, DJANGO = {(quiet_server.url, bank.url, bank.django)!r}"
     ended = run_script("\n".join([places, recipe, CALLERS[heading], ENDINGS]), timeout=4 * PATIENCE)
     assert ended.returncode == 0, ended.stderr
@@ -78,7 +84,7 @@ def test_recipe_commits_nothing_after_a_loss_or_an_exception(heading, bank, quie
 
 
 def test_idle_timeout_refuses_a_late_commit(bank):
-    (cure,) = re.findall(r"`(SET LOCAL .*?)`", (ROOT / "docs" / PAGE).read_text())
+    (cure,) = re.findall(r"`(SET LOCAL .*?)`", (ROOT / "docs" / CONDITIONS).read_text())
     with bank.connect(autocommit=False) as frozen:
         frozen.execute(f"{cure}; UPDATE account SET balance = 11")
         assert bank.execute("SELECT balance FROM account FOR UPDATE") == [(10,)]

@@ -449,11 +449,12 @@ mishaps = pytest.mark.parametrize(("mishap", "error"), [(client.delete, LockLost
 @mishaps
 @owning_and_joining
 def test_first_recipe_rolls_back(outer, mishap, error):
-    names, order = recipe("Locking a block or a function"), Order(pk=1)
-    names["pay"](order, 5)
+    deposit, order = recipe("Updating a balance")["deposit"], Order(pk=1)
+    deposit(order, 5)
     order.save = lambda: (Order.save(order), mishap("order:1"))
     with outer(), pytest.raises(error):
-        names["pay"](order, 7)
+        deposit(order, 7)
+    names = recipe("Locking a function")
     names["print"] = lambda _: mishap("report")
     with pytest.raises(error):
         names["build_report"]()
@@ -511,7 +512,7 @@ def test_tenants_have_their_own_results(caplog):
 @pytest.mark.parametrize("kind", ["url", "client", "fakeredis"])
 def test_lock_server_serves_a_cache_without_redis(kind):
     observer = fakeredis.FakeRedis() if kind == "fakeredis" else client
-    caches = recipe("A cache without Redis")["CACHES"]
+    caches = recipe("A cache without Redis", "reference/framework-conditions.md")["CACHES"]
     caches["default"]["LOCK_SERVER"] = URL if kind == "url" else observer
 
     async def main():

@@ -59,9 +59,10 @@ LOCKS = {
 }
 
 
-def recipe(heading):
+def recipe(heading, page="integrations/django.md"):
+    """The names of an example, in which this shop's orders replace the accounts."""
     names = {}
-    exec(example("integrations/django.md", heading), names)
+    exec(example(page, heading).replace("account.balance", "order.paid").replace("account", "order"), names)
     return names
 
 
@@ -84,7 +85,7 @@ def increment(request, form):
 
 
 def pay(request):
-    recipe("Locking a block or a function")["pay"](Order(pk=1), 1)
+    recipe("Updating a balance")["deposit"](Order(pk=1), 1)
     wait_at_gate()
     return HttpResponse()
 
