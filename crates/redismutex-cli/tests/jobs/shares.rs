@@ -49,7 +49,9 @@ fn hold_releases_only_its_own_permit_and_refuses_to_nest() {
                 redismutex run $K true; echo nested $?; \
                 redismutex run --limit 3 $K true; echo again $?; \
                 redismutex release $K; echo released $?; redismutex ls";
-    output(script(&bench, "sh", text))
+    let mut shell = script(&bench, "sh", text);
+    shell.env("REDISMUTEX_URL", bench.url());
+    output(shell)
         .code(0)
         .stdout_has("2 of 3 permits: other and 1 more")
         .stdout_has("nested 2\nagain 2\nreleased 0\n")
