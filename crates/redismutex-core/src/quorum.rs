@@ -116,14 +116,14 @@ impl Ballot {
     }
 
     /// Counts a server that the release of a failed try has skipped. A busy one would answer "not
-    /// ours". One that is down is no such answer, because the other votes may then block the lock.
+    /// ours". One that loads is no such answer, because a stray vote may then block the lock.
     pub(crate) fn skip(&mut self, refusal: Refusal) -> Option<Response> {
         debug_assert_eq!(self.kind, RequestKind::Owner, "only a release skips servers");
         let reply = match refusal {
             Refusal::Busy => Ok(Value::Int(0)),
-            Refusal::NotRun => {
+            Refusal::Loading => {
                 self.skipped += 1;
-                Err(Fault::not_sent("the server has not run the acquire"))
+                Err(Fault::not_sent("the server is loading its data"))
             }
         };
         self.count(self.answered(self.begun, reply))
@@ -365,12 +365,12 @@ mod tests {
             foregone.or_else(|| votes.iter().find_map(count)).unwrap().reply.is_ok()
         };
         assert!(is_done(&[Busy, Busy], &[]));
-        assert!(is_done(&[NotRun, NotRun, NotRun], &[]));
-        assert!(is_done(&[NotRun, Busy], &[Granted]));
-        assert!(is_done(&[NotRun, NotRun], &[Granted]));
+        assert!(is_done(&[Loading, Loading, Loading], &[]));
+        assert!(is_done(&[Loading, Busy], &[Granted]));
+        assert!(is_done(&[Loading, Loading], &[Granted]));
         assert!(is_done(&[Busy], &[Refused, Fault]));
-        assert!(!is_done(&[NotRun, Busy], &[Fault]));
-        assert!(!is_done(&[NotRun, NotRun], &[Fault]));
+        assert!(!is_done(&[Loading, Busy], &[Fault]));
+        assert!(!is_done(&[Loading, Loading], &[Fault]));
     }
 
     /// The first decision that the votes lead to, if any.

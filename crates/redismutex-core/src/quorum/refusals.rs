@@ -8,20 +8,23 @@ use crate::protocol::AcquireReply;
 pub(crate) enum Refusal {
     /// It has answered that the lock is held, or that it pauses.
     Busy,
-    /// It is loading its data, or the request was never written.
-    NotRun,
+    /// It is loading its data.
+    Loading,
 }
 
 impl Refusal {
     /// `response` belongs to an acquire that was written to at most one connection. Any other
     /// fault may follow a grant, as the failover check does.
-    pub(crate) fn of(response: &Response, was_written: bool) -> Option<Self> {
+    ///
+    /// A server that was down has no vote either, but it gets the release. That brings the client
+    /// back to it, and so may begin its pause before a new client comes.
+    pub(crate) fn of(response: &Response) -> Option<Self> {
         match &response.reply {
             Ok(reply) => match AcquireReply::parse(reply) {
                 Ok(AcquireReply::Busy(_)) => Some(Self::Busy),
                 Ok(AcquireReply::Granted(_)) | Err(_) => None,
             },
-            Err(fault) if !was_written || &*fault.code == "LOADING" => Some(Self::NotRun),
+            Err(fault) if &*fault.code == "LOADING" => Some(Self::Loading),
             Err(_) => None,
         }
     }
@@ -34,7 +37,7 @@ impl Refusal {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Refusals {
     busy: u16,
-    not_run: u16,
+    loading: u16,
 }
 
 fn bit(voter: usize) -> u16 {
@@ -46,15 +49,15 @@ impl Refusals {
         debug_assert_eq!(self.of(voter), None, "each server votes once");
         match refusal {
             Refusal::Busy => self.busy |= bit(voter),
-            Refusal::NotRun => self.not_run |= bit(voter),
+            Refusal::Loading => self.loading |= bit(voter),
         }
     }
 
     pub(crate) fn of(self, voter: usize) -> Option<Refusal> {
         if self.busy & bit(voter) != 0 {
             Some(Refusal::Busy)
-        } else if self.not_run & bit(voter) != 0 {
-            Some(Refusal::NotRun)
+        } else if self.loading & bit(voter) != 0 {
+            Some(Refusal::Loading)
         } else {
             None
         }

@@ -132,7 +132,7 @@ impl<E: Env> QuorumRequest<E> {
         // A copy on an earlier connection may still take the lock.
         if let (Some(refusals), Some(voter)) = (&mut self.refusals, vote.voter())
             && !vote.has_moved()
-            && let Some(refusal) = Refusal::of(&response, vote.written_on().is_some())
+            && let Some(refusal) = Refusal::of(&response)
         {
             refusals.add(voter, refusal);
         }
