@@ -199,3 +199,12 @@ def test_pipelines_are_told_from_clients(library, module):
     # The cluster client of redis-py 4.1 runs no scripts.
     assert detection.is_client(blank(client)) == hasattr(client, "evalsha")
     assert not detection.is_client(blank(pipeline))
+
+
+@pytest.mark.parametrize("module", ["client", "asyncio.client"])
+def test_alias_of_a_method_does_not_make_a_pipeline(library, module):
+    kind = getattr(part(library, module), CLIENTS[library])
+    assert detection.is_client(type("Own", (kind,), {"execute": kind.execute_command})())
+    client = kind()
+    client.execute = client.execute_command
+    assert detection.is_client(client)
