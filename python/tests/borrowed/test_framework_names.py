@@ -117,6 +117,19 @@ def test_celery_hides_a_setting():
     assert "hunter2" not in report
 
 
+def test_celery_shows_the_task_itself_while_it_runs():
+    app = Celery(set_as_current=False)
+
+    @app.task(shared=False)
+    def look():
+        return celery.running_task(), in_new_thread(celery.running_task)
+
+    here, in_other_thread = look.apply().get()
+    assert here is app.tasks[look.name]
+    assert in_other_thread is None
+    assert celery.running_task() is None
+
+
 class Base(DeclarativeBase):
     pass
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from redismutex._borrowed import apscheduler, asgiref, celery, django, sqlalchemy
-from support.borrowed import check_loss, each_name
+from support.borrowed import Row, check_loss, each_name
 
 START_SCHEDULER = """
 import asyncio, uuid
@@ -44,7 +44,16 @@ def test_celery(row, server):
 
     assert one() == 1
     """
-    imports = "from celery import Celery; from redismutex.celery import MutexTask"
+    if row.borrowed is celery.STATE:
+        use = """
+        @Celery().task
+        @redismutex.with_redismutex(url, str(uuid.uuid4()), on_busy="skip")
+        def one():
+            return 1
+
+        assert one.apply().get() == 1
+        """
+    imports = "import uuid, redismutex; from celery import Celery; from redismutex.celery import MutexTask"
     check_loss(row, server.url, imports=imports, use=use, outcome="warning")
 
 
@@ -104,6 +113,7 @@ DJANGO_CASES = {
         "outcome": "error",
         "within": DATABASE,
     },
+    django.JOINED_CONNECTION: {"use": JOINED_LOCK, "outcome": "error", "within": DATABASE},
     django.ATOMIC_BLOCK: {"use": JOINED_LOCK, "outcome": "error"},
     django.WATCHED_CONNECTION: {"use": PLAIN_LOCK, "outcome": "warning"},
     django.WATCHED_BLOCK: {"use": PLAIN_LOCK, "outcome": "warning"},
@@ -143,3 +153,10 @@ def test_asgiref(row, server):
     elif row.borrowed is asgiref.SHARED_EXECUTOR:
         case = {"outcome": "warning", "within": ["concurrent.futures"]}
     check_loss(row, server.url, imports=imports, use="asyncio.run(lock_in_task('tenants'))", **case)
+
+
+def test_django_before_4_1_locks_in_a_transaction_of_its_own(server):
+    """It has no `atomic_blocks`, which only a lock that joins a transaction needs."""
+    row = Row(django.JOINED_CONNECTION, "atomic_blocks")
+    use = f"with cache_lock(key, atomic=True): print('locked')\n{JOINED_LOCK}"
+    assert check_loss(row, server.url, imports=SITE, use=use, outcome="error") == ["locked"] * 2

@@ -6,11 +6,11 @@ from __future__ import annotations
 import asyncio
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import Any
+from typing import Any, Optional
 
 from apscheduler.executors.asyncio import AsyncIOExecutor
 from apscheduler.executors.debug import DebugExecutor
-from apscheduler.schedulers.asyncio import AsyncIOScheduler
+from apscheduler.schedulers.blocking import BlockingScheduler
 
 from .base import Borrowed, Library
 
@@ -39,14 +39,24 @@ ASYNCIO_SCHEDULER = Borrowed(
 def check(scheduler: Any) -> None:
     """Comes before the scheduler's start, because APScheduler only logs the errors of a listener.
     The default executor does not exist yet, so idle ones stand in for it."""
+    asyncio_class = _asyncio_class(scheduler)
+    if not APSCHEDULER.defines(type(scheduler)):
+        # A proxy may have a real scheduler behind it, so an idle one is checked in its place.
+        scheduler = (asyncio_class or BlockingScheduler)(timezone="UTC")
     SCHEDULER.require(scheduler)
     EXECUTOR.require(DebugExecutor())
-    if isinstance(scheduler, AsyncIOScheduler):
+    if asyncio_class is not None:
         ASYNCIO_SCHEDULER.is_usable(scheduler)
         executor = AsyncIOExecutor()
         if _cancels_at_shutdown(executor):
             executor.start(scheduler, "redismutex")
             ASYNCIO_EXECUTOR.require(executor)
+
+
+def _asyncio_class(scheduler: object) -> Optional[type]:
+    """`AsyncIOScheduler`, if `scheduler` is one or poses as one. A test may have patched that name."""
+    bases = scheduler.__class__.__mro__
+    return next((base for base in bases if base.__module__ == "apscheduler.schedulers.asyncio"), None)
 
 
 def job_stores(scheduler: Any) -> list[Any]:

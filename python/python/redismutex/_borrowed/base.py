@@ -18,6 +18,12 @@ class Library(NamedTuple):
     # The module that is imported. `PYTHON` has none.
     module: Optional[str]
 
+    def defines(self, kind: object) -> bool:
+        """Whether `kind` is a class of this library or derives from one. A mock, a stub or a proxy
+        may lack a name that the library has, and may count its calls, so no check looks at one."""
+        bases = kind.__mro__ if isinstance(kind, type) else ()
+        return any(base.__module__.partition(".")[0] == self.module for base in bases)
+
     def version(self) -> str:
         if self.module is None:
             return sys.version.split()[0]

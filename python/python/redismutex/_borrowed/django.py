@@ -7,23 +7,27 @@ from __future__ import annotations
 
 import sys
 from functools import cache
+from importlib import import_module
 from typing import Any, Callable
 
 from .base import Borrowed, Library
+from .samples import made_with
 
 DJANGO = Library("Django", "django")
 
-_TRANSACTION = ["in_atomic_block", "atomic_blocks", "needs_rollback", "run_on_commit"]
+_TRANSACTION = ["in_atomic_block", "needs_rollback", "run_on_commit"]
 _COMMIT = ["commit_on_exit", "run_and_clear_commit_hooks", "connection", "autocommit", "errors_occurred"]
 
 _CANNOT_FOLLOW = "follow a transaction"
 _WITHOUT_ATOMIC = "take the lock outside the transaction, without atomic="
 ATOMIC_CONNECTION = Borrowed(DJANGO, _TRANSACTION + _COMMIT, cannot=_CANNOT_FOLLOW, remedy=_WITHOUT_ATOMIC)
+# Only a lock that joins a transaction needs these two, which came with Django 4.1.
+JOINED_CONNECTION = Borrowed(DJANGO, ["atomic_blocks"], cannot=_CANNOT_FOLLOW, remedy=_WITHOUT_ATOMIC)
 ATOMIC_BLOCK = Borrowed(DJANGO, ["_from_testcase"], cannot=_CANNOT_FOLLOW, remedy=_WITHOUT_ATOMIC)
 
 _CANNOT_WATCH = "warn of a lock that is released before its transaction commits"
-WATCHED_CONNECTION = Borrowed(DJANGO, [*_TRANSACTION, "execute_wrappers"], cannot=_CANNOT_WATCH)
-WATCHED_BLOCK = Borrowed(DJANGO, ["_from_testcase"], cannot=_CANNOT_WATCH)
+WATCHED_CONNECTION = Borrowed(DJANGO, [*_TRANSACTION, "atomic_blocks", "execute_wrappers"], cannot=_CANNOT_WATCH)
+WATCHED_BLOCK = Borrowed(DJANGO, ["_from_testcase"], cannot=_CANNOT_WATCH, has=made_with(None, True, False))
 
 ISOLATION = Borrowed(DJANGO, ["isolation_level"], cannot="warn of a lock that joins under REPEATABLE READ")
 
@@ -46,9 +50,12 @@ def can_watch() -> bool:
     # Django is supported from 4.2. The names came with 4.1, so an older one has not lost them.
     if sys.modules["django"].VERSION < (4, 1):
         return False
-    from django.db import connections, transaction
-
-    return WATCHED_CONNECTION.is_usable(connections["default"]) and WATCHED_BLOCK.is_usable(transaction.atomic())
+    db = sys.modules["django.db"].connections["default"]
+    if DJANGO.defines(type(db)) and not WATCHED_CONNECTION.is_usable(db):
+        return False
+    # Not by way of `transaction.atomic` or `django.db.transaction`, which tests often mock.
+    block_class = getattr(import_module("django.db.transaction"), "Atomic", None)
+    return not DJANGO.defines(block_class) or WATCHED_BLOCK.is_usable(block_class)
 
 
 def open_transactions() -> list[Any]:
@@ -59,6 +66,7 @@ def open_transactions() -> list[Any]:
 
 
 def _from_tests(db: Any) -> list[bool]:
+    JOINED_CONNECTION.require(db)
     try:
         return [block._from_testcase for block in db.atomic_blocks]
     except AttributeError:
@@ -151,9 +159,10 @@ def redis_cache_client(backend: Any) -> Any:
     get_client = getattr(getattr(backend, "_cache", None), "get_client", None)
     if callable(get_client):
         return get_client(write=True)
-    module = sys.modules.get("django.core.cache.backends.redis")
-    if module is not None and isinstance(backend, module.RedisCache):
-        REDIS_CACHE.require(backend)
+    for base in type(backend).__mro__:
+        if (base.__module__, base.__name__) == ("django.core.cache.backends.redis", "RedisCache"):
+            # A subclass may have a `_cache` of its own. This new backend does not connect.
+            REDIS_CACHE.require(base("redis://", {}))
     return None
 
 

@@ -29,7 +29,7 @@ def call_before_commits(session: Session, callback: Callable[[Session], None]) -
     No event comes at that point. `before_commit` precedes the flushes, which can wait long for a
     row or take locks, and its listeners cannot change while they run. An exception in the
     connection's `commit` event leaves the transaction open, and the pool's next user commits it."""
-    SESSION.require(session)
+    SESSION.require(session if SQLALCHEMY.defines(type(session)) else Session())
     commit_code = _commit_code()
 
     def is_clean() -> bool:

@@ -6,12 +6,12 @@ import inspect
 import math
 import random
 import re
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Callable, NoReturn, Optional, TypeVar
 
+from .._borrowed import celery as celery_internals
 from .._keys import Key
 from .._log import logger
 from .._settings import seconds, waiting
@@ -182,9 +182,7 @@ def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Any, acquire: Cal
 
 def task_of(function: Any) -> Any:
     """The running task if a worker has just called `function` as the task's body, else `None`."""
-    # This proxy is false outside a task. Its app has the task itself.
-    current = getattr(sys.modules.get("celery"), "current_task", None)
-    task = current.app.current_task if current else None
+    task = celery_internals.running_task()
     if task is None or task.request.is_eager or task.request.called_directly:
         return None
     if inspect.unwrap(task.run) is not inspect.unwrap(function):
