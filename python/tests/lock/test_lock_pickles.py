@@ -100,11 +100,11 @@ def test_subclass_keeps_its_state(server, key):
 @pytest.mark.parametrize("kind", [Lock, OwnState])
 def test_pickle_has_and_needs_only_the_names_of_2_6(server, conn, key, kind):
     loaded = pickle.loads(pickle.dumps(kind(server.url, key, 3600, on_pause="raise", renew=True)))
-    for name in [name for name in vars(loaded) if name.startswith("__redismutex")]:
+    for name in [name for name in vars(loaded) if name.startswith("_redismutex_")]:
         del vars(loaded)[name]
     assert {"_mutex", "_on_pause", "_renews_in_block"} <= vars(loaded).keys()
     with pickle.loads(pickle.dumps(loaded)) as twin:
-        assert conn.ttl(key) <= 30 and twin.__redismutex_on_pause__ == "raise"
+        assert conn.ttl(key) <= 30 and twin._redismutex_on_pause == "raise"
 
 
 def test_switched_subclass_keeps_its_own_reduce(server, key):

@@ -30,7 +30,8 @@ client = library.from_url(URL)
 VALUE = "the subclass's"
 
 def names_of(lock):
-    return {{name for name in dir(lock) if not (name.startswith("__") and name.endswith("__"))}}
+    names = {{name for name in dir(lock) if not name.startswith("_redismutex_")}}
+    return {{name for name in names if not (name.startswith("__") and name.endswith("__"))}}
 
 taken = names_of(theirs(client, KEY))
 if HOW == "patched":
@@ -152,3 +153,42 @@ async def test_subclass_may_add_a_setter_and_a_deleter_to_our_property(server, k
     assert calls == ["deleted", None]
     assert await done(lock.acquire()) and lock.fence > 0
     await done(lock.release())
+
+
+FILTERS = f"""
+import copy, pickle, sys, redis.lock, redismutex
+{LIMITS}
+URL, KEY = sys.argv[1:]
+redismutex.patch_redis_py()
+
+def refuse_unknown_dunder(name):
+    if name.startswith("__") and name not in [*dir(object), "__dict__", "__setstate__"]:
+        raise AttributeError(name)
+
+for base, server in (redismutex.Lock, URL), (redis.lock.Lock, redis.from_url(URL)):
+    class State(base):
+        def __getstate__(self):
+            return {{name: value for name, value in vars(self).items() if not name.startswith("__")}}
+
+    class Sets(base):
+        def __setattr__(self, name, value):
+            refuse_unknown_dunder(name)
+            super().__setattr__(name, value)
+
+    class Gets(base):
+        def __getattribute__(self, name):
+            refuse_unknown_dunder(name)
+            return super().__getattribute__(name)
+
+    locks = [copy.copy(State(server, KEY, LONG_LEASE)), Sets(server, KEY, LONG_LEASE), Gets(server, KEY)]
+    if server is URL:
+        locks.append(pickle.loads(pickle.dumps(State(URL, KEY, LONG_LEASE))))
+    for lock in locks:
+        with lock:
+            assert lock.owned() and lock.fence > 0
+"""
+
+
+def test_subclass_may_filter_dunder_names(server, key):
+    ended = run_script(FILTERS, server.url, key)
+    assert ended.returncode == 0, ended.stderr

@@ -57,7 +57,7 @@ def acquire_steps(
     is_hooked = not is_untouched and hooked.uses_do_acquire(lock)
     if token is not None or is_hooked:
         return (yield from _acquire_plain(lock, sleep, blocking, wait, token, is_hooked))
-    mutex = lock.__redismutex_mutex__
+    mutex = lock._redismutex_mutex
     began = _log.now()
     until = began + (wait if blocking else 0.0)
     # A guard would not know what a hook has done.
@@ -90,7 +90,7 @@ def acquire_steps(
         left = until - _log.now()
         if left <= 0:
             if pause is not None:
-                if lock.__redismutex_on_pause__ == "raise":
+                if lock._redismutex_on_pause == "raise":
                     raise pause
                 pause_log.report(lock, pause)
             return False
@@ -103,7 +103,7 @@ def _first_request(
 ) -> tuple[Action, float, Plan]:
     """Gives the mutex the settings that the lock has now. Returns the request, the least rest of its
     lease that needs no extension, and the plan of the whole call."""
-    mutex = lock.__redismutex_mutex__
+    mutex = lock._redismutex_mutex
     renews = not lock.timeout
     if mutex._frozen.delay != sleep or mutex._frozen.renew != renews:
         mutex.delay = sleep
@@ -112,7 +112,7 @@ def _first_request(
     name = mutex._prefixed_name(lock.name)
     # Other types may not be hashable.
     given = lock.timeout if isinstance(lock.timeout, (int, float)) else checked_timeout(lock)
-    may_renew = lock.__redismutex_renews__ and can_guard and binding.server is not None and entered.get() is lock
+    may_renew = lock._redismutex_renews and can_guard and binding.server is not None and entered.get() is lock
     plan = plan_for(mutex._frozen, os.getpid(), binding.longest_lease, binding.patience, given, wait, may_renew)
     if not blocking or wait <= 0 or binding.is_quorum:
         # On a quorum, only a try fails at once if the servers are down.
@@ -130,7 +130,7 @@ def _acquire_plain(
     if is_hooked:
         hooked.poll_override(lock, plain)
     else:
-        _warn_of_own_token(lock.__redismutex_mutex__._frozen)
+        _warn_of_own_token(lock._redismutex_mutex._frozen)
     is_acquired = yield partial(plain.acquire, blocking=blocking, blocking_timeout=wait, token=token)
     if is_acquired:
         _replace_hold(lock, Hold(mode=FOREIGN), plain.local.token)
@@ -144,7 +144,7 @@ def _keep(
     that the plan asks for, and nearly all of it is left."""
     grant = guard._grant
     token = grant.value.encode()
-    options = lock.__redismutex_mutex__._frozen
+    options = lock._redismutex_mutex._frozen
     if options.share != WHOLE_LOCK and (earlier := kept_guards.get(local_token(lock))) and earlier[0].is_valid():
         # Its token would be overwritten, so it would be renewed until the process ends.
         raise lock_error(lock, "This object already holds a share of the lock: make a Lock for each holder")
@@ -178,7 +178,7 @@ def _keep(
         guard.leak()
     else:
         hold.mode = RENEWED
-        kept_guards[token] = guard, lock.__redismutex_guard_home__()
+        kept_guards[token] = guard, lock._redismutex_guard_home()
     _replace_hold(lock, hold, token)
 
 

@@ -94,7 +94,7 @@ def _checked_entry(name: str, find: Callable[[BaseLock, type], Any]) -> Callable
 
 def check_entry_of(switched: type[Any]) -> None:
     """For the switched class of a subclass, whose override may call redis-py's code or none."""
-    name = "__aenter__" if switched.__redismutex_mutex_class__._is_async else "__enter__"
+    name = "__aenter__" if switched._redismutex_mutex_class._is_async else "__enter__"
     setattr(switched, name, _checked_entry(name, lambda lock, _: getattr(super(switched, lock), name)))
 
 
@@ -139,7 +139,7 @@ def warn_of_skipped_wrappers(original: type) -> None:
 
 def _redirect(method: Callable[..., Any], name: str) -> Callable[..., Any]:
     def call(self: Any, *args: Any, **kwargs: Any) -> Any:
-        origin = getattr(type(self), "__redismutex_origin__", None) if isinstance(self, BaseLock) else None
+        origin = getattr(type(self), "_redismutex_origin", None) if isinstance(self, BaseLock) else None
         chosen = method if origin is None else getattr(origin[1], name)
         return chosen(self, *args, **kwargs)
 

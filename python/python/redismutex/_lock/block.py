@@ -42,12 +42,12 @@ def entering(lock: BaseLock) -> Iterator[None]:
 
 
 def enter_block(lock: BaseLock) -> None:
-    hold = lock.__redismutex_last_block__ = last_hold(lock)
+    hold = lock._redismutex_last_block = last_hold(lock)
     hold.blocks += 1
     if (guard := hold.guard) is not None:
         guard.set_timed(True)
         hold.observe_guard()
-    elif hold.mode is LEAKED and lock.__redismutex_mutex__._binding.server and not hooks.are_untouched(lock):
+    elif hold.mode is LEAKED and lock._redismutex_mutex._binding.server and not hooks.are_untouched(lock):
         # Only in a block: packages such as celery-redbeat replace a script, and their
         # users have no remedy.
         hooked.warn_unrestored(lock, hooks.replaced_scripts(lock))
@@ -63,9 +63,9 @@ def warn_unless_entered(lock: BaseLock) -> None:
 def hold_of_block(lock: BaseLock) -> Hold:
     """Call this before the release, during which another task may acquire through this object."""
     hold = last_hold(lock)
-    if hold.blocks <= 0 and local_token(lock) is None and isinstance(lock.__redismutex_last_block__, Hold):
+    if hold.blocks <= 0 and local_token(lock) is None and isinstance(lock._redismutex_last_block, Hold):
         # The block was entered in another thread.
-        return lock.__redismutex_last_block__
+        return lock._redismutex_last_block
     return hold
 
 

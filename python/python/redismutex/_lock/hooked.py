@@ -35,7 +35,7 @@ def uses_script(lock: BaseLock, action: str) -> bool:
 
 def can_use(lock: BaseLock, hook: str) -> bool:
     """Whether the lock is just the key `name` of a client, as every hook assumes."""
-    if fits_plain_lock(lock) and not lock.__redismutex_mutex__.prefix:
+    if fits_plain_lock(lock) and not lock._redismutex_mutex.prefix:
         return True
     warn_caller(f"{hook} is ignored: it needs a client, and no URL, prefix, limit, shared or min_hold")
     return False

@@ -21,10 +21,10 @@ def are_untouched(lock: BaseLock) -> bool:
     """Whether no script and no `do_…` method was assigned. It spares most locks the slower checks
     of each hook, and is not cached, because a program may patch a class at any time."""
     kind = type(lock)
-    if methods_of(kind) != kind.__redismutex_own_methods__ or not _HOOKS.isdisjoint(lock.__dict__):
+    if methods_of(kind) != kind._redismutex_own_methods or not _HOOKS.isdisjoint(lock.__dict__):
         return False
     for owner in kind.__mro__:
-        if owner is kind.__redismutex_script_owner__:
+        if owner is kind._redismutex_script_owner:
             break
         if not owner.__dict__.keys().isdisjoint(_SCRIPTS):
             return False
@@ -45,7 +45,7 @@ class DefaultScript:
 
     def __set_name__(self, owner: Any, name: str) -> None:
         self._name = name
-        owner.__redismutex_script_owner__ = owner
+        owner._redismutex_script_owner = owner
 
     def __get__(self, lock: Optional[BaseLock], owner: type) -> Any:
         if self._name.isupper():
@@ -70,7 +70,7 @@ def _is_cached(owner: object, name: str) -> bool:
     """Whether redis-py's `register_scripts`, under a wrapper from before `patch_redis_py`, has cached
     the default script in a switched class."""
     members = owner.__dict__
-    if "__redismutex_origin__" not in members or name.isupper():
+    if "_redismutex_origin" not in members or name.isupper():
         return False
     text: str = getattr(original_lock("redis.lock"), f"{name.upper()}_SCRIPT")
     return getattr(members[name], "script", None) == text
@@ -100,5 +100,5 @@ def script(lock: BaseLock, action: str) -> Any:
 
 
 def _register(lock: BaseLock, name: str) -> Any:
-    client = getattr(lock, lock.__redismutex_client_name__)
+    client = getattr(lock, lock._redismutex_client_name)
     return client.register_script(getattr(lock, f"{name.upper()}_SCRIPT"))

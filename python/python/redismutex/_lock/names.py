@@ -4,8 +4,9 @@
 has only three kinds of names:
 
 - The names of redis-py's class.
-- Names of the form `__redismutex_…__`, for all that this package reads. Python's mangling would
-  not do, because a program's class may be called `Lock` or `BaseLock` too.
+- Names of the form `_redismutex_…`, for all that this package reads. Python's mangling would not
+  do, because a program's class may be called `Lock` or `BaseLock` too. Nor would dunder names,
+  which a subclass may filter in `__getstate__`, `__setattr__` or `__getattribute__`.
 - A `FreeName`, such as `fence`. Programs read it, but this package never does.
 """
 

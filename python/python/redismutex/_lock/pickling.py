@@ -21,9 +21,9 @@ from . import names
 
 #: The names that pickles have for our attributes, and under which releases up to 2.6 read them.
 _RELEASED_NAMES = {
-    "__redismutex_mutex__": "_mutex",
-    "__redismutex_on_pause__": "_on_pause",
-    "__redismutex_renews__": "_renews_in_block",
+    "_redismutex_mutex": "_mutex",
+    "_redismutex_on_pause": "_on_pause",
+    "_redismutex_renews": "_renews_in_block",
 }
 # The modules of the classes that `threading.local` may have been before or after a patch.
 _THREAD_LOCALS = ("_thread", "_threading_local", "gevent", "eventlet")
@@ -77,7 +77,7 @@ class _State(dict[str, Any]):
     def __reduce__(self) -> tuple[Any, ...]:
         state = dict(self)
         # It has the token of a block in any thread, which the copy cannot leave.
-        state.pop("__redismutex_last_block__", None)
+        state.pop("_redismutex_last_block", None)
         for name, released in _RELEASED_NAMES.items():
             if name in state and not names.is_taken(self._lock, released):
                 state[released] = state[name]

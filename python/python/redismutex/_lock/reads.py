@@ -48,7 +48,7 @@ def inspect_steps(
     retries = None
     while True:
         try:
-            holder: Optional[HolderRecord] = yield partial(lock.__redismutex_mutex__._call, call)
+            holder: Optional[HolderRecord] = yield partial(lock._redismutex_mutex._call, call)
             return holder
         except MutexUnavailableError as error:
-            retries = yield from back_off(lock.__redismutex_mutex__, error, began, retries)
+            retries = yield from back_off(lock._redismutex_mutex, error, began, retries)

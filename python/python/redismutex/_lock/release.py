@@ -88,7 +88,7 @@ def _release_request(lock: BaseLock, token: bytes, own: Optional[Hold]) -> Actio
         return _release_by_timed_guard(own, timed)
     renewed, home = kept_guards.get(token, (None, None))
     # A forked child, where the guard is invalid, and another event loop release by token.
-    if renewed is not None and renewed.is_valid() and home == lock.__redismutex_guard_home__():
+    if renewed is not None and renewed.is_valid() and home == lock._redismutex_guard_home():
         return _release_by_renewed_guard(token, renewed)
     if own is not None:
         return _release_by_own_token(lock, own)

@@ -54,12 +54,12 @@ def is_releasing(lock: BaseLock, token: Token) -> bool:
 
 def guard_place(lock: BaseLock) -> object:
     """Equal for as long as a request by token would go where the guard of this call sends it."""
-    mutex = lock.__redismutex_mutex__
+    mutex = lock._redismutex_mutex
     server = mutex._binding.server
     # A proxy or a key mapping may differ from call to call, for example by tenant.
     varies = server is not None and (server["proxy"] is not None or server["names"] is not None)
     key = mutex._lock_id(key_of(lock)) if varies else lock.name
-    return mutex._redis, key, lock.__redismutex_guard_home__() if mutex._is_async else None
+    return mutex._redis, key, lock._redismutex_guard_home() if mutex._is_async else None
 
 
 def lease_request(lock: BaseLock, token: bytes, expiry: Optional[float]) -> Action:
@@ -68,15 +68,15 @@ def lease_request(lock: BaseLock, token: bytes, expiry: Optional[float]) -> Acti
 
 
 def write_request(lock: BaseLock, change: Union[NewLease, OwnRelease], fence: Optional[int]) -> Action:
-    return partial(lock.__redismutex_mutex__._call, _calls.Write(key_of(lock), change, _calls.RETRY_SECONDS, fence))
+    return partial(lock._redismutex_mutex._call, _calls.Write(key_of(lock), change, _calls.RETRY_SECONDS, fence))
 
 
 def key_of(lock: BaseLock) -> Name:
-    return lock.__redismutex_mutex__._prefixed_name(lock.name)
+    return lock._redismutex_mutex._prefixed_name(lock.name)
 
 
 def checked_timeout(lock: BaseLock) -> Optional[float]:
-    return timeout_of(lock.__redismutex_mutex__._frozen, lock.timeout)
+    return timeout_of(lock._redismutex_mutex._frozen, lock.timeout)
 
 
 def token_for(lock: BaseLock, action: str) -> bytes:
@@ -89,7 +89,7 @@ def token_for(lock: BaseLock, action: str) -> bytes:
 def fits_plain_lock(lock: BaseLock) -> bool:
     """Whether the client's own lock could stand in for this one."""
     client = client_of(lock)
-    mutex = lock.__redismutex_mutex__
+    mutex = lock._redismutex_mutex
     fits = detection.is_client(client) and detection.is_async_client(client) == mutex._is_async
     return fits and mutex._frozen.share == WHOLE_LOCK and not mutex._frozen.min_hold
 
@@ -97,7 +97,7 @@ def fits_plain_lock(lock: BaseLock) -> bool:
 def lock_of_client(lock: BaseLock, token: Optional[bytes], sleep: float = 0.1) -> Any:
     """The client's own lock, for a token that this package has not made. Such a token may not
     be unique, so its requests must not be retried."""
-    is_async = lock.__redismutex_mutex__._is_async
+    is_async = lock._redismutex_mutex._is_async
     if not fits_plain_lock(lock):
         client = "an asyncio client" if is_async else "a client"
         raise MutexConfigError(f"a token of your own needs {client}, and no URL, limit, shared or min_hold")
@@ -125,7 +125,7 @@ def not_acquired(lock: BaseLock) -> Exception:
 
 def client_of(lock: BaseLock) -> Any:
     """The client or URL. A subclass of valkey-py's lock may use the name `redis` for itself."""
-    return getattr(lock, lock.__redismutex_client_name__)
+    return getattr(lock, lock._redismutex_client_name)
 
 
 def token_bytes(token: Token) -> bytes:
