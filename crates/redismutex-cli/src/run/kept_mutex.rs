@@ -10,8 +10,7 @@ use redismutex_core::engine::lock;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// An attempt reuses connections that are younger than this, because the library would delay new
-/// ones.
+/// Connections that are younger than this stay, because the library would delay new ones.
 const CONNECTIONS_REUSED_FOR: Duration = Duration::from_secs(1);
 
 /// A new mutex would know neither the server nor its outage, and so could take a restarted server
@@ -23,7 +22,7 @@ pub(super) struct KeptMutex {
 
 struct Kept {
     mutex: RedisMutex,
-    /// The start of the last attempt that had new connections.
+    /// When its connections were last replaced.
     connected: Instant,
 }
 
@@ -32,20 +31,27 @@ impl KeptMutex {
         Self { kept: Mutex::default(), login: RefusedLogin::new(args) }
     }
 
-    /// The mutex for the next attempt. It connects anew, because the server's name may have moved
-    /// while the old server keeps its connections open.
+    /// The mutex for the next attempt.
     pub(super) fn for_attempt(&self, builder: &Builder) -> Result<RedisMutex, Error> {
         let mut kept = lock(&self.kept);
-        let Some(kept) = kept.as_mut() else {
-            let mutex = new_mutex(builder)?;
-            *kept = Some(Kept { mutex: mutex.clone(), connected: Instant::now() });
-            return Ok(mutex);
-        };
-        if kept.connected.elapsed() >= CONNECTIONS_REUSED_FOR {
-            redismutex::unstable::reconnect(&kept.mutex)?;
+        if let Some(kept) = kept.as_ref() {
+            return Ok(kept.mutex.clone());
+        }
+        let mutex = new_mutex(builder)?;
+        *kept = Some(Kept { mutex: mutex.clone(), connected: Instant::now() });
+        Ok(mutex)
+    }
+
+    /// Connects anew for at most `limit`, because the server's name may have moved while the old
+    /// server keeps its connections open.
+    pub(super) fn follow_name(&self, limit: Duration) {
+        if let Some(kept) = lock(&self.kept).as_mut()
+            && kept.connected.elapsed() >= CONNECTIONS_REUSED_FOR
+        {
+            // The next attempt meets the same error, and reports it.
+            let _ = redismutex::unstable::reconnect(&kept.mutex, limit);
             kept.connected = Instant::now();
         }
-        Ok(kept.mutex.clone())
     }
 
     /// Takes the outcome of an attempt to connect, and makes a refusal that has lasted permanent.

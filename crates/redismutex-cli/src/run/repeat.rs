@@ -13,6 +13,10 @@ use redismutex::clock;
 use redismutex_core::machine::{AttemptOutcome, Repeat};
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// `once --repeat` connects anew this long before a period, so that a stall delays no run.
+const RECONNECTS_BEFORE: Duration = Duration::from_secs(3);
 
 /// `lead`. Acquires the lock again after each loss, until the command exits, a signal arrives or an
 /// error is permanent.
@@ -64,7 +68,13 @@ fn run_repeatedly(
             Some(left) if !left.is_zero() => delay.min(left),
             _ => delay,
         };
-        if let Some(number) = sleep(&signals, delay) {
+        // At any other time, a server without the period's record would have it run again. A leader
+        // never moves, because its standbys would stay behind.
+        let signal = match end {
+            RunOutcome::HadTurn(_) => sleep_until_next_period(&signals, delay, &kept),
+            _ => sleep(&signals, delay),
+        };
+        if let Some(number) = signal {
             let exit_code = exit::of_signal(number);
             if !is_deliberate_stop(number)
                 && let Ok(report) = Reporter::open(args.json, args.status_fd, args.verbose)
@@ -75,4 +85,15 @@ fn run_repeatedly(
             return Ok(exit_code);
         }
     }
+}
+
+/// As [`sleep`], and follows the server's name near the end.
+fn sleep_until_next_period(signals: &Signals, delay: Duration, kept: &KeptMutex) -> Option<i32> {
+    let end = Instant::now() + delay;
+    let left = || end.saturating_duration_since(Instant::now());
+    if let Some(number) = sleep(signals, delay.saturating_sub(RECONNECTS_BEFORE)) {
+        return Some(number);
+    }
+    kept.follow_name(left());
+    sleep(signals, left())
 }

@@ -4,7 +4,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, ENDLESS, Logged, call, long_lease, patience, program_at};
+use crate::support::{Bench, ENDLESS, Logged, call, long_lease, patience, program_at, until};
 use nix::sys::signal::Signal;
 use redismutex_testkit::proxy::Matcher;
 use redismutex_testkit::{Cluster, PATIENCE, Proxy, Server, patient};
@@ -82,26 +82,66 @@ fn former_leader_notices_a_restart_before_it_stands_again() {
     lead.terminate();
 }
 
+/// Starts a service behind a proxy, and waits until it has the lock.
+fn service_behind_proxy(bench: &Bench, words: &[&str], job: &str) -> (Proxy, Logged) {
+    let proxy = Proxy::start(bench.server.address());
+    let words = [words, &["--json", &bench.key, "-c", job]].concat();
+    let process = Logged::start(program_at(&patient(proxy.url()), &words));
+    process.says(r#""acquired""#);
+    (proxy, process)
+}
+
 /// The old server lives on, and so closes no connection.
 #[test]
-fn services_follow_an_address_that_moves_and_pause_at_its_new_server() {
-    for service in [&["once", "--repeat", "--every", "2s"][..], &["lead", "--expiry", "15s"]] {
-        let bench = Bench::new("moved");
-        let proxy = Proxy::start(bench.server.address());
-        let job = if service[0] == "lead" { "sleep 600" } else { "true" };
-        let words = [service, &["--json", &bench.key, "-c", job]].concat();
-        let mut process = Logged::start(program_at(&proxy.url(), &words));
-        process.says(r#""acquired""#);
-        if service[0] == "lead" {
-            // A watchdog that connected to the new server would restore the lock there instead. A
-            // renewal does not show its connection, because the first may use that of the callers.
-            assert!(proxy.wait_for(&Matcher::command("HELLO"), 2, PATIENCE));
-        }
-        // The pause of an empty server ends one lease after its start.
-        let new = Server::start();
-        proxy.turn_to(new.address());
-        bench.server.admin().del(&bench.key);
-        process.says(PAUSE_WARNING);
-        process.terminate();
-    }
+fn repeating_job_follows_an_address_that_moves_and_pauses_at_its_new_server() {
+    let bench = Bench::new("moved");
+    let words = ["once", "--repeat", "--every", "2s"];
+    let (proxy, mut process) = service_behind_proxy(&bench, &words, "true");
+    // The pause of an empty server ends one lease after its start.
+    let new = Server::start();
+    proxy.turn_to(new.address());
+    process.says(PAUSE_WARNING);
+    process.terminate();
+}
+
+#[test]
+fn repeating_job_does_not_follow_an_address_within_the_period_of_its_run() {
+    let (bench, new) = (Bench::new("moved"), Server::start());
+    let words = ["once", "--repeat", "--every", "3000d", "--expiry", "600"];
+    let (proxy, mut process) = service_behind_proxy(&bench, &words, "sleep 2");
+    proxy.turn_to(new.address());
+    process.says(r#""had_turn""#);
+    process.terminate();
+    assert_eq!(new.admin().cmd(&["DBSIZE"]).int(), Some(0));
+}
+
+#[test]
+fn repeating_job_keeps_its_times_while_new_connections_hang() {
+    let bench = Bench::new("hung");
+    let words = ["once", "--repeat", "--every", "2s", "--expiry", "600"];
+    let runs = bench.dir.path().join("runs");
+    let job = format!("echo >> {}", runs.display());
+    let (proxy, mut process) = service_behind_proxy(&bench, &words, &job);
+    let frozen = Server::start();
+    let _paused = frozen.pause();
+    proxy.turn_to(frozen.address());
+    // One wait for `reply_timeout` would take all of this time.
+    until("it has run four times", || std::fs::read(&runs).is_ok_and(|it| it.len() >= 4));
+    process.terminate();
+}
+
+/// Its standbys would stay at the old server, and one of them would lead too.
+#[test]
+fn leader_that_loses_its_lock_stays_at_its_server() {
+    let bench = Bench::new("moved");
+    let (proxy, mut process) =
+        service_behind_proxy(&bench, &["lead", "--expiry", "9s"], "sleep 600");
+    // A watchdog that connected to the new server would restore the lock there.
+    assert!(proxy.wait_for(&Matcher::command("HELLO"), 2, PATIENCE));
+    let new = Server::start();
+    proxy.turn_to(new.address());
+    bench.server.admin().del(&bench.key);
+    until("it leads again", || bench.server.admin().get(&bench.key).is_some());
+    process.terminate();
+    assert_eq!(new.admin().cmd(&["DBSIZE"]).int(), Some(0));
 }

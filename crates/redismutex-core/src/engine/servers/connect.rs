@@ -10,6 +10,7 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 pub(super) async fn connect<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), Fault> {
     connect_to_majority(env, routes).await?;
@@ -25,8 +26,8 @@ pub(super) async fn connect<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), 
 }
 
 /// Replaces the callers' open connections. One stays if its successor fails, as after a change of
-/// the password, or is not ready within `reply_timeout`.
-pub(super) async fn reconnect<E: Env>(env: &E, nodes: Vec<Arc<Node<E>>>) {
+/// the password, or is not ready within `limit`.
+pub(super) async fn reconnect<E: Env>(env: &E, nodes: Vec<Arc<Node<E>>>, limit: Duration) {
     let replacement = |node: &Arc<Node<E>>| {
         Some(node.replacement(Lane::Callers, node.current(Lane::Callers)?.id()))
     };
@@ -35,7 +36,7 @@ pub(super) async fn reconnect<E: Env>(env: &E, nodes: Vec<Arc<Node<E>>>) {
         attempts.retain_mut(|attempt| Pin::new(attempt).poll(cx).is_pending());
         if attempts.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     });
-    within(env, env.now() + env.limits().reply_timeout, all).await;
+    within(env, env.now() + limit, all).await;
 }
 
 async fn connect_to_majority<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), Fault> {
