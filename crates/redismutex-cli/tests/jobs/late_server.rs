@@ -11,10 +11,13 @@ const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 /// Longer than the library retries a try.
 const DELAY: Duration = Duration::from_secs(4);
 
+fn scripts() -> Matcher {
+    Matcher::command("EVAL").or(Matcher::command("EVALSHA"))
+}
+
 fn refusing(server: &Server, error: &'static str) -> Proxy {
     let proxy = Proxy::start(server.address());
-    let scripts = Matcher::command("EVAL").or(Matcher::command("EVALSHA"));
-    proxy.rule(Rule::when(scripts.or(Matcher::command("GET"))).then(Action::Refuse(error)));
+    proxy.rule(Rule::when(scripts().or(Matcher::command("GET"))).then(Action::Refuse(error)));
     proxy
 }
 
@@ -73,4 +76,25 @@ fn wait_for_the_server_ends_at_its_time_or_at_a_signal() {
     output(job("3")).code(69).stderr_has("LOADING");
     endless.says("LOADING");
     endless.terminate().code(143);
+}
+
+#[test]
+fn job_does_not_wait_for_a_server_that_has_answered() {
+    for error in ["OOM command not allowed", "NOREPLICAS Not enough good replicas to write"] {
+        let server = Server::start();
+        let proxy = Proxy::start(server.address());
+        proxy.rule(Rule::when(scripts()).then(Action::Refuse(error)));
+        let job =
+            program_at(&proxy.url(), &["run", "-n", "--wait-for-server", ENDLESS, "k", "true"]);
+        Logged::start(job).end().code(69).stderr_has(error);
+    }
+}
+
+#[test]
+fn once_without_a_wait_asks_a_loading_server_only_briefly() {
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    let refusals = proxy.rule(Rule::when(scripts()).then(Action::Refuse(LOADING)));
+    output(program_at(&patient(proxy.url()), &["once", "--every", "1d", "k", "true"])).code(69);
+    assert!(refusals.fired() < 5, "{} requests", refusals.fired());
 }
