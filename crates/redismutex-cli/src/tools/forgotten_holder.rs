@@ -13,25 +13,36 @@ use std::time::{Duration, Instant};
 /// Reads one lock again and again, and remembers the holder of the last read.
 pub(super) struct HolderWatch {
     longest_lease: Duration,
-    /// The server process of each voter, after the last read.
+    /// The last known server process of each voter.
     run_ids: Vec<Option<Arc<str>>>,
     /// For how long a holder may go on without its server; `None` before one has been seen.
     lease: Option<Duration>,
-    /// When another server process was first seen, unless it has shown a holder or a pause since.
+    /// The first failed read, unless one has succeeded since.
+    failing_since: Option<Instant>,
+    /// When the former server process went, unless the new one has shown a holder since.
     replaced_at: Option<Instant>,
 }
 
 impl HolderWatch {
     pub(super) fn new(longest_lease: Duration) -> Self {
-        Self { longest_lease, run_ids: Vec::new(), lease: None, replaced_at: None }
+        Self {
+            longest_lease,
+            run_ids: Vec::new(),
+            lease: None,
+            failing_since: None,
+            replaced_at: None,
+        }
     }
 
     /// As [`LockState::read`], with a pause for as long as a forgotten holder may work.
     pub(super) fn read(&mut self, mutex: &RedisMutex, key: &[u8]) -> Result<LockState, Error> {
         let lock = LockState::read(mutex, key);
         let is_replaced = self.is_replaced(run_ids(mutex, key));
+        // A holder's lease runs down during the outage too.
+        let since = self.failing_since.unwrap_or_else(Instant::now);
+        self.failing_since = lock.is_err().then_some(since);
         if is_replaced {
-            self.replaced_at = Some(Instant::now());
+            self.replaced_at = Some(since);
         }
         let mut lock = lock?;
         if lock.is_free() {
@@ -39,17 +50,23 @@ impl HolderWatch {
             return Ok(lock);
         }
         self.lease = self.lease.max(Some(self.lease_of(&lock)));
-        // During a change, this reply may still be from the old process.
-        if !is_replaced {
+        // During a change, this reply may still be from the old process. And another client's pause
+        // may be shorter than the holder's lease.
+        if !is_replaced && lock.inspection.holder.is_some() {
             self.replaced_at = None;
         }
         Ok(lock)
     }
 
     fn is_replaced(&mut self, run_ids: Vec<Option<Arc<str>>>) -> bool {
-        let mut pairs = self.run_ids.iter().zip(&run_ids);
-        let differs = pairs.any(|(old, new)| old.is_some() && new.is_some() && old != new);
-        self.run_ids = run_ids;
+        self.run_ids.resize(run_ids.len(), None);
+        let mut differs = false;
+        for (known, new) in self.run_ids.iter_mut().zip(run_ids) {
+            // A cluster's new node has no id until its first handshake.
+            let Some(new) = new else { continue };
+            differs |= known.as_ref().is_some_and(|known| *known != new);
+            *known = Some(new);
+        }
         differs
     }
 

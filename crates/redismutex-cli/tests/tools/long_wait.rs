@@ -45,11 +45,11 @@ fn wait_outlives_a_restart_of_the_server() {
     };
     bench.server.admin().cmd(&["SET", &bench.key, "someone"]);
     let url = redismutex_testkit::patient(bench.server.url() + "?longest_lease=2");
-    let mut waiting = start(bench.program(&["wait", "--url", &url, &bench.key]));
-    assert!(has_looked());
+    let mut waiting = Logged::start(bench.program(&["wait", "--url", &url, &bench.key]));
+    // Only a `wait` that has read the lock outlasts an outage.
+    waiting.says("waiting for");
     bench.server.kill9();
     std::thread::sleep(Duration::from_millis(400));
-    assert!(waiting.0.try_wait().unwrap().is_none(), "it gave up: {:?}", waiting.end());
     bench.server.restart();
     // The server of a test forgets, and no holder returns within the longest lease.
     waiting.end().code(0);

@@ -1,6 +1,7 @@
 //! `wait` ends when the lock is free or its timeout has passed, and acquires nothing.
 
 use crate::support::{Logged, call, held, json, program_at, until};
+use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{Server, patient};
 use std::time::{Duration, Instant};
 
@@ -61,4 +62,15 @@ fn wait_follows_a_holder_that_returns_after_a_restart() {
 fn wait_with_grant_at_once_ends_at_an_empty_restart() {
     let server = Server::start();
     wait_through_empty_restart(&server, "?after_failover=grant_at_once").0.end().code(0);
+}
+
+#[test]
+fn wait_outlasts_a_lost_holder_even_if_another_client_makes_a_shorter_pause() {
+    let server = Server::start();
+    let other = RedisMutex::builder(patient(server.url())).expiry(Duration::from_secs(2));
+    let other = other.connect().unwrap();
+    let (mut waiting, began) = wait_through_empty_restart(&server, "?longest_lease=6");
+    drop(other.try_acquire("other"));
+    waiting.end().code(0);
+    assert!(began.elapsed() >= Duration::from_secs(6), "{:?}", began.elapsed());
 }
