@@ -17,32 +17,22 @@ pub(super) struct HolderWatch {
     run_ids: Vec<Option<Arc<str>>>,
     /// For how long a holder may go on without its server; `None` before one has been seen.
     lease: Option<Duration>,
-    /// The first failed read, unless one has succeeded since.
-    failing_since: Option<Instant>,
-    /// When the former server process went, unless the new one has shown a holder since.
+    /// When another server process was first seen, unless it has shown a holder since.
     replaced_at: Option<Instant>,
 }
 
 impl HolderWatch {
     pub(super) fn new(longest_lease: Duration) -> Self {
-        Self {
-            longest_lease,
-            run_ids: Vec::new(),
-            lease: None,
-            failing_since: None,
-            replaced_at: None,
-        }
+        Self { longest_lease, run_ids: Vec::new(), lease: None, replaced_at: None }
     }
 
     /// As [`LockState::read`], with a pause for as long as a forgotten holder may work.
     pub(super) fn read(&mut self, mutex: &RedisMutex, key: &[u8]) -> Result<LockState, Error> {
         let lock = LockState::read(mutex, key);
         let is_replaced = self.is_replaced(run_ids(mutex, key));
-        // A holder's lease runs down during the outage too.
-        let since = self.failing_since.unwrap_or_else(Instant::now);
-        self.failing_since = lock.is_err().then_some(since);
         if is_replaced {
-            self.replaced_at = Some(since);
+            // Failed reads before this do not count: the holder may have renewed meanwhile.
+            self.replaced_at = Some(Instant::now());
         }
         let mut lock = lock?;
         if lock.is_free() {
