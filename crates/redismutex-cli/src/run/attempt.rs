@@ -69,9 +69,10 @@ impl<'a> RunAttempt<'a> {
                 hooks.set_without_lock();
                 return self.run_without_lock(&program, &guardian, signals, &hooks);
             }
-            AcquireOutcome::HadTurn { left, last } => {
+            AcquireOutcome::HadTurn { left, ends_period, last } => {
                 let inherited = periods.and_then(|it| it.args.inherited_exit_code(&last));
-                return Ok(inherited.map_or(RunOutcome::HadTurn(left), RunOutcome::Exit));
+                let had_turn = RunOutcome::HadTurn { left, ends_period };
+                return Ok(inherited.map_or(had_turn, RunOutcome::Exit));
             }
             AcquireOutcome::Busy if args.quiet_busy => return Ok(RunOutcome::Exit(0)),
             AcquireOutcome::Busy => return Ok(RunOutcome::Exit(args.busy.conflict_exit_code)),

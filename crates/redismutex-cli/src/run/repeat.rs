@@ -13,10 +13,10 @@ use redismutex::clock;
 use redismutex_core::machine::{AttemptOutcome, Repeat};
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// `once --repeat` connects anew this long before a period, so that a stall delays no run.
-const RECONNECTS_BEFORE: Duration = Duration::from_secs(3);
+/// A new connection that hangs delays a run of `once --repeat` by at most this time.
+const LONGEST_RECONNECT: Duration = Duration::from_secs(1);
 
 /// `lead`. Acquires the lock again after each loss, until the command exits, a signal arrives or an
 /// error is permanent.
@@ -58,7 +58,7 @@ fn run_repeatedly(
             RunOutcome::Exit(_) => None,
             RunOutcome::Ran(_) => Some(AttemptOutcome::Ended),
             RunOutcome::Lost => Some(AttemptOutcome::Lost),
-            RunOutcome::HadTurn(left) => Some(AttemptOutcome::HadTurn(left)),
+            RunOutcome::HadTurn { left, .. } => Some(AttemptOutcome::HadTurn(left)),
             RunOutcome::Unavailable(_) => Some(AttemptOutcome::Unavailable),
         };
         let delay = outcome.and_then(|it| machine.borrow_mut().after(clock::now(), it));
@@ -68,13 +68,7 @@ fn run_repeatedly(
             Some(left) if !left.is_zero() => delay.min(left),
             _ => delay,
         };
-        // At any other time, a server without the period's record would have it run again. A leader
-        // never moves, because its standbys would stay behind.
-        let signal = match end {
-            RunOutcome::HadTurn(_) => sleep_until_next_period(&signals, delay, &kept),
-            _ => sleep(&signals, delay),
-        };
-        if let Some(number) = signal {
+        if let Some(number) = sleep(&signals, delay) {
             let exit_code = exit::of_signal(number);
             if !is_deliberate_stop(number)
                 && let Ok(report) = Reporter::open(args.json, args.status_fd, args.verbose)
@@ -84,16 +78,12 @@ fn run_repeatedly(
             }
             return Ok(exit_code);
         }
+        // At the start of a period, all idle hosts follow a moved name together. At any other time,
+        // a server without the period's record would have it run again. A leader never follows,
+        // because its standbys would stay behind.
+        if let (Some(periods), RunOutcome::HadTurn { ends_period: true, .. }) = (periods, end) {
+            let max_late = periods.args.max_late.unwrap_or(Duration::MAX);
+            kept.follow_name(LONGEST_RECONNECT.min(delay / 4).min(max_late / 2));
+        }
     }
-}
-
-/// As [`sleep`], and follows the server's name near the end.
-fn sleep_until_next_period(signals: &Signals, delay: Duration, kept: &KeptMutex) -> Option<i32> {
-    let end = Instant::now() + delay;
-    let left = || end.saturating_duration_since(Instant::now());
-    if let Some(number) = sleep(signals, delay.saturating_sub(RECONNECTS_BEFORE)) {
-        return Some(number);
-    }
-    kept.follow_name(left());
-    sleep(signals, left())
 }

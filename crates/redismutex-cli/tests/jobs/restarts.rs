@@ -116,6 +116,23 @@ fn repeating_job_does_not_follow_an_address_within_the_period_of_its_run() {
 }
 
 #[test]
+fn repeating_job_does_not_follow_an_address_while_it_waits_for_a_retry() {
+    let (bench, new) = (Bench::new("moved"), Server::start());
+    let words = ["once", "--repeat", "--every", "3000d", "--retry", "1", "--retry-delay", "8s"];
+    let (proxy, mut first) = service_behind_proxy(&bench, &words, "false");
+    first.says(r#""released""#);
+    first.terminate();
+    // This process finds the failed run, and waits for the retry.
+    let words = [&words[..], &["--json", &bench.key, "-c", "true"]].concat();
+    let mut second = Logged::start(program_at(&patient(proxy.url()), &words));
+    second.says(r#""had_turn""#);
+    proxy.turn_to(new.address());
+    second.says(r#""acquired""#);
+    second.terminate();
+    assert_eq!(new.admin().cmd(&["DBSIZE"]).int(), Some(0));
+}
+
+#[test]
 fn repeating_job_keeps_its_times_while_new_connections_hang() {
     let bench = Bench::new("hung");
     let words = ["once", "--repeat", "--every", "2s", "--expiry", "600"];
