@@ -40,7 +40,7 @@ pub(crate) struct OnceArgs {
     /// Skip a run that no host has started this long after its time [default: no limit, but
     /// --repeat --cron skips times before its own start]
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
-    pub(crate) max_late: Option<Duration>,
+    max_late: Option<Duration>,
     /// If the command fails or its host dies, let this many more hosts try in the same period.
     /// These hosts wait for the current run to end.
     #[arg(long, value_name = "N", default_value_t = 0)]

@@ -34,8 +34,6 @@ pub(crate) enum AcquireOutcome {
     /// A host has already started this period's run. The next is due after `left`.
     HadTurn {
         left: Duration,
-        /// Whether `left` ends with the period, and not with the delay of a retry.
-        ends_period: bool,
         last: LastRun,
     },
     Busy,
@@ -96,9 +94,7 @@ pub(crate) fn acquire(
     match (outcome, wait.interrupted.get()) {
         (Ok(Err((last, next, server_time))), _) => {
             report_last_run(args, periods, &last, next, report);
-            let next_due = periods.and_then(|it| it.after(last.due));
             Ok(AcquireOutcome::HadTurn {
-                ends_period: next_due.is_none_or(|due| due <= next),
                 left: next.duration_since(server_time).unwrap_or_default(),
                 last,
             })

@@ -69,10 +69,9 @@ impl<'a> RunAttempt<'a> {
                 hooks.set_without_lock();
                 return self.run_without_lock(&program, &guardian, signals, &hooks);
             }
-            AcquireOutcome::HadTurn { left, ends_period, last } => {
+            AcquireOutcome::HadTurn { left, last } => {
                 let inherited = periods.and_then(|it| it.args.inherited_exit_code(&last));
-                let had_turn = RunOutcome::HadTurn { left, ends_period };
-                return Ok(inherited.map_or(had_turn, RunOutcome::Exit));
+                return Ok(inherited.map_or(RunOutcome::HadTurn(left), RunOutcome::Exit));
             }
             AcquireOutcome::Busy if args.quiet_busy => return Ok(RunOutcome::Exit(0)),
             AcquireOutcome::Busy => return Ok(RunOutcome::Exit(args.busy.conflict_exit_code)),

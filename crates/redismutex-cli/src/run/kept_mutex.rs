@@ -6,52 +6,28 @@ use crate::releases;
 use crate::server::refused_login::{self, RefusedLogin};
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
-use redismutex_core::engine::lock;
-use std::sync::Mutex;
-use std::time::{Duration, Instant};
-
-/// Connections that are younger than this stay, because the library would delay new ones.
-const CONNECTIONS_REUSED_FOR: Duration = Duration::from_secs(1);
+use std::sync::OnceLock;
 
 /// A new mutex would know neither the server nor its outage, and so could take a restarted server
-/// for a new one, which has no pause.
+/// for a new one, which has no pause. New connections would follow a name that has moved, but each
+/// host at another time, so that two of them could run the job side by side.
 pub(super) struct KeptMutex {
-    kept: Mutex<Option<Kept>>,
+    mutex: OnceLock<RedisMutex>,
     pub(super) login: RefusedLogin,
-}
-
-struct Kept {
-    mutex: RedisMutex,
-    /// When its connections were last replaced.
-    connected: Instant,
 }
 
 impl KeptMutex {
     pub(super) fn new(args: &ServerArgs) -> Self {
-        Self { kept: Mutex::default(), login: RefusedLogin::new(args) }
+        Self { mutex: OnceLock::new(), login: RefusedLogin::new(args) }
     }
 
     /// The mutex for the next attempt.
     pub(super) fn for_attempt(&self, builder: &Builder) -> Result<RedisMutex, Error> {
-        let mut kept = lock(&self.kept);
-        if let Some(kept) = kept.as_ref() {
-            return Ok(kept.mutex.clone());
+        if let Some(mutex) = self.mutex.get() {
+            return Ok(mutex.clone());
         }
         let mutex = new_mutex(builder)?;
-        *kept = Some(Kept { mutex: mutex.clone(), connected: Instant::now() });
-        Ok(mutex)
-    }
-
-    /// Connects anew for at most `limit`, because the server's name may have moved while the old
-    /// server keeps its connections open.
-    pub(super) fn follow_name(&self, limit: Duration) {
-        if let Some(kept) = lock(&self.kept).as_mut()
-            && kept.connected.elapsed() >= CONNECTIONS_REUSED_FOR
-        {
-            // The next attempt meets the same error, and reports it.
-            let _ = redismutex::unstable::reconnect(&kept.mutex, limit);
-            kept.connected = Instant::now();
-        }
+        Ok(self.mutex.get_or_init(|| mutex).clone())
     }
 
     /// Takes the outcome of an attempt to connect, and makes a refusal that has lasted permanent.

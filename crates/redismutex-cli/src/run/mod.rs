@@ -37,8 +37,8 @@ enum RunOutcome {
     Exit(u8),
     /// The command ended by itself, with this exit code.
     Ran(u8),
-    /// This period's run was already started. The next run, or a retry, is due after `left`.
-    HadTurn { left: Duration, ends_period: bool },
+    /// This period's run was already started. The duration is the time until the next is due.
+    HadTurn(Duration),
     /// The lock was lost, so the command was terminated.
     Lost,
     /// The server is unreachable. This is the exit code if no other attempt follows.
@@ -49,7 +49,7 @@ impl RunOutcome {
     fn code(&self) -> u8 {
         match self {
             Self::Exit(code) | Self::Ran(code) | Self::Unavailable(code) => *code,
-            Self::HadTurn { .. } => 0,
+            Self::HadTurn(_) => 0,
             Self::Lost => exit::LOST,
         }
     }

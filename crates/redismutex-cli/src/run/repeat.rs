@@ -13,10 +13,6 @@ use redismutex::clock;
 use redismutex_core::machine::{AttemptOutcome, Repeat};
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
-
-/// A new connection that hangs delays a run of `once --repeat` by at most this time.
-const LONGEST_RECONNECT: Duration = Duration::from_secs(1);
 
 /// `lead`. Acquires the lock again after each loss, until the command exits, a signal arrives or an
 /// error is permanent.
@@ -58,7 +54,7 @@ fn run_repeatedly(
             RunOutcome::Exit(_) => None,
             RunOutcome::Ran(_) => Some(AttemptOutcome::Ended),
             RunOutcome::Lost => Some(AttemptOutcome::Lost),
-            RunOutcome::HadTurn { left, .. } => Some(AttemptOutcome::HadTurn(left)),
+            RunOutcome::HadTurn(left) => Some(AttemptOutcome::HadTurn(left)),
             RunOutcome::Unavailable(_) => Some(AttemptOutcome::Unavailable),
         };
         let delay = outcome.and_then(|it| machine.borrow_mut().after(clock::now(), it));
@@ -77,13 +73,6 @@ fn run_repeatedly(
                 report.emit(&Event::Done { exit_code });
             }
             return Ok(exit_code);
-        }
-        // At the start of a period, all idle hosts follow a moved name together. At any other time,
-        // a server without the period's record would have it run again. A leader never follows,
-        // because its standbys would stay behind.
-        if let (Some(periods), RunOutcome::HadTurn { ends_period: true, .. }) = (periods, end) {
-            let max_late = periods.args.max_late.unwrap_or(Duration::MAX);
-            kept.follow_name(LONGEST_RECONNECT.min(delay / 4).min(max_late / 2));
         }
     }
 }

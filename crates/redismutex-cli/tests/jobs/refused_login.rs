@@ -143,11 +143,11 @@ fn lasting_refusal_ends_a_command_unless_its_password_can_change() {
 
 /// A change of the password closes no connection.
 #[test]
-fn repeat_keeps_its_connection_while_a_new_one_is_refused() {
+fn repeat_outlasts_a_change_of_the_password() {
     let waiting = Waiting::start(COMMANDS[3], Source::Url);
     let Waiting { admin, .. } = &waiting;
     admin.cmd(&["ACL", "SETUSER", "app", "resetpass", ">new"]);
-    assert!(eventually(|| admin.info("errorstats", "errorstat_WRONGPASS").is_some()));
-    let scripts = admin.calls("evalsha");
+    // That is more than one period needs.
+    let scripts = admin.calls("evalsha") + 10;
     assert!(eventually(|| admin.calls("evalsha") > scripts));
 }

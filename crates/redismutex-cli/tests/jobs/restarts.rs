@@ -91,59 +91,22 @@ fn service_behind_proxy(bench: &Bench, words: &[&str], job: &str) -> (Proxy, Log
     (proxy, process)
 }
 
-/// The old server lives on, and so closes no connection.
+/// Hosts that followed the name one by one would run the job side by side.
 #[test]
-fn repeating_job_follows_an_address_that_moves_and_pauses_at_its_new_server() {
+fn repeating_job_follows_an_address_that_moves_only_once_its_old_server_has_stopped() {
     let bench = Bench::new("moved");
-    let words = ["once", "--repeat", "--every", "2s"];
-    let (proxy, mut process) = service_behind_proxy(&bench, &words, "true");
-    // The pause of an empty server ends one lease after its start.
-    let new = Server::start();
-    proxy.turn_to(new.address());
-    process.says(PAUSE_WARNING);
-    process.terminate();
-}
-
-#[test]
-fn repeating_job_does_not_follow_an_address_within_the_period_of_its_run() {
-    let (bench, new) = (Bench::new("moved"), Server::start());
-    let words = ["once", "--repeat", "--every", "3000d", "--expiry", "600"];
-    let (proxy, mut process) = service_behind_proxy(&bench, &words, "sleep 2");
-    proxy.turn_to(new.address());
-    process.says(r#""had_turn""#);
-    process.terminate();
-    assert_eq!(new.admin().cmd(&["DBSIZE"]).int(), Some(0));
-}
-
-#[test]
-fn repeating_job_does_not_follow_an_address_while_it_waits_for_a_retry() {
-    let (bench, new) = (Bench::new("moved"), Server::start());
-    let words = ["once", "--repeat", "--every", "3000d", "--retry", "1", "--retry-delay", "8s"];
-    let (proxy, mut first) = service_behind_proxy(&bench, &words, "false");
-    first.says(r#""released""#);
-    first.terminate();
-    // This process finds the failed run, and waits for the retry.
-    let words = [&words[..], &["--json", &bench.key, "-c", "true"]].concat();
-    let mut second = Logged::start(program_at(&patient(proxy.url()), &words));
-    second.says(r#""had_turn""#);
-    proxy.turn_to(new.address());
-    second.says(r#""acquired""#);
-    second.terminate();
-    assert_eq!(new.admin().cmd(&["DBSIZE"]).int(), Some(0));
-}
-
-#[test]
-fn repeating_job_keeps_its_times_while_new_connections_hang() {
-    let bench = Bench::new("hung");
-    let words = ["once", "--repeat", "--every", "2s", "--expiry", "600"];
     let runs = bench.dir.path().join("runs");
+    let count = || std::fs::read(&runs).map_or(0, |lines| lines.len());
+    let words = ["once", "--repeat", "--every", "2s", "--expiry", "60"];
     let job = format!("echo >> {}", runs.display());
     let (proxy, mut process) = service_behind_proxy(&bench, &words, &job);
-    let frozen = Server::start();
-    let _paused = frozen.pause();
-    proxy.turn_to(frozen.address());
-    // One wait for `reply_timeout` would take all of this time.
-    until("it has run four times", || std::fs::read(&runs).is_ok_and(|it| it.len() >= 4));
+    let new = Server::start();
+    proxy.turn_to(new.address());
+    let before = count();
+    until("it has run three more times", || count() >= before + 3);
+    assert_eq!(new.admin().cmd(&["DBSIZE"]).int(), Some(0));
+    bench.server.kill9();
+    process.says(PAUSE_WARNING);
     process.terminate();
 }
 

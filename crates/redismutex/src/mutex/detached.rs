@@ -43,7 +43,8 @@ impl Client {
         self.env().threads().releases.add(key, release);
     }
 
-    /// Waits for all background releases and events, and returns whether each release was confirmed.
+    /// Waits for all background releases and events, and returns whether each release was
+    /// confirmed.
     pub(crate) async fn flush(&self) -> bool {
         let env = self.env();
         let background = &self.servers.inbox().background;

@@ -3,14 +3,13 @@
 use crate::engine::quorum::same_server::find_duplicate;
 use crate::engine::transport::node::Node;
 use crate::engine::transport::route::Route;
-use crate::engine::{Connection as _, Env, Lane, within};
+use crate::engine::{Env, Lane};
 use crate::protocol::Fault;
 use crate::quorum;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
 
 pub(super) async fn connect<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), Fault> {
     connect_to_majority(env, routes).await?;
@@ -23,20 +22,6 @@ pub(super) async fn connect<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), 
         find_duplicate(&connected).map_or(Ok(()), Err)?;
     }
     Ok(())
-}
-
-/// Replaces the callers' open connections. One stays if its successor fails, as after a change of
-/// the password, or is not ready within `limit`.
-pub(super) async fn reconnect<E: Env>(env: &E, nodes: Vec<Arc<Node<E>>>, limit: Duration) {
-    let replacement = |node: &Arc<Node<E>>| {
-        Some(node.replacement(Lane::Callers, node.current(Lane::Callers)?.id()))
-    };
-    let mut attempts: Vec<_> = nodes.iter().filter_map(replacement).collect();
-    let all = poll_fn(|cx| {
-        attempts.retain_mut(|attempt| Pin::new(attempt).poll(cx).is_pending());
-        if attempts.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-    });
-    within(env, env.now() + limit, all).await;
 }
 
 async fn connect_to_majority<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), Fault> {
