@@ -134,8 +134,8 @@ pub(crate) fn adopt_and_release(
     }
 }
 
-/// The adoption in [`adopt_and_release`] ends at a quorum's majority, so a distant server may still have
-/// the old token. The others answer that they lack it.
+/// The adoption in [`adopt_and_release`] ends at a quorum's majority, so a distant server may still
+/// have the old token. The others answer that they lack it.
 fn release_outvoted(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<(), Error> {
     if is_quorum(mutex) {
         let _ = mutex.write(RetriedWrite::set_lease(key, value, None, redismutex::clock::now())?);

@@ -2,7 +2,7 @@
 
 --#include keys.lua
 
--- Adds the entry `own_entry`, if there is one, with `score`. Returns 1 if it is new, and otherwise 0.
+-- Adds `own_entry`, if there is one, with `score`. Returns 1 if it is new, and otherwise 0.
 local function enqueue(own_entry, window, score, now_us)
   -- Without an entry this is a write without effect, so that a replica refuses.
   local added = own_entry and try('ZADD', queue, 'NX', score, own_entry) or try('ZREM', seen, '')

@@ -1,7 +1,7 @@
 -- fence.lua: records a grant, and chooses its fencing token.
 
--- Stores `record`, which begins with `now_us`, at `key` for `record_ttl` ms. Returns the fence: `now_us`,
--- or the last fence plus one if that is greater.
+-- Stores `record`, which begins with `now_us`, at `key` for `record_ttl` ms. Returns the fence:
+-- `now_us`, or the last fence plus one if that is greater.
 local function next_fence(key, now_us, record, record_ttl)
   local last = redis.pcall('SET', key, record, 'PX', record_ttl, 'GET')
   -- Compared as text: both begin with sixteen digits, and only `last` has more text after them.

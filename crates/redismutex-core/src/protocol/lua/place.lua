@@ -1,4 +1,4 @@
--- place.lua: the position of the caller's queue entry `own_entry`, which decides how long it sleeps.
+-- place.lua: the position of the caller's `own_entry`, which decides how long it sleeps.
 
 --#include keys.lua
 --#include channel_of.lua
@@ -6,9 +6,9 @@
 -- How many waiters at the head of the queue may be watching for the end of the holder's lease.
 local WATCHERS_AMONG, LAST_WATCHER = 10, '9'
 
--- Removes the waiters of dead processes from the head of the queue, and returns the rank of `own_entry`.
--- Nothing else removes them while the lock is held, and live waiters would wrongly rely on them to
--- notice the holder's death.
+-- Removes the waiters of dead processes from the head of the queue, and returns the rank of
+-- `own_entry`. Nothing else removes them while the lock is held, and live waiters would wrongly
+-- rely on them to notice the holder's death.
 local function bury_dead(own_entry)
   --#include listener.lua
   local known = { [channel_of(own_entry) or ''] = true }
@@ -25,9 +25,9 @@ local function bury_dead(own_entry)
   return call('ZRANK', queue, own_entry)
 end
 
--- Returns how many other processes are ahead of `own_entry`, and so wake earlier when the holder's lease
--- ends. Processes are counted because all waiters of a process die together. Returns `rank` instead
--- if a waiter of the same process is ahead, or if four or more other processes are.
+-- Returns how many other processes are ahead of `own_entry`, and so wake earlier when the holder's
+-- lease ends. Processes are counted because all waiters of a process die together. Returns `rank`
+-- instead if a waiter of the same process is ahead, or if four or more other processes are.
 local function place_of(own_entry, rank)
   if rank < 2 then return rank end
   local mine, known, others = channel_of(own_entry), {}, 0

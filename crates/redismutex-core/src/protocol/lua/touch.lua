@@ -3,8 +3,8 @@
 
 --#include calls.lua
 
--- Keeps the grant record at `key` for `record_ttl` ms if it `is_ours`. Another holder's record keeps its
--- TTL, since it has to outlive that holder's lease. Returns a failure or nil.
+-- Keeps the grant record at `key` for `record_ttl` ms if it `is_ours`. Another holder's record
+-- keeps its TTL, since it has to outlive that holder's lease. Returns a failure or nil.
 local function touch_record(key, record_ttl, is_ours)
   local left = not is_ours and try('PTTL', key)
   if type(left) == 'number' and left > 0 then record_ttl = string.format('%.0f', left) end

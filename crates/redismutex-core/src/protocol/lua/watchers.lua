@@ -12,7 +12,8 @@
 --#include publish.lua
 
 -- Returns the first entry, the first entry of another process, and the rank of that. It stops at
--- the first entry if its channel is `former_first`, and after about `most` entries that were not known.
+-- the first entry if its channel is `former_first`, and after about `most` entries that were not
+-- known.
 local function watchers(former_first, most)
   local PAGE, LONGEST_PAGE = 10, 500
   local page = try('ZRANGE', queue, '0', '9')
@@ -61,9 +62,9 @@ local function watchers(former_first, most)
   return first, second, from
 end
 
--- Tells the watchers that the holder's lease ends in `left` ms, so that they wake then. `former_first` is
--- the channel of the process that was first before, and is passed only if the lease ends no earlier
--- than before. If that process is still first, the second needs no message.
+-- Tells the watchers that the holder's lease ends in `left` ms, so that they wake then.
+-- `former_first` is the channel of the process that was first before, and is passed only if the
+-- lease ends no earlier than before. If that process is still first, the second needs no message.
 local function hint_first(left, former_first)
   -- The search is limited, so that it does not block the server. The next one goes on from there.
   local first, second = watchers(former_first, 10000)

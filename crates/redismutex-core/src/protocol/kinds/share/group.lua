@@ -158,8 +158,8 @@ local function record(group, fence, label)
   group.new_owner = ' ' .. #group.holder .. ' ' .. group.holder .. (group.is_group and GROUP_LABEL or label)
 end
 
--- Keeps the grant record for `record_ttl` ms, for a holder that renews `lease` ms. `save` keeps it for
--- longer if another holder has a longer lease.
+-- Keeps the grant record for `record_ttl` ms, for a holder that renews `lease` ms. `save` keeps it
+-- for longer if another holder has a longer lease.
 local function keep_record(group, record_ttl, lease)
   call('PEXPIRE', grant, record_ttl)
   group.covered_end, group.retention = group.now + lease + 1, record_ttl - lease
