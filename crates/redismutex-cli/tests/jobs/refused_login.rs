@@ -148,6 +148,6 @@ fn repeat_outlasts_a_change_of_the_password() {
     let Waiting { admin, .. } = &waiting;
     admin.cmd(&["ACL", "SETUSER", "app", "resetpass", ">new"]);
     // That is more than one period needs.
-    let scripts = admin.calls("evalsha") + 10;
+    let scripts = Some(admin.calls("evalsha").unwrap_or(0) + 10);
     assert!(eventually(|| admin.calls("evalsha") > scripts));
 }
