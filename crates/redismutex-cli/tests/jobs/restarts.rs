@@ -106,7 +106,8 @@ fn repeating_job_follows_an_address_that_moves_only_once_its_old_server_has_stop
     until("it has run three more times", || count() >= before + 3);
     assert_eq!(new.admin().cmd(&["DBSIZE"]).int(), Some(0));
     bench.server.kill9();
-    process.says(PAUSE_WARNING);
+    // A run that is in progress restores its lock there, and then meets no pause.
+    until("it has begun the pause", || new.admin().exists("redismutex:{0}:era"));
     process.terminate();
 }
 
