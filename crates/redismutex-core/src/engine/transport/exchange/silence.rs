@@ -127,6 +127,10 @@ impl<E: Env> Exchange<E> {
         self.timer.sleep = Some(env.sleep_until(when));
     }
 
+    pub(super) fn is_optional(&self) -> bool {
+        self.timer.deadline.is_optional
+    }
+
     /// Whether this is an optional call to a server that such calls skip.
     pub(crate) fn may_skip_server(&self) -> bool {
         let outage = &self.target.node.outage;
