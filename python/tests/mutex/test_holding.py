@@ -160,9 +160,10 @@ def test_block_tells_its_loss_though_it_acquired_the_lock_anew(
 ) -> None:
     with pytest.raises(LockLost):
         with mutex.acquire_lock(key) as outer:
-            # After a stall, this lease ends before the reply arrives.
+            # After a stall, this lease can end even before the request is sent.
             with contextlib.suppress(LockLost):
                 outer.extend(0.1)
+            conn.pexpire(key, 100)
             eventually(lambda: not conn.exists(key))
             with mutex.acquire_lock(key):
                 assert mutex.is_valid()

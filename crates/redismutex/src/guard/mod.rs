@@ -188,7 +188,8 @@ impl Guard {
     /// # Errors
     /// [`Error::Lost`] if it was no longer ours; it is not acquired again. [`Error::Config`] for an
     /// expiry under 10 ms or beyond ten years. A server that does not answer is asked again until
-    /// the lease ends.
+    /// the lease ends. A shorter lease counts at once. If it ends before the server has answered,
+    /// the guard is lost, and the key may keep its old expiry until the guard is released.
     ///
     /// # Cancel safety
     /// If cancelled, either the new or the old expiry applies, and [`remaining`](Self::remaining)

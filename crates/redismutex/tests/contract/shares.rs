@@ -5,7 +5,7 @@ use redismutex::Error;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// A client whose leases outlast every wait. It does not renew, because a renewal admits waiters,
@@ -225,14 +225,23 @@ pub(crate) async fn readers_enter_together_and_do_not_starve_a_writer(setting: &
     late_reader.release().await.unwrap();
 }
 
+/// Has the share of `guard` expire after `lease`, as if its holder had died.
+async fn let_expire(mutex: &AnyMutex, key: &str, guard: &mut AnyGuard, lease: Duration) {
+    let mut shortened = guard.extend(lease).await;
+    // In a stall, the guard's new lease can end before the request is sent. The old one then stays.
+    if matches!(shortened, Err(Error::Lost { .. })) {
+        shortened = mutex.extend_by_token(key, &guard.value(), lease).await;
+    }
+    assert!(matches!(shortened, Ok(()) | Err(Error::Lost { .. })), "{shortened:?}");
+}
+
 pub(crate) async fn each_share_has_its_own_lease(setting: &Setting) {
     let (key, mutex) = (random_key(), client(setting).await);
     let (light, heavy) = (permits(&mutex, 1, 3), permits(&mutex, 2, 3));
     let mut survivor = light.acquire(&key).await.unwrap();
     // To the server, a holder that neither renews nor releases is dead.
     let mut dead = heavy.acquire(&key).await.unwrap();
-    let shortened = dead.extend(ms(300)).await;
-    assert!(matches!(shortened, Ok(()) | Err(Error::Lost { .. })), "{shortened:?}");
+    let_expire(&mutex, &key, &mut dead, ms(300)).await;
     let mut heir = heavy.acquire(&key).await.unwrap();
     assert!(!dead.is_valid() && dead.lost_within(PATIENCE).await);
     assert!(survivor.is_valid() && heir.fence() > dead.fence());
@@ -259,7 +268,7 @@ pub(crate) async fn each_share_has_its_own_lease(setting: &Setting) {
     let [long, mut dead] =
         [reader.acquire(&key).await.unwrap(), reader.acquire(&key).await.unwrap()];
     let writer = enqueue(setting, &mutex, &key).await;
-    drop(dead.extend(ms(600)).await);
+    let_expire(&mutex, &key, &mut dead, ms(600)).await;
     long.release().await.unwrap();
     let writer = writer.await;
     assert!(!dead.is_valid());

@@ -1,9 +1,9 @@
 //! The holder and many waiters die, and a surviving waiter gets the lock about one lease later.
 
 use crate::support::{Bench, Kind, Mutex, ms, on_both_apis, within};
-use redismutex::{Error, RedisMutex};
+use redismutex::{Error, RedisMutex, blocking};
 use redismutex_core::protocol::{Delivery, waiter_entry};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child, patient};
 use std::time::{Duration, Instant};
 
 on_both_apis! {
@@ -138,7 +138,12 @@ fn shortened_lease_is_told_to_the_first_waiter(kind: Kind) {
     bench.queued("k", 1);
     // It has looked at its place, and sleeps by the old lease.
     std::thread::sleep(ms(700));
-    let shortened = guard.extend(ms(1000));
+    let mut shortened = guard.extend(ms(1000));
+    // In a stall, the guard's new lease can end before the request is sent. The old one then stays.
+    if matches!(shortened, Err(Error::Lost { .. })) {
+        let mutex = blocking::RedisMutex::connect(patient(bench.server.url())).unwrap();
+        shortened = mutex.extend_by_token("k", guard.value(), ms(1000));
+    }
     assert!(matches!(shortened, Ok(()) | Err(Error::Lost { .. })), "{shortened:?}");
     let leaked = Instant::now();
     guard.leak();
