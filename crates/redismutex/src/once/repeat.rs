@@ -1,12 +1,13 @@
 //! A job that repeats: `once` in a loop.
 
+use super::shown_fault::ShownFault;
 use super::{Period, once};
 use crate::guard::inner::GuardInner;
 use crate::mutex::inner::MutexInner;
 use crate::{Error, Key, Once, RedisMutex, Schedule, Turn};
 use redismutex_core::Instant;
 use redismutex_core::engine::{Env as _, Event, EventKind};
-use redismutex_core::machine::{AttemptOutcome, Repeat, WaiterId};
+use redismutex_core::machine::{AttemptOutcome, Repeat};
 use std::fmt;
 
 impl RedisMutex {
@@ -79,8 +80,8 @@ pub(crate) struct TurnsInner {
     /// How the last attempt has ended. The delay after a run begins when the caller asks again.
     last: Option<AttemptOutcome>,
     ask_at: Instant,
-    /// The entry for `wait_trouble`, from a failed attempt until the server answers.
-    fault: Option<WaiterId>,
+    /// `Some` from a failed attempt until the server answers.
+    fault: Option<ShownFault>,
 }
 
 impl TurnsInner {
@@ -96,19 +97,10 @@ impl TurnsInner {
         if self.fault.is_some() {
             // `once` may wait for another host's run, and would show the fault for as long.
             self.mutex.inspect_with(self.key.as_bytes(), 0).await?;
-            self.clear_fault();
+            self.fault = None;
             self.report(EventKind::WaitRecovered);
         }
         once(&self.mutex, self.key.as_bytes(), &self.schedule, |hold, period| (hold, period)).await
-    }
-
-    fn clear_fault(&mut self) {
-        let client = &self.mutex.client;
-        if let Some(id) = self.fault.take()
-            && client.env().is_of_this_process()
-        {
-            client.servers.wait_faults().replace(id, None);
-        }
     }
 
     fn report(&self, kind: EventKind) {
@@ -145,18 +137,12 @@ impl TurnsInner {
                     // Also after a permanent error, for a caller that only logs it.
                     self.last = Some(AttemptOutcome::Unavailable);
                     let Error::Unavailable { cause, .. } = error else { return Err(error) };
-                    let id = *self.fault.get_or_insert_with(|| servers.inbox().mailboxes.new_id());
-                    servers.wait_faults().replace(id, Some((self.key.clone(), cause.0.clone())));
+                    let client = &self.mutex.client;
+                    self.fault = Some(ShownFault::new(client, self.key.clone(), cause.0.clone()));
                     self.report(EventKind::Unavailable(cause.0));
                 }
             }
         }
-    }
-}
-
-impl Drop for TurnsInner {
-    fn drop(&mut self) {
-        self.clear_fault();
     }
 }
 
