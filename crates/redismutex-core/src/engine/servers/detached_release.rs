@@ -1,7 +1,7 @@
 //! Releases that no caller waits for, such as that of a dropped guard.
 
 use super::Servers;
-use super::dispatch::DetachedRequest;
+use super::dispatch::{DetachedRequest, Dispatch};
 use crate::Instant;
 use crate::engine::transport::route::Route;
 use crate::engine::{Connection as _, Env, Event, EventKind, Lane, lock};
@@ -70,6 +70,16 @@ impl<E: Env> Servers<E> {
         self.inbox.background.schedule_release(PendingRelease { until, ..pending }, now);
     }
 
+    /// Sends `pending` to each server that may have granted its lock. The request has no deadline.
+    pub(crate) fn send_release(
+        &self,
+        lane: Lane,
+        pending: &PendingRelease,
+        now: Instant,
+    ) -> Dispatch<E> {
+        self.ask(lane, pending.request(now), Instant::NEVER).skipping(pending.refusals)
+    }
+
     /// Sends a release and does not wait for the reply. With an open connection, the request is
     /// written when this returns.
     pub fn release_detached(&self, mut pending: PendingRelease) {
@@ -80,8 +90,7 @@ impl<E: Env> Servers<E> {
         if self.voters.iter().find_map(open).is_none() {
             return background.schedule_release(pending, now);
         }
-        let ask = self.ask(Lane::Callers, pending.request(now), Instant::NEVER);
-        let mut ask = ask.skipping(pending.refusals);
+        let mut ask = self.send_release(Lane::Callers, &pending, now);
         let polled = Pin::new(&mut ask).poll(&mut Context::from_waker(Waker::noop()));
         // Notify waiters before this process can take the lock again.
         self.release_channel().announce_pending(&mut pending);

@@ -109,7 +109,7 @@ impl<E: Env> Dispatch<E> {
 
     /// Keeps a release from the servers of a quorum that have refused its acquire.
     #[must_use]
-    pub(crate) fn skipping(mut self, refusals: Refusals) -> Self {
+    pub(super) fn skipping(mut self, refusals: Refusals) -> Self {
         if let Self::Votes(votes, _) = &mut self {
             votes.skip(refusals);
         }
