@@ -8,6 +8,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod cell;
+#[path = "../support/events.rs"]
+mod events;
 mod promises;
 #[path = "../support/mod.rs"]
 mod support;

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
-use tracing::{field::Field, span};
+use tracing::field::Field;
 
 static LOG: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static METRICS: Mutex<BTreeMap<String, Arc<AtomicU64>>> = Mutex::new(BTreeMap::new());
 
 pub(crate) fn install() {
-    tracing::subscriber::set_global_default(Recorder).unwrap();
+    crate::events::subscribe(|metadata| metadata.target() == "redismutex", log);
     metrics::set_global_recorder(Recorder).unwrap();
 }
 
@@ -62,23 +62,8 @@ impl metrics::Recorder for Recorder {
     }
 }
 
-impl tracing::Subscriber for Recorder {
-    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
-        metadata.is_event() && metadata.target() == "redismutex"
-    }
-
-    fn event(&self, event: &tracing::Event<'_>) {
-        let mut line = event.metadata().level().to_string();
-        event.record(&mut |name: &Field, value: &dyn Debug| line += &format!(" {name}={value:?}"));
-        LOG.lock().unwrap().push(line);
-    }
-
-    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
-        span::Id::from_u64(1)
-    }
-
-    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
-    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
-    fn enter(&self, _: &span::Id) {}
-    fn exit(&self, _: &span::Id) {}
+fn log(event: &tracing::Event<'_>) {
+    let mut line = event.metadata().level().to_string();
+    event.record(&mut |name: &Field, value: &dyn Debug| line += &format!(" {name}={value:?}"));
+    LOG.lock().unwrap().push(line);
 }

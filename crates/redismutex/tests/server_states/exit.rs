@@ -3,36 +3,21 @@
 use redismutex_testkit::{PATIENCE, RENEWED_LEASE, Server, child, eventually};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tracing::span;
 
 /// How long an exit waits for the subscriber.
 const EXIT_LIMIT: Duration = Duration::from_secs(1);
 
 static IS_WRITING: AtomicBool = AtomicBool::new(false);
 
-/// Takes this long to write an error.
-struct SlowSubscriber(Duration);
-
-impl tracing::Subscriber for SlowSubscriber {
-    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
-        *metadata.level() == tracing::Level::ERROR
-    }
-
-    fn event(&self, _: &tracing::Event<'_>) {
+/// Subscribes to errors, and takes `delay` to write each one.
+fn subscribe_slowly(delay: Duration) {
+    let write = move |_: &tracing::Event<'_>| {
         child::say("begins");
         IS_WRITING.store(true, Ordering::SeqCst);
-        std::thread::sleep(self.0);
+        std::thread::sleep(delay);
         child::say("written");
-    }
-
-    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
-        span::Id::from_u64(1)
-    }
-
-    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
-    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
-    fn enter(&self, _: &span::Id) {}
-    fn exit(&self, _: &span::Id) {}
+    };
+    crate::events::subscribe(|metadata| *metadata.level() == tracing::Level::ERROR, write);
 }
 
 #[test]
@@ -40,7 +25,7 @@ impl tracing::Subscriber for SlowSubscriber {
 fn program() {
     let Some(ending) = child::role() else { return };
     let delay = if ending == "hangs" { PATIENCE * 2 } else { Duration::from_millis(200) };
-    tracing::subscriber::set_global_default(SlowSubscriber(delay)).unwrap();
+    subscribe_slowly(delay);
     let url = std::env::var("SERVER").unwrap();
     let mutex = crate::builder(url).expiry(RENEWED_LEASE / 2).connect().unwrap();
     let _guard = mutex.acquire(&ending).unwrap();

@@ -5,6 +5,9 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod busy_error;
+#[cfg(feature = "tracing")]
+#[path = "../support/events.rs"]
+mod events;
 #[cfg(all(unix, feature = "tracing"))]
 mod exit;
 #[cfg(feature = "tracing")]
