@@ -15,7 +15,7 @@ const TARGET: &str = "other-unix";
 /// The directories of the packages that have such branches, or test them.
 const PACKAGES: &[&str] = &["crates/redismutex", "crates/redismutex-cli", "compat"];
 
-/// What runs besides the main tests: Cargo's test targets, and prefixes of test names.
+/// The Rust tests that run besides the main ones: a test target, and a prefix of test names.
 const MORE_RUST: &[(&str, &str)] = &[
     ("pause", "restart::"),
     ("pause", "short::"),

@@ -43,7 +43,7 @@ const LINUX_ONLY: &[&str] =
 
 /// The main files of `python/tests`.
 const PYTHON: &[&str] = &[
-    // What a library's private names do can differ with the version of Python.
+    // A library's private names can behave differently in each version of Python.
     "borrowed/test_cpython_names.py",
     "borrowed/test_framework_names.py",
     "borrowed/test_greenlet_names.py",

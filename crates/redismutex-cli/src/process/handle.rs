@@ -128,7 +128,7 @@ impl Refusal {
         Self { signal, error, pid, name: String::from_utf8_lossy(name.trim_ascii()).into_owned() }
     }
 
-    /// Whether nobody is left who has refused: macOS answers `EPERM` for a group of zombies too.
+    /// Whether the process group has ended: macOS answers `EPERM` for a group of zombies too.
     /// This may run `ps`, so no signal should wait for it.
     pub(super) fn is_of_ended_group(&self) -> bool {
         let may_be_zombies = !cfg!(has_linux_calls) && self.pid < 0 && self.error == Errno::EPERM;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Reads one lock again and again, and remembers the holder of the last read.
-pub(super) struct HolderWatch {
+pub(super) struct HolderMemory {
     longest_lease: Duration,
     /// The last known server process of each voter.
     run_ids: Vec<Option<Arc<str>>>,
@@ -21,7 +21,7 @@ pub(super) struct HolderWatch {
     replaced_at: Option<Instant>,
 }
 
-impl HolderWatch {
+impl HolderMemory {
     pub(super) fn new(longest_lease: Duration) -> Self {
         Self { longest_lease, run_ids: Vec::new(), lease: None, replaced_at: None }
     }

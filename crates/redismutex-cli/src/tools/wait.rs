@@ -1,6 +1,6 @@
 //! `redismutex wait KEY`: waits until the lock is free, without taking it or joining the queue.
 
-use super::forgotten_holder::HolderWatch;
+use super::forgotten_holder::HolderMemory;
 use super::poller::Poller;
 use super::table::key_text;
 use crate::args::WaitArgs;
@@ -36,8 +36,8 @@ pub(crate) fn run(args: &WaitArgs) -> Result<u8, Failure> {
     let signals = Signals::catch()?;
     let key = args.key.as_bytes().to_vec();
     let longest_lease = deployment(&args.server)?.longest_lease.unwrap_or(DEFAULT_LONGEST_LEASE);
-    let mut watch = HolderWatch::new(longest_lease);
-    let poller = Poller::start(POLL_INTERVAL, move || watch.read(&mutex, &key))?;
+    let mut memory = HolderMemory::new(longest_lease);
+    let poller = Poller::start(POLL_INTERVAL, move || memory.read(&mutex, &key))?;
     let code = until_free(args, &poller, &signals, &report);
     report.end_waiting();
     code

@@ -63,7 +63,7 @@ mod timed {
     use std::sync::{Arc, OnceLock};
     use std::thread::sleep;
 
-    /// A socket that nobody reads.
+    /// A socket without a reading thread.
     struct Watched {
         socket: LocalStream,
         polls: AtomicU32,

@@ -18,7 +18,7 @@ from .._settings import seconds, waiting
 from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError, MutexUnavailableError
 from ..mutex import RedisMutex
 
-# What an acquisition returns: a guard of any kind, or the context manager of `atomic=`.
+# The result of an acquisition: a guard of any kind, or the context manager of `atomic=`.
 Held = TypeVar("Held")
 
 # The share of its time limit that a delivery may spend waiting; the rest is for the body.

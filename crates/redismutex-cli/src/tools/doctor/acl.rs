@@ -16,7 +16,7 @@ use redismutex_core::protocol::era_of;
 use redismutex_core::protocol::failover::ERA;
 
 const CHECK: &str = "acl";
-/// What another check says instead of repeating the rules.
+/// The remedy that other checks of `doctor` print, so that the ACL rules appear once.
 const SEE_RULES: &str = "apply the rules of the check acl";
 const CHANNELS: &str = "&redismutex:*";
 /// The last part of the name of each key that records the failover pause. Without the first, there
@@ -26,7 +26,7 @@ const CLUSTER_RECORDS: &[&str] = &["era", "lineage", "inherited"];
 /// Any slot but that of [`ERA`], which the rules for a single server allow too.
 const PROBED_SLOT: u16 = 0;
 
-/// What the ACL says of a key or a channel.
+/// The ACL user's access to a key or a channel.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
     Allowed,
@@ -36,7 +36,7 @@ enum Access {
 }
 
 impl Access {
-    /// What the reply to a request says of the key or the channel in it.
+    /// The access that `reply` shows for the key or the channel of its request.
     fn by<T>(reply: &Result<T, Error>) -> Self {
         let Err(error) = reply else { return Self::Allowed };
         let error = error.to_string();
@@ -103,7 +103,7 @@ pub(super) fn is_denial(message: &str) -> bool {
     message.contains("NOPERM")
 }
 
-/// What to do about a failure that the ACL may have caused. `None` if no rule is missing.
+/// The remedy for a failure that the ACL may have caused. `None` if no rule is missing.
 pub(super) fn remedy(user: &AclUser, mutex: &RedisMutex) -> Option<String> {
     let servers = mutex.servers().unwrap_or_default();
     if user.is_guess && servers.first().is_some_and(|it| may_lack_own_keys(it, user)) {

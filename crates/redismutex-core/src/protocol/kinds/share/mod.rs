@@ -8,8 +8,8 @@ use crate::protocol::flight;
 use crate::protocol::lua::LuaFile;
 use std::sync::Arc;
 
-/// The size of the longest reply that a client reads. With a longer owner token, nobody could
-/// inspect the lock or release it by force.
+/// The size of the longest reply that a client reads. With a longer owner token, `inspect` and
+/// a forced release would fail.
 const LONGEST_TOKEN_BYTES: usize = 64 * 1024 * 1024;
 
 pub(crate) const KIND: LockKind =
