@@ -47,7 +47,8 @@ def test_apscheduler_submits_jobs_under_the_lock_of_its_stores():
     # This executor runs a job while it is submitted.
     scheduler.add_job(lambda: was_free.append(in_new_thread(lambda: lock.acquire(False))), misfire_grace_time=None)
     scheduler.start()
-    eventually(lambda: was_free)
+    # A shutdown before the scheduler has removed the job raises `JobLookupError` in its thread.
+    eventually(lambda: was_free and not scheduler.get_jobs())
     assert was_free == [False]
     scheduler.shutdown()
 

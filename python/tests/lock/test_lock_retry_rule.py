@@ -133,7 +133,7 @@ def test_release_waits_for_a_load_although_its_client_does_not_retry_a_refusal(o
     server = own_server("--save", "3600 1000000", "--rdbcompression", "no")
     lock = Lock(client_with(server.port, Retry(*LONG)), "key", HOUR)
     assert lock.acquire()
-    server.client().eval("for i = 1, 35 do redis.call('set', i, string.rep('x', 2048)) end", 0)
+    server.client().eval("for i = 1, 60 do redis.call('set', i, string.rep('x', 2048)) end", 0)
     server.options += ("--key-load-delay", "100000", "--loading-process-events-interval-bytes", "1024")
     server.process.terminate()
     server.process.wait()
@@ -148,8 +148,8 @@ def test_slow_link_keeps_its_connection_with_a_short_socket_timeout(quiet_server
     """The round trip takes more than half of the timeout."""
     admin = quiet_server.client()
     before = admin.info()["total_connections_received"]
-    with Relay(quiet_server.port, round_trip=0.4) as link:
-        lock = Lock(client_with(link.port, None, socket_timeout=0.78), "key", HOUR)
+    with Relay(quiet_server.port, round_trip=1.6) as link:
+        lock = Lock(client_with(link.port, None, socket_timeout=3.1), "key", HOUR)
         # The relay accepts at once, so the round trip of TCP counts as silence of the server.
         with contextlib.suppress(redis.TimeoutError):
             lock.locked()

@@ -46,8 +46,10 @@ fn stalled_private_server_gets_no_rival_without_proc() {
             r#"mount -t tmpfs none /proc; "$0" local start > /dev/null
             server=$(grep -om1 '^[0-9]\+' local/server.log)
             trap 'kill -KILL $server; "$0" local stop --force' EXIT
-            kill -STOP $server; {accident}
+            exec 9< local/server.log; kill -STOP $server; {accident}
             "$0" run --local k -- echo second || echo $?; trap - EXIT; kill -KILL $server
+            # The server holds the lock of its log until it has exited.
+            flock -s 9; exec 9<&-
             "$0" run --local k -- echo later; "$0" local stop"#
         );
         let Some(said) = as_root(&bench, &script) else { return };

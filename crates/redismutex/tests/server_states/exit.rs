@@ -2,7 +2,7 @@
 
 use redismutex_testkit::{PATIENCE, RENEWED_LEASE, Server, child, eventually};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, UNIX_EPOCH};
 
 /// How long an exit waits for the subscriber.
 const EXIT_LIMIT: Duration = Duration::from_secs(1);
@@ -12,6 +12,7 @@ static IS_WRITING: AtomicBool = AtomicBool::new(false);
 /// Subscribes to errors, and takes `delay` to write each one.
 fn subscribe_slowly(delay: Duration) {
     let write = move |_: &tracing::Event<'_>| {
+        child::say(&format!("at {}", UNIX_EPOCH.elapsed().unwrap().as_micros()));
         child::say("begins");
         IS_WRITING.store(true, Ordering::SeqCst);
         std::thread::sleep(delay);
@@ -49,9 +50,11 @@ fn lose_lock(ending: &str) -> (bool, Duration) {
     assert!(program.heard("holds", PATIENCE));
     server.admin().del(ending);
     assert!(program.heard("begins", PATIENCE));
-    let began = Instant::now();
+    // The program tells the time itself, because this thread may hear of it after a stall.
+    let began = program.said().iter().find_map(|it| it.strip_prefix("at ")?.parse().ok());
+    let began = UNIX_EPOCH + Duration::from_micros(began.unwrap());
     assert!(program.wait(PATIENCE).is_some_and(|status| status.success()), "{ending}");
-    let took = began.elapsed();
+    let took = began.elapsed().unwrap_or_default();
     (program.heard("written", EXIT_LIMIT), took)
 }
 
