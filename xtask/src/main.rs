@@ -66,7 +66,8 @@ The gate and its parts:
 
 Other platforms and versions:
   platforms               lint for a Mac, test other Pythons, lock on ARM, lint the workflows
-    --only STEP             workflows, mac, oldest-python, newest-python, free-threaded or arm
+    --only STEP             workflows, mac, other-unix, oldest-python, newest-python,
+                            free-threaded or arm
   released -- PROGRAM...  run a program with the last release and with today's code
     --with PACKAGE          also install that Python package, such as redis==5.3.1; repeatable
   lowest                  an application with our lowest dependencies, and TLS with each provider
