@@ -9,6 +9,7 @@
 //! 2. **An answer outranks a guess.** A refusal to queue does not overrule "busy"
 //!    ([`may_refuse_only_the_queue`]). A wrong login or setting is an error, also while another
 //!    server is down, but one voter does not decide that for a quorum (`is_wrong_for_quorum`).
+//!    `"compute"` only repeats work, so it goes on after any such fault that may pass.
 //! 3. **A call skips a server only if that has failed within the last 3 s** ([`Outage::check`]).
 //!    The call then has it probed, and an unanswered probe counts as failing. So an idle process
 //!    needs no probe, and a busy one never waits. Nor does a vote wait for such a server alone.

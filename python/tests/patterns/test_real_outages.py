@@ -132,7 +132,7 @@ async def test_voter_that_is_down_does_not_hide_a_wrong_password(own_server, wor
                 await done(call())
 
 
-async def test_single_flight_does_not_compute_after_a_change_of_the_password(own_server, work):
+async def test_single_flight_computes_after_a_change_of_the_password(own_server, work):
     server = own_server()
     admin = server.client()
     admin.execute_command("ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all")
@@ -141,10 +141,20 @@ async def test_single_flight_does_not_compute_after_a_change_of_the_password(own
     assert await done(call("before")) == "ran"
     admin.execute_command("ACL", "SETUSER", "app", "resetpass", ">new")
     admin.client_kill_filter(user="app")
-    with unless_stalled(server):
-        for _ in range(2):
-            with pytest.raises(MutexError, match="WRONGPASS"):
-                await done(call("after"))
+    for _ in range(2):
+        assert await done(call("after")) == "ran"
+
+
+async def test_single_flight_computes_while_its_credential_provider_is_down_too(own_server, work):
+    class Unreachable(redis.CredentialProvider):
+        def get_credentials(self):
+            raise ConnectionError("the token service is unreachable")
+
+    server = own_server()
+    client = redis.Redis(port=server.port, credential_provider=Unreachable())
+    server.kill()
+    call = single_flight(client, "key", ttl=60, block_time=0.5, on_unavailable="compute")(work)
+    assert await done(call()) == "ran"
 
 
 def serves_all_slots(node):
@@ -152,7 +162,8 @@ def serves_all_slots(node):
     return b"cluster_state:ok" in info and b"ok:16384" in info
 
 
-async def test_shard_that_is_down_is_logged_once_and_so_is_its_return(own_server, work, caplog):
+def two_shards(own_server):
+    """The slot of "b" is the first node's, and that of "a" the second's."""
     options = ["--cluster-enabled", "yes", "--cluster-require-full-coverage", "no"]
     up, down = own_server(*options), own_server(*options)
     first, second = redis.Redis(port=up.port), redis.Redis(port=down.port)
@@ -163,8 +174,33 @@ async def test_shard_that_is_down_is_logged_once_and_so_is_its_return(own_server
         eventually(partial(serves_all_slots, node))
         # The other node must not react to the outage.
         node.config_set("cluster-node-timeout", 600_000)
+    return up, down
+
+
+async def test_login_that_another_node_refuses_ends_the_outage_of_a_shard(own_server, work):
+    up, down = two_shards(own_server)
+    admins = [redis.Redis(port=node.port) for node in (up, down)]
+    for admin in admins:
+        admin.execute_command("ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all")
+    admins[1].set("a", "somebody")
+    call = optional(f"redis+cluster://app:old@127.0.0.1:{up.port}", work, key="a")
+    with unless_stalled(up):
+        with pytest.raises(MutexLockError):
+            await done(call())
+        down.signal("SIGSTOP")
+        assert await done(call()) == "ran"
+        admins[0].execute_command("ACL", "SETUSER", "app", "resetpass", ">new")
+        admins[0].client_kill_filter(user="app")
+        with pytest.raises(MutexError, match="WRONGPASS"):
+            # Steady calls keep the outage from expiring.
+            for _ in range(100):
+                await done(call())
+                await asyncio.sleep(0.1)
+
+
+async def test_shard_that_is_down_is_logged_once_and_so_is_its_return(own_server, work, caplog):
+    up, down = two_shards(own_server)
     url = f"redis+cluster://127.0.0.1:{up.port}"
-    # The slot of "b" is the first node's, and that of "a" the second's.
     call = optional(url, work, key=lambda name: name, limit=100)
     with unless_stalled(up):
         for name in "ab":

@@ -31,7 +31,7 @@ pub(crate) enum Lock {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Api {
+pub(crate) enum Api {
     /// `on_unavailable="run"`.
     Run,
     /// Single flight with `on_unavailable="compute"`.
@@ -52,6 +52,8 @@ enum Call {
 
 pub(crate) struct Cell {
     caller: String,
+    pub(crate) api: Api,
+    pub(crate) has_logged_in: bool,
     pub(crate) lock: Lock,
     pub(crate) outcome: Outcome,
     error: Option<Error>,
@@ -194,7 +196,8 @@ impl Caller {
             Err(error) => (Outcome::Error, Some(error)),
         };
         let caller = format!("{:?}, {:?}, {:?}", self.api, self.call, self.encryption);
-        Cell { caller, lock, outcome, error, time: began..Instant::now() }
+        let time = began..Instant::now();
+        Cell { caller, api: self.api, has_logged_in: self.warms_up, lock, outcome, error, time }
     }
 
     fn key(&self, lock: Lock) -> String {

@@ -17,7 +17,7 @@ mod relay;
 mod stalls;
 mod states;
 
-use calls::{Caller, Cell};
+use calls::{Api, Caller, Cell};
 use deployment::{Deployment, Topology};
 use manual::Outcome;
 use redismutex_testkit::{BEYOND_PATIENCE, Flavor, child};
@@ -62,8 +62,21 @@ fn play(runtime: &Runtime, deployment: &Deployment, state: State) -> (Vec<Cell>,
     (cells.into_iter().flatten().collect(), stalls)
 }
 
+/// The manual's table is for `"run"`. docs/reference/pattern-conditions.md says how `"compute"`
+/// differs.
+fn is_as_documented(state: State, cell: &Cell) -> bool {
+    match (cell.api, state) {
+        (Api::Compute, State::WrongLogin(_)) if cell.has_logged_in => cell.outcome == Outcome::Runs,
+        // That depends on whether the call has needed the node that is down.
+        (Api::Compute, State::WrongLogin(Some(_)) | State::WrongSentinelLogin(Some(_))) => {
+            matches!(cell.outcome, Outcome::Runs | Outcome::Error)
+        }
+        _ => cell.outcome == manual::outcome(state.row(), cell.lock),
+    }
+}
+
 fn verdict(state: State, cell: &Cell, stalls: &Stalls) -> &'static str {
-    if cell.outcome == manual::outcome(state.row(), cell.lock) {
+    if is_as_documented(state, cell) {
         "right"
     } else if cell.outcome == Outcome::Runs && stalls.may_be_silence(&cell.time) {
         "excused"

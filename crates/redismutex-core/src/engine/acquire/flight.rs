@@ -84,8 +84,7 @@ pub async fn join_flight<E: Env>(
         }
     };
     drop(joined);
-    let is_outage = matches!(&failure, Failure::Unavailable(fault) if !fault.is_wrong_setting());
-    let is_expected = skips_outage && is_outage;
+    let is_expected = skips_outage && matches!(failure, Failure::Unavailable(_));
     let event = if is_expected { FailureEvent::Omitted } else { FailureEvent::Reported };
     Err(acquire_error(env, keys, settings, started, failure, event))
 }
