@@ -416,6 +416,7 @@ for options in ({{}}, {{"autospec": True}}):
 for name in ("locked", "owned", "reacquire", "release", "__enter__"):
     with mock.patch.object({library}.lock.Lock, name, return_value=name):
         assert getattr(earlier, name)() == name
+        getattr(earlier, name).assert_called_once()
 with mock.patch("{library}.lock.Lock.do_acquire", return_value=False):
     assert not earlier.acquire(blocking=False)
 with mock.patch("{library}.lock.Lock.do_release") as mocked, earlier:

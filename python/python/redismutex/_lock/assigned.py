@@ -66,7 +66,7 @@ class _Forwarder:
             found = getattr(self._ours, self._name)
         elif id(found) in _earlier_wrappers:
             _log.once(_log.logger, hooked.PLAIN_ACQUIRE)
-        elif self._name in _ENTRIES:
+        elif self._name in _ENTRIES and not patches.is_mock(found):
             found = _checked_entry(self._name, partial(_bound, found))
         return _bound(found, lock, owner)
 
