@@ -155,8 +155,8 @@ pub(crate) struct InspectArgs {
 /// This is for a step that must follow another job but needs no lock itself, such as a service that
 /// starts after a migration. It returns when no holder is left, and does not join the queue.
 ///
-/// It goes on waiting while the server restarts. It also waits through a failover pause, because a
-/// lock that looks free in that time may still have a holder.
+/// Once connected, it goes on waiting while the server restarts. It also waits through a failover
+/// pause, because a lock that looks free in that time may still have a holder.
 #[derive(Args)]
 pub(crate) struct WaitArgs {
     /// The name of the lock.
