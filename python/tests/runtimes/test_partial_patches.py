@@ -9,6 +9,7 @@ import pytest
 
 from support.locks import leftovers
 from support.processes import run_program
+from support.relay import Relay
 from support.waiting import LIMITS, PATIENCE, eventually
 
 PARTS = ("socket", "select", "thread", "time")
@@ -209,5 +210,185 @@ with mock.patch.object(threaded_wait, "sleep", sleep), mutex.acquire(key):
 """
 
 
-def test_first_sleeps_are_short_so_that_a_free_lock_is_quick(server, key):
+def test_first_sleeps_are_short_so_that_a_short_wait_is_quick(server, key):
     run(SLEEPS, server, key, "gevent", "time")
+
+
+WAYS = """
+from functools import partial
+from redismutex import LockLost, MutexUnavailableError
+class Chooses(RedisMutex):
+    generate_unique_id = lambda self: os.urandom(8).hex()
+
+def ways(server=conn, block_time=PATIENCE, **settings):
+    chooses = Chooses(server, **settings)
+    plain = RedisMutex(server, **settings)
+    return {
+        "acquire": partial(plain.acquire, block_time=block_time),
+        "token": partial(chooses.acquire, block_time=block_time),
+        "share": partial(RedisMutex(server, limit=2, **settings).acquire, block_time=block_time),
+        "all": lambda name: plain.acquire_all([name, name + "2"], block_time=block_time),
+        "all with token": lambda name: chooses.acquire_all([name, name + "2"], block_time=block_time),
+        "once": lambda name: RedisMutex(server, block_time=block_time, renew=True, **settings).once(name, 10**8),
+    }
+
+def grant_unnoticed(calls):
+    # Each waiter is handed its lock, and does not run until the caller yields.
+    guards = [mutex.acquire(key + way) for way in calls]
+    waiters = [green.spawn(call, key + way) for way, call in calls.items()]
+    for way in calls:
+        until_waiting(1, key + way)
+    for guard in guards:
+        guard.release()
+    return waiters
+
+def block_hub_until(holds):
+    while not holds():
+        threading.Event().wait(0.01)
+
+green.sleep(0)
+"""
+
+FREE = """
+others = []
+green.spawn(others.append, "ran")
+for way, acquire in ways(**PATIENT).items():
+    with acquire(key + way):
+        assert not others, way
+with Lock(conn, key, LONG_LEASE):
+    assert not mutex.once(key + "once", 10**8)
+for result in (b"first", b"second"):
+    assert mutex.get_or_compute(key, lambda: result, ttl=LONG_LEASE) == b"first"
+assert not others
+"""
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_greenlet_does_not_yield_when_lock_is_free(server, key, library):
+    with Relay(server.port, round_trip=0.01) as relay:
+        relay.url += f"?socket_timeout={PATIENCE}"
+        run(WAYS + FREE, relay, key, library, "time")
+
+
+EXPIRED = """
+held = []
+def work(name):
+    held.append(conn.exists(name))
+    return b""
+
+def holds(acquire):
+    def call(name):
+        with acquire(name):
+            work(name)
+    return call
+
+# Only `max_hold` ends the lease of `get_or_compute`, which is renewed.
+brief = dict(expiry=2, max_hold=2, renew=True, block_time=PATIENCE)
+calls = {way: holds(acquire) for way, acquire in ways(expiry=2).items()}
+calls["Lock"] = holds(lambda name: Lock(conn, name, 2))
+calls["flight"] = lambda name: RedisMutex(conn, **brief).get_or_compute(name, lambda: work(name), ttl=1)
+waiters = grant_unnoticed(calls)
+block_hub_until(lambda: not conn.exists(*(key + way for way in calls if way != "once")))
+rival = mutex.acquire(key + "acquire")
+until_waiting(1, key + "acquire")
+rival.release()
+join(waiters)
+assert held == [1] * len(calls), held
+"""
+
+AGED = """
+left = []
+def holds(acquire):
+    def call(name):
+        with acquire(name):
+            left.append(conn.pttl(name))
+    return call
+
+calls = {way: holds(acquire) for way, acquire in ways(url + "&longest_lease=5").items() if way != "once"}
+waiters = grant_unnoticed(calls)
+block_hub_until(lambda: all(conn.pttl(key + way) < 2500 for way in calls))
+join(waiters)
+assert len(left) == len(calls) and all(2500 < it <= 5000 for it in left), left
+"""
+
+TOO_LATE = """
+ended = []
+def call(name):
+    try:
+        with mutex.acquire(name, block_time=2, expiry=2):
+            ended.append(name)
+    except BlockTimeExceedError:
+        ended.append("busy")
+
+waiters = grant_unnoticed({"taken": call, "free": call})
+block_hub_until(lambda: not conn.exists(key + "taken", key + "free"))
+with mutex.acquire(key + "taken"):
+    while not all(it.dead for it in waiters):
+        assert not conn.exists(f"redismutex:{{{key}taken}}:queue"), "it waits beyond its block_time"
+        green.sleep(0.002)
+assert set(ended) == {"busy", key + "free"}, ended
+"""
+
+LOST_TURN = """
+turns = []
+brief = RedisMutex(conn, expiry=2, max_hold=2, renew=True, block_time=PATIENCE)
+waiters = grant_unnoticed({"": lambda name: turns.append(brief.once(name, 10**8))})
+block_hub_until(lambda: not conn.exists(key))
+join(waiters)
+try:
+    with turns[0]:
+        raise AssertionError("it runs without the lock")
+except LockLost:
+    pass
+"""
+
+
+@pytest.mark.timed
+@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize(
+    "script", [EXPIRED, AGED, TOO_LATE, LOST_TURN], ids=["expired", "aged", "block time is over", "lost turn"]
+)
+def test_grant_is_checked_when_hub_was_blocked(server, key, library, script):
+    run(WAYS + script, server, key, library, "time")
+
+
+OUTAGE = """
+from unittest import mock
+from redismutex._transport import threaded_wait
+
+def waits_of(call):
+    with mock.patch.object(threaded_wait, "_Wait", wraps=threaded_wait._Wait) as wait:
+        try:
+            call(key)
+        except MutexUnavailableError:
+            pass
+    return [it.args[2]["block_time"] for it in wait.call_args_list]
+
+url += "?reply_timeout=0.1"
+for way in ("acquire", "token"):
+    assert waits_of(ways(url, block_time=0.05)[way]) == [], way
+    assert all(it <= 0.9 for it in waits_of(ways(url, block_time=1)[way])), way
+assert waits_of(ways(url)["once"]) == []
+assert waits_of(lambda name: Lock(url, name, LONG_LEASE).acquire()) == []
+optional = RedisMutex(url, on_unavailable="compute", **PATIENT)
+assert waits_of(lambda name: optional.get_or_compute(name, bytes, ttl=1)) == []
+"""
+
+
+def test_first_try_adds_no_time_when_server_is_silent(server, key):
+    with Relay(server.port) as relay:
+        relay.fall_silent()
+        run(WAYS + OUTAGE, relay, key, "gevent", "time")
+
+
+REFUSED = """
+for way, acquire in ways(**PATIENT).items():
+    conn.config_set("min-replicas-to-write", 1)
+    green.spawn(conn.config_set, "min-replicas-to-write", 0)
+    with acquire(key + way):
+        assert conn.exists(key + way), way
+"""
+
+
+def test_call_waits_when_first_try_meets_a_fault(own_server, key):
+    run(WAYS + REFUSED, own_server(patient=True), key, "gevent", "time")

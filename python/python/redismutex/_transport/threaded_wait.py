@@ -1,40 +1,115 @@
 """Native waits for a program in which gevent or eventlet has patched something, but not the sockets.
 
-A native call blocks its thread, and with it the greenlet that may hold the lock. So a call that may
-wait for a lock runs on a real thread, where it queues as usual, while its greenlet sleeps.
+A native call blocks its thread, and with it the greenlet that may hold the lock. So a call that has
+to wait for a lock runs on a real thread, where it queues as usual, while its greenlet sleeps.
+
+A try on the caller's thread comes first. A greenlet that slept while it was granted a free lock
+would make all others queue behind it, each with a thread.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 from typing import Any, Optional
 
 from .. import _core
-from .._calls import Acquire, AcquireAll, Call, CheckStop, JoinFlight, Once, give_back
+from .._calls import Acquire, AcquireAll, Call, CheckStop, Inspect, JoinFlight, Once, give_back
+from .._log import now
 from .._runtime import hubs
 from .._runtime.threads import POLL_SECONDS, call_on_thread, real_threads, sleep
 from .._types import NativeSettings
+from ..errors import BlockTimeExceedError, LockLost, MutexError, MutexPausedError, MutexUnavailableError
 
-# The greenlet blocks for this long before it sleeps, which spares most free locks a whole poll.
+# The greenlet blocks for this long before it sleeps, so that its thread can queue before the next.
 _FIRST_WAIT_SECONDS = 0.001
-# Its sleeps then grow from that time by this factor, so that a longer round trip is noticed soon.
+# Its sleeps then grow from that time by this factor, so that an early grant is noticed soon.
 _SLEEP_GROWTH = 1.25
+# A grant with less than this part of its lease left was noticed late, and is extended.
+_FRESH_PART = 0.95
 
 
 class ThreadedWaitTransport:
-    def __init__(self, mutex: _core.Mutex) -> None:
+    def __init__(self, mutex: _core.Mutex, longest_lease: Optional[float]) -> None:
         self._mutex = mutex
+        self._default_expiry = min(_core.DEFAULT_EXPIRY, longest_lease or _core.DEFAULT_LONGEST_LEASE)
 
     def call(self, call: Call, settings: NativeSettings) -> Any:
         if not _may_wait(call, settings) or hubs.switching_library() is None:
             return self._mutex.call(call, settings)
+        began = now()
+        until = began + settings["block_time"]
+        no_wait: NativeSettings = {**settings, "block_time": 0.0}
+        while True:
+            try:
+                if now() >= until or self._is_worth_a_try(call, no_wait):
+                    return self._mutex.call(call, no_wait)
+            except BlockTimeExceedError as error:
+                if now() >= until:
+                    # The core has seen only this try, and would describe that as the whole wait.
+                    error.args = (f"after a wait of {now() - began:.1f}s, {error._without_wait}",)
+                    raise
+            except MutexUnavailableError as error:
+                if now() >= until or not _outwaits(call, settings, error):
+                    raise
+            outcome = self._wait(call, {**settings, "block_time": max(until - now(), 0.0)})
+            if outcome is not None:
+                return outcome
+
+    def _is_worth_a_try(self, call: Call, settings: NativeSettings) -> bool:
+        """A call with the caller's owner token reads first. After a failed try, the core would not
+        use that token until every server has confirmed its release."""
+        if not isinstance(call, (Acquire, AcquireAll)) or call.token is None:
+            return True
+        keys = call.keys if isinstance(call, AcquireAll) else [call.key]
+        return all(self._mutex.call(Inspect(key), settings) is None for key in keys)
+
+    def _wait(self, call: Call, settings: NativeSettings) -> object:
+        """The outcome of `call` on a thread; `None` if its lock was lost before the greenlet woke."""
         wait = _Wait(self._mutex, call, settings)
         try:
             call_on_thread(wait.run, wait.finish)
-            return wait.result(getattr(call, "check_stop", None))
+            outcome = wait.result(getattr(call, "check_stop", None))
+            # The server has recorded the start of a run, so a second `Once` would skip it silently.
+            # Its lease is renewed, and its `Turn` reports a loss.
+            return outcome if isinstance(call, Once) or self._refresh(outcome, settings) else None
         except BaseException:
             wait.cancel()
             raise
+
+    def _refresh(self, outcome: object, settings: NativeSettings) -> bool:
+        """Extends the leases in `outcome` that have aged while another greenlet blocked the hub. If
+        one is lost, releases all and returns `False`."""
+        found = outcome if isinstance(outcome, list) else [outcome]
+        guards = [it for it in found if isinstance(it, _core.Guard)]
+        expiry = settings["expiry"] or self._default_expiry
+        # A `Lock` extends its grant itself.
+        may_extend = not settings["renew"] and settings["lock"] is None
+        with contextlib.suppress(LockLost):
+            for guard in guards:
+                if may_extend and guard.remaining() < expiry * _FRESH_PART:
+                    guard.extend(expiry)
+            if all(guard.is_valid() for guard in guards):
+                return True
+        for guard in guards:
+            guard.keep_for(0.0)
+        # Not `give_back`, whose late release could end the next grant of the same owner token.
+        with contextlib.suppress(MutexError):
+            _core.Guard.release_all(guards)
+        return False
+
+
+def _outwaits(call: Call, settings: NativeSettings, error: MutexUnavailableError) -> bool:
+    """Whether the core may retry `error` during the block time. If not, a wait after the try would
+    only take as long again to fail."""
+    on_unavailable = settings["on_unavailable"]
+    if on_unavailable == "run" or (on_unavailable == "compute" and isinstance(call, JoinFlight)):
+        return False
+    if isinstance(error, MutexPausedError):
+        return True
+    if isinstance(call, Once):
+        return error._code is not None
+    return settings["lock"] is None
 
 
 def _may_wait(call: Call, settings: NativeSettings) -> bool:
