@@ -64,9 +64,13 @@ fn play(runtime: &Runtime, deployment: &Deployment, state: State) -> (Vec<Cell>,
 
 /// The manual's table is for `"run"`. docs/reference/pattern-conditions.md says how `"compute"`
 /// differs.
-fn is_as_documented(state: State, cell: &Cell) -> bool {
+fn is_as_documented(topology: Topology, state: State, cell: &Cell) -> bool {
     match (cell.api, state) {
-        (Api::Compute, State::WrongLogin(_)) if cell.has_logged_in => cell.outcome == Outcome::Runs,
+        (Api::Compute, State::WrongLogin(_)) if cell.has_logged_in => {
+            // A cluster's client may turn to a node at which its login has never worked.
+            let may_fail = topology == Topology::Cluster;
+            cell.outcome == Outcome::Runs || (may_fail && cell.outcome == Outcome::Error)
+        }
         // That depends on whether the call has needed the node that is down.
         (Api::Compute, State::WrongLogin(Some(_)) | State::WrongSentinelLogin(Some(_))) => {
             matches!(cell.outcome, Outcome::Runs | Outcome::Error)
@@ -75,8 +79,8 @@ fn is_as_documented(state: State, cell: &Cell) -> bool {
     }
 }
 
-fn verdict(state: State, cell: &Cell, stalls: &Stalls) -> &'static str {
-    if is_as_documented(state, cell) {
+fn verdict(topology: Topology, state: State, cell: &Cell, stalls: &Stalls) -> &'static str {
+    if is_as_documented(topology, state, cell) {
         "right"
     } else if cell.outcome == Outcome::Runs && stalls.may_be_silence(&cell.time) {
         "excused"
@@ -120,7 +124,7 @@ fn worker() {
         let (cells, stalls) = play(&runtime, &deployment, state);
         eprintln!("{state:?}, {topology:?}: {:.1?}", began.elapsed());
         for cell in cells {
-            let verdict = verdict(state, &cell, &stalls);
+            let verdict = verdict(topology, state, &cell, &stalls);
             child::say(&format!("{verdict}: {state:?}, {topology:?}, {cell}"));
         }
     }
