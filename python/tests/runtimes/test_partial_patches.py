@@ -226,7 +226,7 @@ def ways(server=conn, block_time=PATIENCE, **settings):
     return {
         "acquire": partial(plain.acquire, block_time=block_time),
         "token": partial(chooses.acquire, block_time=block_time),
-        "share": partial(RedisMutex(server, limit=2, **settings).acquire, block_time=block_time),
+        "share": partial(plain.acquire, limit=2, block_time=block_time),
         "all": lambda name: plain.acquire_all([name, name + "2"], block_time=block_time),
         "all with token": lambda name: chooses.acquire_all([name, name + "2"], block_time=block_time),
         "once": lambda name: RedisMutex(server, block_time=block_time, renew=True, **settings).once(name, 10**8),
@@ -250,11 +250,16 @@ green.sleep(0)
 """
 
 FREE = """
+from redismutex._transport import threaded_wait
+threaded_wait._WAIT_WITHOUT_TRY_SECONDS = PATIENCE
 others = []
 green.spawn(others.append, "ran")
 for way, acquire in ways(**PATIENT).items():
     with acquire(key + way):
         assert not others, way
+mutex.acquire(key + "permit", limit=2).leak()
+with Chooses(conn, limit=2, **PATIENT).acquire(key + "permit"):
+    assert not others
 with Lock(conn, key, LONG_LEASE):
     assert not mutex.once(key + "once", 10**8)
 for result in (b"first", b"second"):
@@ -265,7 +270,7 @@ assert not others
 
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_greenlet_does_not_yield_when_lock_is_free(server, key, library):
-    with Relay(server.port, round_trip=0.01) as relay:
+    with Relay(server.port, round_trip=0.05) as relay:
         relay.url += f"?socket_timeout={PATIENCE}"
         run(WAYS + FREE, relay, key, library, "time")
 
@@ -365,9 +370,10 @@ def waits_of(call):
     return [it.args[2]["block_time"] for it in wait.call_args_list]
 
 url += "?reply_timeout=0.1"
-for way in ("acquire", "token"):
-    assert waits_of(ways(url, block_time=0.05)[way]) == [], way
-    assert all(it <= 0.9 for it in waits_of(ways(url, block_time=1)[way])), way
+assert waits_of(ways(url, block_time=0.05)["acquire"]) == []
+assert all(it <= 0.9 for it in waits_of(ways(url, block_time=1)["acquire"]))
+# Without a try, the one native call decides how long an outage takes.
+assert len(waits_of(ways(url, block_time=0.05)["token"])) == 1
 assert waits_of(ways(url)["once"]) == []
 assert waits_of(lambda name: Lock(url, name, LONG_LEASE).acquire()) == []
 optional = RedisMutex(url, on_unavailable="compute", **PATIENT)
@@ -392,3 +398,33 @@ for way, acquire in ways(**PATIENT).items():
 
 def test_call_waits_when_first_try_meets_a_fault(own_server, key):
     run(WAYS + REFUSED, own_server(patient=True), key, "gevent", "time")
+
+
+DELAYED = """
+holder = mutex.acquire(key)
+# As the short pause after a restart does, this delays the first try beyond the block time.
+conn.client_pause(4000)
+green.spawn(holder.release)
+with mutex.acquire(key, block_time=3):
+    assert conn.exists(key)
+"""
+
+
+@pytest.mark.timed
+def test_block_time_begins_after_first_try_when_that_is_delayed(own_server, key):
+    run(WAYS + DELAYED, own_server(patient=True), key, "gevent", "time")
+
+
+OVERTAKING = """
+from unittest import mock
+from redismutex._transport import threaded_wait
+for way in ("token", "all"):
+    with mock.patch.object(threaded_wait, "_Wait", wraps=threaded_wait._Wait) as wait:
+        with ways(voters, **PATIENT)[way](key + way):
+            assert wait.call_count == 1, way
+"""
+
+
+def test_no_try_overtakes_waiters_of_a_quorum_when_call_has_a_token_or_several_keys(server, own_server, key):
+    voters = [f"{own_server().url}?reply_timeout={PATIENCE}" for _ in range(3)]
+    run(f"{WAYS}voters = {voters}{OVERTAKING}", server, key, "gevent", "time")

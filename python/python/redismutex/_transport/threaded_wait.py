@@ -3,7 +3,7 @@
 A native call blocks its thread, and with it the greenlet that may hold the lock. So a call that has
 to wait for a lock runs on a real thread, where it queues as usual, while its greenlet sleeps.
 
-A try on the caller's thread comes first. A greenlet that slept while it was granted a free lock
+Most calls try on the caller's thread first. A greenlet that slept while it was granted a free lock
 would make all others queue behind it, each with a thread.
 """
 
@@ -14,24 +14,29 @@ import os
 from typing import Any, Optional
 
 from .. import _core
-from .._calls import Acquire, AcquireAll, Call, CheckStop, Inspect, JoinFlight, Once, give_back
+from .._calls import Acquire, AcquireAll, Call, CheckStop, JoinFlight, Once, give_back
 from .._log import now
 from .._runtime import hubs
 from .._runtime.threads import POLL_SECONDS, call_on_thread, real_threads, sleep
-from .._types import NativeSettings
+from .._settings.connection import longest_lease_of
+from .._types import NativeSettings, ServerConfig
 from ..errors import BlockTimeExceedError, LockLost, MutexError, MutexPausedError, MutexUnavailableError
 
 # The greenlet blocks for this long before it sleeps, so that its thread can queue before the next.
 _FIRST_WAIT_SECONDS = 0.001
 # Its sleeps then grow from that time by this factor, so that an early grant is noticed soon.
 _SLEEP_GROWTH = 1.25
+# Without a try, the greenlet blocks for long enough to get a free lock from a nearby server.
+_WAIT_WITHOUT_TRY_SECONDS = 0.02
 # A grant with less than this part of its lease left was noticed late, and is extended.
 _FRESH_PART = 0.95
 
 
 class ThreadedWaitTransport:
-    def __init__(self, mutex: _core.Mutex, longest_lease: Optional[float]) -> None:
+    def __init__(self, mutex: _core.Mutex, server: ServerConfig) -> None:
         self._mutex = mutex
+        self._is_quorum = bool(server["others"])
+        longest_lease = longest_lease_of(server["failover"], [server["url"], *server["others"]])
         self._default_expiry = min(_core.DEFAULT_EXPIRY, longest_lease or _core.DEFAULT_LONGEST_LEASE)
 
     def call(self, call: Call, settings: NativeSettings) -> Any:
@@ -41,14 +46,17 @@ class ThreadedWaitTransport:
         until = began + settings["block_time"]
         no_wait: NativeSettings = {**settings, "block_time": 0.0}
         while True:
+            left = until - now()
             try:
-                if now() >= until or self._is_worth_a_try(call, no_wait):
+                if left <= 0 or self._tries_first(call):
                     return self._mutex.call(call, no_wait)
             except BlockTimeExceedError as error:
-                if now() >= until:
+                if left <= 0:
                     # The core has seen only this try, and would describe that as the whole wait.
                     error.args = (f"after a wait of {now() - began:.1f}s, {error._without_wait}",)
                     raise
+                # The try may have sat out a short pause, which is no part of the block time.
+                until = now() + left
             except MutexUnavailableError as error:
                 if now() >= until or not _outwaits(call, settings, error):
                     raise
@@ -56,20 +64,21 @@ class ThreadedWaitTransport:
             if outcome is not None:
                 return outcome
 
-    def _is_worth_a_try(self, call: Call, settings: NativeSettings) -> bool:
-        """A call with the caller's owner token reads first. After a failed try, the core would not
-        use that token until every server has confirmed its release."""
-        if not isinstance(call, (Acquire, AcquireAll)) or call.token is None:
-            return True
-        keys = call.keys if isinstance(call, AcquireAll) else [call.key]
-        return all(self._mutex.call(Inspect(key), settings) is None for key in keys)
+    def _tries_first(self, call: Call) -> bool:
+        if getattr(call, "token", None) is not None:
+            # After a failed try, the core would not use the caller's owner token again until every
+            # server has confirmed its release.
+            return False
+        # A try overtakes the waiters of a quorum. For a plain lock, that is the lesser cost.
+        return isinstance(call, Acquire) or not self._is_quorum
 
     def _wait(self, call: Call, settings: NativeSettings) -> object:
         """The outcome of `call` on a thread; `None` if its lock was lost before the greenlet woke."""
+        blocks_for = _FIRST_WAIT_SECONDS if self._tries_first(call) else _WAIT_WITHOUT_TRY_SECONDS
         wait = _Wait(self._mutex, call, settings)
         try:
             call_on_thread(wait.run, wait.finish)
-            outcome = wait.result(getattr(call, "check_stop", None))
+            outcome = wait.result(blocks_for, getattr(call, "check_stop", None))
             # The server has recorded the start of a run, so a second `Once` would skip it silently.
             # Its lease is renewed, and its `Turn` reports a loss.
             return outcome if isinstance(call, Once) or self._refresh(outcome, settings) else None
@@ -150,10 +159,10 @@ class _Wait:
         self._is_done = True
         self._running.release()
 
-    def result(self, check_stop: CheckStop) -> object:
+    def result(self, blocks_for: float, check_stop: CheckStop) -> object:
         """Sleeps until the call has ended. In a forked child it never does, as in `gevent_hub`,
         because the lock goes to the parent."""
-        self._running.acquire(timeout=_FIRST_WAIT_SECONDS)
+        self._running.acquire(timeout=blocks_for)
         seconds = _FIRST_WAIT_SECONDS
         while not self._is_done or self._is_inherited():
             if check_stop is not None:
