@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import re
 import threading
 import time
 from functools import partial
@@ -132,17 +133,30 @@ async def test_voter_that_is_down_does_not_hide_a_wrong_password(own_server, wor
                 await done(call())
 
 
-async def test_single_flight_computes_after_a_change_of_the_password(own_server, work):
+def set_password(server, password):
+    """Also closes the connections of that user."""
+    admin = redis.Redis(port=server.port)
+    admin.execute_command("ACL", "SETUSER", "app", "on", "resetpass", f">{password}", "~*", "&*", "+@all")
+    admin.client_kill_filter(user="app")
+
+
+async def test_single_flight_computes_after_a_change_of_the_password_but_other_work_does_not_run(own_server, work):
     server = own_server()
-    admin = server.client()
-    admin.execute_command("ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all")
+    set_password(server, "old")
     url = server.url.replace("://", "://app:old@")
     call = single_flight(url, lambda name: name, ttl=60, block_time=0.5, on_unavailable="compute")(work)
     assert await done(call("before")) == "ran"
-    admin.execute_command("ACL", "SETUSER", "app", "resetpass", ">new")
-    admin.client_kill_filter(user="app")
-    for _ in range(2):
-        assert await done(call("after")) == "ran"
+    set_password(server, "new")
+    with unless_stalled(server):
+        # The client has to notice the close, or it takes the broken connection for an outage.
+        await asyncio.sleep(0.5)
+        began = time.monotonic()
+        for _ in range(40):
+            assert await done(call("after")) == "ran"
+        # A call that waited for its turn to connect would take half a second.
+        assert time.monotonic() - began < 10
+        with pytest.raises(MutexError, match="WRONGPASS"):
+            await done(optional(url, work)())
 
 
 async def test_single_flight_computes_while_its_credential_provider_is_down_too(own_server, work):
@@ -177,25 +191,50 @@ def two_shards(own_server):
     return up, down
 
 
-async def test_login_that_another_node_refuses_ends_the_outage_of_a_shard(own_server, work):
-    up, down = two_shards(own_server)
-    admins = [redis.Redis(port=node.port) for node in (up, down)]
-    for admin in admins:
-        admin.execute_command("ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all")
-    admins[1].set("a", "somebody")
-    call = optional(f"redis+cluster://app:old@127.0.0.1:{up.port}", work, key="a")
-    with unless_stalled(up):
+async def call_steadily(call, seconds):
+    """Steady calls keep an outage from expiring."""
+    for _ in range(seconds * 10):
+        assert await done(call()) == "ran"
+        await asyncio.sleep(0.1)
+
+
+@pytest.mark.parametrize("owner_refuses", [True, False])
+async def test_node_that_refuses_the_login_does_not_hide_the_return_of_a_shard(own_server, work, owner_refuses):
+    other, owner = two_shards(own_server)
+    for node in other, owner:
+        set_password(node, "old")
+    redis.Redis(port=owner.port).set("a", "somebody")
+    call = optional(f"redis+cluster://app:old@127.0.0.1:{other.port}", work, key="a")
+    with unless_stalled(other):
         with pytest.raises(MutexLockError):
             await done(call())
-        down.signal("SIGSTOP")
+        set_password(other, "new")
+        owner.signal("SIGSTOP")
+        await call_steadily(call, 3)
+        owner.signal("SIGCONT")
+        if owner_refuses:
+            set_password(owner, "new")
+        expected = f"{owner.port}.*WRONGPASS" if owner_refuses else "held by someone else"
+        until = time.monotonic() + 10
+        outcome = ""
+        while not re.search(expected, outcome):
+            assert time.monotonic() < until, outcome
+            await asyncio.sleep(0.1)
+            try:
+                outcome = await done(call())
+            except MutexError as error:
+                outcome = str(error)
+
+
+async def test_single_flight_computes_at_a_silent_shard_although_another_node_refuses_the_login(own_server, work):
+    other, owner = two_shards(own_server)
+    set_password(owner, "old")
+    url = f"redis+cluster://app:old@127.0.0.1:{owner.port}"
+    call = single_flight(url, "a", ttl=60, on_unavailable="compute")(work)
+    with unless_stalled(other):
         assert await done(call()) == "ran"
-        admins[0].execute_command("ACL", "SETUSER", "app", "resetpass", ">new")
-        admins[0].client_kill_filter(user="app")
-        with pytest.raises(MutexError, match="WRONGPASS"):
-            # Steady calls keep the outage from expiring.
-            for _ in range(100):
-                await done(call())
-                await asyncio.sleep(0.1)
+        owner.signal("SIGSTOP")
+        await call_steadily(call, 3)
 
 
 async def test_shard_that_is_down_is_logged_once_and_so_is_its_return(own_server, work, caplog):

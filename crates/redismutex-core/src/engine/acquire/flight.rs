@@ -56,7 +56,7 @@ pub async fn join_flight<E: Env>(
     joined.skips_outage = skips_outage;
     let call = &mut joined;
     let failure = loop {
-        if skips_outage && let Some(fault) = servers.known_outage(keys) {
+        if skips_outage && let Some(fault) = servers.known_failure(keys) {
             break Failure::Unavailable(fault);
         }
         match (acquire_in_one_round(call, settings, token.clone()).await, &call.leader) {

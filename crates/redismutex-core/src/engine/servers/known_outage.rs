@@ -24,6 +24,11 @@ impl<E: Env> Servers<E> {
     /// The fault of the lock's server, or of a quorum without a majority, if a call is to skip it.
     /// The watchdog then probes it, so that no caller waits to learn of its return.
     pub fn known_outage(&self, keys: &Arc<LockKeys>) -> Option<Fault> {
+        self.known_failure(keys).filter(|fault| !fault.is_wrong_setting())
+    }
+
+    /// As [`Self::known_outage`], but a refused login or setting counts too, as for `"compute"`.
+    pub(crate) fn known_failure(&self, keys: &Arc<LockKeys>) -> Option<Fault> {
         let check = |node: Arc<Node<E>>| {
             let link = node.link();
             node.outage.change(|outage| outage.check(link, self.env.now()))
@@ -43,10 +48,6 @@ impl<E: Env> Servers<E> {
     /// Takes the `fault` of a request of `asked_at`. It begins an outage, unless it is a reply on
     /// an open connection, which costs no wait.
     pub(crate) fn note_unavailable(&self, keys: &LockKeys, fault: &Fault, asked_at: Instant) {
-        // Later calls have to get this error too.
-        if fault.is_wrong_setting() {
-            return;
-        }
         for node in self.servers_of(keys) {
             let link = node.link();
             let now = self.env.now();
