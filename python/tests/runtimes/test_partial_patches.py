@@ -428,3 +428,22 @@ for way in ("token", "all"):
 def test_no_try_overtakes_waiters_of_a_quorum_when_call_has_a_token_or_several_keys(server, own_server, key):
     voters = [f"{own_server().url}?reply_timeout={PATIENCE}" for _ in range(3)]
     run(f"{WAYS}voters = {voters}{OVERTAKING}", server, key, "gevent", "time")
+
+
+BURST = """
+from redismutex._transport import threaded_wait
+threaded_wait._WAIT_WITHOUT_TRY_SECONDS = 1
+threaded_wait._BLOCK_INTERVAL_SECONDS = PATIENCE
+acquire = ways(**PATIENT)["token"]
+with mutex.acquire(key):
+    began = time.monotonic()
+    waiters = [green.spawn(lambda: acquire(key).release()) for _ in range(12)]
+    until_waiting(len(waiters))
+    assert time.monotonic() - began < len(waiters), "each waiter has blocked the hub"
+join(waiters)
+"""
+
+
+@pytest.mark.timed
+def test_burst_of_waiters_blocks_hub_only_once_when_they_have_tokens(server, key):
+    run(WAYS + BURST, server, key, "gevent", "time")

@@ -28,8 +28,12 @@ _FIRST_WAIT_SECONDS = 0.001
 _SLEEP_GROWTH = 1.25
 # Without a try, the greenlet blocks for long enough to get a free lock from a nearby server.
 _WAIT_WITHOUT_TRY_SECONDS = 0.02
+# If that was in vain, no greenlet does so for this long, or a burst of them would stall the holders.
+_BLOCK_INTERVAL_SECONDS = 1.0
 # A grant with less than this part of its lease left was noticed late, and is extended.
 _FRESH_PART = 0.95
+
+_may_block_at = 0.0
 
 
 class ThreadedWaitTransport:
@@ -74,11 +78,12 @@ class ThreadedWaitTransport:
 
     def _wait(self, call: Call, settings: NativeSettings) -> object:
         """The outcome of `call` on a thread; `None` if its lock was lost before the greenlet woke."""
-        blocks_for = _FIRST_WAIT_SECONDS if self._tries_first(call) else _WAIT_WITHOUT_TRY_SECONDS
         wait = _Wait(self._mutex, call, settings)
         try:
             call_on_thread(wait.run, wait.finish)
-            outcome = wait.result(blocks_for, getattr(call, "check_stop", None))
+            if not self._tries_first(call):
+                wait.block_for_free_lock()
+            outcome = wait.result(getattr(call, "check_stop", None))
             # The server has recorded the start of a run, so a second `Once` would skip it silently.
             # Its lease is renewed, and its `Turn` reports a loss.
             return outcome if isinstance(call, Once) or self._refresh(outcome, settings) else None
@@ -159,10 +164,19 @@ class _Wait:
         self._is_done = True
         self._running.release()
 
-    def result(self, blocks_for: float, check_stop: CheckStop) -> object:
+    def block_for_free_lock(self) -> None:
+        global _may_block_at
+        if now() < _may_block_at:
+            return
+        if self._running.acquire(timeout=_WAIT_WITHOUT_TRY_SECONDS):
+            self._running.release()
+        else:
+            _may_block_at = now() + _BLOCK_INTERVAL_SECONDS
+
+    def result(self, check_stop: CheckStop) -> object:
         """Sleeps until the call has ended. In a forked child it never does, as in `gevent_hub`,
         because the lock goes to the parent."""
-        self._running.acquire(timeout=blocks_for)
+        self._running.acquire(timeout=_FIRST_WAIT_SECONDS)
         seconds = _FIRST_WAIT_SECONDS
         while not self._is_done or self._is_inherited():
             if check_stop is not None:
