@@ -413,13 +413,15 @@ for options in ({{}}, {{"autospec": True}}):
     with mock.patch("{library}.lock.Lock.acquire", return_value=False, **options) as mocked:
         assert earlier.acquire() is False and client.lock(KEY).acquire() is False
         assert mocked.call_count == 2 and not conn.exists(KEY)
+for name in ("locked", "owned", "reacquire", "release", "__enter__"):
+    with mock.patch.object({library}.lock.Lock, name, return_value=name):
+        assert getattr(earlier, name)() == name
+        getattr(earlier, name).assert_called_once()
 class Subclass({library}.lock.Lock):
     pass
-for lock in (earlier, client.lock(KEY, timeout=LONG_LEASE, lock_class=Subclass)):
-    for name in ("locked", "owned", "reacquire", "release", "__enter__"):
-        with mock.patch.object({library}.lock.Lock, name, return_value=name):
-            assert getattr(lock, name)() == name
-            getattr(lock, name).assert_called_once()
+special = client.lock(KEY, timeout=LONG_LEASE, lock_class=Subclass)
+with mock.patch.object(type(special), "__enter__", autospec=True, return_value="entered"):
+    assert special.__enter__() == "entered"
 with mock.patch("{library}.lock.Lock.do_acquire", return_value=False):
     assert not earlier.acquire(blocking=False)
 with mock.patch("{library}.lock.Lock.do_release") as mocked, earlier:

@@ -92,26 +92,10 @@ def _checked_entry(name: str, find: Callable[[BaseLock, type], Any]) -> Callable
     return enter if name == "__enter__" else aenter
 
 
-class _SubclassEntry:
-    """The checked method `name` of `switched`. A mock stays unwrapped, so that it has its assertions."""
-
-    def __init__(self, switched: type[Any], name: str) -> None:
-        self._switched = switched
-        self._name = name
-        self._checked = _checked_entry(name, self._inherited)
-
-    def _inherited(self, lock: object, owner: type) -> Any:
-        return getattr(super(self._switched, owner if lock is None else lock), self._name)
-
-    def __get__(self, lock: object, owner: type) -> Any:
-        inherited = self._inherited(lock, owner)
-        return inherited if patches.is_mock(inherited) else _bound(self._checked, lock, owner)
-
-
 def check_entry_of(switched: type[Any]) -> None:
     """For the switched class of a subclass, whose override may call redis-py's code or none."""
     name = "__aenter__" if switched._redismutex_mutex_class._is_async else "__enter__"
-    setattr(switched, name, _SubclassEntry(switched, name))
+    setattr(switched, name, _checked_entry(name, lambda lock, _: getattr(super(switched, lock), name)))
 
 
 def forwarders(original: type) -> dict[str, _Forwarder]:
