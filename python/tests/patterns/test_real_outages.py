@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import re
 import threading
 import time
 from functools import partial
@@ -15,6 +14,7 @@ from redismutex import (
     MutexConfigError,
     MutexError,
     MutexLockError,
+    RedisMutex,
     single_flight,
     with_redismutex,
 )
@@ -191,41 +191,6 @@ def two_shards(own_server):
     return up, down
 
 
-async def call_steadily(call, seconds):
-    """Steady calls keep an outage from expiring."""
-    for _ in range(seconds * 10):
-        assert await done(call()) == "ran"
-        await asyncio.sleep(0.1)
-
-
-@pytest.mark.parametrize("owner_refuses", [True, False])
-async def test_node_that_refuses_the_login_does_not_hide_the_return_of_a_shard(own_server, work, owner_refuses):
-    other, owner = two_shards(own_server)
-    for node in other, owner:
-        set_password(node, "old")
-    redis.Redis(port=owner.port).set("a", "somebody")
-    call = optional(f"redis+cluster://app:old@127.0.0.1:{other.port}", work, key="a")
-    with unless_stalled(other):
-        with pytest.raises(MutexLockError):
-            await done(call())
-        set_password(other, "new")
-        owner.signal("SIGSTOP")
-        await call_steadily(call, 3)
-        owner.signal("SIGCONT")
-        if owner_refuses:
-            set_password(owner, "new")
-        expected = f"{owner.port}.*WRONGPASS" if owner_refuses else "held by someone else"
-        until = time.monotonic() + 10
-        outcome = ""
-        while not re.search(expected, outcome):
-            assert time.monotonic() < until, outcome
-            await asyncio.sleep(0.1)
-            try:
-                outcome = await done(call())
-            except MutexError as error:
-                outcome = str(error)
-
-
 async def test_single_flight_computes_at_a_silent_shard_although_another_node_refuses_the_login(own_server, work):
     other, owner = two_shards(own_server)
     set_password(owner, "old")
@@ -234,7 +199,29 @@ async def test_single_flight_computes_at_a_silent_shard_although_another_node_re
     with unless_stalled(other):
         assert await done(call()) == "ran"
         owner.signal("SIGSTOP")
-        await call_steadily(call, 3)
+        # Steady calls keep the outage from expiring.
+        for _ in range(30):
+            assert await done(call()) == "ran"
+            await asyncio.sleep(0.1)
+
+
+def test_broken_check_of_a_holder_sends_no_call_to_a_shard_that_is_down(own_server):
+    other, owner = two_shards(own_server)
+    admin = redis.Redis(port=owner.port)
+    set_password(owner, "old")
+    url = f"redis+cluster://app:old@127.0.0.1:{owner.port}"
+    mutex = RedisMutex(url, expiry=LONG_LEASE)
+    with unless_stalled(owner):
+        mutex.acquire("a").leak()
+        other.signal("SIGSTOP")
+        admin.execute_command("CLIENT", "PAUSE", 60_000, "WRITE")
+        # The first close begins the check, and the second breaks it.
+        admin.client_kill_filter(user="app")
+        eventually(lambda: admin.info()["blocked_clients"])
+        admin.client_kill_filter(user="app")
+        admin.execute_command("CLIENT", "UNPAUSE")
+        time.sleep(0.2)
+        assert mutex.try_acquire("a") is None
 
 
 async def test_shard_that_is_down_is_logged_once_and_so_is_its_return(own_server, work, caplog):

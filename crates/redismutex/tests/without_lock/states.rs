@@ -207,7 +207,9 @@ fn restart_with_only_the_busy_locks(deployment: &Deployment) {
 
 /// A call that races with the close would meet a broken connection, and not the state.
 fn close_connections(deployment: &Deployment, primaries: &[Admin]) {
-    for admin in primaries {
+    // The owner comes first. Any close makes a holder connect to it, and a server that hangs up
+    // during a handshake counts as down.
+    for admin in primaries.iter().rev() {
         admin.kill_clients();
     }
     deployment.through_relays().iter().for_each(|it| must(it, &["PING"]));
