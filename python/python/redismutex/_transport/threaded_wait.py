@@ -28,7 +28,7 @@ _FIRST_WAIT_SECONDS = 0.001
 _SLEEP_GROWTH = 1.25
 # Without a try, the greenlet blocks for long enough to get a free lock from a nearby server.
 _WAIT_WITHOUT_TRY_SECONDS = 0.02
-# If that was in vain, no greenlet does so for this long, or a burst of them would stall the holders.
+# If that was in vain, no greenlet does so for this long, or a burst would stall the holders.
 _BLOCK_INTERVAL_SECONDS = 1.0
 # A grant with less than this part of its lease left was noticed late, and is extended.
 _FRESH_PART = 0.95
