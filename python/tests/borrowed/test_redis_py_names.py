@@ -202,7 +202,8 @@ def test_pipelines_are_told_from_clients(library, module):
 
 
 @pytest.mark.parametrize("module", ["client", "asyncio.client"])
-def test_alias_of_a_method_does_not_make_a_pipeline(library, module):
+async def test_alias_of_a_method_does_not_make_a_pipeline(library, module):
+    """On Python 3.9, an asyncio client needs an event loop when it is made."""
     kind = getattr(part(library, module), CLIENTS[library])
     assert detection.is_client(type("Own", (kind,), {"execute": kind.execute_command})())
     client = kind()
