@@ -23,7 +23,6 @@ pub struct Builder {
     persist: bool,
     pub(crate) login: Option<Login>,
     options: &'static [&'static str],
-    cluster: bool,
     args: Vec<(String, String)>,
 }
 
@@ -35,7 +34,6 @@ impl Default for Builder {
             persist: false,
             login: None,
             options: &[],
-            cluster: false,
             args: Vec::new(),
         }
     }
@@ -76,9 +74,17 @@ impl Builder {
         self
     }
 
-    pub(crate) fn cluster(mut self) -> Self {
-        self.cluster = true;
-        self
+    pub(crate) fn cluster(self) -> Self {
+        self.arg("cluster-enabled", "yes")
+            .arg("cluster-announce-ip", "127.0.0.1")
+            // Replicas stay with their shard.
+            .arg("cluster-allow-replica-migration", "no")
+            // The other shards go on working if one is dead.
+            .arg("cluster-require-full-coverage", "no")
+    }
+
+    fn has_cluster_bus(&self) -> bool {
+        self.args.iter().any(|(name, value)| name == "cluster-enabled" && value == "yes")
     }
 
     /// Adds a configuration line, which overrides the testkit's own: `.arg("maxmemory", "2mb")`.
@@ -118,7 +124,7 @@ impl Builder {
         let dir = dir.prefix("redismutex-");
         let in_memory = cfg!(target_os = "linux").then(|| dir.tempdir_in("/dev/shm").ok());
         let dir = in_memory.flatten().map_or_else(|| dir.tempdir(), Ok).map_err(failed)?;
-        let reserve = if self.cluster { Port::reserve_with_bus } else { Port::reserve };
+        let reserve = if self.has_cluster_bus() { Port::reserve_with_bus } else { Port::reserve };
         let port = self.tcp.then(reserve).transpose().map_err(failed)?;
         let number = port.as_ref().map_or(0, Port::number);
         let config = self.config(&dir, number, spawn::is_kvrocks(binary));
@@ -152,14 +158,6 @@ impl Builder {
         };
         if self.persist {
             text.push_str("appendonly yes\nappendfsync always\n");
-        }
-        if self.cluster {
-            // These settings stop replicas from moving to another shard, and keep the other shards
-            // working if one is dead.
-            text.push_str(
-                "cluster-enabled yes\ncluster-announce-ip 127.0.0.1\n\
-                 cluster-allow-replica-migration no\ncluster-require-full-coverage no\n",
-            );
         }
         text.extend(self.login.as_ref().map(Login::config));
         for (name, value) in &self.args {
