@@ -44,8 +44,8 @@ fn runtime() -> Runtime {
 /// Our own threads, by name.
 fn threads() -> BTreeMap<String, usize> {
     let mut threads = BTreeMap::new();
-    for task in std::fs::read_dir("/proc/self/task").unwrap().flatten() {
-        let name = std::fs::read_to_string(task.path().join("comm")).unwrap_or_default();
+    for task in redismutex_testkit::own_threads() {
+        let name = std::fs::read_to_string(task.join("comm")).unwrap_or_default();
         if name.starts_with("redismutex") {
             *threads.entry(name.trim().to_owned()).or_default() += 1;
         }

@@ -14,6 +14,7 @@
 //! - [`Rng`] is a seeded random number generator.
 //! - [`history`] records when each process held a lock, and finds overlaps.
 //! - [`child`] runs parts of a test in child processes.
+//! - [`own_threads`] lists the threads of this process.
 //! - [`is_installed`] and [`has_procfs`] let a test skip itself if a tool or /proc is missing.
 //!
 //! A Windows build works only under `cargo xtask windows`, which starts its servers on the Linux
@@ -41,6 +42,7 @@ pub mod sentinels;
 pub mod server;
 #[cfg(unix)]
 mod simulated;
+mod threads;
 mod wait;
 #[cfg(windows)]
 mod wine;
@@ -64,6 +66,7 @@ pub use simulated::{
     LoadedScript, Members, PublishedMessage, Replication, SimulatedServer, lua_syntax_error,
     with_lua54,
 };
+pub use threads::own_threads;
 pub use wait::{
     BEYOND_PATIENCE, LONG_LEASE, PATIENCE, RENEWED_LEASE, eventually, next_renewal, patient,
 };

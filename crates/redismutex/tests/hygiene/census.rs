@@ -1,6 +1,6 @@
 //! Counts the resources that this process and its server have in use.
 
-use redismutex_testkit::Admin;
+use redismutex_testkit::{Admin, own_threads};
 use std::fs;
 
 #[derive(Debug)]
@@ -53,9 +53,9 @@ fn entries(folder: &str) -> usize {
 /// The harness may start those of the other tests at any time.
 fn threads() -> usize {
     let own = fs::read_to_string("/proc/thread-self/comm").unwrap_or_default();
-    let tasks = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
-    tasks
-        .filter_map(|task| fs::read_to_string(task.path().join("comm")).ok())
+    own_threads()
+        .iter()
+        .filter_map(|task| fs::read_to_string(task.join("comm")).ok())
         .filter(|name| *name == own || name.starts_with("redismutex") || name.starts_with("tokio"))
         .count()
 }

@@ -77,11 +77,10 @@ struct Reactor(Option<PathBuf>);
 
 impl Reactor {
     fn find() -> Self {
-        let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
         let is_reactor = |thread: &PathBuf| {
             fs::read_to_string(thread.join("comm")).is_ok_and(|it| it.starts_with(REACTOR_NAME))
         };
-        Self(threads.map(|it| it.path()).find(is_reactor))
+        Self(redismutex_testkit::own_threads().into_iter().find(is_reactor))
     }
 
     /// For how long it has waited for a processor so far. Only Linux tells.
