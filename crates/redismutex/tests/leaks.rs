@@ -44,7 +44,9 @@ fn runtime() -> Runtime {
 /// Our own threads, by name.
 fn threads() -> BTreeMap<String, usize> {
     let mut threads = BTreeMap::new();
-    for task in redismutex_testkit::own_threads() {
+    let tasks = redismutex_testkit::own_threads();
+    assert!(!tasks.is_empty(), "cannot list /proc/self/task");
+    for task in tasks {
         let name = std::fs::read_to_string(task.join("comm")).unwrap_or_default();
         if name.starts_with("redismutex") {
             *threads.entry(name.trim().to_owned()).or_default() += 1;
