@@ -1475,6 +1475,14 @@ mod tower_on_unavailable {
     }
 }
 
+mod always_pause {
+    use redismutex::{Builder, blocking};
+
+    fn builders(a: Builder, b: blocking::Builder) -> (Builder, blocking::Builder) {
+        (Builder::always_pause(a), blocking::Builder::always_pause(b))
+    }
+}
+
 #[allow(unused_imports, reason = "resolving the names is the check")]
 mod root_names {
     use redismutex::{AfterRestart, Cause, Key, LastRun, Loss, Once, Turn, Value};

@@ -31,10 +31,12 @@ pub enum Release {
     V2_5_0,
     /// The first release in which an extension names its end on the server's clock.
     V2_6_0,
+    /// The first release with `after_restart=always_pause`.
+    V2_7_0,
 }
 
 impl Release {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::V2_0_0A,
         Self::V2_0_0B,
         Self::V2_0_0C,
@@ -44,6 +46,7 @@ impl Release {
         Self::V2_4_0,
         Self::V2_5_0,
         Self::V2_6_0,
+        Self::V2_7_0,
     ];
 
     /// `first` and all later releases. Prints each, so that a failure shows which one it was.
@@ -120,6 +123,7 @@ impl Release {
             Self::V2_4_0 => include_str!("../../../compat/scripts/2.4.0.lua"),
             Self::V2_5_0 => include_str!("../../../compat/scripts/2.5.0.lua"),
             Self::V2_6_0 => include_str!("../../../compat/scripts/2.6.0.lua"),
+            Self::V2_7_0 => include_str!("../../../compat/scripts/2.7.0.lua"),
         }
     }
 }

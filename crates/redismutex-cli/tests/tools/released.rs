@@ -178,6 +178,10 @@ fn interface() -> BTreeSet<String> {
     plant_foreign_era(&server, "redismutex:{0}:era");
     let url = patient(format!("{}?longest_lease=1h", server.url()));
     add_calls(&url, "in a pause, ", CALLS_IN_PAUSE, &mut facts);
+
+    let server = Server::start();
+    let url = patient(format!("{}?longest_lease=1h&after_restart=always_pause", server.url()));
+    add_calls(&url, "at a young server, ", CALLS_IN_PAUSE, &mut facts);
     facts
 }
 

@@ -40,7 +40,7 @@ impl OldScripts {
         self.load(machine, release, name, gate != Gate::Off)
     }
 
-    /// Runs the `check_era.lua`, `prove.lua` or `restore.lua` of `release` in place of the command
+    /// Runs a failover's script of `release`, such as `check_era.lua`, in place of the command
     /// `argv`. Returns `None` if the command runs no script.
     pub(crate) fn eval(
         &mut self,
@@ -58,6 +58,7 @@ impl OldScripts {
             _ if source.starts_with(b"-- check_era.lua") => check_era,
             Some(_) if command == b"EVALSHA" && keys.len() == 1 => check_era,
             _ if source.starts_with(b"-- prove.lua") => "prove.lua",
+            _ if source.starts_with(b"-- withheld.lua") => "withheld.lua",
             // A restore is sent by its digest, so only its keys tell the kind of lock.
             Some(key) if key.ends_with(b":labels") => "share/restore.lua",
             _ => "restore.lua",
