@@ -8,12 +8,14 @@
 use pyo3::BoundObject as _;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
+use redismutex_core::engine::sync::may_enter_python;
 use std::{hint, mem, thread};
 
 pub(crate) fn call<'py>(
     function: &Bound<'py, PyAny>,
     arguments: impl IntoPyObject<'py, Target = PyTuple>,
 ) -> PyResult<Bound<'py, PyAny>> {
+    may_enter_python();
     // Converted first, so that the frames below the guard have nothing to drop.
     let arguments = arguments.into_pyobject(function.py()).map_err(Into::into)?.into_bound();
     let call: &dyn Fn() -> _ = &|| function.call1(&arguments);

@@ -12,6 +12,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyCFunction, PyDict, PyTuple};
 use redismutex::unstable::{self, UrlSummary};
 use redismutex::{AfterFailover, AfterRestart, Builder, OnUnavailable, RedisMutex};
+use redismutex_core::engine::sync::may_enter_python;
 use redismutex_core::protocol::{ShareSettings, flight};
 use redismutex_core::{
     DEFAULT_EXPIRY, Deployment, LONGEST, SHORTEST_EXPIRY, check_in_quorum, check_range,
@@ -122,6 +123,7 @@ fn call_on_thread<T: for<'py> FromPyObjectOwned<'py> + Send + 'static>(
         });
         let _ = sender.send(result.map_err(|error| error.to_string()));
     };
+    may_enter_python();
     let started = Python::try_attach(|py| {
         let start = || {
             let arguments = (function, PyCFunction::new_closure(py, None, None, reply)?, arguments);

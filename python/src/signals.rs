@@ -4,6 +4,7 @@ use crate::callback::{call, call_method};
 use crate::errors::{log_warnings, to_exception};
 use pyo3::prelude::*;
 use redismutex::{Error, blocking};
+use redismutex_core::engine::sync::may_enter_python;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ pub(crate) fn interruptible_until<T: Send>(
             if cancelled.as_ref().is_some_and(|it| it.load(Ordering::Relaxed)) {
                 return true;
             }
+            may_enter_python();
             // A daemon thread may still wait while the interpreter shuts down.
             let checked = Python::try_attach(|py| {
                 py.check_signals()?;

@@ -1,17 +1,18 @@
 //! Copies a child's pipe to an output of this process, and tells when nothing is left to copy.
 
 use crate::signals::block_uncommon;
+use redismutex_core::engine::sync::{Mutex, lock, rank, try_lock};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::ioctl_fionread;
 use std::io::{self, PipeReader, Read as _, Write};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 
 pub(crate) struct Relay {
     /// Weak, so that the pipe closes when the thread ends and the child gets SIGPIPE.
     pipe: Weak<PipeReader>,
     /// Locked from each read to the end of its write.
-    copying: Arc<Mutex<()>>,
+    copying: Arc<Mutex<(), { rank::ABOVE_LEAF }>>,
     thread: JoinHandle<()>,
 }
 
@@ -24,19 +25,20 @@ impl Relay {
     ) -> io::Result<Self> {
         let from = Arc::new(from);
         let pipe = Arc::downgrade(&from);
-        let copying = Arc::<Mutex<()>>::default();
+        let copying = Arc::new(Mutex::new(()));
         let shared = copying.clone();
         let copy = move || {
             block_uncommon();
             let mut bytes = [0; 8192];
             loop {
                 let _ = poll(&mut [PollFd::new(&*from, PollFlags::IN)], None);
-                let Ok(_copying) = shared.lock() else { return };
+                let _copying = lock(&shared);
                 let count = (&*from).read(&mut bytes).unwrap_or(0);
                 let read = &bytes[..count];
                 if count == 0 || to.write_all(read).and_then(|()| to.flush()).is_err() {
                     return;
                 }
+                // Under the mutex, so that a drained relay has passed on all its bytes.
                 on_copied(read);
             }
         };
@@ -46,7 +48,7 @@ impl Relay {
 
     /// Whether everything that the pipe has received so far is written.
     pub(crate) fn is_drained(&self) -> bool {
-        let Ok(_idle) = self.copying.try_lock() else { return false };
+        let Some(_idle) = try_lock(&self.copying) else { return false };
         self.pipe.upgrade().is_none_or(|pipe| ioctl_fionread(&*pipe).unwrap_or(0) == 0)
     }
 

@@ -1,9 +1,8 @@
 //! Chooses how long the record of a grant outlives its lease.
 
-use crate::engine::lock;
+use crate::engine::sync::{Mutex, lock};
 use crate::{DEFAULT_FENCE_RETENTION, Instant};
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::time::Duration;
 
 /// The retention of a client that takes many locks, which may each have a key of their own.

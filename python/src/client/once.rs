@@ -1,5 +1,6 @@
 //! Exactly one run in each period, over the user's own client.
 
+use super::Machine;
 use super::operations::{Cleanup, Grant};
 use super::request_runner::ClientReply;
 use super::step::{map, step_error, step_object};
@@ -7,13 +8,12 @@ use crate::convert::{DoneRecord, KeyBytes, LastRunRecord, ScheduleArgs, Seconds,
 use crate::settings::Settings;
 use pyo3::prelude::*;
 use redismutex::clock;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::lock;
 use redismutex_core::external::{self, OnceOutcome};
-use std::sync::Mutex;
 
 /// The state machine that claims the run of a period, unless the period has had its run.
 #[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct Once(Mutex<external::Once>);
+pub(crate) struct Once(Machine<external::Once>);
 
 /// The grant for this period's run, or the last run and the next due time.
 #[derive(IntoPyObject)]
@@ -42,7 +42,7 @@ impl Once {
         external::Once::new(&key.0, token, &settings.into(), due_at, tries, clock::now())
             .map(|started| {
                 let started = started.max_late(when.max_late());
-                Self(Mutex::new(match retry_delay {
+                Self(Machine::new(match retry_delay {
                     Some(Seconds(delay)) => started.retry_delay(delay),
                     None => started,
                 }))
@@ -86,6 +86,6 @@ impl Once {
     }
 
     fn cleanup(&self) -> Option<Cleanup> {
-        lock(&self.0).cleanup(clock::now()).map(|cleanup| Cleanup(Mutex::new(cleanup)))
+        lock(&self.0).cleanup(clock::now()).map(|cleanup| Cleanup(Machine::new(cleanup)))
     }
 }

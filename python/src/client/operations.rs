@@ -1,5 +1,6 @@
 //! The core's `external` state machines as Python classes.
 
+use super::Machine;
 use super::request_runner::ClientReply;
 use super::step::{Request, map, step_error, step_object};
 use crate::convert::{HolderRecord, KeyBytes, RunPeriod, Seconds, holder_and_pause};
@@ -9,10 +10,9 @@ use crate::settings::Settings;
 use crate::signals::OwnerProcess;
 use pyo3::prelude::*;
 use redismutex::{Error, Inspection, clock};
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::lock;
 use redismutex_core::external;
 use redismutex_core::machine::Subscription;
-use std::sync::Mutex;
 
 /// The clock that leases are measured by, in nanoseconds.
 #[pyfunction]
@@ -28,7 +28,7 @@ pub(crate) fn now_seconds() -> f64 {
 
 /// The state machine that acquires a lock. Python sends its requests and passes back the replies.
 #[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct Acquisition(Mutex<external::Acquisition>);
+pub(crate) struct Acquisition(Machine<external::Acquisition>);
 
 #[pymethods]
 impl Acquisition {
@@ -50,7 +50,7 @@ impl Acquisition {
             }
             None => external::Acquisition::new(key, token, &settings, has_scripts, now),
         };
-        started.map(|started| Self(Mutex::new(started))).map_err(|error| step_error(py, error))
+        started.map(|started| Self(Machine::new(started))).map_err(|error| step_error(py, error))
     }
 
     /// Waits for the result of a single flight, or for its lock.
@@ -63,7 +63,7 @@ impl Acquisition {
     ) -> PyResult<Self> {
         let started =
             external::Acquisition::join_flight(&key.0, token, &settings.into(), clock::now());
-        started.map(|started| Self(Mutex::new(started))).map_err(|error| step_error(py, error))
+        started.map(|started| Self(Machine::new(started))).map_err(|error| step_error(py, error))
     }
 
     /// The owner token. That of a share is longer than the token that was passed in.
@@ -117,7 +117,7 @@ impl Acquisition {
     }
 
     fn cleanup(&self) -> Option<Cleanup> {
-        lock(&self.0).cleanup(clock::now()).map(|cleanup| Cleanup(Mutex::new(cleanup)))
+        lock(&self.0).cleanup(clock::now()).map(|cleanup| Cleanup(Machine::new(cleanup)))
     }
 }
 
@@ -182,28 +182,30 @@ impl Grant {
     }
 
     fn renew(&self) -> Extension {
-        Extension(Mutex::new(self.grant.renew()))
+        Extension(Machine::new(self.grant.renew()))
     }
 
     fn extend(&self, py: Python<'_>, expiry: Seconds) -> PyResult<Extension> {
         let started = self.grant.extend(expiry.0);
-        started.map(|started| Extension(Mutex::new(started))).map_err(|error| step_error(py, error))
+        started
+            .map(|started| Extension(Machine::new(started)))
+            .map_err(|error| step_error(py, error))
     }
 
     /// Ends this lease, and returns the acquisition of the read lock that replaces it.
     fn downgrade(&self, py: Python<'_>, renews: bool) -> PyResult<Acquisition> {
         let started = self.grant.downgrade(clock::now(), renews);
         started
-            .map(|started| Acquisition(Mutex::new(started)))
+            .map(|started| Acquisition(Machine::new(started)))
             .map_err(|error| step_error(py, error))
     }
 
     fn release(&self) -> Release {
-        Release(Mutex::new(self.grant.release(clock::now())))
+        Release(Machine::new(self.grant.release(clock::now())))
     }
 
     fn note_end(&self, exit_code: u8, retries: bool) -> NoteEnd {
-        NoteEnd(Mutex::new(self.grant.note_end(exit_code).retries(retries)))
+        NoteEnd(Machine::new(self.grant.note_end(exit_code).retries(retries)))
     }
 
     fn leak(&self) {
@@ -213,7 +215,7 @@ impl Grant {
 
 /// Records the exit code of a run of `once`.
 #[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct NoteEnd(Mutex<external::NoteEnd>);
+pub(crate) struct NoteEnd(Machine<external::NoteEnd>);
 
 #[pymethods]
 impl NoteEnd {
@@ -228,7 +230,7 @@ impl NoteEnd {
 
 /// The state machine that renews or extends a lease.
 #[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct Extension(Mutex<external::Extension>);
+pub(crate) struct Extension(Machine<external::Extension>);
 
 #[pymethods]
 impl Extension {
@@ -246,7 +248,7 @@ impl Extension {
 
 /// The state machine that releases a lock.
 #[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct Release(Mutex<external::Release>);
+pub(crate) struct Release(Machine<external::Release>);
 
 #[pymethods]
 impl Release {
@@ -261,13 +263,13 @@ impl Release {
 
     /// Returns a `Cleanup` with which the caller can finish this release in the background.
     fn cleanup(&self) -> Cleanup {
-        Cleanup(Mutex::new(lock(&self.0).cleanup()))
+        Cleanup(Machine::new(lock(&self.0).cleanup()))
     }
 }
 
 /// Releases the lock and queue entry that a failed acquisition or release may have left.
 #[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct Cleanup(pub(crate) Mutex<external::Cleanup>);
+pub(crate) struct Cleanup(pub(crate) Machine<external::Cleanup>);
 
 #[pymethods]
 impl Cleanup {
@@ -289,14 +291,14 @@ impl Cleanup {
 
 /// Takes a lock away from its holder. The result is whether it was held.
 #[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct ForcedRelease(Mutex<external::ForcedRelease>);
+pub(crate) struct ForcedRelease(Machine<external::ForcedRelease>);
 
 #[pymethods]
 impl ForcedRelease {
     #[new]
     fn new(py: Python<'_>, key: KeyBytes) -> PyResult<Self> {
         let started = external::ForcedRelease::new(&key.0);
-        started.map(|started| Self(Mutex::new(started))).map_err(|error| step_error(py, error))
+        started.map(|started| Self(Machine::new(started))).map_err(|error| step_error(py, error))
     }
 
     fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {

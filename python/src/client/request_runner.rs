@@ -1,13 +1,14 @@
 //! One request through the user's client, and its reply.
 
+use super::Machine;
 use super::step::Request;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyInt, PyList, PyString};
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::lock;
 use redismutex_core::external::{self, KnownDialect, Reply, Task};
 use redismutex_core::protocol::{self, Arg, Value};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 type CommandArgs<'py> = Vec<Bound<'py, PyBytes>>;
 
@@ -76,13 +77,13 @@ pub(crate) enum ClientAction<'py> {
 
 /// One request, which is repeated with simpler commands if the server refuses a script.
 #[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct RequestRunner(Mutex<external::ClientRequest>);
+pub(crate) struct RequestRunner(Machine<external::ClientRequest>);
 
 #[pymethods]
 impl RequestRunner {
     #[new]
     fn new(dialect: &Dialect, request: &Request) -> Self {
-        Self(Mutex::new(external::ClientRequest::new(request.0.clone(), dialect.0.clone())))
+        Self(Machine::new(external::ClientRequest::new(request.0.clone(), dialect.0.clone())))
     }
 
     /// The next command to send. `None` means that the exchange is finished, and can be passed as

@@ -3,6 +3,7 @@
 use crate::errors::to_exception;
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
+use redismutex_core::engine::sync::may_enter_python;
 use redismutex_core::external::{Error, Step};
 use redismutex_core::protocol;
 
@@ -27,6 +28,7 @@ pub(crate) fn step_object<'py, T: IntoPyObject<'py>>(
     py: Python<'py>,
     step: Result<Step<T>, Error>,
 ) -> PyResult<Bound<'py, PyAny>> {
+    may_enter_python();
     match step.map_err(|error| step_error(py, error))? {
         Step::Ask(request) => Ok(Bound::new(py, Request(request))?.into_any()),
         Step::Wait(delay) => Ok(delay.as_secs_f64().into_pyobject(py)?.into_any()),

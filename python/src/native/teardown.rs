@@ -6,6 +6,7 @@
 use crate::signals::OwnerProcess;
 use pyo3::prelude::*;
 use redismutex::blocking::{Guard, interruptible};
+use redismutex_core::engine::sync::may_enter_python;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -61,6 +62,7 @@ const MAX_THREADS: u64 = 64;
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn spawn(work: impl FnOnce() + Send + 'static) {
+    may_enter_python();
     let counted = HelperThread::register();
     let work = move || {
         work();

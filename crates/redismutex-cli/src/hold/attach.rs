@@ -11,11 +11,11 @@ use crate::env::VALUE;
 use crate::exit::{Failure, LOST};
 use crate::process::{parent_id, session_id};
 use crate::{fd_passing, report, unstoppable};
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock, rank};
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The hidden subcommand that the shell runs.
@@ -38,6 +38,9 @@ pub(super) struct WatchedShells {
     pub(super) is_closed: bool,
 }
 
+/// The holder lists and signals processes under this mutex, so that no shell attaches meanwhile.
+pub(super) type SharedShells = Mutex<WatchedShells, { rank::FRONT_END }>;
+
 impl WatchedShells {
     pub(super) fn back_up(&mut self) {
         if let Some(backup) = &mut self.backup {
@@ -47,7 +50,7 @@ impl WatchedShells {
 }
 
 /// Accepts shells on a thread of its own. Returns the name of the socket.
-pub(super) fn listen(watched: Arc<Mutex<WatchedShells>>) -> io::Result<String> {
+pub(super) fn listen(watched: Arc<SharedShells>) -> io::Result<String> {
     let random = crate::identity::token().ok_or_else(|| io::Error::other("no random numbers"))?;
     let name = format!("redismutex-hold-{random}");
     let listener = UnixListener::bind_addr(&address(&name)?)?;
@@ -61,7 +64,7 @@ pub(super) fn listen(watched: Arc<Mutex<WatchedShells>>) -> io::Result<String> {
     Ok(name)
 }
 
-fn accept(mut stream: &UnixStream, watched: &Mutex<WatchedShells>) -> Option<()> {
+fn accept(mut stream: &UnixStream, watched: &SharedShells) -> Option<()> {
     stream.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
     let errors = fd_passing::receive(stream).ok()?;
     let mut request = String::new();

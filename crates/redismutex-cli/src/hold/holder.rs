@@ -1,7 +1,7 @@
 //! The holder: the process that `hold` runs under the lock in the background. It prints the
 //! variables, watches the shell, and terminates the shell if the lock is lost.
 
-use super::attach::{self, ATTACH, WatchedShells};
+use super::attach::{self, ATTACH, SharedShells, WatchedShells};
 use super::backup::{self, BACKUP, BackupProcess};
 use super::shell::{SHELL_POLL_INTERVAL, Shell, is_running, terminate_all};
 use super::{END_MARK, HOLDER, RELEASE_SIGNAL, script};
@@ -10,11 +10,11 @@ use crate::exit::Failure;
 use crate::process::{has_procfs, linux, ps};
 use crate::signals::Signals;
 use nix::libc::SIGTERM;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::lock;
 use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const VARIABLES: [&str; 6] = [env::KEY, VALUE, env::FENCE, env::FENCES, env::EXPIRES_AT, env::HELD];
@@ -47,7 +47,7 @@ pub(crate) fn step() -> Option<u8> {
 
 /// Runs until the lock is released or the process with PID `shell` (0 for none) exits. With
 /// `may_attach`, that PID is just the parent of `hold`, and the real shell connects later.
-fn hold(shell: i32, may_attach: bool, watched: &Arc<Mutex<WatchedShells>>) -> Result<(), Failure> {
+fn hold(shell: i32, may_attach: bool, watched: &Arc<SharedShells>) -> Result<(), Failure> {
     let signals = Signals::catch_all()?;
     let shells = Vec::from_iter((shell > 0).then(|| Shell::of(shell)).flatten());
     let backup = (shell > 0).then(BackupProcess::start).transpose()?;

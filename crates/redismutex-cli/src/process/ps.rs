@@ -5,13 +5,13 @@
 use super::linux::is_subreaper;
 use super::{has_procfs, own_id};
 use jiff::civil::DateTime;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{ChildStdout, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(crate) const PROGRAM: &str = "/bin/ps";

@@ -19,11 +19,11 @@ pub(crate) use event::{
 use crate::exit::Failure;
 use crate::text;
 use json::escape_controls;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock};
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use wait_status::WaitStatus;
 use writer::BackgroundWriter;

@@ -7,14 +7,13 @@ use nix::unistd::{AccessFlags, access};
 use redismutex::Error;
 use redismutex::blocking::Builder;
 use redismutex::unstable::{describe_file, read_text};
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock, rank};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags};
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _, Read};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The size limit of the file. Access tokens take a few KiB.
@@ -44,7 +43,9 @@ pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failur
     }
     let file = file.to_owned();
     let probe = builder.clone();
-    let accepted = Mutex::new(None);
+    // It is held while `probe` connects, so that only one thread tries a wrong reading. The probe
+    // has credentials of its own, and so never comes here.
+    let accepted = Mutex::<_, { rank::FRONT_END }>::new(None);
     Ok(builder.credentials(move || {
         let line = read(&file).map_err(|error| format!("{name}: {error}"))?;
         let password = password_in(&line, &probe, &mut lock(&accepted));

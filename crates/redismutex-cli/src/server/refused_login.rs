@@ -7,8 +7,7 @@
 use super::password;
 use crate::args::ServerArgs;
 use redismutex::{Cause, Error};
-use redismutex_core::engine::lock;
-use std::sync::Mutex;
+use redismutex_core::engine::sync::{Mutex, lock};
 use std::time::{Duration, Instant};
 
 const RETRIED_FOR: Duration = Duration::from_secs(10);

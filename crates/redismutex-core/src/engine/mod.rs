@@ -19,7 +19,7 @@ mod release;
 mod reply;
 mod servers;
 mod shared_reply;
-mod sync;
+pub mod sync;
 #[cfg(test)]
 mod test_env;
 mod timed;
@@ -47,7 +47,6 @@ pub use release::{leak, release};
 pub use reply::{Reply, ReplySlot};
 pub use servers::Servers;
 pub use servers::dispatch::Dispatch;
-pub use sync::{Wakers, lock};
 pub use timed::{HoldMode, extend_timed};
 pub use timeout::within;
 pub use transport::exchange::Exchange;

@@ -1,11 +1,11 @@
 //! A one-shot channel for a reply, from the connection's reader to the caller.
 
 use crate::Instant;
-use crate::engine::sync::{lock, wake};
+use crate::engine::sync::{Mutex, lock, wake};
 use crate::protocol::{Fault, Value};
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 type TimedReply = (Result<Value, Fault>, Instant);

@@ -2,12 +2,12 @@
 
 use crate::Instant;
 use crate::engine::reply::Reply;
-use crate::engine::sync::{Wakers, lock};
+use crate::engine::sync::{Mutex, Wakers, lock, rank};
 use crate::protocol::{Fault, Value};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 
 /// A reply, and when it was read.
@@ -21,7 +21,7 @@ enum ReplyState {
 /// The reply to a command that was sent once on behalf of several concurrent requests.
 pub(crate) struct SharedReply {
     pub(crate) sent: Instant,
-    state: Mutex<ReplyState>,
+    state: Mutex<ReplyState, { rank::ABOVE_LEAF }>,
     wakers: Arc<Wakers>,
     was_used: AtomicBool,
 }

@@ -1,13 +1,14 @@
 //! An `Env` for unit tests: the test moves the clock and fills the replies.
 
-use super::{CallMode, ConnectOptions, Connection, Env, Event, Lease, Reply, ReplySlot, lock};
+use super::{CallMode, ConnectOptions, Connection, Env, Event, Lease, Reply, ReplySlot};
+use crate::engine::sync::{Mutex, lock};
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Request, Script, Value};
 use crate::{ConnectionId, Instant};
 use std::future::{Ready, ready};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 #[derive(Clone, Default)]

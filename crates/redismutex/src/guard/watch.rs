@@ -1,9 +1,10 @@
 //! Waits for the end of a guard's leases. A poll costs the same for any number of keys.
 
 use redismutex_core::Instant;
-use redismutex_core::engine::{Lost, lock};
+use redismutex_core::engine::Lost;
+use redismutex_core::engine::sync::{Mutex, lock};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
 /// Polls `lost`, and returns when its lease ends unless `waker` is woken before.

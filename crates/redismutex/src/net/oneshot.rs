@@ -1,7 +1,7 @@
 //! A one-shot channel from a thread to a future.
 
-use redismutex_core::engine::lock;
-use std::sync::{Arc, Mutex};
+use redismutex_core::engine::sync::{Mutex, lock, may_wake};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 pub(super) struct Oneshot<T>(Mutex<State<T>>);
@@ -19,6 +19,7 @@ impl<T> Oneshot<T> {
 
     /// Sends `value`, or returns it if the receiver is gone.
     pub(super) fn put(&self, value: T) -> Option<T> {
+        may_wake();
         let mut cell = lock(&self.0);
         if let State::Closed = *cell {
             return Some(value);

@@ -13,15 +13,14 @@ use crate::sys::process::OwnerProcess;
 use crate::sys::sleep::Sleep;
 use crate::sys::threads::Threads;
 use crate::sys::timer::{Alarm, Timer, TimerKey};
-use redismutex_core::engine::{
-    ConnectOptions, DialStage, Env, Event, EventKind, Lane, Lease, lock,
-};
+use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::engine::{ConnectOptions, DialStage, Env, Event, EventKind, Lane, Lease};
 use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::Key;
 use redismutex_core::{ConnectionId, Instant, TimeLimits};
 use std::cell::Cell;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// Creates the callback that registers a new connection with an external event loop.
 pub(crate) type AttachFactory = Arc<dyn Fn() -> AttachCallback + Send + Sync>;

@@ -7,9 +7,8 @@ use super::clock;
 use super::sleep::Sleep;
 use super::timer::Timer;
 use redismutex_core::Instant;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock};
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);

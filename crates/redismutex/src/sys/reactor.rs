@@ -8,15 +8,15 @@ use super::sleep::poll_with_deadline;
 use super::socket::PollFd;
 use super::wake_pipe::WakePipe;
 use redismutex_core::Instant;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock};
 use rustix::event::PollFlags;
 use rustix::fd::BorrowedFd;
 use std::collections::HashMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 

@@ -3,11 +3,12 @@
 //! A later acquire may overtake such a release: on another connection, or if the release has to be
 //! sent again. The acquire then finds the release here, and waits for it.
 
-use redismutex_core::engine::{JobSchedule, lock};
+use redismutex_core::engine::JobSchedule;
+use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::protocol::Key;
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 /// The number of keys below which answered releases are not swept.
 const MIN_KEYS_TO_SWEEP: usize = 64;

@@ -5,9 +5,9 @@ use super::process::OwnerProcess;
 use super::reactor::Reactor;
 use super::releases::DetachedReleases;
 use super::timer::Timer;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock, try_lock};
 use std::io;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The timer and reactor threads. Both exit after the last handle is dropped, but the reactor
@@ -45,9 +45,11 @@ impl Threads {
     /// The threads of this process, if it has a mutex. It waits only briefly for `SHARED`, which
     /// may be locked forever in a forked child.
     pub(crate) fn existing() -> Option<Arc<Self>> {
-        let back_off = |_: &_| std::thread::sleep(Duration::from_millis(1));
-        let threads =
-            (0..100).find_map(|_| SHARED.try_lock().inspect_err(back_off).ok())?.upgrade()?;
+        let back_off = || {
+            std::thread::sleep(Duration::from_millis(1));
+            None
+        };
+        let threads = (0..100).find_map(|_| try_lock(&SHARED).or_else(back_off))?.upgrade()?;
         if threads.origin.is_here() {
             return Some(threads);
         }

@@ -1,10 +1,11 @@
 //! The guard of an asyncio mutex, which one task uses at a time. A release cancels a running call.
 
 use redismutex::Guard;
-use redismutex_core::engine::{HoldMode, lock};
+use redismutex_core::engine::HoldMode;
+use redismutex_core::engine::sync::{Mutex, lock};
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 #[derive(Default)]

@@ -3,11 +3,11 @@
 use super::reactor::{IoEvent, Notifier};
 use crate::callback::{call, call_method};
 use pyo3::prelude::*;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock, rank};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
 /// The most passes over the ready queue in one turn, so that other callbacks are not starved.
@@ -98,7 +98,7 @@ pub(crate) type TaskFuture = Pin<Box<dyn Future<Output = DeferredResult> + Send>
 /// A Rust future that the reactor polls, and its result until Python fetches it.
 pub(crate) struct Task {
     pub(crate) queue: Arc<ReadyQueue>,
-    work: Mutex<Option<TaskFuture>>,
+    work: Mutex<Option<TaskFuture>, { rank::FRONT_END }>,
     pub(crate) outcome: Mutex<Option<DeferredResult>>,
     queued: AtomicBool,
     /// A weak reference to the asyncio future that the coroutine awaits. It is weak because

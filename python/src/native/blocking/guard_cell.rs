@@ -5,10 +5,10 @@
 
 use redismutex::Error;
 use redismutex::blocking::Guard;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock, rank, try_lock};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, ThreadId};
 
 type QueuedCall = Box<dyn FnOnce(&mut Option<Guard>) -> Result<(), Error> + Send>;
@@ -19,7 +19,7 @@ pub(crate) type FinishFn = fn(Guard) -> Result<(), Error>;
 pub(crate) struct GuardCell {
     /// This mutex stays locked during each call on the guard. It holds `None` after a release or a
     /// leak.
-    guard: Mutex<Option<Guard>>,
+    guard: Mutex<Option<Guard>, { rank::AROUND_PYTHON }>,
     /// This mutex is never held while a signal handler can run, so a handler can always lock it.
     usage: Mutex<GuardUsage>,
     /// Whether a release or leak has begun. It cancels a call that runs on another thread.
@@ -95,7 +95,7 @@ impl GuardCell {
 
     /// Runs `work`, which must not wait, unless a thread uses the guard.
     pub(crate) fn if_unused<T>(&self, work: impl FnOnce(&mut Option<Guard>) -> T) -> Option<T> {
-        self.guard.try_lock().ok().map(|mut slot| work(&mut slot))
+        try_lock(&self.guard).map(|mut slot| work(&mut slot))
     }
 
     /// Runs `finish`, or queues it if a signal handler interrupted this thread's own call. Returns
@@ -124,6 +124,6 @@ impl GuardCell {
 
     /// Takes the guard without locking: in a forked child, the mutex may be locked forever.
     pub(crate) fn take(&mut self) -> Option<Guard> {
-        self.guard.get_mut().unwrap_or_else(PoisonError::into_inner).take()
+        self.guard.get_mut().take()
     }
 }

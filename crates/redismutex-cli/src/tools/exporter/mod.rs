@@ -18,13 +18,13 @@ use crate::server::{inspection_builder, shard};
 use grants::GrantProbe;
 use metrics::{Metrics, ScanStatus};
 use redismutex::blocking::RedisMutex;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag::register_conditional_shutdown;
 use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt as _;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// Serves until a signal ends the process.

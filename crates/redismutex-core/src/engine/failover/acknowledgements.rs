@@ -1,13 +1,13 @@
 //! Sends WAIT. One WAIT serves all requests that were written to the connection before it.
 
 use crate::engine::shared_reply::SharedReply;
-use crate::engine::sync::lock;
+use crate::engine::sync::{Mutex, lock, rank};
 use crate::engine::{Connection, Lane};
 use crate::protocol::Fault;
 use crate::protocol::failover::WaitReply;
 use crate::{ConnectionId, Instant};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct WaitCommands {
     asked: AtomicU64,
-    last: Mutex<[Option<Arc<ReplicaCheck>>; 2]>,
+    last: Mutex<[Option<Arc<ReplicaCheck>>; 2], { rank::SHARED_REQUEST }>,
     /// While WAIT finds too few replicas: when to reconnect.
     reconnect_at: Mutex<Option<Instant>>,
 }

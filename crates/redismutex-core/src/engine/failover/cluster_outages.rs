@@ -11,9 +11,8 @@
 //! | of any other kind | the client first heard of it |
 
 use crate::Instant;
-use crate::engine::sync::lock;
+use crate::engine::sync::{Mutex, lock};
 use std::ops::RangeInclusive;
-use std::sync::Mutex;
 
 /// The time since which a node of the first row is expected.
 pub(crate) const ALWAYS: Instant = Instant(0);

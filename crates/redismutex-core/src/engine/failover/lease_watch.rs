@@ -7,17 +7,17 @@
 use super::write_log::WriteLog;
 use super::young;
 use crate::Instant;
-use crate::engine::sync::lock;
+use crate::engine::sync::{Mutex, MutexGuard, lock, rank};
 use crate::engine::{JobSchedule, Lease};
 use crate::protocol::failover::EraReport;
 use crate::protocol::failover::short_pause::PastWrite;
 use crate::protocol::{Effect, LockKeys, Request, Verdict};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// The leases of one mutex, on all its servers.
 pub(crate) struct LeaseWatch {
     background: Arc<JobSchedule>,
-    state: Mutex<WatchState>,
+    state: Mutex<WatchState, { rank::ABOVE_LEAF }>,
     /// Shared with each [`PendingCheck`].
     pending_checks: Arc<()>,
 }

@@ -22,9 +22,8 @@ use super::protection::Protection;
 use super::server_state::UPTIME_ERROR;
 use crate::Instant;
 use crate::engine::ServerFacts;
-use crate::engine::sync::lock;
+use crate::engine::sync::{Mutex, lock};
 use crate::protocol::failover::EraState;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 

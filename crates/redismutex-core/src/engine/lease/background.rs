@@ -2,12 +2,12 @@
 
 use super::Lease;
 use crate::Instant;
-use crate::engine::sync::lock;
+use crate::engine::sync::{Mutex, MutexGuard, lock, may_wake, rank};
 use crate::machine::PendingRelease;
 use crate::protocol::Key;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(crate) enum Job {
 
 /// The jobs of one mutex, which the [`Watchdog`](crate::engine::Watchdog) runs.
 #[derive(Default)]
-pub struct JobSchedule(Mutex<ScheduleState>);
+pub struct JobSchedule(Mutex<ScheduleState, { rank::ABOVE_LEAF }>);
 
 #[derive(Default)]
 struct ScheduleState {
@@ -66,6 +66,7 @@ impl ScheduleState {
 fn unlock_and_wake(mut state: MutexGuard<'_, ScheduleState>, due: Instant) {
     let waker = state.sleeps_until.take_if(|until| due < *until).and_then(|_| state.waker.clone());
     drop(state);
+    may_wake();
     waker.into_iter().for_each(Waker::wake);
 }
 

@@ -1,8 +1,7 @@
 //! Tracks which servers of a quorum have voted for a grant, and which votes are still to be filled.
 
 use crate::engine::HoldMode;
-use crate::engine::sync::lock;
-use std::sync::Mutex;
+use crate::engine::sync::{Mutex, lock};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum VoteState {

@@ -4,10 +4,9 @@
 //! holder can tell, because a majority would not renew a released lock.
 
 use crate::Instant;
-use crate::engine::sync::lock;
+use crate::engine::sync::{Mutex, lock};
 use crate::protocol::failover::Vote;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 /// Maps the index of each server that refused a renewal to the lease's deadline at that time.
 #[derive(Default)]

@@ -1,9 +1,8 @@
 //! A stray vote on a near server leaves the decision to a distant one. So an acquisition waits
 //! longer for the remaining servers after each split ballot that it has closed without them.
 
-use crate::engine::sync::lock;
+use crate::engine::sync::{Mutex, lock};
 use crate::{Instant, TimeLimits};
-use std::sync::Mutex;
 use std::time::Duration;
 
 /// The wait of an acquisition's next split ballot, and when its last closed one began.

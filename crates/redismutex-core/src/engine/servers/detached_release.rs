@@ -3,8 +3,9 @@
 use super::Servers;
 use super::dispatch::{DetachedRequest, Dispatch};
 use crate::Instant;
+use crate::engine::sync::lock;
 use crate::engine::transport::route::Route;
-use crate::engine::{Connection as _, Env, Event, EventKind, Lane, lock};
+use crate::engine::{Connection as _, Env, Event, EventKind, Lane};
 use crate::machine::{AFTER_LEASE, LossReason, PendingRelease, Response};
 use crate::protocol::{Fault, Key};
 use std::future::Future;

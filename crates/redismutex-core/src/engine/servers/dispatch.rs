@@ -3,7 +3,7 @@
 use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::quorum::split_wait::SplitWait;
 use crate::engine::quorum::votes::QuorumRequest;
-use crate::engine::sync::lock;
+use crate::engine::sync::{Mutex, lock};
 use crate::engine::transport::exchange::Exchange;
 use crate::engine::{Env, JobSchedule, Lease};
 use crate::machine::{Doubt, Extension, PendingRelease, Response};
@@ -12,7 +12,7 @@ use crate::quorum::{Question, Refusals};
 use crate::{ConnectionId, Instant};
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! Tracks extensions that one server had not answered when the quorum decided. If the server
 //! executes one late, it can still shorten the lease there.
 
-use crate::engine::sync::lock;
+use crate::engine::sync::{Mutex, lock};
 use crate::machine::LATE_REPLY_WINDOW;
 use crate::{ConnectionId, Instant};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The lease extensions that one server of a quorum had not answered when the majority decided.

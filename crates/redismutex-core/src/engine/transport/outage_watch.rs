@@ -1,8 +1,7 @@
 //! Shares the [`Outage`] of one server among its callers.
 
-use crate::engine::sync::lock;
+use crate::engine::sync::{Mutex, lock};
 use crate::outage::Outage;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Default)]

@@ -1,10 +1,9 @@
 //! The current faults of waiting acquisitions, for diagnostics.
 
-use crate::engine::sync::lock;
+use crate::engine::sync::{Mutex, lock};
 use crate::machine::WaiterId;
 use crate::protocol::{Fault, Key};
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 /// The waiters of one mutex whose last request failed.
 #[derive(Default)]

@@ -3,12 +3,12 @@
 //! Otherwise each caller would fetch its own copy, and a server closes a subscribed connection
 //! whose unsent replies exceed its output buffer limit.
 
-use crate::engine::sync::{lock, wake};
+use crate::engine::sync::{Mutex, lock, wake};
 use crate::protocol::Key;
 use crate::{Instant, Settings};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 /// The callers of each key. `L` is the lock that a leader may pass to a follower.

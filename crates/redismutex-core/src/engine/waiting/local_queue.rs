@@ -4,12 +4,12 @@
 //! load does not grow with the number of waiters in a process.
 
 use crate::engine::Reply;
-use crate::engine::sync::{lock, wake};
+use crate::engine::sync::{Mutex, lock, wake};
 use crate::machine::WaiterId;
 use crate::protocol::Key;
 use crate::{ConnectionId, Instant};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 

@@ -9,7 +9,8 @@ use crate::sys::socket::{self, PollFd};
 use crate::sys::thread_waker::ThreadWaker;
 use crate::sys::wake_pipe::WakePipe;
 use redismutex_core::Instant;
-use redismutex_core::engine::{Connection as _, lock};
+use redismutex_core::engine::Connection as _;
+use redismutex_core::engine::sync::{lock, may_wake};
 use redismutex_core::protocol::{Fault, Push, Value};
 use rustix::event::PollFlags;
 use std::io::{self, ErrorKind};
@@ -56,6 +57,7 @@ impl Connection {
     }
 
     fn read(&self, may_block: bool) -> io::Result<bool> {
+        may_wake();
         let outcome = self.receive(may_block);
         self.close_on_error(&outcome);
         outcome

@@ -4,8 +4,8 @@
 //! message arrives. When the reader leaves, it wakes a successor.
 
 use crate::sys::thread_waker::ThreadWaker;
-use redismutex_core::engine::lock;
-use std::sync::{Arc, Mutex};
+use redismutex_core::engine::sync::{Mutex, lock};
+use std::sync::Arc;
 
 #[derive(Default)]
 struct ReadTurnState {

@@ -7,10 +7,10 @@ use super::warnings::Warnings;
 use crate::net::config::{Endpoint, HostPort, ServerAddress};
 use crate::net::connection::Connection;
 use redismutex_core::engine::handshake::replies::{optional_text, sent, text, unless_refused};
-use redismutex_core::engine::{Connection as _, Reply, lock};
+use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::engine::{Connection as _, Reply};
 use redismutex_core::protocol::Fault;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 const NO_NODE_IDS: &str = "the server refuses CLUSTER NODES: a node of another cluster at an \
                            announced address is not noticed and may grant a lock twice";

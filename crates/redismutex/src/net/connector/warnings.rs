@@ -1,10 +1,9 @@
 //! Warnings that a guarantee is weaker because the server lacks or refuses a command.
 
 use crate::net::config::ServerAddress;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::protocol::Fault;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 /// Reports each warning once, however often a mutex reconnects.
 pub(crate) struct Warnings {

@@ -7,12 +7,13 @@ use crate::net::oneshot::Oneshot;
 use crate::sys::pacing::LastReplyGetter;
 use crate::sys::reactor::TaskHandle;
 use redismutex_core::Instant;
-use redismutex_core::engine::{ConnectOptions, Connection as _, DialStage, lock};
+use redismutex_core::engine::sync::{Mutex, lock, may_wake};
+use redismutex_core::engine::{ConnectOptions, Connection as _, DialStage};
 use redismutex_core::protocol::Fault;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 /// Registers a connection with an external event loop after the handshake.
@@ -118,6 +119,7 @@ impl Future for ConnectAttempt {
 
 impl Drop for ConnectAttempt {
     fn drop(&mut self) {
+        may_wake();
         let Some(task) = &self.task else { return };
         task.cancel();
         close(self.outcome.abandon());

@@ -7,11 +7,11 @@ use self::config::config;
 use self::verify::remedy;
 use crate::net::config::TlsSettings;
 use crate::net::rejection::TlsRejection;
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Error};
 use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The TLS state of one connection. The mutex is never held during a blocking read.
 pub(super) struct Session {

@@ -2,9 +2,9 @@
 
 use crate::sys::clock;
 use redismutex_core::Instant;
+use redismutex_core::engine::sync::{Mutex, try_lock};
 use redismutex_core::protocol::Fault;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ static HAS_UNREAD: AtomicBool = AtomicBool::new(false);
 
 /// Records a pause, and returns whether it is new. A short pause that has become full is.
 pub(super) fn record(server: &str, since: Option<&str>, fault: &Fault) -> bool {
-    let Ok(mut pauses) = PAUSES.try_lock() else { return false };
+    let Some(mut pauses) = try_lock(&PAUSES) else { return false };
     let now = clock::now();
     let ends_at = now + fault.pause_left().unwrap_or_default() + END_TOLERANCE;
     let since = since.map(str::to_owned);
@@ -54,7 +54,7 @@ pub fn take_pause_warnings() -> Vec<String> {
     if !HAS_UNREAD.load(Ordering::Relaxed) {
         return Vec::new();
     }
-    let Ok(mut pauses) = PAUSES.try_lock() else { return Vec::new() };
+    let Some(mut pauses) = try_lock(&PAUSES) else { return Vec::new() };
     HAS_UNREAD.store(false, Ordering::Relaxed);
     pauses.values_mut().filter_map(|known| known.unread.take()).collect()
 }

@@ -1,9 +1,10 @@
 //! The warnings about refused commands for Python and the command line, which do not log through
 //! `tracing`.
 
+use redismutex_core::engine::sync::{Mutex, try_lock};
 use redismutex_core::protocol::Fault;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock};
 
 /// Bounds the list in a program that never reads it.
 const MOST_UNREAD: usize = 16;
@@ -25,7 +26,7 @@ pub fn set_refusal_handler(handler: impl Fn(&str) + Send + Sync + 'static) {
 pub(super) fn record(fault: &Fault) {
     if let Some(handler) = HANDLER.get() {
         handler(&fault.message);
-    } else if let Some(mut unread) = UNREAD.try_lock().ok().filter(|it| it.len() < MOST_UNREAD) {
+    } else if let Some(mut unread) = try_lock(&UNREAD).filter(|it| it.len() < MOST_UNREAD) {
         unread.push(fault.message.clone());
         HAS_UNREAD.store(true, Ordering::Relaxed);
     }
@@ -33,7 +34,7 @@ pub(super) fn record(fault: &Fault) {
 
 /// The warnings about refused commands since the last call. Cheap if there are none.
 pub fn take_refusal_warnings() -> Vec<String> {
-    let unread = HAS_UNREAD.load(Ordering::Relaxed).then(|| UNREAD.try_lock().ok()).flatten();
+    let unread = HAS_UNREAD.load(Ordering::Relaxed).then(|| try_lock(&UNREAD)).flatten();
     let Some(mut unread) = unread else { return Vec::new() };
     HAS_UNREAD.store(false, Ordering::Relaxed);
     std::mem::take(&mut unread)

@@ -7,13 +7,13 @@ use crate::native::asyncio::task::{ReadyEvent, ReadyQueue};
 use pyo3::prelude::*;
 use redismutex::event_loop::{self, Connection};
 use redismutex::{Builder, Error, RedisMutex};
-use redismutex_core::engine::lock;
+use redismutex_core::engine::sync::{Mutex, lock, rank};
 use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::os::fd::{AsFd, AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::task::{Wake, Waker};
 
 /// Socket work for the reactor's next turn.
@@ -100,7 +100,7 @@ impl WatchChanges {
 pub(crate) struct Reactor {
     pub(crate) queue: Arc<ReadyQueue>,
     wake_socket: UnixStream,
-    watched: Mutex<HashMap<RawFd, WatchedConnection>>,
+    watched: Mutex<HashMap<RawFd, WatchedConnection>, { rank::FRONT_END }>,
     /// Closed connections, kept for one turn so that no descriptor is reused while the loop
     /// still watches it.
     closed: Mutex<Vec<WatchedConnection>>,

@@ -1,17 +1,23 @@
-//! Mutex and waker helpers.
+//! Stores and wakes wakers.
 
+use super::{Mutex, lock, may_wake};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Wake, Waker};
 
-/// Locks a mutex and ignores poisoning: no data behind these mutexes is left half changed by a
-/// panic.
-pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+/// Stores `waker` in `slot`. Returns the waker of another task that was there.
+#[must_use = "drop the former waker after unlocking, because it may own a future"]
+#[inline]
+pub fn replace_waker(slot: &mut Option<Waker>, waker: &Waker) -> Option<Waker> {
+    match slot {
+        Some(known) if known.will_wake(waker) => None,
+        _ => slot.replace(waker.clone()),
+    }
 }
 
 /// Wakes `waker` and catches panics, because a waker runs code of the user's executor.
 pub(crate) fn wake(waker: Waker) {
+    may_wake();
     let _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
 }
 
@@ -31,6 +37,7 @@ impl Wakers {
 
 impl Wake for Wakers {
     fn wake(self: Arc<Self>) {
+        may_wake();
         let wakers = std::mem::take(&mut *lock(&self.0));
         wakers.into_iter().for_each(wake);
     }
