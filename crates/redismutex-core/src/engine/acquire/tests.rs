@@ -2,7 +2,6 @@ use super::super::sync::lock;
 use super::super::test_env::TestEnv;
 use super::super::{Connection, Route};
 use super::*;
-use crate::engine::sync::lock;
 use crate::protocol::Value;
 use std::future::Future as _;
 use std::pin::pin;

@@ -90,10 +90,14 @@ impl LeaseWatch {
         server_of: impl Fn(&LockKeys) -> S,
     ) -> Vec<Request> {
         let mut state = lock(&self.state);
-        let longest = state.writes.longest_running(now, server_of);
-        if !longest.is_empty() {
-            state.reports_from = Some(now);
+        if !state.writes.has_running(now) {
+            return Vec::new();
         }
+        state.reports_from = Some(now);
+        // `server_of` locks a cluster's slot map, so it gets a copy of the log.
+        let writes = state.writes.clone();
+        drop(state);
+        let longest = writes.longest_running(now, server_of);
         longest.into_iter().map(|(keys, length)| Request::stand_in_renewal(keys, length)).collect()
     }
 

@@ -59,7 +59,7 @@ struct LoggedLease {
 }
 
 /// The leases that this client has not released, and its last grant.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct WriteLog {
     leases: HashMap<HolderId, LoggedLease>,
     last_grant: Option<(HolderId, LoggedLease)>,
@@ -161,6 +161,14 @@ impl WriteLog {
         debug_assert!(self.leases.len() <= KEPT_LEASES + 1, "each lease has a number of its own");
     }
 
+    fn running(&self, now: Instant) -> impl Iterator<Item = &LoggedLease> {
+        self.leases.values().chain(&self.dropped).filter(move |it| now < it.end)
+    }
+
+    pub(super) fn has_running(&self, now: Instant) -> bool {
+        self.running(now).next().is_some()
+    }
+
     /// For each server: the keys of a lease that still runs there, and the greatest length of all
     /// such leases.
     pub(super) fn longest_running<S: Ord>(
@@ -169,7 +177,7 @@ impl WriteLog {
         server_of: impl Fn(&LockKeys) -> S,
     ) -> Vec<(Arc<LockKeys>, Duration)> {
         let mut by_server = BTreeMap::<S, Vec<&LoggedLease>>::new();
-        for lease in self.leases.values().chain(&self.dropped).filter(|it| now < it.end) {
+        for lease in self.running(now) {
             by_server.entry(server_of(&lease.keys)).or_default().push(lease);
         }
         let longest =
