@@ -49,7 +49,8 @@ impl WaitCommands {
         timeout: Duration,
         now: Instant,
     ) -> Arc<ReplicaCheck> {
-        let last = &mut lock(&self.last)[lane as usize];
+        let mut lanes = lock(&self.last);
+        let last = &mut lanes[lane as usize];
         let covers =
             |it: &&Arc<ReplicaCheck>| it.connection == connection.id() && it.number >= next;
         if let Some(check) = last.as_ref().filter(covers) {
@@ -58,10 +59,13 @@ impl WaitCommands {
         // Increment before sending, so that a request written after this WAIT gets a higher number.
         let number = self.asked.fetch_add(1, Ordering::SeqCst);
         debug_assert!(number >= next, "a WAIT covers only the requests before it");
-        let replies = connection.send(&WaitReply::ask(replicas, timeout)).into_iter();
+        let replies = connection.queue(&WaitReply::ask(replicas, timeout)).into_iter();
         let replies = replies.map(|reply| SharedReply::new(reply, now)).collect();
         let check = ReplicaCheck { number, connection: connection.id(), sent: now, replies };
-        last.insert(Arc::new(check)).clone()
+        let check = last.insert(Arc::new(check)).clone();
+        drop(lanes);
+        connection.send_queued();
+        check
     }
 
     /// Records whether WAIT found enough replicas. Returns whether it is time to reconnect.
