@@ -44,10 +44,9 @@ impl OptionalMutex {
     /// Whether the grant of `key` ends an outage in the log.
     fn ends_outage(&self, key: &Key) -> bool {
         let client = &self.0.0.client;
-        let mut log = lock(&client.skip_log);
-        let Some(skipped) = log.last_skipped() else { return false };
+        let Some(skipped) = lock(&client.skip_log).last_skipped().cloned() else { return false };
         let shares_server = self.0.is_same_server(key.as_bytes(), skipped.as_bytes());
-        log.locked(key, client.env().now(), shares_server)
+        lock(&client.skip_log).locked(key, client.env().now(), shares_server)
     }
 }
 

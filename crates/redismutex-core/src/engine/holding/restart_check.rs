@@ -2,6 +2,7 @@
 
 use crate::Instant;
 use crate::engine::failover::lease_watch::{LeaseWatch, PendingCheck};
+use crate::engine::lease::background::LeaseSelection;
 use crate::engine::{Connection as _, Env, EventKind, Exchange, Lane, Servers};
 use crate::protocol::LockKeys;
 use std::sync::Arc;
@@ -49,7 +50,7 @@ impl RestartCheck {
         leases.on_checked(self.began);
         if inbox.restart.get().is_some() {
             // The short pause tolerates a renewed lease that is slightly too short.
-            inbox.background.renew_now(|lease| lease.renewal_fault().is_some());
+            inbox.background.renew_now(LeaseSelection::Failing);
         }
         self.warn_of_idle_locks(servers, leases);
     }

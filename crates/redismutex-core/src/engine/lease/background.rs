@@ -21,6 +21,25 @@ pub(crate) enum Job {
     Release(Box<PendingRelease>),
 }
 
+/// The leases that [`JobSchedule::renew_now`] renews.
+#[derive(Clone, Copy)]
+pub(crate) enum LeaseSelection {
+    All,
+    /// Those whose last renewal has failed.
+    Failing,
+    InSlot(u16),
+}
+
+impl LeaseSelection {
+    fn includes(self, lease: &Lease) -> bool {
+        match self {
+            Self::All => true,
+            Self::Failing => lease.renewal_fault().is_some(),
+            Self::InSlot(slot) => lease.keys.slot() == slot,
+        }
+    }
+}
+
 /// The jobs of one mutex, which the [`Watchdog`](crate::engine::Watchdog) runs.
 #[derive(Default)]
 pub struct JobSchedule(Mutex<ScheduleState, { rank::ABOVE_LEAF }>);
@@ -120,11 +139,11 @@ impl JobSchedule {
         unlock_and_wake(state, Instant(0));
     }
 
-    pub(crate) fn renew_now(&self, filter: impl Fn(&Lease) -> bool) {
+    pub(crate) fn renew_now(&self, selection: LeaseSelection) {
         let mut state = lock(&self.0);
         let ScheduleState { jobs, due, .. } = &mut *state;
         let renewals = |(key, job): (&(Instant, u64), &Job)| match job {
-            Job::Renew(lease) => filter(lease).then_some(*key),
+            Job::Renew(lease) => selection.includes(lease).then_some(*key),
             Job::Fill(..) | Job::Release(_) => None,
         };
         for key in jobs.iter().filter_map(renewals).collect::<Vec<_>>() {

@@ -66,6 +66,7 @@ impl<E: Env> Servers<E> {
         let mut leaked = lock(&self.leaked);
         let found = leaked.iter().position(|pending| &*pending.token == token);
         let Some(pending) = found.and_then(|index| leaked.remove(index)) else { return };
+        drop(leaked);
         let now = self.env.now();
         let until = now + pending.longest_lease + AFTER_LEASE;
         self.inbox.background.schedule_release(PendingRelease { until, ..pending }, now);

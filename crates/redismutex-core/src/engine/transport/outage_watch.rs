@@ -16,6 +16,8 @@ impl OutageWatch {
         self.is_in_doubt.load(Ordering::Relaxed)
     }
 
+    /// `change` runs under the mutex, so that `is_in_doubt` follows each change. It must only call
+    /// a method of [`Outage`], which has no effects.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Outage) -> T) -> T {
         let mut outage = lock(&self.outage);
         let result = change(&mut outage);

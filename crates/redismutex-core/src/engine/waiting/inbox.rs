@@ -5,6 +5,7 @@ use super::mailboxes::Mailboxes;
 use crate::engine::JobSchedule;
 use crate::engine::failover::lease_watch::LeaseWatch;
 use crate::engine::failover::restart::RestartWatch;
+use crate::engine::lease::background::LeaseSelection;
 use crate::engine::sync::Wakers;
 use crate::machine::{Message, PendingRelease};
 use crate::protocol::{Key, LockKeys, Push, slot_of};
@@ -69,7 +70,7 @@ impl Inbox {
         self.leases.get().into_iter().for_each(|leases| leases.on_close(now));
         self.mailboxes.disconnect(connection, |_| true);
         self.local_queues.closed(connection);
-        self.background.renew_now(|_| true);
+        self.background.renew_now(LeaseSelection::All);
     }
 
     /// Notes whether the server's host seems to have vanished. One that accepts a connection has
@@ -83,7 +84,7 @@ impl Inbox {
     pub fn unsubscribed(&self, connection: ConnectionId, channel: &[u8]) {
         let slot = slot_of(channel);
         self.mailboxes.disconnect(Some(connection), |key| slot_of(key.as_bytes()) == slot);
-        self.background.renew_now(|lease| lease.keys.slot() == slot);
+        self.background.renew_now(LeaseSelection::InSlot(slot));
     }
 }
 

@@ -20,6 +20,7 @@ pub(super) struct Session {
 }
 
 /// Called for each answer of the server in the TLS handshake, which yields no plaintext.
+/// It runs under the connection's `ReadState`, and so must only note the time.
 pub(super) type StepCallback = Box<dyn Fn() + Send + Sync>;
 
 impl Session {
@@ -54,7 +55,10 @@ impl Session {
             let count = reader.read(&mut sealed)?;
             let mut session = lock(&self.connection);
             if count > 0 && session.is_handshaking() {
+                // `ReadState` keeps other readers out meanwhile.
+                drop(session);
                 (self.on_handshake_step)();
+                session = lock(&self.connection);
             }
             let mut rest = &sealed[..count];
             loop {

@@ -68,10 +68,12 @@ impl<E: Env> Attempt<E> {
     }
 
     /// `is_urgent`: whether a holder waits for this connection to check a restarted server.
+    /// `discarded` gets each spare attempt that has ended, for the caller to drop after unlocking.
     pub(super) fn poll(
         &mut self,
         env: &E,
         is_urgent: impl Fn() -> bool,
+        discarded: &mut Vec<E::Dial>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Arc<E::Connection>, Fault>> {
         if let Poll::Ready(outcome) = Pin::new(&mut self.first).poll(cx) {
@@ -82,14 +84,14 @@ impl<E: Env> Attempt<E> {
             let Some(spare) = &mut self.spare else { return Poll::Pending };
             match spare.dial.as_mut().map(|dial| Pin::new(dial).poll(cx)) {
                 Some(Poll::Ready(Ok(connection))) => return Poll::Ready(Ok(connection)),
-                Some(Poll::Ready(Err(_))) => spare.dial = None,
+                Some(Poll::Ready(Err(_))) => discarded.extend(spare.dial.take()),
                 Some(Poll::Pending) | None => {}
             }
             std::task::ready!(Pin::new(&mut spare.timer).poll(cx));
             let now = env.now();
             let answered_until = heard.map(|it| spare_at(env, it)).filter(|it| now < *it);
             if answered_until.is_none() && is_urgent() {
-                spare.dial = Some(env.dial(spare.options.clone()));
+                discarded.extend(spare.dial.replace(env.dial(spare.options.clone())));
             }
             spare.timer = env.sleep_until(answered_until.unwrap_or_else(|| spare_at(env, now)));
         }
