@@ -1,7 +1,7 @@
 //! A one-shot channel for a reply, from the connection's reader to the caller.
 
 use crate::Instant;
-use crate::engine::sync::{Mutex, lock, wake};
+use crate::engine::sync::{Mutex, lock, replace_waker, wake};
 use crate::protocol::{Fault, Value};
 use std::future::Future;
 use std::pin::Pin;
@@ -57,7 +57,9 @@ impl Future for Reply {
         if let Some(reply) = state.reply.take() {
             return Poll::Ready(reply);
         }
-        state.waker.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
+        let former = replace_waker(&mut state.waker, cx.waker());
+        drop(state);
+        drop(former);
         Poll::Pending
     }
 }

@@ -33,8 +33,7 @@ impl<T> Oneshot<T> {
     }
 
     pub(super) fn poll(&self, cx: &mut Context<'_>) -> Poll<T> {
-        let mut cell = lock(&self.0);
-        match std::mem::replace(&mut *cell, State::Empty(Some(cx.waker().clone()))) {
+        match self.replace(State::Empty(Some(cx.waker().clone()))) {
             State::Ready(value) => Poll::Ready(value),
             _ => Poll::Pending,
         }
@@ -42,9 +41,14 @@ impl<T> Oneshot<T> {
 
     /// Closes the receiving side, and returns the value if one was already sent.
     pub(super) fn abandon(&self) -> Option<T> {
-        match std::mem::replace(&mut *lock(&self.0), State::Closed) {
+        match self.replace(State::Closed) {
             State::Ready(value) => Some(value),
             _ => None,
         }
+    }
+
+    /// Unlocks before the caller can drop the former state's waker.
+    fn replace(&self, state: State<T>) -> State<T> {
+        std::mem::replace(&mut *lock(&self.0), state)
     }
 }

@@ -18,6 +18,8 @@ const PROVED_AFTER: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the time of a connection's last reply, or `None` once the connection is closed.
+///
+/// It runs under the limiter's mutex, so that one attempt takes each turn. It must lock nothing.
 pub(crate) type LastReplyGetter = Box<dyn Fn() -> Option<Instant> + Send>;
 
 /// Spaces out the process's attempts to reconnect to each failing server.

@@ -2,7 +2,7 @@
 
 use super::Lease;
 use crate::Instant;
-use crate::engine::sync::{Mutex, MutexGuard, lock, may_wake, rank};
+use crate::engine::sync::{Mutex, MutexGuard, lock, may_wake, rank, replace_waker};
 use crate::machine::PendingRelease;
 use crate::protocol::Key;
 use std::collections::BTreeMap;
@@ -251,11 +251,10 @@ impl JobSchedule {
         let next = if has_room { state.jobs.first_key_value() } else { None };
         let next = next.map_or(Instant::NEVER, |(&(due, _), _)| due);
         let until = next.min(at_most).min(state.check_at.unwrap_or(Instant::NEVER));
-        match &mut state.waker {
-            Some(known) => known.clone_from(waker),
-            None => state.waker = Some(waker.clone()),
-        }
+        let former = replace_waker(&mut state.waker, waker);
         state.sleeps_until = Some(until);
+        drop(state);
+        drop(former);
         until
     }
 }

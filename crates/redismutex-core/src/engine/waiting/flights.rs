@@ -113,9 +113,13 @@ impl<L> LocalCaller<'_, L> {
     /// Waits until this caller has a role. It returns that only once.
     pub async fn role(&self) -> Role<L> {
         poll_fn(|cx| {
+            // The former waker takes its place, and so is dropped after unlocking.
+            let mut waker = Some(cx.waker().clone());
             self.with_flight(|flight| {
                 let caller = flight.callers.get_mut(&self.id).expect("it is removed on drop");
-                caller.waker = caller.role.is_none().then(|| cx.waker().clone());
+                if caller.role.is_none() {
+                    std::mem::swap(&mut caller.waker, &mut waker);
+                }
                 caller.role.take().map_or(Poll::Pending, Poll::Ready)
             })
         })
@@ -124,8 +128,10 @@ impl<L> LocalCaller<'_, L> {
 
     /// When the newest follower began. `waker` is woken when another one comes.
     pub(crate) fn newest_follower(&self, waker: Option<&Waker>) -> Option<Instant> {
+        // The former waker takes its place, and so is dropped after unlocking.
+        let mut waker = waker.cloned();
         self.with_flight(|flight| {
-            flight.callers.get_mut(&self.id)?.waker = waker.cloned();
+            std::mem::swap(&mut flight.callers.get_mut(&self.id)?.waker, &mut waker);
             flight.followers().next().map(|(_, newest)| newest.started)
         })
     }

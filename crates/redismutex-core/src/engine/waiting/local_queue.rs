@@ -4,7 +4,7 @@
 //! load does not grow with the number of waiters in a process.
 
 use crate::engine::Reply;
-use crate::engine::sync::{Mutex, lock, wake};
+use crate::engine::sync::{Mutex, lock, replace_waker, wake};
 use crate::machine::WaiterId;
 use crate::protocol::Key;
 use crate::{ConnectionId, Instant};
@@ -82,6 +82,7 @@ impl LocalQueues {
 
     pub(crate) fn released(&self, key: &Key, last: LastRelease) {
         let mut releases = lock(&self.releases);
+        // No `Reply` here has been polled, so none has a waker to drop.
         releases.retain(|_, it| it.is_recent(last.at));
         releases.insert(key.clone(), last);
     }
@@ -149,7 +150,9 @@ impl LocalWaiter {
         if let Some(notice) = position.notice.take() {
             return Poll::Ready(notice);
         }
-        position.waker = Some(cx.waker().clone());
+        let former = replace_waker(&mut position.waker, cx.waker());
+        drop(positions);
+        drop(former);
         Poll::Pending
     }
 
@@ -165,6 +168,7 @@ impl Drop for LocalWaiter {
             let first = (self.position.0.clone(), WaiterId::NONE);
             let was_first = positions.range(first..self.position.clone()).next().is_none();
             let removed = positions.remove(&self.position);
+            drop(positions);
             debug_assert!(removed.is_some(), "only its own waiter removes a position");
             was_first
         };
