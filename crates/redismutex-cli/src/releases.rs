@@ -26,7 +26,7 @@ pub(crate) fn watch(mutex: &RedisMutex) {
 
 /// Waits for the releases of every watched mutex. Each exit of the process calls this.
 pub(crate) fn await_all() {
-    let mutexes = lock(&MUTEXES);
+    let mutexes = lock(&MUTEXES).clone();
     wait_while(|| mutexes.iter().any(has_releases_in_flight));
 }
 

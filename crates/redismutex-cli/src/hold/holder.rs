@@ -37,7 +37,8 @@ pub(crate) fn step() -> Option<u8> {
         let watched = Arc::default();
         let outcome = hold(shell, args.next().is_some_and(|arg| arg == ATTACH), &watched);
         // Drop the backup explicitly, because the accepting thread keeps `watched` alive.
-        lock(&watched).backup = None;
+        let backup = lock(&watched).backup.take();
+        drop(backup);
         outcome
     } else {
         return None;

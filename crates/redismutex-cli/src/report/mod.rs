@@ -63,6 +63,8 @@ fn warning_line(message: &str, json: bool) -> String {
 }
 
 /// The outputs of a [`Reporter`], and the state of the status line that is shown during a wait.
+/// Lines go to the writers' threads under this state's mutex, which keeps them in order. Those
+/// threads lock no mutex of ours.
 struct ReporterState {
     json: bool,
     verbose: bool,
