@@ -220,7 +220,8 @@ pub(crate) struct NoteEnd(Machine<external::NoteEnd>);
 #[pymethods]
 impl NoteEnd {
     fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        step_object(py, lock(&self.0).step(clock::now()))
+        let step = lock(&self.0).step(clock::now());
+        step_object(py, step)
     }
 
     fn answered(&self, reply: ClientReply) {
@@ -302,7 +303,8 @@ impl ForcedRelease {
     }
 
     fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        step_object(py, lock(&self.0).step())
+        let step = lock(&self.0).step();
+        step_object(py, step)
     }
 
     fn answered(&self, reply: ClientReply) {

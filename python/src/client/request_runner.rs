@@ -91,6 +91,7 @@ impl RequestRunner {
     fn step<'py>(&self, py: Python<'py>) -> Option<ClientAction<'py>> {
         let exchange = lock(&self.0);
         let request = exchange.request();
+        // Safe under the mutex: a new `bytes` starts no garbage collection, and keeps the GIL.
         let bytes = |text: &[u8]| PyBytes::new(py, text).unbind();
         Some(match exchange.step()? {
             Task::Run { script, in_full } => ClientAction::Run(Run {

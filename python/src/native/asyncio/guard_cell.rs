@@ -114,9 +114,11 @@ impl GuardCell {
 
     pub(crate) fn set_mode(&self, mode: HoldMode) {
         let mut state = lock(&self.0);
-        match &mut state.guard {
-            Some(guard) => guard.set_mode(mode),
-            None => state.next_mode = Some(mode),
+        state.next_mode = Some(mode);
+        let guard = state.guard.take();
+        drop(state);
+        if guard.is_some() {
+            self.put_back(guard);
         }
     }
 
@@ -162,13 +164,16 @@ impl GuardCell {
         }
     }
 
-    fn put_back(&self, guard: Option<Guard>) {
+    fn put_back(&self, mut guard: Option<Guard>) {
         let mut state = lock(&self.0);
+        while let (Some(mode), Some(guard)) = (state.next_mode.take(), &mut guard) {
+            // `set_mode` may wake the watchdog.
+            drop(state);
+            guard.set_mode(mode);
+            state = lock(&self.0);
+        }
         state.is_consumed = guard.is_none();
         state.guard = guard;
-        if let (Some(mode), Some(guard)) = (state.next_mode.take(), &mut state.guard) {
-            guard.set_mode(mode);
-        }
         let end = state.disposal;
         let wakers = std::mem::take(&mut state.wakers);
         drop(state);

@@ -28,7 +28,9 @@ impl Operation {
 
     /// Cancels the operation, and releases any lock that it has acquired.
     fn cancel(&self) {
-        lock(&self.task.awaited).take();
+        // Unlock first, because dropping a Python object can run any code.
+        let awaited = lock(&self.task.awaited).take();
+        drop(awaited);
         let dropped = self.task.drop_all();
         if self.owner.is_in_this_process() {
             drop(dropped);

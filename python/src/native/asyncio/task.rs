@@ -98,6 +98,8 @@ pub(crate) type TaskFuture = Pin<Box<dyn Future<Output = DeferredResult> + Send>
 /// A Rust future that the reactor polls, and its result until Python fetches it.
 pub(crate) struct Task {
     pub(crate) queue: Arc<ReadyQueue>,
+    /// Locked during each poll, so that a cancellation waits for its end. A poll runs no Python,
+    /// and its wakers only add to a queue.
     work: Mutex<Option<TaskFuture>, { rank::FRONT_END }>,
     pub(crate) outcome: Mutex<Option<DeferredResult>>,
     queued: AtomicBool,

@@ -18,7 +18,7 @@ pub(crate) type FinishFn = fn(Guard) -> Result<(), Error>;
 /// Lends a guard to one thread at a time, until the guard is released or leaked.
 pub(crate) struct GuardCell {
     /// This mutex stays locked during each call on the guard. It holds `None` after a release or a
-    /// leak.
+    /// leak. A call takes the GIL to check for signals, so wait for this mutex only without that.
     guard: Mutex<Option<Guard>, { rank::AROUND_PYTHON }>,
     /// This mutex is never held while a signal handler can run, so a handler can always lock it.
     usage: Mutex<GuardUsage>,

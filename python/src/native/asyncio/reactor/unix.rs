@@ -100,6 +100,8 @@ impl WatchChanges {
 pub(crate) struct Reactor {
     pub(crate) queue: Arc<ReadyQueue>,
     wake_socket: UnixStream,
+    /// Locked during reads and writes, because another thread may take a turn too. They run no
+    /// Python, and their wakers only add to a queue.
     watched: Mutex<HashMap<RawFd, WatchedConnection>, { rank::FRONT_END }>,
     /// Closed connections, kept for one turn so that no descriptor is reused while the loop
     /// still watches it.
