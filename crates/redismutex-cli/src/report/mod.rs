@@ -105,17 +105,21 @@ impl Reporter {
     }
 
     pub(crate) fn emit(&self, event: &Event<'_>) {
+        // An event may read its lease, which has a mutex of its own.
+        let object = event.json();
+        let sentence = event.sentence();
+        let detail = event.detail();
         let mut state = lock(&self.0);
         state.erase();
-        state.emit_json(&event.json());
+        state.emit_json(&object);
         if state.json {
             return;
         }
         if event.is_setback() {
             HAS_LOGGED_SETBACK.store(true, Ordering::Relaxed);
         }
-        let detail = || if state.verbose { event.detail() } else { None };
-        if let Some(sentence) = event.sentence().or_else(detail) {
+        let detail = if state.verbose { detail } else { None };
+        if let Some(sentence) = sentence.or(detail) {
             state.print_error(&sentence);
         }
     }
