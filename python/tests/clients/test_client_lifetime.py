@@ -15,7 +15,7 @@ from redis.credentials import StreamingCredentialProvider
 from redismutex import RedisMutex, aio
 from redismutex._transport import event_loop
 from support.servers import Server
-from support.waiting import PATIENCE, PATIENT, eventually, eventually_async
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, eventually, eventually_async
 
 
 class Provider(redis.CredentialProvider):
@@ -117,3 +117,23 @@ def test_guard_reconnects_after_its_client_is_dropped(quiet_server: Server, key:
     gc.collect()
     quiet_server.client().client_kill_filter(user="default", skipme=True)
     guard.release()
+
+
+async def test_finalizer_of_a_provider_may_use_a_lock(sentinel, server, key):
+    """The event loop drops a closed connection, which may be the last owner of its provider."""
+    other = aio.RedisMutex(server.url, **PATIENT)
+    async with other.acquire(key) as guard:
+        provider = Provider()
+        seen = []
+        weakref.finalize(provider, lambda: seen.append(guard.is_valid()))
+        sentinels = redis.asyncio.Sentinel([("127.0.0.1", sentinel[0])])
+        await lock_once(sentinels.master_for("it", credential_provider=provider), key)
+        del provider, sentinels
+        for _ in range(PATIENCE):
+            gc.collect()
+            # The connection closes meanwhile, and the next call drops it.
+            await asyncio.sleep(1)
+            await guard.extend(LONG_LEASE)
+            if seen:
+                break
+    assert seen == [True]

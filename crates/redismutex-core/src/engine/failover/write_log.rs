@@ -27,7 +27,8 @@ type HolderId = (Key, Arc<str>);
 enum Holder {
     /// Dangles once the guard is gone, as after a leak.
     Guard(Weak<Lease>),
-    /// The observer of an idle lock, whose work may go on after its guard is dropped.
+    /// The observer of an idle lock, whose work may go on after its guard is dropped. The log may
+    /// drop it under its mutex: no task awaits a lease without owners, and observers own no lock.
     Observer(Arc<Lease>),
 }
 

@@ -15,7 +15,6 @@ use redismutex_core::protocol::{Fault, Push, Value};
 use rustix::event::PollFlags;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const MAX_READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -157,7 +156,7 @@ impl Connection {
         let Some(value) = incoming.buffer.next()? else {
             // A long reply on a slow link is no silence.
             if incoming.has_replied && incoming.buffer.has_partial_reply() {
-                self.last_reply.store(clock::now().0, Ordering::Release);
+                self.activity.on_reply(clock::now());
             }
             return Ok(None);
         };
@@ -175,7 +174,7 @@ impl Connection {
         let received = received.ok_or_else(out_of_step)?;
         if let ReceivedFrame::Reply(..) = received {
             incoming.has_replied = true;
-            self.last_reply.store(now.0, Ordering::Release);
+            self.activity.on_reply(now);
         }
         Ok(Some((received, now)))
     }

@@ -76,10 +76,10 @@ impl ConnectAttempt {
 
 /// Returns a callback for the time of the last reply. It does not keep the connection alive.
 fn last_reply(connection: &Arc<Connection>) -> LastReplyGetter {
-    let connection = Arc::downgrade(connection);
+    let activity = Arc::downgrade(&connection.activity);
     Box::new(move || {
-        let connection = connection.upgrade().filter(|it| !it.is_closed())?;
-        Some(connection.last_reply())
+        let activity = activity.upgrade().filter(|it| !it.is_closed())?;
+        Some(activity.last_reply())
     })
 }
 

@@ -128,7 +128,9 @@ impl Reactor {
     /// changes to the watched sockets. Call it only on the loop's thread.
     #[pyo3(signature = (fd=None))]
     fn turn(&self, py: Python<'_>, fd: Option<RawFd>) -> PyResult<Option<WatchLists>> {
-        lock(&self.closed).clear();
+        // Unlock first: a connection may own a credential provider, whose drop runs Python.
+        let closed = std::mem::take(&mut *lock(&self.closed));
+        drop(closed);
         self.queue.turning.store(true, Ordering::SeqCst);
         let mut changes = WatchChanges::default();
         if let Some(fd) = fd {
