@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::run::{self, Result, WORKSPACE, cargo, root};
-use crate::site;
+use crate::{lock_order, site};
 
 /// Runs all checks, the quickest first.
 pub(crate) fn command() -> Result {
@@ -21,6 +21,7 @@ pub(crate) fn command() -> Result {
     packages::check()?;
     println!("  features of the library in the wheel");
     packages::check_wheel_features()?;
+    lock_order::check_users_builds()?;
     let lints = [
         format!("{WORKSPACE} --features redismutex-cli/pictures,xtask/servers --all-targets"),
         "-p redismutex-python".to_owned(),
@@ -101,5 +102,9 @@ fn check_file(file: &Path, text: &str) -> usize {
     for (line, name) in &details {
         eprintln!("{shown}:{line}: the engine names `{name}`: use the request's effect or verdict");
     }
-    machine.len() + urls.len() + wide.len() + upward.len() + details.len()
+    let unranked = lock_order::unranked_mutexes(file, text);
+    for line in &unranked {
+        eprintln!("{shown}:{line}: use the `Mutex` of `engine::sync`, whose order the tests check");
+    }
+    machine.len() + urls.len() + wide.len() + upward.len() + details.len() + unranked.len()
 }

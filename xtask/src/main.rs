@@ -11,6 +11,7 @@ mod frameworks;
 mod generics;
 mod image;
 mod installs;
+mod lock_order;
 mod lowest;
 mod matrix;
 mod newest;
@@ -79,6 +80,9 @@ Long runs:
   chaos                   holders killed at random, the history checked
     --seconds N             for that long (default 60)
     --topology NAME         sentinel, cluster or quorum: servers fail over, die and stop, too
+    --threads               instead: many threads on one mutex, and no call may hang; on each
+                            topology, or on the one named, which may also be `server`
+    --seed N                with --threads: the faults of that run (default: random)
     --busy-host             instead: locks lost among 1 500 idle and 16 busy processes
   failovers               real failovers, compared with how other libraries lock
     --count N               that many (default 30)
@@ -211,7 +215,12 @@ fn parse(
         "chaos" if args.contains("--busy-host") => Box::new(slow::busy_host),
         "chaos" => {
             let seconds = option(args, "--seconds")?.unwrap_or(60);
-            match option::<String>(args, "--topology")? {
+            let topology = option::<String>(args, "--topology")?;
+            match topology {
+                _ if args.contains("--threads") => {
+                    let seed = option(args, "--seed")?;
+                    Box::new(move || slow::chaos_of_threads(topology.as_deref(), seconds, seed))
+                }
                 Some(topology) => Box::new(move || slow::chaos_at(&topology, seconds)),
                 None => Box::new(move || slow::chaos(seconds)),
             }

@@ -10,6 +10,7 @@ use std::sync::{Mutex, OnceLock};
 
 use crate::check::tree;
 use crate::installs::artifact;
+use crate::lock_order;
 use crate::run::{self, Result, WORKSPACE, cargo, program, root};
 use crate::test::Suite;
 
@@ -158,7 +159,9 @@ impl Venv {
     /// The environment for the main tests, with the sources and what [`build_extension`] has built.
     fn with_copy() -> Result<Self> {
         let venv = Self::with_requirements(Suite::Main)?;
-        copy_package("debug", &venv.package_directory()?)?;
+        let package = venv.package_directory()?;
+        copy_package("debug", &package)?;
+        lock_order::require_in(&package)?;
         Ok(venv)
     }
 
@@ -255,11 +258,14 @@ impl Venv {
     /// Builds the wheel, with the command line of the Rust tests.
     pub(crate) fn build_package(&self) -> Result<PathBuf> {
         let program = tested_program()?;
-        self.build_wheel("", |pip| _ = pip.env("REDISMUTEX_WHEEL_PROGRAM", program))
+        self.build_wheel(lock_order::FEATURE, |pip| {
+            pip.env("REDISMUTEX_WHEEL_PROGRAM", program);
+        })
     }
 
     fn install_package(&self) -> Result {
-        self.install_wheel(&self.build_package()?)
+        self.install_wheel(&self.build_package()?)?;
+        lock_order::require_in(&self.package_directory()?)
     }
 
     pub(crate) fn install_wheel(&self, wheel: &Path) -> Result {

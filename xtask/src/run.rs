@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::time::{Instant, UNIX_EPOCH};
 
-use crate::{delays, stops};
+use crate::{delays, lock_order, stops};
 
 /// Errors are messages for the user.
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
@@ -140,6 +140,7 @@ pub(crate) fn tests(
     let temp = TempDir::create().map_err(|e| format!("cannot make a temporary directory: {e}"))?;
     command.env("TMPDIR", &temp.0);
     delays::preload(command, &temp.0)?;
+    let reports = lock_order::Reports::collect(command, &temp.0)?;
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = command.spawn().map_err(|e| cannot_start(command, &e))?;
     let id = child.id();
@@ -150,9 +151,11 @@ pub(crate) fn tests(
     drop(running);
     stops.map_or(Ok(()), |thread| thread.join().expect("the stops do not panic"))?;
     let text = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it)).concat();
-    if output.status.success() {
+    let violations = reports.text()?;
+    if output.status.success() && violations.is_empty() {
         return Ok((Ok(()), text));
     }
+    let text = text + &violations;
     let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let file = format!("target/failures/{time}-{}.txt", name.replace(' ', "-"));
     write(&root().join(&file), &text)?;

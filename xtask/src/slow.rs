@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use crate::lock_order;
 use crate::run::{self, Result, cargo, root};
 
 /// Kills holders and connections at random for `seconds`, and checks for overlapping holds. Then
@@ -32,6 +33,23 @@ pub(crate) fn chaos_at(topology: &str, seconds: u64) -> Result {
     }
     let mut test = test_binary("chaos");
     run::run(for_seconds(&mut test, THROUGH_FAILOVERS, seconds).env("CHAOS_TOPOLOGY", topology))
+}
+
+/// Runs many threads on one mutex through faults, for `seconds` on `topology` or on each.
+pub(crate) fn chaos_of_threads(topology: Option<&str>, seconds: u64, seed: Option<u64>) -> Result {
+    let all = ["server", "sentinel", "cluster", "quorum"];
+    if let Some(unknown) = topology.filter(|it| !all.contains(it)) {
+        return Err(format!("--topology takes one of {}, not `{unknown}`", all.join(", ")));
+    }
+    let outcomes =
+        all.into_iter().filter(|name| topology.is_none_or(|it| it == *name)).map(|name| {
+            let mut test = test_binary("chaos");
+            test.env("CHAOS_TOPOLOGY", name)
+                .envs(seed.map(|seed| ("CHAOS_SEED", seed.to_string())));
+            run::run(for_seconds(&mut test, "no_call_hangs_for_long", seconds))
+                .map_err(|error| format!("{name}: {error}"))
+        });
+    run::all_passed(outcomes.filter_map(Result::err).collect())
 }
 
 const FOR_LONG: &str = "eight_processes_for_long";
@@ -168,7 +186,8 @@ fn failover_table(first_column: &str, rows: &str) -> String {
 
 fn simulation() -> std::process::Command {
     let mut cargo = cargo();
-    cargo.args(["run", "--quiet", "--profile=simulation", "-p", "redismutex-simulation", "--"]);
+    cargo.args(["run", "--quiet", "--profile=simulation", "-p", "redismutex-simulation"]);
+    cargo.args([lock_order::FEATURE, "--"]);
     cargo
 }
 

@@ -28,6 +28,7 @@ const TOOLS: &[(&str, &str)] = &[
     ("shellcheck", "shellcheck"),
     ("openssl", "openssl"),
     ("ps", "procps"),
+    ("gdb", "gdb"),
     ("sudo", "sudo"),
     ("setcap", "libcap2-bin"),
 ];

@@ -23,6 +23,7 @@ const SLOWEST: &[&str] = &[
     "pause",
     "jobs",
     "hygiene",
+    "chaos",
     "safety",
     "subscribers",
     "tools",

@@ -14,6 +14,7 @@ mod dead_waiters;
 mod failover;
 mod late_requests;
 mod load;
+mod lock_order;
 mod random_faults;
 mod reconnect_rate;
 mod runtimes;
@@ -22,3 +23,4 @@ mod stalls;
 #[path = "../support/mod.rs"]
 mod support;
 mod vanished_host;
+mod wakers;

@@ -8,13 +8,13 @@
 //! 2. A thread locks mutexes in the order of their [`rank`]. The builds of our tests check that.
 
 mod mutex;
-#[cfg(all(feature = "check-lock-order", debug_assertions))]
+#[cfg(all(any(test, feature = "check-lock-order"), debug_assertions))]
 mod order;
 pub mod rank;
 mod wakers;
 
 /// Users' builds check nothing.
-#[cfg(not(all(feature = "check-lock-order", debug_assertions)))]
+#[cfg(not(all(any(test, feature = "check-lock-order"), debug_assertions)))]
 mod order {
     use super::rank::Rank;
 
