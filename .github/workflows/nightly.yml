@@ -25,6 +25,7 @@ jobs:
           - failovers --planned
           - failovers --rules
           - failovers --shares
+          - chaos --threads
     runs-on: ubuntu-24.04
     env:
       # Each run has a million seeds of its own, and a repeated run has the same ones.
@@ -35,8 +36,8 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - if: matrix.command == 'fuzz'
         run: cargo install --locked cargo-fuzz
-      - if: startsWith(matrix.command, 'failovers')
-        run: sudo apt-get update && sudo apt-get install -y redis-server && cargo xtask servers
+      - if: startsWith(matrix.command, 'failovers') || startsWith(matrix.command, 'chaos')
+        run: sudo apt-get update && sudo apt-get install -y gdb redis-server && cargo xtask servers
       - run: set -x; cargo xtask ${{ matrix.command }}
       - if: failure() && matrix.command == 'fuzz'
         uses: actions/upload-artifact@v7

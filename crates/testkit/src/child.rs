@@ -160,6 +160,7 @@ impl OutputReader {
         for line in stdout.lines().map_while(Result::ok) {
             match line.strip_prefix(MARK) {
                 Some(said) => self.output().messages.push(said.to_string()),
+                None if line.is_empty() => {}
                 // Other output, such as a panic message, helps to debug a failure.
                 None => println!("{line}"),
             }

@@ -1,5 +1,6 @@
-//! Random numbers with a new seed for each run, so that each run tries other faults.
+//! Random numbers that by default have a new seed, so that each run tries other faults.
 
+use redismutex_testkit::Rng;
 use redismutex_testkit::history::now_ns;
 
 /// Xorshift.
@@ -8,6 +9,10 @@ pub(crate) struct Dice(u64);
 impl Dice {
     pub(crate) fn new() -> Self {
         Self(now_ns() ^ (u64::from(std::process::id()) << 32) | 1)
+    }
+
+    pub(crate) fn seeded(seed: u64) -> Self {
+        Self(Rng::new(seed).number() | 1)
     }
 
     pub(crate) fn below(&mut self, end: u64) -> u64 {

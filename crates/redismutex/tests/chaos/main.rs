@@ -4,7 +4,7 @@
 //! overlapping holders, only growing fences, and no wait longer than a lease plus `GRACE`. The last
 //! two tests run misbehaving processes, to show that the check finds them.
 //!
-//! `cargo xtask chaos --seconds N` runs the long form.
+//! `cargo xtask chaos --seconds N` runs the long form. [`threads`] looks for calls that hang.
 
 #![cfg(all(feature = "tokio", feature = "blocking"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
@@ -13,6 +13,9 @@ mod crowd;
 mod dice;
 mod judge;
 mod setups;
+#[path = "../support/mod.rs"]
+mod support;
+mod threads;
 mod workers;
 
 use crowd::{Crowd, Disturbance};

@@ -30,6 +30,17 @@ pub enum Failover {
     Takeover,
 }
 
+impl Failover {
+    #[must_use]
+    pub fn command(self) -> &'static [&'static str] {
+        match self {
+            Self::Planned => &["CLUSTER", "FAILOVER"],
+            Self::Force => &["CLUSTER", "FAILOVER", "FORCE"],
+            Self::Takeover => &["CLUSTER", "FAILOVER", "TAKEOVER"],
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct Cluster {
     servers: Vec<Server>,
@@ -119,12 +130,6 @@ impl Cluster {
         });
         let slot = self.slots_of(primary).first().map(|slots| *slots.start());
         let slot = slot.unwrap_or_else(|| panic!("{primary:?} has no slots to take over"));
-        let option = match how {
-            Failover::Planned => &[][..],
-            Failover::Force => &["FORCE"],
-            Failover::Takeover => &["TAKEOVER"],
-        };
-        let command = [&["CLUSTER", "FAILOVER"], option].concat();
         let mut again = Instant::now();
         until(&format!("{replica:?} takes over from {primary:?}"), || {
             if replica.says_primary()? && self.agreed_owner(slot)?.port() == replica.port() {
@@ -133,7 +138,7 @@ impl Cluster {
             // A busy machine may silently abort the failover, so ask again every 10 s.
             let mut answer = None;
             if !replica.says_primary()? && Instant::now() >= again {
-                answer = Some(replica.ask(&command)?);
+                answer = Some(replica.ask(how.command())?);
                 again = Instant::now() + Duration::from_secs(10);
             }
             Err(format!("{answer:?}"))
