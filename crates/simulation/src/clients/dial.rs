@@ -58,14 +58,6 @@ impl Dial {
         let read = self.env.sim.with(|world| world.wires[self.wire].client.last_reply);
         (read > self.begun).then_some(read)
     }
-
-    fn close(&self, why: &str) {
-        self.env.sim.with(|world| {
-            if world.wires[self.wire].client.phase == ConnectionPhase::Handshake {
-                world.close(self.wire, why);
-            }
-        });
-    }
 }
 
 fn open_wire(world: &mut World, env: &SimEnv, options: &ConnectOptions) -> usize {
@@ -99,9 +91,9 @@ impl Future for Dial {
                 Err(Fault::not_sent("the handshake timed out"))
             }
         };
-        match &outcome {
-            Ok(_) => self.env.sim.with(|world| world.open(self.wire)),
-            Err(_) => self.close("the handshake failed"),
+        // A failed attempt is closed by its drop, because a poll must wake nobody.
+        if outcome.is_ok() {
+            self.env.sim.with(|world| world.open(self.wire));
         }
         Poll::Ready(outcome.map(Arc::new))
     }
@@ -109,6 +101,10 @@ impl Future for Dial {
 
 impl Drop for Dial {
     fn drop(&mut self) {
-        self.close("the attempt was dropped");
+        self.env.sim.with(|world| {
+            if world.wires[self.wire].client.phase == ConnectionPhase::Handshake {
+                world.close(self.wire, "the attempt was dropped");
+            }
+        });
     }
 }
