@@ -81,7 +81,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "arrival: outage counts for one node only",
         Slots,
         "engine/failover/eras.rs",
-        "self.shared.outages.since(*lock(&self.expected_since))",
+        "self.shared.outages.since(expected_since)",
         "None",
     ),
     source(
