@@ -55,10 +55,14 @@ fn run(topology: &str, length: Duration, seed: u64) {
     }
     let end = Instant::now() + length;
     setup.hand_over_shards(&TAGS);
-    while Instant::now() < end {
+    // At least one round, because the hand-over may use up the time on a busy machine.
+    loop {
         // The next faults come during the failover pause, or after it.
         thread::sleep(Duration::from_millis(dice.below(5000)));
         setup.strike_together(&TAGS, &mut dice);
+        if Instant::now() >= end {
+            break;
+        }
     }
     fs::write(healed, "").unwrap();
     for process in &processes {
