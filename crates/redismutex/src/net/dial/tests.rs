@@ -102,3 +102,28 @@ fn idle_connection_is_probed_more_often_than_a_nat_forgets_it() {
     let gaps = [tcp_keepidle(connection.socket()), tcp_keepintvl(connection.socket())];
     assert!(gaps.iter().all(|gap| gap.unwrap() < Duration::from_secs(30)), "{gaps:?}");
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn attempt_that_is_given_up_closes_its_socket() {
+    use redismutex_testkit::eventually;
+    // A listener whose backlog is full drops each SYN.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    socket2::SockRef::from(&listener).listen(0).unwrap();
+    let silent = listener.local_addr().unwrap();
+    let _filler = std::net::TcpStream::connect(silent).unwrap();
+    let syn_sent = format!(":{:04X} 02 ", silent.port());
+    let is_connecting = || std::fs::read_to_string("/proc/net/tcp").unwrap().contains(&syn_sent);
+    let threads = Threads::shared().unwrap();
+    threads.start().unwrap();
+    let connector =
+        Connector::new(&threads, Arc::new(Warnings::new(drop)), patient_link(), Lane::Callers);
+    let host = HostPort { host: "127.0.0.1".into(), port: silent.port() };
+    let address = ServerAddress { endpoint: Endpoint::Tcp(host), access: Default::default() };
+    let attempt = threads.reactor.spawn(async move {
+        drop(connector.connect(&silent.into(), &address, &Arc::default()).await);
+    });
+    eventually(is_connecting);
+    attempt.cancel();
+    eventually(|| !is_connecting());
+}
