@@ -13,6 +13,8 @@ const ROUND_TRIPS_PER_REPLY: u32 = 4;
 const ROUND_TRIPS_TO_CONNECT: u32 = 2;
 /// A call whose steps are being answered is given up after this many reply timeouts.
 const REPLY_TIMEOUTS_PER_CALL: u32 = 5;
+/// If a node of a cluster has not answered after this time, another is tried in parallel.
+pub(crate) const NEXT_NODE_DELAY: Duration = Duration::from_millis(250);
 
 /// The `reply_timeout` that a client's `socket_timeout` of `seconds` asks for, if any.
 pub fn reply_timeout_for_socket_timeout(seconds: f64) -> Option<Duration> {
@@ -92,6 +94,11 @@ impl TimeLimits {
     pub fn sentinel_query(self, round_trip: Duration) -> Duration {
         Self { round_trip: round_trip.max(self.round_trip), ..self }
             .at_least_one_reply(Duration::from_millis(500))
+    }
+
+    /// How long a node of a cluster may be silent before another is asked who owns its slots.
+    pub(crate) fn next_node(self) -> Duration {
+        self.at_least_one_reply(NEXT_NODE_DELAY).min(self.for_leases().late_reply())
     }
 
     /// How long the last voters may take to connect once a majority has. It ignores

@@ -15,6 +15,7 @@ pub mod handshake;
 mod holding;
 mod lease;
 mod quorum;
+mod reconnect_schedule;
 mod release;
 mod reply;
 mod servers;

@@ -140,6 +140,12 @@ impl LockKeys {
         Ok(Self { lock, fence_retention, companions, ends, slot, era, of_group, result })
     }
 
+    /// The names for a key of a cluster's `slot` that is never locked.
+    pub(crate) fn unused_in(slot: u16) -> Self {
+        let key = format!("redismutex:{{{}}}:unused", number_in_slot(slot));
+        Self::of(key.as_bytes()).expect("the key is short, and is no companion")
+    }
+
     /// Whether a lease of `expiry` adds enough to the life of the grant record that a release
     /// should cut that, which costs a command.
     pub(crate) fn is_long_lease(&self, expiry: Duration) -> bool {

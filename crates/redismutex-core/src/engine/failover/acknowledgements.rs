@@ -1,5 +1,6 @@
 //! Sends WAIT. One WAIT serves all requests that were written to the connection before it.
 
+use crate::engine::reconnect_schedule::ReconnectSchedule;
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::{Mutex, lock, rank};
 use crate::engine::{Connection, Lane};
@@ -11,17 +12,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-/// When WAIT has found too few replicas for this long, the address may lead to a new primary.
-const FIRST_RECONNECT_AFTER: Duration = Duration::from_secs(2);
-const RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
-
 /// The WAIT commands that were sent to one server.
 #[derive(Default)]
 pub(crate) struct WaitCommands {
     asked: AtomicU64,
     last: Mutex<[Option<Arc<ReplicaCheck>>; 2], { rank::SHARED_REQUEST }>,
     /// While WAIT finds too few replicas: when to reconnect.
-    reconnect_at: Mutex<Option<Instant>>,
+    reconnect: ReconnectSchedule,
 }
 
 /// One WAIT with its INFO, shared by the requests that it covers.
@@ -70,11 +67,10 @@ impl WaitCommands {
 
     /// Records whether WAIT found enough replicas. Returns whether it is time to reconnect.
     pub(crate) fn should_reconnect(&self, has_enough: bool, now: Instant) -> bool {
-        let mut reconnect_at = lock(&self.reconnect_at);
-        let at = reconnect_at.unwrap_or(now + FIRST_RECONNECT_AFTER);
-        *reconnect_at =
-            (!has_enough).then(|| if at <= now { now + RECONNECT_INTERVAL } else { at });
-        !has_enough && at <= now
+        if has_enough {
+            self.reconnect.cancel();
+        }
+        !has_enough && self.reconnect.is_due(now)
     }
 }
 

@@ -31,8 +31,7 @@ impl RestartCheck {
             if route.longest_lease().is_none() {
                 continue;
             }
-            // While a cluster's node is down, `Route::node` would hide it behind another.
-            let server_of = |keys: &LockKeys| route.last_owner(keys).env().address();
+            let server_of = |keys: &LockKeys| route.node(keys).env().address();
             for request in leases.begin_check(now, server_of) {
                 let keys = request.keys.clone();
                 let check = Self { began: now, voter, keys, _pending: leases.pending_check() };

@@ -11,7 +11,7 @@ use std::sync::Arc;
 impl<E: Env> Servers<E> {
     /// The server of a lock, or one for each voter.
     fn servers_of(&self, keys: &LockKeys) -> impl Iterator<Item = Arc<Node<E>>> {
-        self.voters.iter().map(move |voter| voter.last_owner(keys))
+        self.voters.iter().map(move |voter| voter.node(keys))
     }
 
     /// Whether an outage of the server of one lock is also one of the other's.

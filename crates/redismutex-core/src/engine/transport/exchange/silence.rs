@@ -4,12 +4,10 @@
 use super::{Exchange, Phase};
 use crate::engine::failover::phase::CheckPhase;
 use crate::engine::transport::node::Connecting;
-use crate::engine::{Connection, DialStage, Env};
+use crate::engine::{Connection, DialStage, Env, Route};
 use crate::machine::Response;
-use crate::protocol::Fault;
 use crate::{Instant, ReplyDeadline};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -27,6 +25,9 @@ pub(super) struct SilenceTimer<E: Env> {
     /// The attempt to replace a silent connection. The old one stays open meanwhile: if the server
     /// or the link is only slow, its reply comes first, and nothing has to be repeated.
     replacement: Option<Connecting<E>>,
+    /// Whether a cluster is being asked for a successor of the silent node. That outlasts a
+    /// `replacement` that has failed.
+    awaits_successor: bool,
     sleep: Option<E::Sleep>,
     /// Whether the connection was read after `sleep` had ended.
     has_read: bool,
@@ -41,6 +42,7 @@ impl<E: Env> SilenceTimer<E> {
             begun,
             heard: None,
             replacement: None,
+            awaits_successor: false,
             sleep: None,
             has_read: false,
             follows_refusal: false,
@@ -50,6 +52,14 @@ impl<E: Env> SilenceTimer<E> {
     pub(super) fn keep_connection(&mut self) {
         self.deadline.reconnect_after = None;
         self.replacement = None;
+    }
+
+    pub(super) fn on_answer(&mut self, heard: Instant) {
+        if heard > self.heard.unwrap_or(self.begun) {
+            self.heard = Some(heard);
+            self.replacement = None;
+            self.awaits_successor = false;
+        }
     }
 
     fn first_check(&self) -> Instant {
@@ -74,10 +84,8 @@ impl<E: Env> Exchange<E> {
             Phase::Connecting(connecting) => last_answer(connecting),
             _ => self.connection().map(|connection| connection.last_reply()),
         };
-        let timer = &mut self.timer;
-        if heard > Some(timer.heard.unwrap_or(timer.begun)) {
-            timer.heard = heard;
-            timer.replacement = None;
+        if let Some(heard) = heard {
+            self.timer.on_answer(heard);
         }
     }
 
@@ -113,7 +121,14 @@ impl<E: Env> Exchange<E> {
         if now >= until {
             return Poll::Ready(Some(self.timed_out()));
         }
-        let next_check = self.reconnect_if_due(now).min(until);
+        let mut next_check = self.reconnect_if_due(now).min(until);
+        if self.timer.awaits_successor {
+            let target = &self.target;
+            if target.route.is_silent_node_replaced(&target.request.keys, &target.node) {
+                return Poll::Ready(Some(self.left_for_successor()));
+            }
+            next_check = next_check.min(now + REPLACEMENT_POLL_INTERVAL);
+        }
         self.check_at(next_check);
         Poll::Ready(None)
     }
@@ -135,20 +150,6 @@ impl<E: Env> Exchange<E> {
     pub(crate) fn may_skip_server(&self) -> bool {
         let outage = &self.target.node.outage;
         self.timer.deadline.is_optional && outage.change(|outage| outage.has_failed())
-    }
-
-    /// For an optional call: the refusal of the slot's owner, after which a cluster's client asks
-    /// another node for a new owner. That answer outranks the outage of the other node.
-    pub(super) fn refusal_of_owner(&self) -> Option<Fault> {
-        let target = &self.target;
-        if !self.timer.deadline.is_optional || self.written_on.is_some() {
-            return None;
-        }
-        let owner = target.route.last_owner(&target.request.keys);
-        if Arc::ptr_eq(&owner, &target.node) {
-            return None;
-        }
-        owner.refused_setting(target.lane)
     }
 
     /// Whether the time has passed in waiting for an answer, and not for a turn to connect.
@@ -225,6 +226,8 @@ impl<E: Env> Exchange<E> {
             Some(silent) => {
                 let replace = || self.target.node.replacement(self.target.lane, silent);
                 self.timer.replacement.get_or_insert_with(replace);
+                self.timer.awaits_successor =
+                    matches!(self.target.route, Route::Cluster(_)) && !self.target.asking;
                 now + REPLACEMENT_POLL_INTERVAL
             }
             None => now + self.timer.deadline.reconnect_after.unwrap_or_default(),
