@@ -14,9 +14,10 @@ use crate::sys::sleep::Sleep;
 use crate::sys::threads::Threads;
 use crate::sys::timer::{Alarm, Timer, TimerKey};
 use redismutex_core::engine::sync::{Mutex, lock};
-use redismutex_core::engine::{ConnectOptions, DialStage, Env, Event, EventKind, Lane, Lease};
-use redismutex_core::protocol::Fault;
-use redismutex_core::protocol::Key;
+use redismutex_core::engine::{
+    ConnectOptions, DialStage, Env, Event, EventKind, Lane, Lease, Reply,
+};
+use redismutex_core::protocol::{Fault, Key, Value};
 use redismutex_core::{ConnectionId, Instant, TimeLimits};
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -199,6 +200,30 @@ impl Env for OsEnv {
         let access = AccessConfig { is_announced: true, ..near.access.clone() };
         let there = ServerAddress { endpoint, access };
         self.with_target(DialTarget::Node(Arc::new(there), members.clone()))
+    }
+
+    fn look_up_seeds(&self) -> Option<Reply> {
+        let DialTarget::Node(address, members) = self.0.target.clone() else { return None };
+        let lookup = address.access.seed_lookup.clone()?;
+        let connector = self.connector(Lane::Background);
+        let (slot, reply) = Reply::new();
+        self.0.threads.reactor.spawn(async move {
+            let nodes = connector.run_blocking(&address, "the client's nodes", move || lookup());
+            let nodes = nodes.await.unwrap_or_default().into_iter();
+            members.on_lookup(nodes.map(|(host, port)| HostPort { host, port }).collect());
+            slot.fill(Ok(Value::Nil), clock::now());
+        });
+        Some(reply)
+    }
+
+    fn seeds(&self) -> Vec<Self> {
+        let DialTarget::Node(first, members) = &self.0.target else { return Vec::new() };
+        let seed = |host| {
+            let address =
+                ServerAddress { endpoint: Endpoint::Tcp(host), access: first.access.clone() };
+            self.with_target(DialTarget::Node(Arc::new(address), members.clone()))
+        };
+        members.seeds().into_iter().map(seed).collect()
     }
 
     fn replica_at(&self, address: &str) -> Self {

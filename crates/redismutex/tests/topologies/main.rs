@@ -17,6 +17,7 @@ mod managed;
 mod quorum;
 mod quorum_reads;
 mod quorum_tries;
+mod recovery;
 mod resp_quirks;
 mod sentinel;
 mod slot_migration;

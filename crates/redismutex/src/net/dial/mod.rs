@@ -5,7 +5,8 @@ pub(crate) mod attempt;
 use super::config::{Endpoint, HostPort, Login, ServerAddress};
 use super::connection::Connection;
 use super::connector::handshake::{self, Handshake, HandshakeLevel};
-use super::connector::identity::{ClusterMembers, ExpectedServer};
+use super::connector::identity::ExpectedServer;
+use super::connector::members::ClusterMembers;
 use super::connector::{Connector, unreachable};
 use super::sentinel::SentinelClient;
 use super::sentinel::confirmation::WatchedPrimary;
@@ -78,7 +79,11 @@ async fn open(connector: &Connector, target: &DialTarget, options: &ConnectOptio
         }
         Ok::<_, Fault>(connection)
     };
-    opened.await.map_err(|fault| match peer.identity.origin(&address) {
+    let opened = opened.await;
+    if let (DialTarget::Node(_, members), Err(fault)) = (target, &opened) {
+        members.on_failed_attempt(&address, fault);
+    }
+    opened.map_err(|fault| match peer.identity.origin(&address) {
         Some(origin) if fault.kind == FaultKind::NotSent => {
             Fault { message: format!("{fault} ({origin})"), ..fault }
         }
