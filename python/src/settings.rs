@@ -65,6 +65,8 @@ pub(crate) struct ServerSettings {
     credentials: Option<Py<PyAny>>,
     /// Translates a host and port that a cluster announces; called for each new connection.
     address_remap: Option<Py<PyAny>>,
+    /// Returns the hosts and ports that a cluster client knows at present.
+    startup_nodes: Option<Py<PyAny>>,
     tls_roots: Option<Vec<u8>>,
     /// A certificate chain and its key, as PEM.
     tls_client: Option<(Vec<u8>, Vec<u8>)>,
@@ -94,6 +96,9 @@ impl ServerSettings {
         if let Some(remap) = self.address_remap {
             let remap = move |host: &str, port| call_on_thread(&remap, (host, port));
             builder = unstable::with_address_remap(builder, remap);
+        }
+        if let Some(nodes) = self.startup_nodes {
+            builder = unstable::with_seed_lookup(builder, move || call_on_thread(&nodes, ()));
         }
         if let Some(roots) = self.tls_roots {
             builder = builder.tls_roots(roots);

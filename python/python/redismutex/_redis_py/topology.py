@@ -10,6 +10,7 @@ from .._borrowed import redis_py
 from .address_remap import RemapCallback, remap_of
 from .login import LoginEncoding
 from .patches import qualified_name
+from .startup_nodes import StartupNodes
 
 FAMILIES = ("redis", "redis.asyncio", "valkey", "valkey.asyncio")
 _SENTINEL_POOLS = {f"{family}.sentinel.SentinelConnectionPool" for family in FAMILIES}
@@ -30,6 +31,7 @@ class Endpoint:
     #: The settings of each Sentinel, if they use TLS.
     sentinel_tls: tuple[dict[str, Any], ...] = ()
     address_remap: Optional[RemapCallback] = None
+    startup_nodes: Optional[StartupNodes] = None
 
 
 def is_cluster(client: Any) -> bool:
@@ -54,8 +56,9 @@ def from_cluster(client: Any) -> Union[Endpoint, str]:
     for name in ("response_callbacks", "host", "port"):
         settings.pop(name, None)
     # These need no `address_remap`: they are the user's own, or the client has translated them.
-    hosts = ",".join(host_port(node.host, node.port) for node in manager.startup_nodes.values())
-    return Endpoint(f"+cluster://{hosts}", settings, encrypted, address_remap=remap_of(client))
+    nodes = StartupNodes.of(client)
+    hosts = ",".join(host_port(*address) for address in nodes.hosts)
+    return Endpoint(f"+cluster://{hosts}", settings, encrypted, address_remap=remap_of(client), startup_nodes=nodes)
 
 
 def from_sentinels(pool: Any, neutral: set[str]) -> Optional[Union[Endpoint, str]]:

@@ -115,7 +115,7 @@ def call_on_thread(
     arguments: tuple[object, ...] = (),
 ) -> None:
     """Passes the result or the exception of `function` to `reply`, from a real daemon thread. The
-    extension calls credential providers and `address_remap` this way."""
+    extension calls credential providers, `address_remap` and `StartupNodes` this way."""
 
     def run() -> None:
         try:
