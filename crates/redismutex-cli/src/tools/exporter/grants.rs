@@ -35,8 +35,13 @@ pub(super) struct GrantProbe {
 }
 
 impl GrantProbe {
-    pub(super) fn new(args: &ServerArgs) -> Result<Self, Failure> {
-        let voters = voters(args)?.into_iter().map(Builder::build).collect::<Result<_, _>>()?;
+    /// Outside a quorum this shares the connections of `scanner`. Only the probe notices a replaced
+    /// server that still serves reads, and the scan has to leave that too.
+    pub(super) fn new(args: &ServerArgs, scanner: &RedisMutex) -> Result<Self, Failure> {
+        let voters = match voters(args)? {
+            one if one.len() == 1 => vec![scanner.clone()],
+            several => several.into_iter().map(Builder::build).collect::<Result<_, _>>()?,
+        };
         Ok(Self { voters, acknowledged_by: acknowledged_by(args)? })
     }
 
