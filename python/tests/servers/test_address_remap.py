@@ -22,6 +22,7 @@ import valkey.asyncio
 from redis.crc import key_slot
 
 from redismutex import MutexConfigError, MutexPausedError, MutexUnavailableError, RedisMutex, aio
+from support.clusters import NODE_OPTIONS, add_replica, cluster_command, form_cluster
 from support.host import unix_only
 from support.processes import run_program
 from support.relay import Relay
@@ -35,22 +36,10 @@ Address = tuple[str, int]
 CLIENTS = [redis.RedisCluster, valkey.ValkeyCluster, redis.asyncio.RedisCluster, valkey.asyncio.ValkeyCluster]
 # One key for each of three shards.
 KEYS = ["b", "c", "a"]
-OPTIONS = ("--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1")
 
 
 def plus_1000(address: Address) -> Address:
     return address[0], address[1] + 1000
-
-
-def cluster_command(node: Server, *words: object) -> Any:
-    with direct(node) as conn:
-        connection = conn.connection_pool.get_connection()
-        connection.send_command("CLUSTER", *words)
-        return connection.read_response()
-
-
-def direct(node: Server) -> redis.Redis:
-    return redis.Redis(HOST, node.port, socket_timeout=PATIENCE)
 
 
 class Cluster:
@@ -62,20 +51,17 @@ class Cluster:
         self._reserved: list[socket.socket] = []
 
     def add(self) -> Server:
-        self.nodes.append(node := Server(*OPTIONS))
+        self.nodes.append(node := Server(*NODE_OPTIONS))
         while not (self._reserve(node.port - 1000) and self._reserve(node.port + 1000)):
             node.kill()
             node.port = free_port()
             node.start()
-        direct(node).config_set("cluster-announce-port", node.port + self.offset)
+        node.admin().config_set("cluster-announce-port", node.port + self.offset)
         return node
 
     def add_replica(self, primary: Server) -> Server:
-        node, name = self.add(), cluster_command(primary, "MYID")
-        cluster_command(node, "MEET", HOST, primary.port)
-        eventually(lambda: name in cluster_command(node, "NODES"))
-        cluster_command(node, "REPLICATE", name)
-        eventually(lambda: follows(direct(node)))
+        node = self.add()
+        add_replica(node, primary, [primary])
         return node
 
     def _reserve(self, port: int) -> bool:
@@ -90,12 +76,7 @@ class Cluster:
 
     def start(self, shards: int) -> list[Server]:
         primaries = [self.add() for _ in range(shards)]
-        for at, node in enumerate(primaries):
-            cluster_command(node, "SET-CONFIG-EPOCH", at + 1)
-            cluster_command(node, "ADDSLOTS", *range(16384 * at // shards, 16384 * (at + 1) // shards))
-        for node in primaries[1:]:
-            cluster_command(node, "MEET", HOST, primaries[0].port)
-        eventually(lambda: all(b"cluster_state:ok" in cluster_command(node, "INFO") for node in primaries))
+        form_cluster(primaries)
         return primaries
 
     def end(self) -> None:
@@ -144,9 +125,9 @@ async def close(client: Any) -> None:
 async def lock_each_shard(mutex: Any, nodes: list[Server]) -> None:
     for key, node in zip(KEYS, nodes):
         guard = await done(mutex.acquire(key))
-        assert direct(node).exists(key)
+        assert node.admin().exists(key)
         await done(guard.release())
-        assert not direct(node).exists(key)
+        assert not node.admin().exists(key)
 
 
 @pytest.mark.parametrize("kind", CLIENTS)
@@ -169,7 +150,7 @@ async def test_announced_addresses_are_translated_and_seeds_are_not(
 async def test_seed_is_not_taken_for_the_node_that_announces_its_address(own_cluster: Cluster) -> None:
     one, two, three = nodes = own_cluster.start(3)
     ports = {one.port - 1000: one.port, one.port: two.port, three.port - 1000: three.port}
-    direct(two).config_set("cluster-announce-port", one.port)
+    two.admin().config_set("cluster-announce-port", one.port)
     eventually(lambda: all({it[2][1] for it in cluster_command(node, "SLOTS")} == {*ports} for node in nodes))
     client = client_of(one, lambda address: (HOST, ports[address[1]]), redis.asyncio.RedisCluster)
     await lock_each_shard(mutex_of(client, transport="native"), nodes)
@@ -206,15 +187,15 @@ def test_lock_follows_its_slot_to_another_shard(own_cluster: Cluster) -> None:
     cluster_command(target, "SETSLOT", slot, "IMPORTING", cluster_command(source, "MYID"))
     cluster_command(source, "SETSLOT", slot, "MIGRATING", cluster_command(target, "MYID"))
     keys = cluster_command(source, "GETKEYSINSLOT", slot, 100)
-    direct(source).migrate(HOST, target.port, keys, 0, PATIENCE * 1000)
+    source.admin().migrate(HOST, target.port, keys, 0, PATIENCE * 1000)
     # First by an ASK redirect, and then by MOVED.
     guard.extend(600)
     for node in (target, source, nodes[2]):
         cluster_command(node, "SETSLOT", slot, "NODE", cluster_command(target, "MYID"))
-    assert direct(target).pttl(key) > 500_000
+    assert target.admin().pttl(key) > 500_000
     assert mutex.try_acquire(key) is None
     guard.release()
-    assert not direct(target).exists(key)
+    assert not target.admin().exists(key)
 
 
 @pytest.mark.parametrize("kind", [redis.RedisCluster, valkey.asyncio.ValkeyCluster])
@@ -233,7 +214,7 @@ async def test_failover_pause_lasts_until_the_former_primary_is_reached(own_clus
         guard = await done(mutex.acquire(KEYS[0]))
         relay = relays.pop(former.port)
         cluster_command(replicas[0], "FAILOVER")
-        eventually(lambda: promoted(direct(replicas[0])) and follows(direct(former)))
+        eventually(lambda: promoted(replicas[0].admin()) and follows(former.admin()))
 
         await done(guard.extend(5 * LONG_LEASE))
         with pytest.raises(MutexPausedError):
@@ -328,7 +309,7 @@ def test_guard_keeps_the_callback_until_it_is_dropped(shards: list[Server]) -> N
     gc.collect()
     assert reference() is not None
     del guard
-    eventually(lambda: gc.collect() >= 0 and reference() is None and not direct(shards[1]).exists(KEYS[1]))
+    eventually(lambda: gc.collect() >= 0 and reference() is None and not shards[1].admin().exists(KEYS[1]))
 
 
 def test_callback_without_weak_references_works(shards: list[Server]) -> None:

@@ -76,6 +76,8 @@ class Server:
     `socket_timeout`, which both transports obey, whereas `reply_timeout` needs the native one.
     """
 
+    host = "127.0.0.1"
+
     def __init__(self, *options: str, patient: bool = False) -> None:
         self.options = options
         self.timeouts: dict[str, Any] = {"socket_timeout": PATIENCE} if patient else {}
@@ -116,6 +118,10 @@ class Server:
 
     def client(self, **kwargs: Any) -> redis.StrictRedis:
         return redis.StrictRedis(host="127.0.0.1", port=self.port, db=1, **{**self.timeouts, **kwargs})
+
+    def admin(self) -> redis.StrictRedis:
+        """A client for commands about the server itself, which also works in a cluster."""
+        return redis.StrictRedis(self.host, self.port, socket_timeout=PATIENCE, protocol=2)
 
     def signal(self, name: str) -> None:
         self.process.send_signal(name if WINDOWS else getattr(signal, name))
