@@ -56,7 +56,7 @@ class Encrypted:
         """`reissue`: an openssl command that replaces one of the new certificates."""
         self._certify()
         if reissue:
-            self._openssl(*reissue)
+            _openssl(self.place, *reissue)
         self._process = subprocess.Popen(self._command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
         assert self._process.stdout is not None
         assert self._process.stdout.readline().strip() == b"ready"
@@ -77,16 +77,20 @@ class Encrypted:
         return redis.StrictRedis(host=host, port=self.port, db=1, ssl=True, **settings)
 
     def _certify(self) -> None:
-        new = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
-        authority = ["-addext", "keyUsage=critical,keyCertSign,cRLSign", "-keyout", "ca.key", "-out", "ca.pem"]
-        self._openssl("req", "-x509", *new, *authority, "-days", "2", "-subj", "/CN=ca")
-        (self.place / "ext").write_text(
-            "subjectAltName=DNS:localhost,IP:127.0.0.1\nbasicConstraints=CA:FALSE\nauthorityKeyIdentifier=keyid\n"
-        )
-        for name in ("server", "client"):
-            self._openssl("req", *new, "-keyout", f"{name}.key", "-out", f"{name}.csr", "-subj", f"/CN={name}")
-            sign = ["-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial", "-days", "2", "-extfile", "ext"]
-            self._openssl("x509", "-req", "-in", f"{name}.csr", *sign, "-out", f"{name}.pem")
+        certify(self.place)
 
-    def _openssl(self, *words: str) -> None:
-        subprocess.run(["openssl", *words], check=True, capture_output=True, cwd=self.place, timeout=PATIENCE)
+
+def certify(place: Path, hosts: str = "DNS:localhost,IP:127.0.0.1") -> None:
+    """Writes a new authority into `place`, and its certificates for a server and a client."""
+    new = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+    authority = ["-addext", "keyUsage=critical,keyCertSign,cRLSign", "-keyout", "ca.key", "-out", "ca.pem"]
+    _openssl(place, "req", "-x509", *new, *authority, "-days", "2", "-subj", "/CN=ca")
+    (place / "ext").write_text(f"subjectAltName={hosts}\nbasicConstraints=CA:FALSE\nauthorityKeyIdentifier=keyid\n")
+    for name in ("server", "client"):
+        _openssl(place, "req", *new, "-keyout", f"{name}.key", "-out", f"{name}.csr", "-subj", f"/CN={name}")
+        sign = ["-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial", "-days", "2", "-extfile", "ext"]
+        _openssl(place, "x509", "-req", "-in", f"{name}.csr", *sign, "-out", f"{name}.pem")
+
+
+def _openssl(place: Path, *words: str) -> None:
+    subprocess.run(["openssl", *words], check=True, capture_output=True, cwd=place, timeout=PATIENCE)
