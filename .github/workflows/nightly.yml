@@ -44,3 +44,16 @@ jobs:
         with:
           name: fuzz-inputs
           path: fuzz/artifacts
+
+  # Ubuntu keeps user namespaces for root.
+  recovery:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: Swatinem/rust-cache@v2
+      - run: sudo apt-get update && sudo apt-get install -y redis-server
+      - run: sudo -E env "PATH=$PATH" cargo xtask recovery

@@ -19,6 +19,7 @@ mod package;
 mod pictures;
 mod platforms;
 mod python;
+mod recovery;
 mod release;
 mod released;
 mod run;
@@ -56,8 +57,8 @@ The gate and its parts:
     --only STEP             one step: rust, python
     --matrix                instead: every topology on every server version, in a table
   ci                      the rest of the gate; as root, it installs Debian's tools for the tests
-    --only STEP             rust, chaos, demo, python, wheel, lint, check, generics, doc
-                            or oldest-rust
+    --only STEP             rust, chaos, demo, python, recovery, wheel, lint, check, generics,
+                            doc or oldest-rust
   stress                  repeat `test` beside two busy loops, with random stops and delays
     --rounds N              that many times (default 5)
     --seed N                the stops and delays of the first round (default: from the clock)
@@ -91,6 +92,14 @@ Long runs:
     --shares                semaphores and read-write locks instead, with restarts and slot moves
     --seconds N             with --shares: each of the four runs takes that long (default 45)
   partitions              real network cuts, compared with a plain lock (needs root, ip and nft)
+  recovery                after each fault of real servers, old clients must lock like new ones
+                          (needs Linux, and root or user namespaces)
+    --only REGEX            only the rows that match
+    --list                  print the rows instead
+    --patience S            the seconds that a client has to recover (default 10)
+    --jobs N                that many rows at once (default 3)
+    --json FILE             write all cells to a file, too
+    --verbose               print the errors of excused cells, too
   alerts                  a real Prometheus scrapes real exporters, and raises the right alerts
   frameworks              real Python software on our locks, with kill -9; redis-py's own tests
     --only STEP             queues, packages, clients, transactions, neighbours, tenants, retries,
@@ -252,6 +261,10 @@ fn parse(
         }
         "alerts" => Box::new(slow::alerts),
         "partitions" => Box::new(slow::partitions),
+        "recovery" => {
+            let options = recovery_options(args)?;
+            Box::new(move || recovery::command(&options))
+        }
         "frameworks" => {
             let only = option::<String>(args, "--only")?;
             Box::new(move || frameworks::command(only.as_deref()))
@@ -283,6 +296,20 @@ fn option<T: FromStr<Err: std::fmt::Display>>(
     name: &'static str,
 ) -> Result<Option<T>> {
     args.opt_value_from_str(name).map_err(|error| format!("{name}: {error}"))
+}
+
+/// The words to pass on to the table's program, which checks their values.
+fn recovery_options(args: &mut Arguments) -> Result<Vec<String>> {
+    let mut words = Vec::new();
+    for name in ["--only", "--patience", "--jobs", "--json"] {
+        words.extend(option::<String>(args, name)?.map(|value| format!("{name}={value}")));
+    }
+    for flag in ["--list", "--verbose"] {
+        if args.contains(flag) {
+            words.push(flag.to_owned());
+        }
+    }
+    Ok(words)
 }
 
 fn demo_options(args: &mut Arguments) -> Result<demo::Options> {

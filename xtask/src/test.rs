@@ -16,7 +16,7 @@ pub(crate) use partition::Suite;
 pub(crate) use stress::command as stress;
 
 use crate::run::{self, Result, WORKSPACE, cargo};
-use crate::{check, demo, generics, python, servers, site, slow, toolchain};
+use crate::{check, demo, generics, python, recovery, servers, site, slow, toolchain};
 use binaries::{Batch, TestBinary};
 
 struct Step {
@@ -69,6 +69,11 @@ const CI: Lanes = [
             name: "python",
             about: "frameworks, older clients and the other tests of Python",
             run: python::other_tests,
+        },
+        Step {
+            name: "recovery",
+            about: "old clients lock again after a fault, a few rows",
+            run: recovery::gate_rows,
         },
     ],
     &[

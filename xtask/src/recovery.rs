@@ -1,0 +1,51 @@
+//! `cargo xtask recovery`: builds the clients of the table in `python/tests/slow/recovery`, and
+//! runs it. The table itself says what it needs of the host.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::python::Venv;
+use crate::run::{self, Result, WORKSPACE, cargo, root};
+use crate::servers::{self, Flavor};
+use crate::test::Suite;
+
+/// An example of the testkit.
+const RUST_CLIENTS: &str = "recovery_clients";
+
+pub(crate) fn command(options: &[String]) -> Result {
+    run::run(
+        cargo().args(["build", "--quiet", "--example", RUST_CLIENTS]).args(WORKSPACE.split(' ')),
+    )?;
+    run::run(table(Suite::Main)?.args(options))
+}
+
+/// The step of `cargo xtask ci`, which has built the examples.
+pub(crate) fn gate_rows() -> Result {
+    let (outcome, text) = run::tests("recovery", table(Suite::Rest)?.arg("--gate"), false)?;
+    print!("{text}");
+    outcome
+}
+
+fn table(suite: Suite) -> Result<Command> {
+    let mut table = Venv::with_package(suite)?.command("python -m slow.recovery");
+    table.env("PYTHONPATH", root().join("python/tests"));
+    table.arg("--rust-clients").arg(run::built()?.join("debug/examples").join(RUST_CLIENTS));
+    // Elsewhere the table only says that it needs Linux, which is worth no download.
+    if cfg!(target_os = "linux") {
+        table.arg("--redis").arg(redis()?);
+        table.arg("--valkey").arg(servers::fetch(&Flavor::VALKEY)?);
+    }
+    Ok(table)
+}
+
+/// The system's Redis, unless it lacks `bind-source-addr`, which came with version 7.
+fn redis() -> Result<PathBuf> {
+    if let Some(server) = run::on_path("redis-server") {
+        let version = servers::version(&server)?;
+        let major = version.split(['=', '.']).nth(1).and_then(|it| it.parse::<u32>().ok());
+        if major.is_some_and(|major| major >= 7) {
+            return Ok(server);
+        }
+    }
+    servers::fetch(&Flavor::REDIS_7_2)
+}
