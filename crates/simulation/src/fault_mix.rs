@@ -14,8 +14,8 @@
 //! Servers have a `run_id`, replication ids, offsets, byte counts and a backlog, and resync by the
 //! rules of Redis. The real prover reads these. A failover is planned (writes stop, the replica
 //! catches up, the old primary follows), forced, done in the wrong order (the primary is demoted
-//! first), or caused by the loss of the primary. In a cluster, a node keeps its address and its
-//! clock through a failover.
+//! first), or caused by the loss of the primary. In a cluster, a node keeps its clock through a
+//! failover. If the URL has names, half of the failovers change the node's address.
 //!
 //! `cargo xtask simulate --failovers N` uses lean runs of *failovers* and, one in four, of *slots*:
 //! two or three workers, leases of at least 0.3 s, and a failover after most grants. It prints how
@@ -81,10 +81,10 @@ pub enum FaultMix {
     ///
     /// Checked: as in failovers, on the conditions of `judge/excuses.rs`.
     Restarts,
-    /// Two primaries of a cluster; the slots of the locks and the home slots move between them,
-    /// each primary is replaced by a replica with or without the last grants, frees its backlog,
-    /// and restarts with all data or with none; half of the processes do not reach one of them for
-    /// a while.
+    /// Two to five primaries of a cluster; the slots of the locks and the home slots move between
+    /// them, each primary is replaced by a replica with or without the last grants, frees its
+    /// backlog, and restarts with all data or with none; half of the processes do not reach one of
+    /// them for a while. With three or more, addresses change.
     ///
     /// Checked: as in failovers.
     Slots,

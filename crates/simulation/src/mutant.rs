@@ -198,6 +198,11 @@ impl Mutant {
         Self { place: MutationSite::Script(Edit { twin: Some(file), ..edit }), ..self }
     }
 
+    /// Whether its runs end with the recovery. The other mutants have to show before it.
+    pub(crate) fn needs_recovery(&self) -> bool {
+        self.name.starts_with("recovery: ")
+    }
+
     pub(crate) fn script(&self, source: &str) -> String {
         match self.place {
             MutationSite::Script(Edit { from, to, .. }) => source.replace(from, to),

@@ -88,6 +88,18 @@ pub struct Tally {
     pub(crate) refusals: u64,
     /// Slots that moved to another server.
     pub moves: u64,
+    /// Nodes of a cluster that were replaced by one at a new address.
+    pub new_addresses: u64,
+    /// Servers that went for good in the recovery. `failovers` does not count them.
+    pub lost_servers: u64,
+    /// Callers of old processes that locked in time after a new process.
+    pub recoveries: u64,
+    /// The recoveries whose bound counted from the end of a failover pause.
+    pub recoveries_after_pause: u64,
+    /// First calls of idle processes whose failure was excused (see `judge/recovery.rs`).
+    pub excused_first_calls: u64,
+    /// The longest time by which an old process locked later than a new one, without pauses.
+    pub(crate) longest_recovery: Nanos,
     /// Requests that the engines sent.
     pub(crate) requests: u64,
     /// The most requests that one run sent, in percent of the number that the judge allowed.
@@ -112,6 +124,7 @@ impl Tally {
         }
         sum!(splits, unconfirmed, late_clients, short_pauses, excused_overlaps);
         sum!(loads, new_clients_first);
+        sum!(new_addresses, lost_servers, recoveries, recoveries_after_pause, excused_first_calls);
         sum!(simulated, events, scripts, requests, external_acquisitions, external_renewals);
         sum!(acquisitions, by_message, given_up, cancelled, renewals, extensions, losses);
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
@@ -124,6 +137,7 @@ impl Tally {
         }
         self.longest_free = self.longest_free.max(other.longest_free);
         self.longest_over = self.longest_over.max(other.longest_over);
+        self.longest_recovery = self.longest_recovery.max(other.longest_recovery);
         self.most_dials = self.most_dials.max(other.most_dials);
         self.most_requests = self.most_requests.max(other.most_requests);
     }
@@ -196,6 +210,15 @@ impl fmt::Display for Tally {
              {restarts} restarts, {failovers} failovers ({acknowledged} with acknowledged leases), \
              {refusals} periods of refusals; {moves} slots moved",
             self.faults()
+        )?;
+        let Self { recoveries, recoveries_after_pause, excused_first_calls, .. } = self;
+        let Self { lost_servers, new_addresses, .. } = self;
+        writeln!(
+            f,
+            "{recoveries} recoveries within {} ms ({recoveries_after_pause} after a pause, \
+             {excused_first_calls} after an excused call); {new_addresses} addresses changed \
+             during the work, and {lost_servers} servers went for good after it",
+            self.longest_recovery / MILLISECOND
         )?;
         let old_scripts: u64 = self.old_scripts.iter().sum();
         let Self { planned, proved, outsider_acquisitions, long_acquisitions, .. } = self;

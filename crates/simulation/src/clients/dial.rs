@@ -4,9 +4,9 @@ use crate::clients::connection::SimConnection;
 use crate::clients::env::{Endpoint, SimEnv, Sleep};
 use crate::plan::Release;
 use crate::world::World;
+use crate::world::addresses::node_at;
 use crate::world::client::{ClientEnd, ConnectionPhase};
 use crate::world::message::Upstream;
-use crate::world::slots::node_at;
 use redismutex_core::engine::handshake::{ExpectedRole, ServerQuery, User};
 use redismutex_core::engine::{ConnectOptions, Env as _, Lane};
 use redismutex_core::protocol::Fault;
@@ -63,16 +63,17 @@ impl Dial {
 fn open_wire(world: &mut World, env: &SimEnv, options: &ConnectOptions) -> usize {
     let (process, lane) = (env.process, options.lane);
     let client = ClientEnd::new(lane, options.inbox.clone(), world.clock(process));
-    let server = match env.endpoint {
-        Endpoint::Address => world.resolve_address(),
-        Endpoint::Sentinels => world.resolve_by_sentinels(process, lane),
-        Endpoint::Voter(number) => number,
-        Endpoint::Member(address) | Endpoint::Replica(address) => node_at(address),
+    let at_node = |address| (node_at(address), Some(address));
+    let (server, address) = match env.endpoint {
+        Endpoint::Address => (world.resolve_address(), None),
+        Endpoint::Sentinels => (world.resolve_by_sentinels(process, lane), None),
+        Endpoint::Voter(number) => (number, None),
+        Endpoint::Replica(address) => (node_at(address), None),
+        Endpoint::Member(address) => at_node(address),
+        Endpoint::Name(name) => at_node(world.resolve_name(name)),
     };
     let wire = world.new_wire(process, server, client);
-    if let Endpoint::Member(address) = env.endpoint {
-        world.wires[wire].address = Some(address);
-    }
+    world.wires[wire].address = address;
     // The TCP handshake takes one round trip.
     let lag = world.latency() * 2;
     let (channels, loads_scripts) = (options.channels.clone(), lane == Lane::Callers);

@@ -5,7 +5,7 @@ use crate::clients::dial::Dial;
 use crate::judge::Judge;
 use crate::mutant::InjectedBug;
 use crate::sim::Sim;
-use crate::world::slots::{address_of, member_at};
+use crate::world::addresses::{address_of, member_at};
 use crate::world::{TimerAction, World};
 use redismutex_core::Instant;
 use redismutex_core::engine::{ConnectOptions, Env, Event, EventKind, Lane, Lease, Node};
@@ -34,6 +34,8 @@ pub(crate) enum Endpoint {
     Voter(usize),
     /// An address of a node of a cluster.
     Member(usize),
+    /// A name in a cluster's URL, which is looked up for each connection.
+    Name(usize),
     /// A server that a primary has listed as its replica.
     Replica(usize),
 }
@@ -109,13 +111,14 @@ impl Env for SimEnv {
         match self.endpoint {
             Endpoint::Voter(number) => format!("server {}", number + 1),
             Endpoint::Member(number) => address_of(number),
+            Endpoint::Name(number) => format!("name{number}:6379"),
             _ => "server".to_owned(),
         }
     }
 
     fn at(&self, address: &str) -> Self {
         match self.endpoint {
-            Endpoint::Member(_) => {
+            Endpoint::Member(_) | Endpoint::Name(_) => {
                 Self { endpoint: Endpoint::Member(member_at(address)), ..self.clone() }
             }
             _ => self.clone(),

@@ -13,12 +13,12 @@ use crate::clients::workload::Attempt;
 use crate::judge::Guard;
 use crate::mutant::InjectedBug;
 use crate::time::ms;
-use redismutex_core::Instant;
 use redismutex_core::engine::Env as _;
 use redismutex_core::external::{
     Acquisition, Cleanup, Error, Extension, Grant, Release, Reply, Step,
 };
 use redismutex_core::machine::ReleaseOutcome;
+use redismutex_core::{Instant, Settings};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ operation!(Release, (), Self::step);
 /// A task that takes random locks through `redismutex_core::external`.
 #[derive(Clone)]
 pub(crate) struct ExternalWorker {
-    env: SimEnv,
+    pub(super) env: SimEnv,
     pool: Rc<Pool>,
     tasks: Executor,
 }
@@ -83,6 +83,24 @@ impl ExternalWorker {
                 Step::Wait(time) => pause(&self.env, time).await,
                 Step::Done(output) => return Ok(output),
             }
+        }
+    }
+
+    /// Acquires a lock for a probe, reports the outcome, and releases the lock.
+    pub(super) async fn lock_once(
+        &self,
+        key: &str,
+        token: &Arc<str>,
+        settings: &Settings,
+        report: impl FnOnce(Result<(), String>),
+    ) {
+        let acquisition = Acquisition::new(key.as_bytes(), token, settings, true, self.env.now());
+        match self.drive(&mut acquisition.expect("the settings are valid")).await {
+            Ok(grant) => {
+                report(Ok(()));
+                drop(self.drive(&mut grant.release(self.env.now())).await);
+            }
+            Err(error) => report(Err(format!("{error:?}"))),
         }
     }
 

@@ -9,6 +9,7 @@ pub(crate) mod external;
 mod flights;
 pub(crate) mod foreign;
 mod pool;
+pub(crate) mod probe;
 mod several_keys;
 mod timed;
 pub(crate) mod worker;

@@ -82,9 +82,16 @@ impl Judge {
         self.report(world, "P12 (nothing is left over)", &text);
     }
 
-    /// Runs the checks at the end of a run. `busy` is a process that still has tasks, if any.
-    pub(crate) fn check_end(&mut self, world: &World, busy: Option<usize>) {
+    /// Runs the checks at the end of the work.
+    pub(crate) fn check_end(&mut self, world: &World) {
         self.check_request_count(world);
+        self.check_processes(world, None);
+        self.check_keys(world);
+        world.servers.iter().for_each(|server| server.set_time(world.now));
+    }
+
+    /// Checks that each live process has finished its work. `busy` is one that still has tasks.
+    pub(crate) fn check_processes(&mut self, world: &World, busy: Option<usize>) {
         for (number, process) in world.processes.iter().enumerate().filter(|(_, it)| it.is_alive) {
             if process.active_workers > 0 {
                 let text =
@@ -102,6 +109,10 @@ impl Judge {
                 return self.report(world, "P12 (nothing is left over)", &text);
             }
         }
+    }
+
+    /// Looks ahead to the times at which the leases, and then all keys, must have expired.
+    fn check_keys(&mut self, world: &World) {
         let mut later = world.now + world.server().set_back_us * 1000;
         later += nanos(world.plan.longest_expiry) * 102 / 100 + 10 * MILLISECOND;
         world.server().set_time(later);

@@ -38,6 +38,8 @@
 //! - **P12, P13**: a lock that goes to an acquisition which has ended is released; when all have
 //!   finished, no mailbox, job, task or entry of the living is left; after the last expiry the
 //!   keyspace is empty.
+//! - **P17**: once the faults have stopped, an old process locks within two `reply_timeout`s of a
+//!   new one, and an idle one with its first call (see `recovery.rs`).
 
 mod confirmations;
 mod cost;
@@ -49,6 +51,7 @@ mod holders;
 mod leftovers;
 mod overdue;
 mod pauses;
+mod recovery;
 mod shares;
 mod timed;
 mod waits;
@@ -56,6 +59,7 @@ mod waits;
 pub(crate) use confirmations::ONE_DEAD_HOST;
 pub(crate) use guard::Guard;
 pub(crate) use pauses::NO_NEEDLESS_PAUSE;
+pub(crate) use recovery::ProbeKind;
 pub(crate) use timed::TimedState;
 
 use crate::plan::{Condition, FaultMix, Plan};
@@ -124,6 +128,7 @@ pub(crate) struct Judge {
     restores_locks: bool,
     excuses: excuses::Excuses,
     cost: RequestBudget,
+    recovery: recovery::Recovery,
     flights: Flights,
     /// The last state of each timed lock, by its owner token.
     timed: HashMap<Arc<str>, TimedState>,

@@ -1,9 +1,11 @@
 //! The simulated environment: true time, the event queue, processes, connections and servers.
 
+pub(crate) mod addresses;
 pub(crate) mod client;
 pub(crate) mod event_queue;
 pub(crate) mod failover;
 pub(crate) mod faults;
+pub(crate) mod losses;
 pub(crate) mod message;
 pub(crate) mod network;
 mod old_scripts;
@@ -25,6 +27,7 @@ pub(crate) mod vanishing;
 use crate::plan::{FaultMix, Plan};
 use crate::tally::Tally;
 use crate::time::Nanos;
+use crate::world::addresses::DeadAddress;
 use crate::world::event_queue::EventQueue;
 use crate::world::message::{Call, Downstream, Upstream};
 use crate::world::network::TcpConnection;
@@ -81,6 +84,8 @@ pub(crate) enum Event {
     Fault,
     /// A new process starts.
     Spawn,
+    /// Nothing happens, but the time has come.
+    Tick,
 }
 
 pub(crate) enum TimerAction {
@@ -133,6 +138,8 @@ pub(crate) struct World {
     pub(crate) inherited_histories: HashSet<String>,
     /// The current owner of each slot that has moved.
     pub(crate) moved_slots: BTreeMap<u16, usize>,
+    /// The addresses whose servers have gone for good.
+    pub(crate) dead_addresses: BTreeMap<usize, DeadAddress>,
     /// Until this time, the fixed address may still lead to a replica.
     pub(crate) stale_address_until: Nanos,
     /// The keys and owner tokens of the locks that are offered for adoption.
@@ -181,6 +188,7 @@ impl World {
             released_at_replica: HashSet::new(),
             inherited_histories: HashSet::new(),
             moved_slots: BTreeMap::new(),
+            dead_addresses: BTreeMap::new(),
             stale_address_until: 0,
             given: Vec::new(),
             rng,

@@ -51,6 +51,12 @@ pub(crate) struct TcpConnection {
     pub(crate) client: ClientEnd,
 }
 
+impl TcpConnection {
+    pub(crate) fn stalled_until(&self) -> Nanos {
+        self.up.stalled_until.max(self.down.stalled_until)
+    }
+}
+
 impl World {
     pub(crate) fn latency(&mut self) -> Nanos {
         let typical = self.plan.latency;

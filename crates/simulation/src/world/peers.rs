@@ -103,10 +103,10 @@ impl World {
     }
 
     /// Replaces the process of the cluster node `World::primary` by a promoted replica, which
-    /// `replace` creates. The node keeps its address, and the old process goes on as its replica
-    /// at another one.
+    /// `replace` creates. The old process goes on as its replica, at another address.
     pub(crate) fn fail_shard_over(&mut self, replace: impl FnOnce(&mut Self)) {
         self.tally.failovers += 1;
+        self.change_address_sometimes();
         self.note(|world| format!("** a replica takes over at server {}", world.primary + 1));
         let (primary, former) = (self.primary, self.primary + self.plan.peers);
         self.end_connections(former);

@@ -29,6 +29,8 @@ pub(crate) struct Process {
     pub(crate) paused: Nanos,
     /// The time from which the process can expect replies again.
     pub(crate) reachable_since: Nanos,
+    /// The end of the last failover pause that a server has reported to the process.
+    pub(crate) told_of_pause_until: Nanos,
     pub(crate) active_workers: usize,
     pub(crate) known: SentinelView,
     /// Whether the process relies on a primary without confirming it, as releases before 2.1 do.
@@ -91,11 +93,11 @@ impl World {
         self.schedule(when, Event::Spawn);
     }
 
-    /// Ends a worker. After the last worker, the watchdog may stop.
+    /// Ends a worker. After the last worker, the watchdog may stop, unless the process stays.
     pub(crate) fn finish_worker(&mut self, process: usize) {
         let it = &mut self.processes[process];
         it.active_workers -= 1;
-        if it.active_workers == 0 {
+        if it.active_workers == 0 && !self.plan.stays_for_recovery(process) {
             it.inbox.background.close();
         }
     }

@@ -16,11 +16,12 @@ const BLOCK_TIME: Duration = ms(8_000);
 
 /// Plays the scenes in the order of the page. The `trace` of each outcome is its transcript.
 pub fn play_transcripts() -> [Outcome; 4] {
-    let plan = |fault_mix| Plan { has_fixed_latency: true, ..quiet_plan(fault_mix, None) };
+    let transcribed = |plan| Plan { has_fixed_latency: true, ends_with_recovery: false, ..plan };
+    let plan = |fault_mix| transcribed(quiet_plan(fault_mix, None));
     [
         play(plan(FaultMix::Failovers), crash),
         play(plan(FaultMix::Failovers), planned_failover),
-        play(Plan { has_fixed_latency: true, ..short_pauses::plan(None) }, short_pause),
+        play(transcribed(short_pauses::plan(None)), short_pause),
         play(plan(FaultMix::Slots), moved_slot),
     ]
 }
