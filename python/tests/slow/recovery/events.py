@@ -231,6 +231,7 @@ def old_address_is_reused(site, how):
 
 @event(Cluster, Cluster3, how=("connections_close", "primary_dies"), keeps_locks=True)
 @event(Cluster, how=("connections_stay",), keeps_locks=True)
+@event(Cluster, how=("nodes_are_slow",))
 def name_leads_to_a_foreign_cluster(site, how):
     """For good, while our cluster lives."""
     stranger = site.new_node(Stranger)
@@ -238,6 +239,14 @@ def name_leads_to_a_foreign_cluster(site, how):
     site.network.point(site.abandon_names()[0], stranger)
     if how == "connections_close":
         close_connections(site.primaries)
+    if how == "nodes_are_slow":
+        # The stranger answers first, but our nodes still answer within every timeout.
+        close_connections(site.primaries)
+        for node in site.primaries:
+            node.stop("frozen")
+        time.sleep(1.2)
+        for node in site.primaries:
+            node.thaw()
     if how == "primary_dies":
         site.replace_primary(Node.stop)
 
