@@ -22,6 +22,12 @@ EXCUSES = [
         columns="(?!kept).*",
     ),
     Excuse(
+        "A healthy connection does not follow a name, and the old server still serves their reads.",
+        rows="address/old_primary_lacks_replicas",
+        columns="cli-ls|cli-top",
+        verdicts="STUCK",
+    ),
+    Excuse(
         "A waiter asks once in each lease of the holder.",
         rows="address/(primary_dies:frozen|old_primary_lacks_replicas)",
         columns="|".join(WAITERS),
@@ -49,14 +55,8 @@ EXCUSES = [
     ),
     Excuse(
         "One call learns of the change.",
-        rows=r"dies:\w+|reused:\w+|demoted|lacks_replicas",
+        rows="address/(primary_is_demoted|old_primary_lacks_replicas)",
         columns="idle-try|idle-Lock",
-        verdicts="FIRST-CALL",
-    ),
-    Excuse(
-        "A call ends after reply_timeout of silence.",
-        rows="primary_dies:frozen",
-        columns=".*idle.*",
         verdicts="FIRST-CALL",
     ),
 ]
