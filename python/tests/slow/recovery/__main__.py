@@ -25,9 +25,10 @@ from .settings import WHOLE_ROW_SECONDS
 
 # The lease is also the failover pause, which is short so that it hides nothing.
 LEASE_SECONDS = 3
-# In each of these, a client of 2.7.1 fails however long the judge waits.
+# In each of these, a client of 2.7.1 fails however long the judge waits. None has a silent address,
+# with which a first call races against a timeout.
 GATE_ROWS = [
-    "cluster/rollout:silent",
+    "cluster/rollout:refusing",
     "cluster3/two_seeds_are_gone_and_connections_break",
     "cluster/only_seed_is_gone",
     "cluster/others_refuse_the_login_during_a_restart",
