@@ -24,8 +24,12 @@ impl ReconnectSchedule {
         before.is_ok_and(|at| at != NOT_SCHEDULED)
     }
 
+    pub(crate) fn is_running(&self) -> bool {
+        self.0.load(Ordering::Relaxed) != NOT_SCHEDULED
+    }
+
     pub(crate) fn cancel(&self) {
-        if self.0.load(Ordering::Relaxed) != NOT_SCHEDULED {
+        if self.is_running() {
             self.0.store(NOT_SCHEDULED, Ordering::Relaxed);
         }
     }

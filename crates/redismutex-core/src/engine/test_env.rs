@@ -11,14 +11,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
+/// The second field is the address, if that comes from a cluster.
 #[derive(Clone, Default)]
-pub(crate) struct TestEnv(Arc<World>);
+pub(crate) struct TestEnv(Arc<World>, Option<String>);
 
 #[derive(Default)]
 struct World {
     now: AtomicU64,
     connections: Mutex<Vec<Arc<TestConnection>>>,
     is_down: AtomicBool,
+    attempts: AtomicU64,
 }
 
 impl TestEnv {
@@ -34,6 +36,11 @@ impl TestEnv {
     /// The last connection that was made.
     pub(crate) fn last_connection(&self) -> Arc<TestConnection> {
         lock(&self.0.connections).last().unwrap().clone()
+    }
+
+    /// How many attempts to connect were ever made.
+    pub(crate) fn attempts(&self) -> u64 {
+        self.0.attempts.load(Ordering::Relaxed)
     }
 
     /// How many connections were ever made.
@@ -75,6 +82,7 @@ impl Env for TestEnv {
     }
 
     fn dial(&self, _: ConnectOptions) -> Self::Dial {
+        self.0.attempts.fetch_add(1, Ordering::Relaxed);
         if self.0.is_down.load(Ordering::Relaxed) {
             return ready(Err(Fault::not_sent("the server is down")));
         }
@@ -94,11 +102,11 @@ impl Env for TestEnv {
     fn report(&self, _: Event) {}
 
     fn address(&self) -> String {
-        "test".to_owned()
+        self.1.as_deref().unwrap_or("test").to_owned()
     }
 
-    fn at(&self, _: &str) -> Self {
-        self.clone()
+    fn at(&self, address: &str) -> Self {
+        Self(self.0.clone(), Some(address.to_owned()))
     }
 }
 

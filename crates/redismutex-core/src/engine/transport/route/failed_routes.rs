@@ -2,15 +2,17 @@
 //!
 //! Requests write here, and the watchdog's [`OwnerSearch`](super::OwnerSearch) answers.
 
+use crate::Instant;
 use crate::engine::sync::{Mutex, Wakers, lock};
 use crate::protocol::{Fault, LockKeys};
-use crate::{Instant, TimeLimits};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Wake as _, Waker};
+use std::time::Duration;
 
-/// A route is forgotten when no request has reported it for this many steps of the search.
-const IDLE_STEPS: u32 = 4;
+/// A route is forgotten when no request has reported it for this long. Each step of the search
+/// wakes the waiting requests, which then report it again.
+const IDLE_TIME: Duration = Duration::from_secs(1);
 
 /// The failed routes of one cluster, by the owner's address.
 #[derive(Default)]
@@ -27,7 +29,7 @@ pub(super) struct FailedRoute {
     /// The lock of the last request that has reported it.
     pub(super) keys: Arc<LockKeys>,
     pub(super) since: Instant,
-    last_report: Instant,
+    pub(super) last_report: Instant,
     pub(super) finding: Finding,
 }
 
@@ -36,7 +38,7 @@ pub(super) struct FailedRoute {
 pub(super) enum Finding {
     #[default]
     Searching,
-    /// Another node has named the same owner.
+    /// Another node has named the same owner, or that has served another request.
     Confirmed { by: String, at: Instant },
     /// No node has named an owner. One may have refused the client's login or settings.
     NoAnswer { refusal: Option<Fault> },
@@ -83,10 +85,9 @@ impl FailedRoutes {
 
     /// A search without a finding outlives its callers, or those with a short timeout would never
     /// learn of the new owner.
-    pub(super) fn remove_idle(&self, limits: TimeLimits, now: Instant) {
+    pub(super) fn remove_idle(&self, now: Instant) {
         lock(&self.routes).retain(|_, route| {
-            matches!(route.finding, Finding::Searching)
-                || now < route.last_report + limits.next_node() * IDLE_STEPS
+            matches!(route.finding, Finding::Searching) || now < route.last_report + IDLE_TIME
         });
     }
 

@@ -8,7 +8,7 @@ use super::{Cluster, redirect_address};
 use crate::Instant;
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::transport::node::Connecting;
-use crate::engine::{Connection, Env, Lane, Node, Reply};
+use crate::engine::{Connection, DialStage, Env, Lane, Node, Reply};
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Value};
 use std::collections::VecDeque;
@@ -44,6 +44,19 @@ struct Questions<E: Env> {
 impl<E: Env> OwnerQuery<E> {
     pub(super) fn new(node: Arc<Node<E>>) -> Self {
         Self { phase: Phase::Connecting(node.connection(Lane::Background)), node }
+    }
+
+    /// Whether the node's host has accepted a connection, or has yet to be tried.
+    pub(super) fn may_be_slow(&self) -> bool {
+        let Phase::Connecting(connecting) = &self.phase else { return true };
+        matches!(connecting.stage(), DialStage::Handshake(_))
+            || connecting.is_delayed_without_outage()
+    }
+
+    pub(super) fn cancel(self) {
+        if let Phase::Connecting(connecting) = self.phase {
+            connecting.cancel();
+        }
     }
 
     /// When to poll again without a wake-up.

@@ -1,19 +1,18 @@
 //! Where a server is, is only a cache: when a route fails, this search asks the cluster again.
 //!
 //! A mutex has one search, which its watchdog runs. So the number of callers does not matter, and a
-//! caller that gives up does not end it. It takes a step every [`TimeLimits::next_node`], and no
-//! step waits for the one before:
+//! caller that gives up does not end it. It takes a step every [`NEXT_NODE_DELAY`], and no step
+//! waits for the one before:
 //!
-//! | the failed route | the step asks |
+//! | the failed routes | the step asks |
 //! |---|---|
-//! | is new | one known node |
-//! | was confirmed by a node since the last step | that node, and now and then a second one |
-//! | the same, but has failed for longer than a failover takes | now and then the seeds too |
-//! | has had no answer | the next known nodes and the next seeds, side by side |
+//! | are new | one known node |
+//! | were just confirmed by a node | that node, and now and then a second one |
+//! | the same, but have failed for longer than a failover takes | now and then the seeds too |
+//! | have had no answer | the next known nodes, and after their head start the next seeds too |
 //!
-//! A known node comes first, because a seed's name or address may lead to another cluster by now.
-//!
-//! [`TimeLimits::next_node`]: crate::TimeLimits::next_node
+//! A seed's name or address may lead to another cluster by now, which a handshake would make ours.
+//! So the known nodes have a head start, and an answer cancels the attempts at the seeds.
 
 use super::failed_routes::{FailedRoute, Finding};
 use super::owner_query::OwnerQuery;
@@ -22,13 +21,19 @@ use crate::Instant;
 use crate::engine::Env;
 use crate::engine::shared_reply::SharedReply;
 use crate::protocol::Fault;
-use std::collections::BTreeMap;
+use crate::time_limits::NEXT_NODE_DELAY;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// How many nodes, and how many seeds, one step asks for the first time. It asks only one again.
 const FIRST_QUERIES_PER_STEP: usize = 4;
+/// The head start of the known nodes. It counts steps, so that a stall of this process does not use
+/// it up. It leaves time for an optional call, which gives up after a second.
+const HEAD_START_STEPS: u32 = 2;
+/// The same, while a known node may only be slow.
+const HEAD_START_STEPS_IF_SLOW: u32 = 5;
 /// A node that confirms the owner may be cut off from its successor.
 const SECOND_OPINION_INTERVAL: Duration = Duration::from_secs(2);
 /// For this long, known nodes that confirm a failed owner keep the client in their cluster. It is
@@ -45,16 +50,17 @@ pub(crate) struct OwnerSearch<E: Env> {
     /// The seeds are asked when this has updated them.
     seed_lookup: Option<Arc<SharedReply>>,
     last_step: Instant,
-    next_step: Instant,
-    /// Whether the last step has only asked one known node.
-    is_head_start: bool,
+    /// How many steps in a row have found a route without an answer.
+    unanswered_steps: u32,
+    /// Whether the head start of the known nodes is over.
+    asks_seeds: bool,
     second_opinion_at: Instant,
 }
 
 struct EndedQuery {
     at: Instant,
-    /// Set if the node has refused the client's login or settings.
-    refusal: Option<Fault>,
+    /// Why the node has accepted no connection.
+    fault: Option<Fault>,
 }
 
 impl<E: Env> OwnerSearch<E> {
@@ -67,8 +73,8 @@ impl<E: Env> OwnerSearch<E> {
             ended: BTreeMap::new(),
             seed_lookup: None,
             last_step: Instant(0),
-            next_step: Instant(0),
-            is_head_start: false,
+            unanswered_steps: 0,
+            asks_seeds: false,
             second_opinion_at: Instant(0),
         })
     }
@@ -77,7 +83,7 @@ impl<E: Env> OwnerSearch<E> {
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Instant {
         let now = self.cluster.env.now();
         let mut has_news = self.poll_queries(now, cx);
-        if !self.cluster.failed.is_empty() && self.is_step_due(now) {
+        if !self.cluster.failed.is_empty() && self.last_step + NEXT_NODE_DELAY <= now {
             self.step(now);
             self.poll_queries(now, cx);
             has_news = true;
@@ -88,7 +94,7 @@ impl<E: Env> OwnerSearch<E> {
         }
         let next_step = match self.cluster.failed.is_empty() {
             true => Instant::NEVER,
-            false => self.next_step,
+            false => self.last_step + NEXT_NODE_DELAY,
         };
         self.queries.values().map(|query| query.next_poll(now)).fold(next_step, Ord::min)
     }
@@ -104,59 +110,73 @@ impl<E: Env> OwnerSearch<E> {
         self.queries.retain(|address, query| {
             let Poll::Ready(outcome) = query.poll(&self.cluster, cx) else { return true };
             self.cluster.doubt_informant(&query.node);
-            let refusal = outcome.err().filter(Fault::is_wrong_setting);
-            self.ended.insert(address.clone(), EndedQuery { at: now, refusal });
+            self.ended.insert(address.clone(), EndedQuery { at: now, fault: outcome.err() });
             has_news = true;
             false
         });
         has_news
     }
 
-    fn is_step_due(&self, now: Instant) -> bool {
-        let is_unanswered = |route: &FailedRoute| {
-            route.since <= self.last_step && matches!(route.finding, Finding::Searching)
-        };
-        let has_head_start_failed = self.is_head_start
-            && self.queries.is_empty()
-            && self.cluster.failed.all().iter().any(is_unanswered);
-        self.next_step <= now || has_head_start_failed
-    }
-
     fn step(&mut self, now: Instant) {
-        let limits = self.cluster.env.limits();
-        self.cluster.failed.remove_idle(limits, now);
-        let mut is_any_confirmed = false;
-        let mut is_any_new = false;
-        let mut is_any_unanswered = false;
-        for route in self.open_routes() {
-            match route.finding {
-                Finding::Confirmed { by, at } if self.last_step <= at => {
-                    is_any_confirmed = true;
-                    self.ask_next(Vec::from_iter(self.cluster.env_of(&by)), 1);
-                }
-                _ if self.last_step < route.since => is_any_new = true,
-                _ => is_any_unanswered = true,
-            }
-        }
+        self.cluster.failed.remove_idle(now);
+        self.confirm_owners_that_serve(now);
+        let routes = self.open_routes();
+        let informants: Vec<_> = routes.iter().filter_map(|it| self.informant(it)).collect();
         self.last_step = now;
-        self.next_step = now + limits.next_node();
-        self.is_head_start = false;
-        if is_any_unanswered {
-            self.ask_side_by_side();
-        } else if is_any_confirmed {
-            self.ask_for_second_opinion(now);
-        } else if is_any_new {
-            self.second_opinion_at = now + SECOND_OPINION_INTERVAL;
-            self.is_head_start = self.ask_next(self.cluster.known_nodes(), 1);
-            if !self.is_head_start {
-                self.ask_side_by_side();
+        for address in &informants {
+            self.ask_next(Vec::from_iter(self.cluster.env_of(address)), 1);
+        }
+        if informants.len() == routes.len() {
+            return self.ask_for_second_opinion(now);
+        }
+        self.second_opinion_at = now + SECOND_OPINION_INTERVAL;
+        self.asks_seeds |= self.unanswered_steps >= self.head_start_steps();
+        let most = if self.unanswered_steps == 0 { 1 } else { FIRST_QUERIES_PER_STEP };
+        self.asks_seeds |=
+            !self.ask_next(self.cluster.known_nodes(), most) && self.queries.is_empty();
+        self.unanswered_steps = self.unanswered_steps.saturating_add(1);
+        if self.asks_seeds {
+            self.ask_seeds();
+        }
+    }
+
+    /// A slot stays at a node that answers on any connection, whatever the other nodes do.
+    fn confirm_owners_that_serve(&self, now: Instant) {
+        for FailedRoute { owner, keys, last_report, .. } in self.cluster.failed.all() {
+            if self.cluster.node(keys.slot()).has_served_since(last_report) {
+                let finding = Finding::Confirmed { by: owner.clone(), at: now };
+                self.cluster.failed.set_finding(&owner, finding);
             }
         }
     }
 
-    fn ask_side_by_side(&mut self) {
-        self.ask_next(self.cluster.known_nodes(), FIRST_QUERIES_PER_STEP);
-        self.ask_seeds();
+    /// The node that has just confirmed the owner.
+    fn informant(&self, route: &FailedRoute) -> Option<String> {
+        let Finding::Confirmed { by, at } = &route.finding else { return None };
+        (self.last_step < *at + self.cluster.env.limits().next_node()).then(|| by.clone())
+    }
+
+    fn head_start_steps(&self) -> u32 {
+        match self.queries.values().any(OwnerQuery::may_be_slow) {
+            true => HEAD_START_STEPS_IF_SLOW,
+            false => HEAD_START_STEPS,
+        }
+    }
+
+    /// Gives the known nodes their head start again, now that each route has an answer.
+    fn on_all_answered(&mut self) {
+        self.unanswered_steps = 0;
+        if std::mem::take(&mut self.asks_seeds) {
+            let known: BTreeSet<_> = self.cluster.known_nodes().iter().map(E::address).collect();
+            self.seed_lookup = None;
+            for (address, query) in std::mem::take(&mut self.queries) {
+                if known.contains(&address) {
+                    self.queries.insert(address, query);
+                } else {
+                    query.cancel();
+                }
+            }
+        }
     }
 
     fn ask_seeds(&mut self) {
@@ -214,12 +234,18 @@ impl<E: Env> OwnerSearch<E> {
     /// Records the routes for which no node answers, and cleans up after the last route.
     fn conclude(&mut self, now: Instant) {
         let routes = self.open_routes();
+        if routes.iter().all(|route| self.informant(route).is_some()) {
+            self.on_all_answered();
+        }
         if routes.is_empty() && self.queries.is_empty() {
             self.ended.clear();
             self.seed_lookup = None;
             return self.cluster.drop_unused_nodes();
         }
-        let refusal = self.ended.values().find_map(|query| query.refusal.clone());
+        let refusal = self
+            .ended
+            .values()
+            .find_map(|query| query.fault.clone().filter(Fault::is_wrong_setting));
         let nodes = self.cluster.known_nodes().into_iter().chain(self.cluster.seeds());
         let addresses: Vec<_> = nodes.map(|env| env.address()).collect();
         for route in routes.iter().filter(|route| self.has_no_answer(route, &addresses, now)) {
@@ -231,16 +257,25 @@ impl<E: Env> OwnerSearch<E> {
     /// Whether all `addresses` have failed to name the owner, or have had their time.
     fn has_no_answer(&self, route: &FailedRoute, addresses: &[String], now: Instant) -> bool {
         let limits = self.cluster.env.limits().for_connecting();
+        let has_failed = |query: &EndedQuery| match &query.fault {
+            // The veto of another seed may end, so a stranger is asked again.
+            Some(fault) if fault.is_from_stranger() => {
+                route.since + limits.for_leases().one_address() <= now
+            }
+            _ => route.since <= query.at,
+        };
         match route.finding {
             Finding::NoAnswer { .. } => true,
             Finding::Confirmed { at, .. } => at + limits.for_leases().late_reply() <= now,
             Finding::Searching if route.since + limits.slow_call() <= now => true,
-            Finding::Searching if self.is_head_start || self.seed_lookup.is_some() => false,
-            Finding::Searching => {
-                addresses.iter().filter(|it| **it != route.owner).all(|address| {
-                    self.ended.get(address).is_some_and(|query| route.since <= query.at)
-                })
-            }
+            Finding::Searching if !self.asks_seeds || self.seed_lookup.is_some() => false,
+            Finding::Searching => addresses
+                .iter()
+                .filter(|it| **it != route.owner)
+                .all(|address| self.ended.get(address).is_some_and(has_failed)),
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
