@@ -3,17 +3,17 @@
 //! A *member* lists a known node other than itself. Its own id proves nothing: a new node has an
 //! unknown id, and a node keeps its id when it is reset and joins another cluster.
 //!
-//! Any other server is a *stranger*. The seeds (the hosts of the URL) define which cluster is meant,
-//! so a stranger at a seed replaces the known nodes, unless another seed has a veto:
+//! Any other server is a *stranger*. The seeds (the hosts of the URL) define which cluster is
+//! meant, so a stranger at a seed replaces the known nodes, unless another seed has a veto:
 //!
 //! | the other seed | vetoes | until it |
 //! |---|---|---|
 //! | was a member when last connected to | a known node that has the same slots as before | is down, or a stranger |
 //! | | any other stranger | is a stranger |
-//! | is the address of a known node | a stranger at an IP address | is down, or a stranger |
-//! | is a node of the application's client | a stranger at an IP address that this client has dropped | is down, or a stranger |
+//! | was never connected to | any stranger but that known node | fails, or is a stranger |
 //!
-//! A seed that the application's client has dropped has no veto.
+//! A seed that the application's client has dropped has no veto. Nor can any seed veto a node that
+//! only this client has discovered: its list comes from one slot map, whose replicas may have died.
 
 use super::warnings::Warnings;
 use crate::net::config::{Endpoint, HostPort, ServerAddress};
@@ -21,7 +21,6 @@ use redismutex_core::engine::Reply;
 use redismutex_core::engine::handshake::replies::{sent, text, unless_refused};
 use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::protocol::Fault;
-use std::net::IpAddr;
 
 const NO_NODE_IDS: &str = "the server refuses CLUSTER NODES: a node of another cluster at an \
                            announced address is not noticed and may grant a lock twice";
@@ -45,7 +44,8 @@ struct Seed {
     /// Whether the last lookup at the application's client has lacked it.
     is_dropped: bool,
     last_seen: Seen,
-    /// Whether an attempt has found no server there since the dispute began.
+    /// Whether an attempt has failed since the last admission, or for a member since the dispute
+    /// began.
     is_down: bool,
 }
 
@@ -117,9 +117,11 @@ impl ClusterMembers {
     pub(crate) fn on_failed_attempt(&self, address: &ServerAddress, fault: &Fault) {
         let mut known = lock(&self.0);
         if let Some(at) = known.seed_at(&address.endpoint) {
-            // A server that refuses the login has not shown that it is a member, and never may.
-            let is_useless = fault.is_wrong_setting() && known.seeds[at].last_seen == Seen::Never;
-            known.seeds[at].is_down = known.is_disputed && (fault.may_be_outage() || is_useless);
+            known.seeds[at].is_down = match known.seeds[at].last_seen {
+                Seen::Member => known.is_disputed && fault.may_be_outage(),
+                // One that refuses the login has not shown that it is a member, and never may.
+                Seen::Never | Seen::Stranger => fault.may_be_outage() || fault.is_wrong_setting(),
+            };
         }
     }
 
@@ -198,16 +200,16 @@ impl Membership {
         let has_same_slots = nodes.iter().any(|node| {
             !node.slots.is_empty() && self.find(node).is_some_and(|known| known.slots == node.slots)
         });
-        let is_at_ip_address = stranger.host.host.parse::<IpAddr>().is_ok();
-        let is_known_node = |HostPort { host, port }: &HostPort| {
-            let address = format!("{host}:{port}");
-            self.nodes.iter().any(|node| node.address == address)
-        };
+        let address = format!("{}:{}", stranger.host.host, stranger.host.port);
+        let is_new_address =
+            stranger.last_seen == Seen::Never && self.nodes.iter().all(|it| it.address != address);
+        if is_new_address && !stranger.is_in_url {
+            return false;
+        }
         let has_veto = |seed: &Seed| match seed.last_seen {
             _ if seed.is_dropped || seed.host == stranger.host => false,
             Seen::Member => !(has_same_slots && seed.is_down),
-            Seen::Never if seed.is_down || has_same_slots || !is_at_ip_address => false,
-            Seen::Never => stranger.is_dropped || is_known_node(&seed.host),
+            Seen::Never => !(has_same_slots || seed.is_down),
             Seen::Stranger => false,
         };
         self.seeds.iter().any(has_veto)

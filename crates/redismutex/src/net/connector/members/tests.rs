@@ -81,10 +81,21 @@ fn seed_that_was_never_used_is_tried_before_a_stranger_is_accepted() {
 #[test]
 fn nodes_of_the_applications_client_outrank_the_addresses_that_it_has_dropped() {
     let members = after_connecting_to(&[1, 2, 3]);
-    members.on_lookup([2, 7].map(host).into());
-    assert!(!members.admit(&nodes(&[7, 8]), &at(7)), "the client still has a member");
+    members.on_lookup([3, 7].map(host).into());
+    members.on_lookup([3, 4, 5].map(host).into());
+    assert_eq!(members.seeds(), [4, 5, 3, 1, 2].map(host));
+    assert!(members.admit(&nodes(&[4, 5]), &at(4)), "although the client still lists node 3");
     members.on_lookup([4, 5].map(host).into());
-    assert_eq!(members.seeds(), [4, 5, 2, 1, 3].map(host));
-    assert!(!members.admit(&nodes(&[8, 9]), &at(1)), "a reused address");
-    assert!(members.admit(&nodes(&[4, 5]), &at(4)));
+    for reused in [5, 1] {
+        assert!(!members.admit(&nodes(&[8, 9]), &at(reused)), "{reused}");
+    }
+}
+
+#[test]
+fn dropped_address_is_not_trusted_before_the_present_nodes_were_tried() {
+    let members = after_connecting_to(&[1]);
+    members.on_lookup([4, 5].map(host).into());
+    assert!(!members.admit(&nodes(&[8, 9]), &at(1)));
+    fail(&members, &[4, 5], &down());
+    assert!(members.admit(&nodes(&[8, 9]), &at(1)), "it may be the address of a service");
 }
