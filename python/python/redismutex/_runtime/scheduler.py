@@ -123,7 +123,10 @@ class Scheduler:
             try:
                 start(partial(self._serve, server, self._due[server]), "redismutex-server")
             except RuntimeError:
-                # No thread can start during interpreter shutdown, so run the job here.
+                # No thread can start during interpreter shutdown or at the system's limit, so run
+                # the job here. The next one tries again.
+                with self._due_lock:
+                    del self._due[server]
                 self._run_job(job)
 
     def _serve(self, server: int, due: Any) -> None:
