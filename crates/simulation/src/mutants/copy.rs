@@ -31,6 +31,8 @@ pub fn write_copy(to: &Path) -> io::Result<()> {
     for name in ["redismutex-core", "testkit", "simulation"] {
         copy(&root.join("crates").join(name), &to.join("crates").join(name))?;
     }
+    // An example of the testkit uses the library, which the copy does not have.
+    remove_dependency(&to.join("crates/testkit/Cargo.toml"), "redismutex")?;
     copy(&root.join("compat/scripts"), &to.join("compat/scripts"))?;
     let core = to.join("crates/redismutex-core/src");
     for (number, mutant) in mutants().enumerate() {
@@ -45,6 +47,12 @@ pub fn write_copy(to: &Path) -> io::Result<()> {
     let library = core.join("lib.rs");
     let text = fs::read_to_string(&library)? + IS_MUTANT;
     write(&library, &text)
+}
+
+fn remove_dependency(manifest: &Path, name: &str) -> io::Result<()> {
+    let text = fs::read_to_string(manifest)?;
+    let is_other = |line: &&str| !line.starts_with(&format!("{name} = "));
+    write(manifest, &text.split_inclusive('\n').filter(is_other).collect::<String>())
 }
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
