@@ -4,6 +4,7 @@
 //! No handler runs inside Rust code, so the lock is released however the block ends.
 
 use crate::callback::{call, call_method};
+use crate::dropped::log_drop;
 use crate::errors::is_ours;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple};
@@ -84,32 +85,44 @@ impl Drop for UnenteredLock {
 /// Calls a function when this object is garbage-collected, unless `cancel` was called. It replaces
 /// `__del__`, in which Python would swallow an exception from a signal handler.
 #[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct Finalizer(Mutex<Option<Py<PyAny>>>);
+pub(crate) struct Finalizer {
+    work: Mutex<Option<Py<PyAny>>>,
+    log: Mutex<Option<Py<PyAny>>>,
+}
 
 #[pymethods]
 impl Finalizer {
     #[new]
     fn new(work: Py<PyAny>) -> Self {
-        Self(Mutex::new(Some(work)))
+        Self { work: Mutex::new(Some(work)), log: Mutex::default() }
+    }
+
+    /// Sets the function that logs a dropped guard, which only a drop calls, and before `work`.
+    fn set_log(&self, log: Option<Py<PyAny>>) {
+        let former = std::mem::replace(&mut *lock(&self.log), log);
+        drop(former);
     }
 
     fn run(&self, py: Python<'_>) -> PyResult<()> {
-        let work = lock(&self.0).take();
+        let work = lock(&self.work).take();
         work.map_or(Ok(()), |work| call(work.bind(py), ()).map(drop))
     }
 
     fn cancel(&self) {
         // Drop `work` after the mutex is unlocked, because dropping a Python object can run any
         // code.
-        let work = lock(&self.0).take();
+        let work = lock(&self.work).take();
         drop(work);
     }
 }
 
 impl Drop for Finalizer {
     fn drop(&mut self) {
-        if lock(&self.0).is_none() {
+        if lock(&self.work).is_none() {
             return;
+        }
+        if let Some(log) = self.log.get_mut().take() {
+            log_drop(|py| call(log.bind(py), ()).map(drop));
         }
         Python::attach(|py| {
             // Set any propagating exception aside, so that `work` can run.

@@ -92,7 +92,7 @@ pub(crate) fn forked(py: Python<'_>) -> PyErr {
     exception(py, "_ForkError", "made before a fork, in the parent process".to_owned(), None)
 }
 
-fn key_object<'py>(py: Python<'py>, key: &Key) -> Bound<'py, PyAny> {
+pub(crate) fn key_object<'py>(py: Python<'py>, key: &Key) -> Bound<'py, PyAny> {
     match std::str::from_utf8(key.as_bytes()) {
         Ok(text) => PyString::new(py, text).into_any(),
         Err(_) => PyBytes::new(py, key.as_bytes()).into_any(),

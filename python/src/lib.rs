@@ -4,6 +4,7 @@ mod callback;
 mod client;
 mod context_manager;
 mod convert;
+mod dropped;
 mod errors;
 mod events;
 mod interpreter;

@@ -11,6 +11,7 @@ macro_rules! guard_class {
             key: redismutex::Key,
             #[pyo3(get)]
             due: Option<$crate::convert::RunPeriod>,
+            logs_drop: std::sync::atomic::AtomicBool,
             // Declared last, so the connection is dropped after the guard.
             context: MutexContext,
         }
@@ -27,6 +28,7 @@ macro_rules! guard_class {
                     ownership: Arc::new(OwnershipCell::new(Ownership::from(&guard))),
                     key: guard.key().clone(),
                     due,
+                    logs_drop: false.into(),
                     cell: GuardCell::new(guard),
                     context: self.clone(),
                 }
@@ -36,6 +38,18 @@ macro_rules! guard_class {
         impl $class {
             fn lease(&self) -> &redismutex::Lease {
                 &self.ownership.current().lease
+            }
+
+            /// Call this at the start of a drop, while the lease is still valid.
+            fn log_drop(&mut self) {
+                let is_watched = *self.logs_drop.get_mut();
+                if is_watched && self.context.owner.is_in_this_process() && self.is_valid() {
+                    $crate::dropped::log_drop(|py| {
+                        let log = $crate::interpreter::kept(py, "log_dropped_guard")?;
+                        let key = $crate::errors::key_object(py, &self.key);
+                        $crate::callback::call(&log, (key,)).map(drop)
+                    });
+                }
             }
 
             /// Call this before using `cell`: in a forked child, a thread of the parent may have
@@ -76,6 +90,10 @@ macro_rules! guard_class {
 
             fn keep_for(&self, min_hold: $crate::convert::Seconds) {
                 self.lease().keep_for(min_hold.0);
+            }
+
+            fn set_logs_drop(&self, logs: bool) {
+                self.logs_drop.store(logs, std::sync::atomic::Ordering::Relaxed);
             }
 
             fn renew_for(&self, time: $crate::convert::Seconds) {

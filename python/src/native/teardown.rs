@@ -78,6 +78,11 @@ fn spawn(work: impl FnOnce() + Send + 'static) {
     }
 }
 
+/// Whether the exit hook has run, or Python is finalizing.
+pub(crate) fn is_exiting(py: Python<'_>) -> bool {
+    IS_EXITING.load(Ordering::SeqCst) || is_finalizing(py)
+}
+
 /// Whether Python is finalizing. A thread that releases the GIL then cannot take it again.
 fn is_finalizing(py: Python<'_>) -> bool {
     // Set any propagating exception aside, so that Python can be called.

@@ -95,6 +95,10 @@ class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
         self._hold.forget()
         return guard
 
+    def _give_back(self) -> None:
+        self._hold.forget()
+        self._hold.guard._give_back()
+
     def _follow(self, other: HeldMutexBase[M, G]) -> None:
         """Makes this object refer to the lock of `other` if its own is released. In 1.0.0, `m`
         refers to b after `m = mutex.acquire_lock(a)`, `m.release_lock()` and
@@ -209,7 +213,3 @@ class HeldMutex(_core.Block, HeldMutexBase["RedisMutex", Guard], _Mutex):
     def _leave(self, error: Optional[BaseException]) -> None:
         self._hold.forget()
         self._hold.guard._leave(error)
-
-    def _give_back(self) -> None:
-        self._hold.forget()
-        self._hold.guard._give_back()

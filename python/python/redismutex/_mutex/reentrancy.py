@@ -79,6 +79,11 @@ class CountedGrant:
             is_last = len(lock.acquisitions) == 1 and lock.pending_leak is None
             return is_last and self._end()
 
+    def set_logs_drop(self, logs: bool) -> None:
+        """The block of a nested acquisition does not release the outer one."""
+        if self._lock is not None and len(self._lock.acquisitions) == 1:
+            self._lock.grant.set_logs_drop(logs)
+
     def give_back(self) -> None:
         self._end()
         self._grant.give_back()

@@ -129,6 +129,7 @@ guard_class!(AsyncGuard, Guard, {
     }
 
     fn release(&self, py: Python<'_>) -> PyResult<Operation> {
+        self.set_logs_drop(false);
         self.check_ownership(py)?;
         let cell = self.cell.clone();
         let key = self.key.clone();
@@ -141,6 +142,7 @@ guard_class!(AsyncGuard, Guard, {
     /// Releases `guards` of this guard's connection together. The result is the exception of each,
     /// or `None`.
     fn release_all(&self, py: Python<'_>, guards: Vec<Py<Self>>) -> PyResult<Operation> {
+        guards.iter().for_each(|guard| guard.get().set_logs_drop(false));
         let mut cells = Vec::new();
         for guard in guards {
             guard.get().check_ownership(py)?;
@@ -163,6 +165,7 @@ guard_class!(AsyncGuard, Guard, {
     }
 
     fn leak(&self) {
+        self.set_logs_drop(false);
         if self.context.owner.is_in_this_process() {
             self.cell.leak();
         }
@@ -170,6 +173,7 @@ guard_class!(AsyncGuard, Guard, {
 
     /// Releases the lock in the background, if it is still held.
     fn give_back(&self) {
+        self.set_logs_drop(false);
         if self.context.owner.is_in_this_process() {
             self.cell.drop_guard();
         }
@@ -184,6 +188,7 @@ impl AsyncGuard {
 
 impl Drop for AsyncGuard {
     fn drop(&mut self) {
+        self.log_drop();
         if !self.context.owner.is_in_this_process() {
             self.cell.forget();
         }

@@ -185,7 +185,10 @@ impl Drop for Guard {
     fn drop(&mut self) {
         match self.cell.take() {
             Some(guard) if !self.context.owner.is_in_this_process() => std::mem::forget(guard),
-            Some(guard) if !guard.is_timed() => release_in_background(guard),
+            Some(guard) if !guard.is_timed() => {
+                self.log_drop();
+                release_in_background(guard);
+            }
             _ => {}
         }
     }

@@ -1,0 +1,44 @@
+"""Logs a guard that is garbage collected while it holds its lock.
+
+`if mutex.try_acquire(key): work()` drops its guard before the work. A program that leaves the
+release to garbage collection looks the same, so this is one line in a process, and never an error.
+
+The transport's grant reports the drop, and not the guard. So a reentrant guard that releases nothing
+is silent, and no Python code runs when a released guard is freed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+
+from .._interpreter import once_per_interpreter
+from .._keys import Name, quoted
+from .threads import after_fork_in_child
+
+_LOGGER = "redismutex.dropped"
+_MESSAGE = (
+    "the lock %s was released because its guard was garbage collected, so later code is not protected: keep the "
+    "guard and do the work in `with guard:` (`async with` in asyncio), or call release() or leak(). This is "
+    f"logged once, by the logger {_LOGGER}"
+)
+
+#: Later guards are then not watched, because a finalizer swallows a signal handler's exception.
+is_logged = False
+
+
+@once_per_interpreter
+def log_dropped_guard(key: Name) -> None:
+    """The extension calls this by its name."""
+    global is_logged
+    if not is_logged:
+        is_logged = True
+        # Where warnings are errors, a handler's exception in a finalizer would fail the program.
+        with contextlib.suppress(Exception):
+            logging.getLogger(_LOGGER).warning(_MESSAGE, quoted(key))
+
+
+@after_fork_in_child
+def _forget() -> None:
+    global is_logged
+    is_logged = False
