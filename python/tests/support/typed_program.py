@@ -151,3 +151,9 @@ def frameworks(scheduler: Any) -> None:
         assert_type(guard, Guard)
     start_in_one_process(scheduler, cache_client(raw_keys=True), expiry=10)
     telemetry.measure()
+
+
+def unknown_keywords(mutex: RedisMutex) -> None:
+    # `--strict` reports an `ignore` that is not needed.
+    mutex.acquire("report", timeout=5)  # type: ignore[call-arg]
+    RedisMutex("redis://host", ttl=5)  # type: ignore[call-arg]

@@ -7,6 +7,7 @@ from functools import wraps
 from typing import Any, Callable, Optional, TypedDict, TypeVar
 
 from .attributes import SETTINGS
+from .unknown_keywords import unknown_keyword
 from .values import AfterFailover, AfterRestart, OnLost, OnUnavailable, Seconds, TransportChoice
 
 C = TypeVar("C", bound=type)
@@ -79,7 +80,7 @@ def takes(options: type) -> Callable[[C], C]:
         def checked(*args: Any, **kwargs: Any) -> None:
             for name in kwargs:
                 if name not in names:
-                    raise TypeError(f"{init.__qualname__}() got an unexpected keyword argument {name!r}")
+                    raise unknown_keyword(checked, [name])
             init(*args, **kwargs)
 
         vars(checked)["__signature__"] = signature
