@@ -16,6 +16,7 @@ from .._redis_py import topology
 from .._runtime.steps import Action
 from .._runtime.threads import ProcessLocal
 from ..errors import LockLost, MutexConfigError, MutexError, MutexUnavailableError
+from .common import give_back
 
 if TYPE_CHECKING:
     from .._types import AnyGuard, AnyMutex, SingleGuard
@@ -74,9 +75,13 @@ class OptionalCall:
                 yield from self._after_failure_of_client(error, asked_at)
             self._log_skip(str(error))
             return None
-        if outage is not None:
-            outage.end()
-        self._log_grant(guard)
+        try:
+            if outage is not None:
+                outage.end()
+            self._log_grant(guard)
+        except BaseException:
+            give_back(guard)
+            raise
         return guard
 
     def release(self, guard: AnyGuard) -> Generator[Action, Any, None]:
