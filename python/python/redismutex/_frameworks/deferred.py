@@ -5,7 +5,11 @@ from __future__ import annotations
 import asyncio
 import inspect
 import sys
+from itertools import chain
+from types import GeneratorType
 from typing import Any, Optional
+
+_LAZY_ITERATORS = (GeneratorType, map, filter, chain)
 
 
 def deferred_function(function: Any) -> Optional[str]:
@@ -43,6 +47,21 @@ def deferred_result(result: Any) -> Optional[str]:
     if inspect.isawaitable(result):
         return f"an awaitable {kind.__name__}"
     return f"a {kind.__name__} that is written later" if _is_streamed(result) else None
+
+
+def has_flask_stream(result: tuple[object, ...]) -> bool:
+    """Whether `result` is Flask's tuple of a generated body with a status, headers or both."""
+    flask = sys.modules.get("flask")
+    # Another thread may still be importing Flask.
+    response_class = getattr(flask, "Response", None)
+    if flask is None or not isinstance(response_class, type) or len(result) not in (2, 3):
+        return False
+    body: Any = result[0]
+    # `isinstance` would evaluate a lazy object.
+    if issubclass(type(body), sys.modules["werkzeug.wrappers"].Response):
+        # `is_streamed` is also true of a file, or of a buffer that is already filled.
+        return type(body.response) in _LAZY_ITERATORS
+    return type(body) in _LAZY_ITERATORS and bool(flask.has_request_context())
 
 
 def _is_streamed(response: Any) -> bool:

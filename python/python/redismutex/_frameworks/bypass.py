@@ -1,0 +1,73 @@
+"""Detects tasks that are meant to have a lock, but whose queue never calls the code that takes it."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Collection
+from types import CodeType, FunctionType
+from typing import Optional
+
+# RQ is absent because its workers import a job by name, and so find the outermost decorator.
+_QUEUES_BY_TASK_CLASS = {
+    ("celery", "Task"): "Celery",
+    ("dramatiq", "Actor"): "Dramatiq",
+    ("taskiq", "AsyncTaskiqDecoratedTask"): "Taskiq",
+}
+
+
+def registering_queue(function: object) -> Optional[str]:
+    """The queue that has registered `function` as a task. Its workers call no later wrapper."""
+    # Unlike `type`, `__class__` sees through Celery's proxies.
+    for base in function.__class__.__mro__:
+        package = str(base.__module__).partition(".")[0]
+        if queue := _QUEUES_BY_TASK_CLASS.get((package, base.__name__)):
+            return queue
+    return None
+
+
+def bypasses_call(kind: type, locking: type, is_eager: bool) -> bool:
+    """Whether a `__call__` of `kind` runs the body without that of `locking`.
+
+    A call that has not reached `locking` proves nothing by itself: a correct `__call__` may return
+    or raise before its `super().__call__`, and then the body has not run."""
+    for base in kind.__mro__[: kind.__mro__.index(locking)]:
+        call = vars(base).get("__call__")
+        # Sentry puts a wrapper of the inherited `__call__` on each task's class.
+        if not isinstance(call, FunctionType) or inspect.unwrap(call) is vars(locking)["__call__"]:
+            continue
+        names = _names_used_by(call)
+        delegates = "super" in names or any(
+            one.__name__ in names for one in base.__mro__ if issubclass(one, locking)
+        )
+        # A `__call__` that has both ways may leave out the lock on purpose in tests.
+        if not delegates or ("run" in names and not is_eager):
+            return True
+    return False
+
+
+def has_unread_options(kind: type, options: Collection[str]) -> bool:
+    """Whether `kind` sets some of `options` in vain. A class with its own locking may use these names."""
+    present = {name for name in options if getattr(kind, name, None) is not None}
+    if not present:
+        return False
+    members = [member for base in kind.__mro__ for member in list(vars(base).values())]
+    return all(present.isdisjoint(_names_used_by(member)) for member in members)
+
+
+def _names_used_by(member: object) -> set[str]:
+    if type(member) is property:
+        member = member.fget
+    if type(member) is not FunctionType:
+        return set()
+    return _names_in(getattr(inspect.unwrap(member), "__code__", member.__code__))
+
+
+def _names_in(code: CodeType) -> set[str]:
+    names = set(code.co_names)
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            names |= _names_in(constant)
+        elif isinstance(constant, str):
+            # The argument of a `getattr`.
+            names.add(constant)
+    return names
