@@ -1,0 +1,48 @@
+"""An exception between an acquisition and its `with` block does not leave the lock to the collector."""
+
+import celery
+import pytest
+
+from redismutex import aio, with_redismutex
+from redismutex.celery import MutexTask, _TaskDelivery
+from redismutex.guard import Guard
+from support.waiting import PATIENT, done, eventually, eventually_async
+
+
+def job():
+    pass
+
+
+async def async_job():
+    pass
+
+
+@pytest.mark.parametrize(("function", "guard_class"), [(job, Guard), (async_job, aio.Guard)])
+async def test_interrupted_decorator_releases(server, conn, key, monkeypatch, function, guard_class):
+    kept = []
+
+    def interrupt(guard):
+        kept.append(guard)
+        raise TimeoutError
+
+    monkeypatch.setattr(guard_class, "__bool__", interrupt, raising=False)
+    with pytest.raises(TimeoutError):
+        await done(with_redismutex(server.url, key, **PATIENT)(function)())
+    assert kept[0]._done
+    await eventually_async(lambda: not conn.exists(key))
+
+
+def test_interrupted_task_releases(server, conn, key, monkeypatch):
+    kept = []
+    acquire = _TaskDelivery.acquire
+
+    def interrupt(delivery):
+        kept.append(acquire(delivery))
+        raise TimeoutError
+
+    monkeypatch.setattr(_TaskDelivery, "acquire", interrupt)
+    app = celery.Celery(set_as_current=False)
+    with pytest.raises(TimeoutError):
+        app.task(job, base=MutexTask, mutex_conn=server.url, mutex_key=key, shared=False)()
+    assert kept[0]._done
+    eventually(lambda: not conn.exists(key))
