@@ -26,16 +26,22 @@ if hasattr(apscheduler, "AsyncScheduler"):
         "Schedulers of APScheduler 4 coordinate through a shared data store, without a lock"
     )
 
-from apscheduler.events import EVENT_JOBSTORE_ADDED, EVENT_SCHEDULER_SHUTDOWN, EVENT_SCHEDULER_STARTED
+from apscheduler.events import (
+    EVENT_JOB_ADDED,
+    EVENT_JOBSTORE_ADDED,
+    EVENT_SCHEDULER_SHUTDOWN,
+    EVENT_SCHEDULER_STARTED,
+)
 from apscheduler.jobstores.memory import MemoryJobStore
 from apscheduler.schedulers import SchedulerAlreadyRunningError, SchedulerNotRunningError
-from apscheduler.schedulers.base import STATE_RUNNING
+from apscheduler.schedulers.base import STATE_RUNNING, BaseScheduler
 from apscheduler.schedulers.blocking import BlockingScheduler
 
 from ._borrowed import apscheduler as apscheduler_internals
 from ._borrowed import cpython, gunicorn
 from ._frameworks.checkpoint import JobCheckpoint
 from ._frameworks.common import connect, renewing
+from ._frameworks.one_off_jobs import OneOffJobLog
 from ._keys import quoted
 from ._redis_py.patches import greenlets
 from ._settings import switch
@@ -54,6 +60,7 @@ _WAKEUP_SECONDS = 0.25
 _RETRY_SECONDS = 5.0
 # How long process exit waits for the lock to be released.
 _EXIT_TIMEOUT_SECONDS = 2.0
+_EVENTS = EVENT_SCHEDULER_STARTED | EVENT_SCHEDULER_SHUTDOWN | EVENT_JOBSTORE_ADDED | EVENT_JOB_ADDED
 
 
 def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apscheduler", **settings: Any) -> None:
@@ -64,7 +71,8 @@ def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apschedule
     jobs have ended, or when the lease of a killed leader expires. No fire time runs twice.
 
     Args:
-        scheduler: A scheduler of APScheduler 3 that has not been started.
+        scheduler: A scheduler of APScheduler 3 that has not been started, or the `APScheduler` of
+            Flask-APScheduler.
         redis_conn: The server, as a URL or a client.
         key: The name of the leader's lock. The default is `"apscheduler"`. Give each application on
             a server its own key, or only one of them runs its jobs.
@@ -76,7 +84,8 @@ def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apschedule
     `<key>:fired:0` and `<key>:fired:1`, which takes two requests. Standbys read them every second
     and drop their fire times up to that time. A server that loses its data may forget these claims
     for the last second, and those runs can then be repeated. When no process is left, the claims
-    expire after one lease.
+    expire after one lease. The leader cannot see a one-off job in the memory of a standby, so the
+    first that is added there after startup is logged.
 
     **A shared job store.** Any process may add jobs. The leader looks four times a second, and
     stores a job's next fire time before it starts the job.
@@ -97,6 +106,8 @@ def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apschedule
     have run meanwhile. So for jobs in memory, it drops the fire times that are older than a lease,
     and logs a warning.
     """
+    given = scheduler
+    scheduler = _unwrapped(given)
     if scheduler.running:
         raise SchedulerAlreadyRunningError
     if _gunicorn_will_patch():
@@ -114,11 +125,33 @@ def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apschedule
     apscheduler_internals.check(scheduler)
     mutex = connect(RedisMutex, redis_conn, settings)
     candidate = _LeaderElectionThread(scheduler, mutex, key, JobCheckpoint(redis_conn, key, settings))
-    scheduler.add_listener(
-        candidate.on_event, EVENT_SCHEDULER_STARTED | EVENT_SCHEDULER_SHUTDOWN | EVENT_JOBSTORE_ADDED
-    )
+    scheduler.add_listener(candidate.on_event, _EVENTS)
     atexit.register(candidate.end)
-    scheduler.start(paused=True)
+    # Flask-APScheduler's own `start` decides whether this host may run jobs at all.
+    given.start(paused=True)
+    if candidate.has_hidden_scheduler:
+        raise _unusable(given)
+
+
+def _unwrapped(given: Any) -> Any:
+    """The scheduler in a wrapper such as Flask-APScheduler's, or else `given`. A test's stub passes."""
+    if not hasattr(given, "start") or (isinstance(given, type) and issubclass(given, BaseScheduler)):
+        raise _unusable(given)
+    if isinstance(given, BaseScheduler) or apscheduler_internals.has_job_stores(given):
+        return given
+    if isinstance(getattr(given, "scheduler", None), BaseScheduler):
+        return given.scheduler
+    hides_one = any(isinstance(value, BaseScheduler) for value in getattr(given, "__dict__", {}).values())
+    if hides_one or not (hasattr(given, "running") and hasattr(given, "add_listener")):
+        raise _unusable(given)
+    return given
+
+
+def _unusable(given: object) -> MutexConfigError:
+    return MutexConfigError(
+        f"start_in_one_process cannot run the jobs of this {type(given).__name__}: "
+        "pass the scheduler of APScheduler itself, such as a BackgroundScheduler()"
+    )
 
 
 def _gunicorn_will_patch() -> bool:
@@ -141,10 +174,19 @@ class _LeaderElectionThread(threading.Thread):
         self._ended = threading.Event()
         # The guard of the leader lock; `None` while this process must not start jobs.
         self._guard: Optional[Guard] = None
+        self._one_off_jobs = OneOffJobLog(scheduler)
+        #: Whether events come from a scheduler that is out of reach. Only that tells some wrappers
+        #: from a stub.
+        self.has_hidden_scheduler = False
 
     def on_event(self, event: Any) -> None:
         if event.code == EVENT_SCHEDULER_SHUTDOWN:
             self.end()
+        elif not apscheduler_internals.has_job_stores(self._scheduler):
+            self.has_hidden_scheduler = True
+        elif event.code == EVENT_JOB_ADDED:
+            if self.is_alive() and self._guard is None:
+                self._one_off_jobs.on_added(event.job_id, event.jobstore)
         elif self._ended.is_set():
             # The scheduler is being restarted, so remove this thread's listener and patches.
             self._scheduler.remove_listener(self.on_event)
@@ -179,7 +221,7 @@ class _LeaderElectionThread(threading.Thread):
                 with self._mutex.acquire(self._key, blocking=True, block_time=self._poll) as guard:
                     self._lead(guard)
             except BlockTimeExceedError:
-                continue
+                self._one_off_jobs.on_standby()
             except SchedulerNotRunningError:
                 # The scheduler was shut down, even if the event has not arrived yet.
                 return
@@ -193,6 +235,7 @@ class _LeaderElectionThread(threading.Thread):
             return
         logger.info("this process runs the jobs of %r", self._key)
         self._guard = guard
+        self._one_off_jobs.on_leading()
         try:
             self._scheduler.resume()
             while not self._ended.wait(_WAKEUP_SECONDS) and guard.is_valid() and not self._is_ending():

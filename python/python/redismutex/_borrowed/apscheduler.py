@@ -59,6 +59,15 @@ def _asyncio_class(scheduler: object) -> Optional[type]:
     return next((base for base in bases if base.__module__ == "apscheduler.schedulers.asyncio"), None)
 
 
+def has_job_stores(scheduler: object) -> bool:
+    """True of a scheduler and of a proxy for one, but not of a wrapper with methods of its own."""
+    return hasattr(scheduler, "_jobstores")
+
+
+def job_store(scheduler: Any, alias: str) -> Any:
+    return scheduler._jobstores.get(alias)
+
+
 def job_stores(scheduler: Any) -> list[Any]:
     return list(scheduler._jobstores.values())
 

@@ -1,0 +1,70 @@
+"""Wrappers of a scheduler, and jobs that a request adds."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import flask
+import pytest
+from apscheduler.jobstores.sqlalchemy import SQLAlchemyJobStore
+from apscheduler.schedulers.background import BackgroundScheduler
+from flask_apscheduler import APScheduler
+
+from redismutex import MutexConfigError, RedisMutex
+from redismutex.apscheduler import start_in_one_process
+from support.waiting import LONG_LEASE, PATIENCE, eventually
+
+
+@pytest.fixture
+def scheduler():
+    scheduler = BackgroundScheduler(timezone="UTC", job_defaults={"misfire_grace_time": None})
+    yield scheduler
+    if scheduler.running:
+        scheduler.shutdown()
+
+
+def test_flask_apscheduler_runs_its_jobs(scheduler, server, conn, key, caplog):
+    wrapper = APScheduler(scheduler, flask.Flask("site"))
+    start_in_one_process(wrapper, server.url, key, expiry=LONG_LEASE)
+    for name in ("at startup", "as the leader"):
+        ran = threading.Event()
+        wrapper.add_job(name, ran.set)
+        assert ran.wait(PATIENCE) and conn.exists(key)
+    wrapper.shutdown()
+    eventually(lambda: not conn.exists(key))
+    assert "one-off" not in caplog.text
+
+
+def test_flask_apscheduler_keeps_its_allowed_hosts(scheduler, server, key):
+    wrapper = APScheduler(scheduler)
+    wrapper.allowed_hosts = []
+    start_in_one_process(wrapper, server.url, key)
+    assert not scheduler.running
+
+
+def test_object_that_cannot_run_jobs_is_refused(scheduler, server, key):
+    methods = {"running": False, "start": scheduler.start, "add_listener": scheduler.add_listener}
+    for given in (
+        None,
+        BackgroundScheduler,
+        SimpleNamespace(inner=scheduler, **methods),
+        SimpleNamespace(**methods),
+    ):
+        with pytest.raises(MutexConfigError, match="pass the scheduler"):
+            start_in_one_process(given, server.url, key)
+
+
+def test_first_one_off_job_in_a_standby_is_logged(scheduler, server, key, caplog, tmp_path):
+    def request():
+        scheduler.add_job(print, "interval", hours=1, name="periodic")
+        scheduler.add_job(print, jobstore="shared", name="shared")
+        scheduler.add_job(print, name="first")
+        scheduler.add_job(print, name="second")
+
+    scheduler.add_jobstore(SQLAlchemyJobStore(f"sqlite:///{tmp_path}/jobs"), "shared")
+    scheduler.add_job(print, name="in every process")
+    with RedisMutex(server.url, expiry=LONG_LEASE).acquire(key), ThreadPoolExecutor(1) as pool:
+        start_in_one_process(scheduler, server.url, key)
+        pool.submit(request).result(PATIENCE)
+        (line,) = eventually(lambda: [line for line in caplog.messages if "one-off" in line])
+    assert "'first'" in line and "job store" in line
