@@ -528,3 +528,34 @@ def test_sqlalchemy_whose_commit_cannot_be_checked_is_refused(session, mutex, ke
     with pytest.raises(MutexConfigError, match="upgrade redismutex"):
         transaction_lock(session, mutex, key)
     assert not conn.exists(key)
+
+
+@pytest.mark.parametrize(("left", "max_hold", "expected"), [(200, None, 900), (600, None, 600), (200, 900, 900)])
+async def test_commit_extends_a_lease_past_its_half(session, mutex, server, key, conn, left, max_hold, expected):
+    unrenewed = type(mutex)(server.url, max_hold=max_hold)
+    guard = await done(transaction_lock(session, unrenewed, key, expiry=900))
+    await done(session.execute(INCREMENT))
+    await done(guard.extend(left))
+
+    def has_expected_lease():
+        return expected - 100 < guard.remaining() and conn.ttl(key) <= expected
+
+    @event.listens_for(sync_session(session).bind, "commit")
+    def during_commit(_):
+        if isinstance(session, Session):
+            eventually(has_expected_lease)
+        else:
+            await_only(eventually_async(has_expected_lease))
+
+    await done(session.commit())
+    assert not conn.exists(key)
+
+
+async def test_commit_goes_ahead_when_its_extension_is_refused(session, mutex, quiet_server, key, database):
+    guard = await deposit(session, type(mutex)(quiet_server.url, expiry=900, longest_lease=900), key)
+    await done(guard.extend(400))
+    conn = quiet_server.client()
+    conn.config_set("min-replicas-to-write", 1)
+    event.listen(sync_session(session).bind, "commit", lambda _: conn.config_set("min-replicas-to-write", 0))
+    await done(session.commit())
+    assert balance(database) == 1 and not conn.exists(key)

@@ -526,3 +526,18 @@ def test_lock_server_serves_a_cache_without_redis(kind):
         assert cache_single_flight(kind)(lambda: observer.exists(f":1:{kind}:single-flight"))()
         with pytest.raises((MutexConfigError, TypeError)) if kind == "fakeredis" else nullcontext():
             asyncio.run(main())
+
+
+@owning_and_joining
+def test_commit_extends_a_lease_past_its_half(outer, monkeypatch):
+    commit = connection.commit
+
+    def slow_commit():
+        eventually(lambda: client.ttl("a") > 800)
+        commit()
+
+    monkeypatch.setattr(connection, "commit", slow_commit)
+    with outer(), lock(renew=False, expiry=900) as guard:
+        write()
+        guard.extend(200)
+    assert committed() == 1 and freed("a")
