@@ -148,3 +148,13 @@ fn raw_commands_leave_a_server_that_was_replaced() {
         assert!(new.admin().exists("key"), "{fate}");
     }
 }
+
+#[test]
+fn voters_whose_names_have_led_to_one_server_are_looked_up_again() {
+    let servers = [(); 3].map(|()| Server::start());
+    let names = [0, 0, 2].map(|at| Proxy::start(servers[at].address()));
+    let mutex = builder(&names.each_ref().map(Proxy::url)).build().unwrap();
+    eventually(|| mutex.servers().is_err_and(|error| error.to_string().contains("same server")));
+    names[1].turn_to(servers[1].address());
+    eventually(|| mutex.servers().is_ok() && servers[1].admin().calls("hello") > 0);
+}
