@@ -8,7 +8,7 @@ use super::{Cluster, redirect_address};
 use crate::Instant;
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::transport::node::Connecting;
-use crate::engine::{Connection, DialStage, Env, Lane, Node, Reply};
+use crate::engine::{Connection, Env, Lane, Node, Reply};
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Value};
 use std::collections::VecDeque;
@@ -46,11 +46,10 @@ impl<E: Env> OwnerQuery<E> {
         Self { phase: Phase::Connecting(node.connection(Lane::Background)), node }
     }
 
-    /// Whether the node's host has accepted a connection, or has yet to be tried.
+    /// See [`Connecting::may_be_slow`].
     pub(super) fn may_be_slow(&self) -> bool {
         let Phase::Connecting(connecting) = &self.phase else { return true };
-        matches!(connecting.stage(), DialStage::Handshake(_))
-            || connecting.is_delayed_without_outage()
+        connecting.may_be_slow()
     }
 
     pub(super) fn cancel(self) {

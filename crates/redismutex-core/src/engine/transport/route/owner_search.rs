@@ -32,8 +32,9 @@ const FIRST_QUERIES_PER_STEP: usize = 4;
 /// The head start of the known nodes. It counts steps, so that a stall of this process does not use
 /// it up. It leaves time for an optional call, which gives up after a second.
 const HEAD_START_STEPS: u32 = 2;
-/// The same, while a known node may only be slow.
-const HEAD_START_STEPS_IF_SLOW: u32 = 5;
+/// The same, while a known node may only be slow. It leaves time for a call with the default
+/// `reply_timeout` that has first waited on a silent connection.
+pub(super) const HEAD_START_STEPS_IF_SLOW: u32 = 6;
 /// A node that confirms the owner may be cut off from its successor.
 const SECOND_OPINION_INTERVAL: Duration = Duration::from_secs(2);
 /// For this long, known nodes that confirm a failed owner keep the client in their cluster. It is
