@@ -22,9 +22,9 @@ const MOST_RUNS_BESIDE_STEPS: usize = 60;
 const PANIC: &str = "panic";
 
 /// The promises that the simulation checks.
-const PROMISES: [&str; 16] = [
+const PROMISES: [&str; 17] = [
     "P1", "P2", "P3", "P4", "P5", "P7", "P8", "P9", "P10", "P11", "P12", "P13", "P14", "P15",
-    "P16", "flight",
+    "P16", "P17", "flight",
 ];
 
 /// The number of runs of a mutant, and how many of them broke each promise.

@@ -12,6 +12,7 @@ mod first_client;
 mod flights;
 pub(crate) mod matrix;
 mod pause;
+mod recovery;
 mod scripts;
 mod shares;
 mod short_pause;
@@ -44,6 +45,7 @@ pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
         fills::MUTANTS,
         short_pause::MUTANTS,
         first_client::MUTANTS,
+        recovery::MUTANTS,
     ]
     .into_iter()
     .flatten()

@@ -8,6 +8,7 @@ use crate::plan::Plan;
 use crate::run::{Outcome, play};
 use crate::time::{SECOND, ms};
 use crate::world::World;
+use redismutex_core::engine::Env as _;
 use redismutex_core::engine::HeldLock;
 use std::time::Duration;
 
@@ -68,7 +69,9 @@ async fn is_reinstated_before_wait([stale, holder, idle]: [Worker; 3]) {
             let lock = world.keys[0].lock.as_bytes();
             world.servers[OLD].machine.peek(lock).is_some() || world.now >= until
         };
-        while !stale.with(has_granted) {
+        // A mutant may never get the grant.
+        let granted_by = stale.env.now() + ms(10_000);
+        while !stale.with(has_granted) && stale.env.now() < granted_by {
             pause(&stale.env, Duration::from_micros(10)).await;
         }
         stale.with(|world| world.switch_to(OLD));
