@@ -45,6 +45,17 @@ jobs:
           name: fuzz-inputs
           path: fuzz/artifacts
 
+  habits:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo xtask habits
+
   # Ubuntu keeps user namespaces for root.
   recovery:
     runs-on: ubuntu-24.04

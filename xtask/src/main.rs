@@ -100,6 +100,9 @@ Long runs:
     --jobs N                that many rows at once (default 3)
     --json FILE             write all cells to a file, too
     --verbose               print the errors of excused cells, too
+  habits                  each plausible way to write a lock is protected, or its author is told
+    --only REGEX            only the cells that match
+    --show                  print each program and its output, too
   alerts                  a real Prometheus scrapes real exporters, and raises the right alerts
   frameworks              real Python software on our locks, with kill -9; redis-py's own tests
     --only STEP             queues, packages, clients, transactions, neighbours, tenants, retries,
@@ -264,6 +267,11 @@ fn parse(
         "recovery" => {
             let options = recovery_options(args)?;
             Box::new(move || recovery::command(&options))
+        }
+        "habits" => {
+            let only = option::<String>(args, "--only")?;
+            let shows_programs = args.contains("--show");
+            Box::new(move || slow::habits(only.as_deref(), shows_programs))
         }
         "frameworks" => {
             let only = option::<String>(args, "--only")?;

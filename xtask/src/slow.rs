@@ -1,10 +1,12 @@
 //! The commands that take minutes: `chaos`, `simulate`, `mutants`, `failovers`, `partitions`,
-//! `alerts` and `fuzz`.
+//! `habits`, `alerts` and `fuzz`.
 
 use std::process::Command;
 
 use crate::lock_order;
+use crate::python::Venv;
 use crate::run::{self, Result, cargo, root};
+use crate::test::Suite;
 
 /// Kills holders and connections at random for `seconds`, and checks for overlapping holds. Then
 /// tests `once`, in the library and the command line, for 200 periods while hosts are killed.
@@ -66,6 +68,18 @@ fn test_binary(name: &str) -> Command {
 /// Selects the ignored test `name`, or all if it is empty, and lets it run for `seconds`.
 fn for_seconds<'a>(test: &'a mut Command, name: &str, seconds: u64) -> &'a mut Command {
     test.args(IGNORED).arg(name).env("CHAOS_SECONDS", seconds.to_string())
+}
+
+/// Runs the table of `python/tests/habits`, or the cells whose names match `only`.
+pub(crate) fn habits(only: Option<&str>, shows_programs: bool) -> Result {
+    let mut table = Venv::with_package(Suite::Rest)?.command("python -m slow.habit_table");
+    table.env("PYTHONPATH", root().join("python/tests"));
+    table.args(only.map(|pattern| format!("--only={pattern}")));
+    if shows_programs {
+        table.arg("--show");
+    }
+    Suite::Main.choose_server(&mut table)?;
+    run::run(&mut table)
 }
 
 /// Runs seeds of the simulation, or replays one seed with a trace.
