@@ -19,6 +19,7 @@ import redis
 pytest.register_assert_rewrite("support")
 
 import redismutex
+from support.dropped_guards import forbid_dropped_guards
 from support.postgres import Database, Postgres
 from support.servers import Server, follows, knows, port_of, promoted, server_binary
 from support.tls import Encrypted
@@ -33,6 +34,13 @@ def local_place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         monkeypatch.setenv("REDISMUTEX_LOCAL_DIR", f"{place}/redismutex")
         yield Path(place, "redismutex")
         redismutex.stop_local_server(force=True)
+
+
+@pytest.fixture
+def no_dropped_guard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """For tests that run an example of the manual, none of which may log on `redismutex.dropped`."""
+    with forbid_dropped_guards(tmp_path_factory.mktemp("dropped")):
+        yield
 
 
 def pytest_sessionstart() -> None:

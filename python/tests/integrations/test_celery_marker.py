@@ -15,7 +15,7 @@ from support.celery_worker import Worker
 from support.documents import example
 from support.waiting import LONG_LEASE, eventually
 
-pytestmark = pytest.mark.timed
+pytestmark = [pytest.mark.timed, pytest.mark.usefixtures("no_dropped_guard")]
 
 MARKER = "waiting:index:7"
 # The broker's server has the product too. A task stays in its body while the key "slow" exists.

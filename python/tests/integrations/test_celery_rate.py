@@ -15,6 +15,8 @@ from support.documents import example
 from support.locks import queued, requests
 from support.waiting import LONG_LEASE, eventually
 
+pytestmark = pytest.mark.usefixtures("no_dropped_guard")
+
 TASKS = int(os.environ.get("REDISMUTEX_TEST_JOBS", "12"))
 KILLED = TASKS // 3
 # These use all their retries. The first has been requeued before.

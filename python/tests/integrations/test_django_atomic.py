@@ -17,6 +17,8 @@ from support.processes import end, run_program
 from support.servers import free_port, listens
 from support.waiting import PATIENCE, eventually
 
+pytestmark = pytest.mark.usefixtures("no_dropped_guard")
+
 
 @pytest.fixture
 def shop(database, quiet_server, tmp_path):

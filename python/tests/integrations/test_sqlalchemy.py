@@ -326,6 +326,7 @@ def test_block_time_ends_a_deadlock_with_a_row(session, mutex, key, database):
 
 
 @blocking_only
+@pytest.mark.usefixtures("no_dropped_guard")
 def test_recipe_refreshes_an_object_that_was_loaded_before_the_lock(session, mutex, server, database):
     names = {"Account": Account}
     exec(example("integrations/sqlalchemy.md", "Usage").replace("redis://localhost:6379/1", server.url), names)

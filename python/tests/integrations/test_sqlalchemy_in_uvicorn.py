@@ -15,6 +15,8 @@ from support.locks import queued
 from support.recipe_site import ASYNC_CHECKPOINT, UVICORN, outcome, replaced, serve
 from support.waiting import PATIENT, eventually
 
+pytestmark = pytest.mark.usefixtures("no_dropped_guard")
+
 INCREMENTS = int(os.environ.get("REDISMUTEX_TEST_INCREMENTS", "0"))
 PATH, KEY = "/accounts/1/deposit", "account:1"
 PLAIN_LOCKS = {"redis-py": "client.lock", "async with": "mutex.acquire"}

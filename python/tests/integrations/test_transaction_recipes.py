@@ -12,6 +12,8 @@ from support.host import ROOT
 from support.processes import run_script
 from support.waiting import PATIENCE, PATIENT, eventually
 
+pytestmark = pytest.mark.usefixtures("no_dropped_guard")
+
 CONDITIONS = "reference/framework-conditions.md"
 # The page and the heading of each recipe.
 RECIPES = {

@@ -8,7 +8,7 @@ from support.locks import queued
 from support.recipe_site import ASYNC_CHECKPOINT, GUNICORN, UVICORN, outcome, replaced, serve
 from support.waiting import eventually
 
-pytestmark = unix_only
+pytestmark = [unix_only, pytest.mark.usefixtures("no_dropped_guard")]
 
 PATH, KEY = "/users/7/export", "export:7"
 RESULT, LINE = '{"exported": user}', 'yield f"exported {user}\\n"'

@@ -12,6 +12,8 @@ from redismutex import LockLost, MutexConfigError, MutexPausedError
 from support.documents import example
 from support.waiting import PATIENCE, SHORT_LEASE, eventually
 
+pytestmark = pytest.mark.usefixtures("no_dropped_guard")
+
 
 def load(text, server):
     names = {}

@@ -17,6 +17,8 @@ from support.processes import run_script
 from support.servers import free_port
 from support.waiting import PATIENCE, eventually
 
+pytestmark = pytest.mark.usefixtures("no_dropped_guard")
+
 COMMANDS = {
     "fastapi_leader": "uvicorn fastapi_leader:app --workers 3 --timeout-worker-healthcheck 60 --port {}",
     "gunicorn_leader": "gunicorn --config gunicorn_hooks.py gunicorn_leader:app --workers 3 -b 127.0.0.1:{}",

@@ -10,10 +10,11 @@ import pytest
 import redis
 
 import redismutex
+from support.dropped_guards import forbid_dropped_guards
 from support.host import ROOT
 from support.processes import run_script
 from support.servers import Server
-from support.waiting import LONG_LEASE
+from support.waiting import LONG_LEASE, PATIENT
 
 DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 # job_queues.py runs these examples, with packages that only `cargo xtask frameworks` installs.
@@ -35,6 +36,7 @@ def blocks(patching: bool) -> list[Any]:
 
 
 @pytest.mark.parametrize(("document", "line", "text"), blocks(patching=False))
+@pytest.mark.usefixtures("no_dropped_guard")
 def test_block(
     document: Path,
     line: int,
@@ -54,10 +56,17 @@ def test_block(
 
 
 @pytest.mark.parametrize(("document", "line", "text"), blocks(patching=True))
+@pytest.mark.usefixtures("no_dropped_guard")
 def test_block_that_patches_redis_py(document: Path, line: int, text: str, server: Server) -> None:
     check = "import redis, sys\nassert isinstance(redis.from_url(sys.argv[1]).lock('a'), redismutex.Lock)"
     ended = run_script(f"{text}\n{check}", server.url)
     assert ended.returncode == 0, ended.stderr
+
+
+@pytest.mark.parametrize("run", [lambda text: exec(text, {}), run_script], ids=["here", "in a child"])
+def test_example_that_drops_its_guard_fails(run: Any, server: Server, key: str, tmp_path: Path) -> None:
+    with pytest.raises(AssertionError, match=key), forbid_dropped_guards(tmp_path):
+        run(f"import redismutex\nredismutex.RedisMutex({server.url!r}, **{PATIENT}).acquire({key!r})")
 
 
 def test_tasks_of_celery(server: Server, key: str) -> None:

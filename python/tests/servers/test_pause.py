@@ -98,6 +98,7 @@ print(response.status_code, response["Retry-After"])
 """
 
 
+@pytest.mark.usefixtures("no_dropped_guard")
 def test_django_recipe_answers_503(own_server: Any) -> None:
     """In a process of its own, because Django's settings are global."""
     server = own_server()
@@ -122,6 +123,7 @@ def flask_post(names: dict[str, Any]) -> Any:
 
 
 @pytest.mark.parametrize(("framework", "post"), [("FastAPI", fastapi_post), ("Flask", flask_post)])
+@pytest.mark.usefixtures("no_dropped_guard")
 def test_web_recipe_answers_503(own_server: Any, framework: str, post: Any) -> None:
     server = own_server()
     text = recipe(framework)

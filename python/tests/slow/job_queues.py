@@ -13,6 +13,8 @@ from support.documents import example
 from support.processes import run_program
 from support.waiting import LONG_LEASE, eventually
 
+pytestmark = pytest.mark.usefixtures("no_dropped_guard")
+
 # The arguments of `python -m` that start the worker, and a program that sends one job.
 QUEUES = {
     "RQ": (

@@ -19,6 +19,8 @@ from support.processes import end
 from support.servers import free_port, listens
 from support.waiting import PATIENCE, eventually
 
+pytestmark = pytest.mark.usefixtures("no_dropped_guard")
+
 SERVICES = {
     "FastAPI": [sys.executable, "-m", "uvicorn", "--log-level", "error", "fastapi_rate_limit:app", "--port"],
     "axum": [os.environ.get("REDISMUTEX_TEST_RATE_LIMIT", ROOT / "target/debug/examples/rate_limit")],
