@@ -8,7 +8,7 @@ import re
 from habits.cell import Cell
 from habits.runner import Outcome
 
-# These errors come from a mistake in the table or from its environment, and must not pass as STOPPED.
+# These errors come from the table itself or its environment, and must not pass as STOPPED.
 TABLE_ERRORS = r"(Name|Syntax|Indentation|Import|ModuleNotFound|FileNotFound|MutexUnavailable)Error"
 
 

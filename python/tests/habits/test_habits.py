@@ -79,8 +79,8 @@ def test_programs_outside_the_sample_compile_too():
 def test_limits_do_not_grow_unnoticed():
     """A limit makes a wrong cell pass. Only a new cell may raise these numbers."""
     limited = [cell for cell in table.CELLS if cell.limit]
-    assert sum(not cell.is_correct for cell in limited) == 37
-    assert sum(cell.is_correct for cell in limited) == 47
+    assert sum(not cell.is_correct for cell in limited) == 36
+    assert sum(cell.is_correct for cell in limited) == 42
 
 
 def test_work_without_a_lock_is_silent(server):

@@ -201,7 +201,7 @@ CELLS = [
         again.acquire(KEY)
         work()
         """,
-        limit=COLLECTED,
+        is_held_at_exit=True,
     ),
     *_each_launcher(
         "ExitStack",
@@ -328,7 +328,6 @@ CELLS = [
             work()
         job.apply([True]).get()
         """,
-        limit="looks like Flask's __call__",
         setup=CELERY,
     ),
 ]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from habits.cell import (
     AWAIT_IT,
+    KEEP_THE_GUARD,
     LATER_WORK,
-    SCOPE_ENDS,
     Cell,
 )
 from habits.preludes import SQLALCHEMY
@@ -47,8 +47,7 @@ CELLS = [
         gc.collect()
         work()
         """,
-        REMEDY,
-        limit=SCOPE_ENDS,
+        KEEP_THE_GUARD,
         setup=SQLALCHEMY,
     ),
     Cell(
