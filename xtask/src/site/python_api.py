@@ -142,7 +142,8 @@ def parameters(function: Function) -> list[str]:
     shown += [f"*{args.vararg.arg}"] if args.vararg else ["*"] if args.kwonlyargs else []
     shown += map(show, args.kwonlyargs, args.kw_defaults)
     shown += [f"**{args.kwarg.arg}"] if args.kwarg else []
-    return [it for it in shown if it not in ("self", "cls") and it[0] != "_"]
+    # `**unknown` only makes an error.
+    return [it for it in shown if it not in ("self", "cls", "**unknown") and it[0] != "_"]
 
 
 def signature(name: str, function: Function) -> str:
