@@ -33,6 +33,7 @@ mod keys;
 mod late_server;
 mod lead;
 mod local_server;
+mod long_password;
 mod lost;
 mod lost_exit_code;
 mod mistakes;

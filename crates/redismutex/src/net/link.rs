@@ -1,14 +1,16 @@
 //! The state of the network path to the servers, shared by the connections of one mutex.
 
 use redismutex_core::{DEFAULT_REPLY_TIMEOUT, TimeLimits};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-/// The setting and the measurement from which the [`TimeLimits`] follow.
+/// The setting and the measurement from which the [`TimeLimits`] follow, and what logins have
+/// shown.
 #[derive(Default)]
 pub(crate) struct Link {
     reply_timeout: Option<Duration>,
     round_trip_us: AtomicU32,
+    takes_long_passwords: AtomicBool,
 }
 
 impl Link {
@@ -21,6 +23,15 @@ impl Link {
             reply_timeout: self.reply_timeout.unwrap_or(DEFAULT_REPLY_TIMEOUT),
             round_trip: Duration::from_micros(self.round_trip_us.load(Ordering::Relaxed).into()),
         }
+    }
+
+    /// Whether a password above the limit of Redis has worked.
+    pub(super) fn takes_long_passwords(&self) -> bool {
+        self.takes_long_passwords.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_takes_long_passwords(&self) {
+        self.takes_long_passwords.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn measured(&self, round_trip: Duration) {

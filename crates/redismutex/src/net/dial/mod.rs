@@ -7,7 +7,7 @@ use super::connection::Connection;
 use super::connector::handshake::{self, Handshake, HandshakeLevel};
 use super::connector::identity::ExpectedServer;
 use super::connector::members::ClusterMembers;
-use super::connector::{Connector, unreachable};
+use super::connector::{Connector, long_password, unreachable};
 use super::sentinel::SentinelClient;
 use super::sentinel::confirmation::WatchedPrimary;
 use crate::sys::clock;
@@ -144,6 +144,7 @@ async fn open_at(
                 shaken = handshake::run(&connection, address, peer.login, options, level, question)
                     .await?;
             }
+            long_password::on_accepted(connector, peer.login);
             connector.link.measured(shaken.round_trip);
             if shaken.scripts_lack_info {
                 connector.warnings.once(NO_INFO_IN_SCRIPTS, address);
@@ -170,6 +171,10 @@ async fn open_at(
         // An error of the server, such as LOADING, may come from a host that has come back.
         if fault.code.is_empty() {
             options.inbox.set_host_silent(false);
+        }
+        let denial = long_password::denial(connector, socket_addr, address, peer.login, &fault);
+        if let Some(denial) = denial.await {
+            return Err(denial.at(address));
         }
         // If the previous connection had RESP3, the server supports `Full`, so do not fall back.
         if options.takes_messages {
