@@ -7,6 +7,7 @@ mod attach;
 mod backup;
 mod holder;
 mod notice;
+mod pid_one;
 pub(crate) mod release;
 mod script;
 mod shell;
@@ -114,6 +115,11 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     };
     if output.pop() == Some(END_MARK) {
         await_messages(&relay);
+        let is_for_pid_one = shell == 1 || args.pid.is_none() && pid_one::reads_our_output();
+        if is_for_pid_one && let Some(trap) = pid_one::trap() {
+            // It comes first, because the last command decides whether `eval` succeeds.
+            output = [trap.into_bytes(), output].concat();
+        }
         if let Err(error) = io::stdout().write_all(&output) {
             // The shell cannot learn that it holds the lock, so release it.
             let _ = kill(Pid::from_raw(run.id().cast_signed()), RELEASE_SIGNAL);

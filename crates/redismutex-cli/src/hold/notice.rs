@@ -1,6 +1,7 @@
 //! Tells a script on its standard error why the lock was lost, and what could not be stopped.
 
 use crate::process::{Process, has_procfs};
+use crate::report::REMOTE_JOB_NOTE;
 use nix::libc::O_NONBLOCK;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::{File, OpenOptions};
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 /// How long to wait for the background run to report why the lock was lost.
 const REASON_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_REASON: &str = "redismutex: the lock was lost: a background process of `hold` was killed \
-                         or stopped, or the server does not answer\n";
+                         or stopped, or the server does not answer";
 
 /// Needs no thread and never blocks, so that it cannot delay a signal.
 pub(super) struct LossNotice {
@@ -42,7 +43,7 @@ impl LossNotice {
                 return false;
             };
             self.reason_until = None;
-            self.print(&line);
+            self.print(&format!("{line}{REMOTE_JOB_NOTE}\n"));
         }
         for sentence in std::mem::take(&mut self.sentences) {
             self.print(&format!("redismutex: {sentence}\n"));
@@ -73,7 +74,7 @@ fn is_ready(fd: &impl AsFd, flags: PollFlags) -> bool {
 fn read_reason() -> Option<String> {
     let input = io::stdin();
     is_ready(&input, PollFlags::IN).then(|| match input.lines().next() {
-        Some(Ok(line)) => line + "\n",
+        Some(Ok(line)) => line,
         _ => NO_REASON.to_owned(),
     })
 }

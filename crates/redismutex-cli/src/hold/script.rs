@@ -1,6 +1,10 @@
-//! The shell code that `hold` prints. It means the same in sh, bash, zsh and fish.
+//! The shell code that `hold` prints. Except for the trap, it means the same in sh, bash, zsh and
+//! fish.
 
 use super::attach::{ATTACH, SOCKET};
+use crate::exit::LOST;
+use crate::report::LOST_PREFIX;
+use nix::sys::signal::Signal;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
@@ -19,6 +23,16 @@ pub(super) fn attach(program: &Path, socket: &str) -> Vec<u8> {
     let name = SOCKET.as_bytes();
     let attach = ATTACH.as_bytes();
     [b"export ", name, b"=", &socket, b"; ", &program, b" ", attach, b" && true\n"].concat()
+}
+
+/// A trap that ends the script as after a loss.
+///
+/// It prints a line itself, because the exit of PID 1 may kill the holder before that has written
+/// the reason. The final `;` is for an unquoted `eval $(…)`.
+pub(super) fn exit_on(signal: Signal) -> String {
+    let name = signal.as_str().trim_start_matches("SIG");
+    let message = format!("redismutex: {LOST_PREFIX}, so the script ends");
+    format!("trap 'echo \"{message}\" >&2; exit {LOST}' {name};\n")
 }
 
 /// Quotes for the shell. A backslash goes outside the quotes, since fish interprets it inside.

@@ -2,11 +2,10 @@
 
 use super::KILL_AFTER;
 use super::notice::{LossNotice, reopen_errors};
+use super::pid_one::{self, is_immune_to_sigterm};
 use super::steps::{StepFinder, is_interactive};
 use crate::process::{self, Handle, Kinship, Orphans, Process, ProcessTree, group_id, now_ticks};
 use crate::report::refusal_sentence;
-use crate::signals::is_in_mask;
-use nix::libc::SIGTERM;
 use nix::unistd::getpgrp;
 use std::fs;
 use std::os::unix::process::parent_id;
@@ -76,6 +75,10 @@ pub(super) fn terminate_all(shells: &[Shell]) {
         ProcessTree::new(roots.into_iter().map(Handle::open), orphans).sparing(getpgrp().as_raw());
     prompts.iter().for_each(|shell| work.add_children_of(shell.pid()));
     let kill_at = Instant::now() + KILL_AFTER;
+    // The trap must be pending before the current step ends, or the next one would start.
+    if immune.is_some() && !pid_one::end_script() {
+        notice.add(std::iter::once(pid_one::RUNS_ON.to_owned()));
+    }
     work.terminate();
     notice.add(work.hidden().iter().map(|pid| {
         format!("/proc hides process {pid}, so its children may run on: use `redismutex run`")
@@ -122,11 +125,6 @@ fn orphans_of(shells: &[Shell], alive: &[Process], roots: &[Process]) -> Orphans
         let found = finders.iter().map(|(steps, is_alive)| steps.kinship(process, *is_alive));
         found.chain(is_latecomer.then_some(Kinship::Undecided)).min().unwrap_or(Kinship::Stranger)
     }))
-}
-
-/// Whether the shell is a script at PID 1 without a SIGTERM handler: the kernel drops the signal.
-fn is_immune_to_sigterm(shell: Process) -> bool {
-    shell.pid() == 1 && !is_in_mask(1, "SigCgt:", SIGTERM) && !is_interactive(shell)
 }
 
 /// The PID of the shell that called `hold`. The short-lived subshell of `$(…)` is skipped. It is

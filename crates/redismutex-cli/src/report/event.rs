@@ -18,6 +18,8 @@ use std::time::{Duration, SystemTime};
 /// [`NOT_RELEASED_PREFIX`], in the output of the background process of `hold`.
 pub(crate) const LOST_PREFIX: &str = "the lock was lost";
 pub(crate) const NOT_RELEASED_PREFIX: &str = "not released";
+/// Follows the message of every stop, because a script may hide such a command.
+pub(crate) const REMOTE_JOB_NOTE: &str = " (a job behind `docker exec`, ssh or the like runs on)";
 
 /// Something that happened in a run or a wait, to be reported as a sentence or as JSON.
 pub(crate) enum Event<'a> {
@@ -160,8 +162,8 @@ impl Event<'_> {
                     // The command is the holder, which reports on the script by itself.
                     _ if env::is_background_hold() => "",
                     _ if !was_signalled => ": not every process of the command could be signalled",
-                    OnLost::Term => ": the command was sent SIGTERM",
-                    OnLost::Kill => ": the command was killed",
+                    OnLost::Term => &format!(": the command was sent SIGTERM{REMOTE_JOB_NOTE}"),
+                    OnLost::Kill => &format!(": the command was killed{REMOTE_JOB_NOTE}"),
                     OnLost::Warn => ": the command runs on without it",
                 };
                 Some(format!("{LOST_PREFIX}: {}{done}", reason.sentence()))

@@ -13,7 +13,8 @@ pub(crate) mod wait_status;
 mod writer;
 
 pub(crate) use event::{
-    Event, LOST_PREFIX, LossReason, NOT_RELEASED_PREFIX, refusal_sentence, refusal_target,
+    Event, LOST_PREFIX, LossReason, NOT_RELEASED_PREFIX, REMOTE_JOB_NOTE, refusal_sentence,
+    refusal_target,
 };
 
 use crate::exit::Failure;

@@ -3,8 +3,8 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, Terminal, await_renewal, eventually, is_alive, output, patience, read, script, start,
-    without_proc,
+    Bench, Terminal, await_renewal, eventually, in_container, is_alive, output, patience, read,
+    script, start, without_proc,
 };
 use redismutex_testkit::Proxy;
 use redismutex_testkit::proxy::Direction;
@@ -138,18 +138,6 @@ fn hold_ends_what_a_prompt_runs_and_leaves_the_prompt() {
     terminal.shows("still 42");
 }
 
-/// A script as the first process of a container: no signal leaves that.
-fn in_container(bench: &Bench, text: &str) -> Command {
-    let plain = script(bench, "sh", text);
-    let mut command = Command::new("unshare");
-    command.args(["--pid", "--fork", "--mount-proc", "--kill-child"]);
-    command.arg(plain.get_program()).args(plain.get_args());
-    for (name, value) in plain.get_envs() {
-        command.env(name, value.unwrap_or_default());
-    }
-    command
-}
-
 /// If the lock were lost, everything that this process has started would be ended.
 #[test]
 fn hold_refuses_the_first_process_of_the_system() {
@@ -161,33 +149,11 @@ fn hold_refuses_the_first_process_of_the_system() {
     let text = "setsid --wait redismutex hold $K; echo $?; \
                 setsid --wait redismutex hold --pid 1 $K; echo $?; \
                 redismutex run -n $K echo free";
-    let said = output(in_container(&bench, text)).code(0);
+    let said = output(in_container(&bench, "sh", text)).code(0);
     let said = said.stdout_is("/bin/sh -c 'exit 2'\n2\n/bin/sh -c 'exit 2'\n2\nfree\n");
     said.stderr_has("no shell runs this").stderr_has("--pid 1 is the whole system");
     // As by `docker exec`, without a parent in the container: 0 would hold the lock for ever.
-    output(in_container(&bench, "exec redismutex hold $K"))
+    output(in_container(&bench, "sh", "exec redismutex hold $K"))
         .code(2)
         .stdout_is("/bin/sh -c 'exit 2'\n");
-}
-
-/// The system keeps signals from the first process of a container.
-#[test]
-fn hold_lets_no_further_step_work_in_a_container() {
-    if !nix::unistd::Uid::effective().is_root() {
-        return;
-    }
-    let bench = Bench::new("pid-1");
-    let (up, over) = (bench.file("up"), bench.file("over"));
-    // The second step outlasts a stall of the holder, but would end before its SIGKILL after 5 s.
-    let text = format!(
-        "eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\" || exit; echo > {}; \
-         sleep 600; sleep 4 && echo worked >> {1}; echo $$ >> {1}",
-        up.display(),
-        over.display()
-    );
-    let mut container = start(in_container(&bench, &text));
-    assert!(eventually(|| up.exists()));
-    assert!(bench.server.admin().del(&bench.key));
-    container.end();
-    assert_eq!(read(&over), "1\n");
 }

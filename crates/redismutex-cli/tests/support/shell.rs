@@ -47,6 +47,18 @@ pub(crate) fn without_proc(bench: &Bench, text: &str) -> CommandOutput {
     output(command)
 }
 
+/// A script as the first process of a container: no signal leaves that.
+pub(crate) fn in_container(bench: &Bench, shell: &str, text: &str) -> Command {
+    let plain = script(bench, shell, text);
+    let mut command = Command::new("unshare");
+    command.args(["--pid", "--fork", "--mount-proc", "--kill-child"]);
+    command.arg(plain.get_program()).args(plain.get_args());
+    for (name, value) in plain.get_envs() {
+        command.env(name, value.unwrap_or_default());
+    }
+    command
+}
+
 /// Options with which neither the end of the lease nor KILL comes before [`slow_to_end`] has ended.
 pub(crate) const UNHURRIED: [&str; 4] = ["--expiry", ENDLESS, "--kill-after", ENDLESS];
 
