@@ -15,6 +15,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// delays the next. REDISMUTEX_DUE_AT gives the command the Unix time at which its run was due,
 /// which is the same on every host.
 ///
+/// Without --wait or --repeat, it exits with 69 if its period has ended and the server has refused
+/// it for 30 s, as a full one does.
+///
 /// The other options are those of `run`, but `once` always takes one whole lock.
 #[derive(Args)]
 #[command(

@@ -54,7 +54,7 @@ pub(crate) struct RunArgs {
     /// The command and its arguments, passed on untouched.
     #[arg(value_name = "CMD", trailing_var_arg = true, required_unless_present = "shell_command")]
     pub(crate) command: Vec<OsString>,
-    /// Run this string with /bin/sh instead.
+    /// Run this string with /bin/sh instead, whatever SHELL is.
     #[arg(short = 'c', long = "command", value_name = "STR", conflicts_with = "command")]
     pub(crate) shell_command: Option<OsString>,
 
@@ -121,7 +121,8 @@ pub(crate) struct RunArgs {
     #[arg(long, help_heading = "Hooks")]
     pub(crate) hook_output: bool,
 
-    /// Print nothing about waiting, a busy lock or a run that another host took.
+    /// Print nothing about waiting, a busy lock or a run that another host took. A server that has
+    /// refused for 30 s is still reported, though not within --wait-for-server.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Also report when the lock was acquired, how long that took, how the command ended, and when

@@ -1,16 +1,16 @@
 //! Waits until the lock is acquired, the timeout passes, or a signal arrives.
 
 use super::connect::may_retry;
+use super::fault_watch::FaultWatch;
 use super::held::HeldLock;
 use super::interrupt::interrupting_signal;
 use super::pause::WaitBudget;
 use super::periods::OnceSchedule;
 use super::validate::check_nesting;
 use crate::args::RunArgs;
-use crate::exit::{self, Failure};
+use crate::exit::Failure;
 use crate::report::holders::{held_by, obstacle};
 use crate::report::{Event, Reporter, take_logged_setback, wait_status};
-use crate::server::refused_login::RefusedLogin;
 use crate::signals::Signals;
 use crate::{identity, text};
 use redismutex::blocking::{RedisMutex, interruptible};
@@ -25,8 +25,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// The check for a pause looks at every key, so it is not repeated for each key that is acquired.
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// The check for a refused login reads all keys, so it must not run at each request of `--also`.
-const LOGIN_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The check for faults reads all keys, so it must not run at each request of `--also`.
+const FAULT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[allow(clippy::large_enum_variant, reason = "there is one in the whole run")]
 pub(crate) enum AcquireOutcome {
@@ -84,7 +84,7 @@ pub(crate) fn acquire(
         args.keys().try_for_each(|key| check_nesting(key, mutex))?;
     }
     let wait = Wait::new(args, mutex, began, is_standby);
-    let on_tick = wait.on_tick(signals, report, is_standby);
+    let on_tick = wait.on_tick(FaultWatch::new(args, periods, began), signals, report, is_standby);
     let schedule = periods.map(OnceSchedule::schedule).transpose()?;
     let outcome = wait.request_through_pauses(schedule.as_ref(), &on_tick);
     // The error of a pause has the same text as its warning.
@@ -123,7 +123,7 @@ pub(crate) fn acquire(
         }
         (Err(Error::Interrupted), Some(number)) => Ok(AcquireOutcome::Interrupted(number)),
         (Err(Error::Interrupted), None) => {
-            Err(Failure::new(exit::OTHER, wait.refused_login.take().unwrap_or_default()))
+            Err(wait.failure.take().unwrap_or_else(|| Error::Interrupted.into()))
         }
         (Err(error), None) if args.is_optional() && allows_running(&error) => {
             report.emit(&Event::RunsWithoutLock { message: &Failure::from(error).message });
@@ -150,8 +150,8 @@ struct Wait<'a> {
     connecting_since: Option<Instant>,
     /// The signal that has ended the wait.
     interrupted: Rc<Cell<Option<i32>>>,
-    /// The error that has ended the wait, which only a new password could mend.
-    refused_login: Rc<Cell<Option<String>>>,
+    /// The failure with which the [`FaultWatch`] has ended the wait.
+    failure: Rc<RefCell<Option<Failure>>>,
     budget: Rc<WaitBudget>,
 }
 
@@ -164,18 +164,24 @@ impl<'a> Wait<'a> {
             started: Instant::now(),
             connecting_since: (!is_standby).then_some(began),
             interrupted: Rc::default(),
-            refused_login: Rc::default(),
+            failure: Rc::default(),
             budget: Rc::new(WaitBudget::new(args.busy.timeout(), began)),
         }
     }
 
-    /// The callback that notices signals, pauses and refused logins, and starts the status line.
-    fn on_tick(&self, signals: &Rc<Signals>, report: &Reporter, is_standby: bool) -> OnTick {
+    /// The callback that notices signals, pauses and faults, and starts the status line.
+    fn on_tick(
+        &self,
+        watch: FaultWatch,
+        signals: &Rc<Signals>,
+        report: &Reporter,
+        is_standby: bool,
+    ) -> OnTick {
         let Self { args, mutex, started, .. } = *self;
         let keys: BTreeSet<_> = args.keys().map(|key| key.as_bytes().to_vec()).collect();
         let interrupted = self.interrupted.clone();
-        let refused_login = self.refused_login.clone();
-        let login = RefusedLogin::new(&args.server);
+        let failure = self.failure.clone();
+        let watch = RefCell::new(watch);
         let budget = self.budget.clone();
         let signals = signals.clone();
         let token = self.token.clone();
@@ -186,7 +192,7 @@ impl<'a> Wait<'a> {
             .then(|| wait_status::updater(&mutex, keys.clone(), token, &report, is_standby));
         let line = RefCell::new(line);
         let next_pause_check = Cell::new(args.busy.wait_out_pause.then_some(started));
-        let next_login_check = Cell::new(started);
+        let next_fault_check = Cell::new(started);
         Rc::new(move || {
             interrupted.set(interrupting_signal(&signals));
             if next_pause_check.get().is_some_and(|when| when <= Instant::now()) {
@@ -200,16 +206,12 @@ impl<'a> Wait<'a> {
             {
                 start();
             }
-            let mut refusal = None;
-            if next_login_check.get() <= Instant::now() {
-                refusal = login.ends_wait(keys.iter().filter_map(|key| mutex.wait_trouble(key)));
-                if refusal.is_none() {
-                    next_login_check.set(Instant::now() + LOGIN_CHECK_INTERVAL);
-                }
+            if failure.borrow().is_none() && next_fault_check.get() <= Instant::now() {
+                let faults = Vec::from_iter(keys.iter().filter_map(|key| mutex.wait_trouble(key)));
+                failure.replace(watch.borrow_mut().check(&faults, &report));
+                next_fault_check.set(Instant::now() + FAULT_CHECK_INTERVAL);
             }
-            let gives_up = refusal.is_some();
-            refused_login.set(refusal);
-            interrupted.get().is_some() || gives_up
+            interrupted.get().is_some() || failure.borrow().is_some()
         })
     }
 

@@ -3,6 +3,7 @@
 mod acquire;
 mod attempt;
 mod connect;
+mod fault_watch;
 pub(crate) mod guardian;
 mod held;
 mod hooks;

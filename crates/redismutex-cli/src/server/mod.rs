@@ -1,5 +1,6 @@
 //! Builds a mutex from the server options: URLs, TLS files and password file.
 
+pub(crate) mod lasting_refusal;
 mod password;
 pub(crate) mod refused_login;
 pub(crate) mod shard;

@@ -5,10 +5,11 @@ use super::poller::Poller;
 use super::table::key_text;
 use crate::args::WaitArgs;
 use crate::exit::{self, Failure};
-use crate::report::Reporter;
 use crate::report::pause::LockState;
 use crate::report::wait_status::WaitStatus;
+use crate::report::{Event, Reporter};
 use crate::run::check_nesting;
+use crate::server::lasting_refusal::LastingRefusal;
 use crate::server::refused_login::{RefusedLogin, outage_cause};
 use crate::server::{connect, deployment};
 use crate::signals::Signals;
@@ -54,6 +55,7 @@ fn until_free(
     let mut last = None::<InspectResult>;
     let mut shown = None::<Instant>;
     let login = RefusedLogin::new(&args.server);
+    let mut lasting = LastingRefusal::default();
     loop {
         if let Some(number) = signals.first_pending() {
             return Ok(exit::of_signal(number));
@@ -75,6 +77,12 @@ fn until_free(
             }
             Some(sample) => {
                 let fault = sample.as_ref().err().and_then(outage_cause).cloned();
+                if args.quiet
+                    && let Some(refusal) = lasting.update(fault.as_slice())
+                    && let Some(message) = &lasting.take_warning(&name, &refusal)
+                {
+                    report.emit(&Event::Warning { message });
+                }
                 if let Some(refusal) = login.ends_wait(fault) {
                     return Err(Failure::new(exit::OTHER, refusal));
                 }

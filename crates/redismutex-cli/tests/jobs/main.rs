@@ -31,6 +31,7 @@ mod ignored_signals;
 mod input;
 mod json;
 mod keys;
+mod lasting_refusal;
 mod late_server;
 mod lead;
 mod local_server;

@@ -1,0 +1,67 @@
+//! Decides which faults of the server a wait for the lock reports, and which end it.
+
+use super::periods::OnceSchedule;
+use crate::args::RunArgs;
+use crate::exit::{self, Failure};
+use crate::report::{Event, Reporter};
+use crate::server::lasting_refusal::LastingRefusal;
+use crate::server::refused_login::RefusedLogin;
+use crate::text;
+use redismutex::Cause;
+use std::os::unix::ffi::OsStrExt as _;
+use std::time::{Duration, Instant, SystemTime};
+
+pub(super) struct FaultWatch {
+    key: String,
+    is_quiet: bool,
+    began: Instant,
+    wait_for_server: Duration,
+    /// When cron starts the next `once`, by this host's clock. `None` for other commands, and for a
+    /// `once` that was told how long to wait.
+    period_end: Option<SystemTime>,
+    login: RefusedLogin,
+    refusal: LastingRefusal,
+}
+
+impl FaultWatch {
+    /// `began` is when the wait began, before connecting.
+    pub(super) fn new(args: &RunArgs, periods: Option<&OnceSchedule<'_>>, began: Instant) -> Self {
+        let period_end = match periods {
+            Some(periods) if !periods.args.repeat && args.busy.wait.is_none() => {
+                periods.after(SystemTime::now() - began.elapsed())
+            }
+            _ => None,
+        };
+        Self {
+            key: text::clean_key(args.key.as_bytes()),
+            is_quiet: args.quiet,
+            began,
+            wait_for_server: args.wait_for_server.unwrap_or_default(),
+            period_end,
+            login: RefusedLogin::new(&args.server),
+            refusal: LastingRefusal::default(),
+        }
+    }
+
+    /// Takes the present faults of the wait, and returns the failure that ends it.
+    pub(super) fn check(&mut self, faults: &[Cause], report: &Reporter) -> Option<Failure> {
+        if let Some(message) = self.login.ends_wait(faults.iter().cloned()) {
+            return Some(Failure::new(exit::OTHER, message));
+        }
+        let refusal = self.refusal.update(faults)?;
+        if self.began.elapsed() < self.wait_for_server {
+            return None;
+        }
+        if self.period_end.is_some_and(|end| end <= SystemTime::now()) {
+            let message = format!("{}: the period has ended, and {refusal}", self.key);
+            return Some(Failure::new(exit::UNAVAILABLE, message));
+        }
+        // Without `--quiet`, the status line has shown the fault.
+        if self.is_quiet
+            && let Some(message) = &self.refusal.take_warning(&self.key, &refusal)
+        {
+            report.emit(&Event::Warning { message });
+        }
+        None
+    }
+}
