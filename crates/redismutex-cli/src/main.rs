@@ -23,6 +23,7 @@ mod tools;
 mod unstoppable;
 
 use args::Command;
+use redismutex_core::engine::handshake::NO_MASTER_REPLID;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -51,7 +52,13 @@ fn dispatch(command: Command) -> u8 {
     }
     if matches!(command, Command::Run(_) | Command::Once(_) | Command::Lead(_) | Command::Hold(_)) {
         let json = command.has_json_errors();
-        redismutex::unstable::set_refusal_handler(move |it| report::queue_warning(it, json));
+        let is_verbose = command.is_verbose();
+        redismutex::unstable::set_refusal_handler(move |warning| {
+            // Every healthy run behind such a proxy has this warning, which cron would mail.
+            if is_verbose || !warning.ends_with(NO_MASTER_REPLID) {
+                report::queue_warning(warning, json);
+            }
+        });
     }
     let outcome = match command {
         Command::Run(args) => return run::run(&args),

@@ -98,6 +98,14 @@ impl Command {
         self.job().is_some_and(|job| job.json)
     }
 
+    /// Whether `--verbose` was given to a command that takes a lock.
+    pub(crate) fn is_verbose(&self) -> bool {
+        match self {
+            Self::Hold(args) => args.verbose,
+            _ => self.job().is_some_and(|job| job.verbose),
+        }
+    }
+
     /// The options of `run`, `lead` or `once`.
     pub(crate) fn job(&self) -> Option<&RunArgs> {
         match self {
@@ -168,7 +176,7 @@ pub(crate) struct WaitArgs {
     /// Exit with this code if the lock is still held after the timeout.
     #[arg(short = 'E', long, value_name = "N", default_value_t = exit::BUSY)]
     pub(crate) conflict_exit_code: u8,
-    /// Show nothing while waiting.
+    /// Show nothing while waiting, unless the server has refused for 30 s.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     #[command(flatten)]

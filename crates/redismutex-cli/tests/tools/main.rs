@@ -18,6 +18,7 @@ mod exporter;
 mod exporter_grants;
 mod first_mistakes;
 mod help;
+mod hiding_proxy;
 mod inspect;
 mod json;
 mod limits;

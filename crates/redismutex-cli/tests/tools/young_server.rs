@@ -2,12 +2,23 @@
 
 use crate::exporter::Exporter;
 use crate::support::{
-    ENDLESS, Logged, call, doctor_without_a_trace, json, keyspace, level, program_at, until, url_of,
+    ENDLESS, Logged, call, doctor_without_a_trace, json, keyspace, level, output, program_at,
+    until, url_of,
 };
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Cluster, ManualSentinel, Proxy, Server, patient};
+use std::time::{Duration, Instant};
 
 const CAUSE: &str = "the server has just started, and the URL has after_restart=always_pause";
+const SET_BACK: &str = "run_id:1\r\nuptime_in_seconds:-3600\r\n";
+
+/// A proxy that answers `INFO server` with `info`.
+fn with_info(server: &Server, info: &'static str) -> Proxy {
+    let proxy = Proxy::start(server.address());
+    let asks = Matcher::test(|args| args == [b"INFO".to_vec(), b"server".to_vec()]);
+    proxy.rule(Rule::when(asks).then(Action::Answer(info)));
+    proxy
+}
 
 /// With this URL, the server stays young for longer than any wait of a test.
 fn always_pausing(url: &str) -> String {
@@ -112,12 +123,26 @@ fn doctor_warns_of_an_uptime_that_stands_still_or_is_missing() {
     let server = Server::start();
     for (info, words) in [
         ("run_id:1\r\nuptime_in_seconds:0\r\n", "stands still at 0 s"),
+        (SET_BACK, "clock was set back"),
         ("run_id:1\r\n", "always_pause has no effect"),
     ] {
-        let proxy = Proxy::start(server.address());
-        let asks = Matcher::test(|args| args == [b"INFO".to_vec(), b"server".to_vec()]);
-        proxy.rule(Rule::when(asks).then(Action::Answer(info)));
+        let proxy = with_info(&server, info);
         let said = call(&always_pausing(&proxy.url()), &["doctor"]).stdout_has(words);
         assert_eq!(level(&said, "uptime"), "warning");
     }
+}
+
+#[test]
+fn negative_uptime_counts_as_a_start_only_with_always_pause() {
+    let server = Server::start();
+    let proxy = with_info(&server, SET_BACK);
+    let said = call(&always_pausing(&proxy.url()), &["run", "-n", "key", "true"]).code(69);
+    said.stderr_has("clock").stderr_has("--wait-out-pause").stderr_has("restart the server");
+    let plain = patient(format!("{}?longest_lease={ENDLESS}", proxy.url()));
+    call(&plain, &["run", "-n", "key", "true"]).code(0);
+
+    let url = patient(proxy.url() + "?longest_lease=6&after_restart=always_pause");
+    let began = Instant::now();
+    output(program_at(&url, &["run", "-n", "--wait-out-pause", "other", "true"])).code(0);
+    assert!(began.elapsed() >= Duration::from_secs(6));
 }

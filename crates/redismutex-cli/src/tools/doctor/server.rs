@@ -282,7 +282,12 @@ fn parse_time(reply: &Value) -> Option<SystemTime> {
     let Value::List(parts) = reply else { return None };
     let number = |at: usize| string_of(parts.get(at)?)?.parse().ok();
     let (seconds, micros) = (number(0)?, number(1)?);
-    let since = Duration::from_secs(seconds).checked_add(Duration::from_micros(micros))?;
+    let fraction = Duration::from_micros(micros);
+    // Envoy answers TIME itself, with the whole time in place of the fraction.
+    if fraction >= Duration::from_secs(1) {
+        return None;
+    }
+    let since = Duration::from_secs(seconds).checked_add(fraction)?;
     SystemTime::UNIX_EPOCH.checked_add(since)
 }
 
@@ -302,5 +307,11 @@ mod tests {
         let reply = Value::List(vec![Value::Bytes(b"5".to_vec()), Value::Bytes(b"7".to_vec())]);
         let since = parse_time(&reply).unwrap().duration_since(SystemTime::UNIX_EPOCH).unwrap();
         assert_eq!(since, Duration::from_micros(5_000_007));
+    }
+
+    #[test]
+    fn time_with_a_fraction_above_a_second_is_rejected() {
+        let parts = ["1798700000", "1798700000000007"].map(|it| Value::Bytes(it.into()));
+        assert_eq!(parse_time(&Value::List(parts.into())), None);
     }
 }

@@ -7,6 +7,8 @@ use redismutex::blocking::Server;
 use std::time::{Duration, Instant};
 
 const CHECK: &str = "uptime";
+const NEGATIVE: &str = "the uptime in INFO is negative, because the server's clock was set back. \
+    With after_restart=always_pause, each new process takes it for just started: restart it";
 /// A server counts whole seconds, and may update its clock only once a second.
 const GROWS_WITHIN: Duration = Duration::from_millis(2500);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,8 +46,9 @@ fn await_growth(server: &Server, first: u64, deadline: Instant) -> Result<Findin
 
 fn seconds(server: &Server) -> Result<u64, Finding> {
     let info = InfoReply::section(server, "server", CHECK).ok();
-    let uptime = info.and_then(|info| info.field("uptime_in_seconds")?.parse().ok());
+    let uptime: Option<i64> = info.and_then(|info| info.field("uptime_in_seconds")?.parse().ok());
     let text = "INFO is refused or shows no uptime, so after_restart=always_pause has no effect: \
                 allow INFO, or connect to the server directly";
-    uptime.ok_or_else(|| Finding::warning(CHECK, text))
+    let uptime = uptime.ok_or_else(|| Finding::warning(CHECK, text))?;
+    u64::try_from(uptime).map_err(|_| Finding::warning(CHECK, NEGATIVE))
 }

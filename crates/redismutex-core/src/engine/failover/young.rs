@@ -1,7 +1,8 @@
 //! `after_restart=always_pause`: a server that has just started grants no new lock.
 //!
 //! A server is *young* until it is older than the longest lease. Until then a lease of an earlier
-//! process may still run, of which a new client can find no trace.
+//! process may still run, of which a new client can find no trace. A negative uptime says
+//! nothing about the age, so it counts as a start at the client's first handshake.
 //!
 //! Where a proof can end a pause, the client tells `check_era.lua` of a restart. That pause has to
 //! be recorded, or a planned failover to an older replica would escape it.
@@ -63,6 +64,7 @@ pub(super) struct YoungWatch {
 #[derive(Clone, Copy)]
 struct Youth {
     until: Instant,
+    has_negative_uptime: bool,
     /// When the last look that has been answered was sent.
     looked: Option<Instant>,
     /// When a look first found a recorded pause.
@@ -124,8 +126,18 @@ impl YoungWatch {
             return;
         }
         let span = protection.longest.length + UPTIME_ERROR;
-        let left = facts.uptime.map_or(Duration::ZERO, |uptime| span.saturating_sub(uptime));
-        let youth = Youth { until: facts.read + left, looked: None, found_pause: None };
+        let has_negative_uptime = facts.has_negative_uptime;
+        let left = match facts.uptime {
+            Some(uptime) => span.saturating_sub(uptime),
+            None if has_negative_uptime => protection.longest.length,
+            None => Duration::ZERO,
+        };
+        let youth = Youth {
+            until: facts.read + left,
+            has_negative_uptime,
+            looked: None,
+            found_pause: None,
+        };
         self.set(&mut lock(&self.youth), (!left.is_zero()).then_some(youth));
     }
 
@@ -145,6 +157,11 @@ impl YoungWatch {
     /// For how much longer the server is young.
     pub(super) fn left(&self, now: Instant) -> Option<Duration> {
         self.get()?.left(now)
+    }
+
+    /// Whether the server counts as young because its uptime is negative.
+    pub(super) fn is_due_to_clock(&self, now: Instant) -> bool {
+        self.get().is_some_and(|youth| youth.has_negative_uptime && now < youth.until)
     }
 
     /// As [`left`](Self::left), unless a look has found a recorded pause, which then decides.
