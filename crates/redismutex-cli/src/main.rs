@@ -17,6 +17,7 @@ mod releases;
 mod report;
 mod run;
 mod server;
+mod shell_line;
 mod signals;
 mod text;
 mod tools;
@@ -44,6 +45,7 @@ fn dispatch(command: Command) -> u8 {
             job.and_then(parse::missing_key_warning),
             command.key_warning(),
             job.and_then(|job| executable::crlf_warning(job.command.first()?)),
+            job.and_then(|job| shell_line::warning(job.shell_command.as_ref()?)),
             unstoppable::warning(&command),
         ];
         for warning in warnings.into_iter().flatten() {

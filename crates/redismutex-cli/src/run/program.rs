@@ -3,14 +3,13 @@
 use super::held::HeldLock;
 use crate::args::RunArgs;
 use crate::exit::{Failure, NOT_EXECUTABLE, NOT_FOUND};
+use crate::shell_line::SHELL;
 use crate::{env, executable, hints, text};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::SystemTime;
-
-const SHELL: &str = "/bin/sh";
 
 /// The user's command, with the executable file that was found for it.
 pub(crate) struct Program {

@@ -50,6 +50,7 @@ mod schedules;
 mod secrets;
 mod services;
 mod shares;
+mod shell_line;
 mod signal_command_only;
 mod signals;
 mod terminal;
