@@ -40,6 +40,22 @@ fn first_call_finds_a_cluster_whose_old_addresses_are_all_silent() {
     assert!(paused.to_string().contains("pause"), "it has forgotten the history: {paused}");
 }
 
+/// `redis-cli --cluster del-node` resets the node, and leaves its connections open.
+#[test]
+fn first_call_leaves_a_former_primary_that_was_reset() {
+    let cluster = Cluster::builder().replicas(1).start();
+    let former = &cluster.servers()[0];
+    let key = cluster.key_at(former);
+    let url = format!("{}?after_failover=grant_at_once", cluster.url());
+    let [used, unused] = [connect(&url), connect(&url)];
+    lock(&used, &key).unwrap();
+    cluster.failover(former, Failover::Takeover);
+    eventually(|| !former.admin().cmd(&["CLUSTER", "RESET"]).is_error());
+    for mutex in [used, unused] {
+        lock(&mutex, &key).unwrap();
+    }
+}
+
 #[test]
 fn user_without_the_slot_map_follows_a_failover_of_the_only_host() {
     let cluster = Cluster::builder().replicas(1).start();
@@ -156,5 +172,5 @@ fn voters_whose_names_have_led_to_one_server_are_looked_up_again() {
     let mutex = builder(&names.each_ref().map(Proxy::url)).build().unwrap();
     eventually(|| mutex.servers().is_err_and(|error| error.to_string().contains("same server")));
     names[1].turn_to(servers[1].address());
-    eventually(|| mutex.servers().is_ok() && servers[1].admin().calls("hello") > 0);
+    eventually(|| mutex.servers().is_ok() && servers[1].admin().calls("hello") > Some(0));
 }

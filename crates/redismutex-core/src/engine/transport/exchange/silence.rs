@@ -198,7 +198,7 @@ impl<E: Env> Exchange<E> {
             Phase::Failover(_, CheckPhase::CheckingEra(..) | CheckPhase::Restoring(_)) => {
                 self.target.sent
             }
-            Phase::Seeking(_) | Phase::Failover(..) => return None,
+            Phase::Seeking(_) | Phase::Failover(..) | Phase::Refused(_) => return None,
         };
         let replacement = timer.replacement.as_ref().and_then(Connecting::last_reply);
         Some(awaited_since.max(timer.heard.max(replacement).unwrap_or(timer.begun)))
