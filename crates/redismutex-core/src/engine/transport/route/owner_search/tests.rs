@@ -64,7 +64,9 @@ fn attempts_are_bounded_whatever_the_number_of_callers_and_end_with_them() {
         let attempts = attempts_per_second(callers, shards);
         let at_owners = 2 * u64::from(shards);
         assert!(attempts.iter().all(|it| *it <= at_owners + 33), "{attempts:?}");
-        assert!((1..=at_owners + 8).contains(&attempts[BUSY_SECONDS - 1]), "{attempts:?}");
+        // A node's back-off can put an attempt off into the next second.
+        let lasting: u64 = attempts[BUSY_SECONDS - 2..BUSY_SECONDS].iter().sum();
+        assert!((1..=2 * (at_owners + 8)).contains(&lasting), "{attempts:?}");
         assert!(
             attempts.iter().sum::<u64>() >= 2 * u64::from(NODES),
             "all are asked: {attempts:?}"
