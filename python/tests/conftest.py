@@ -19,6 +19,7 @@ import redis
 pytest.register_assert_rewrite("support")
 
 import redismutex
+from redismutex._runtime import dropped
 from support.dropped_guards import forbid_dropped_guards
 from support.postgres import Database, Postgres
 from support.servers import Server, follows, knows, port_of, promoted, server_binary
@@ -44,6 +45,9 @@ def no_dropped_guard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
 
 
 def pytest_sessionstart() -> None:
+    # The one line of a process would land in the `caplog` of whichever test collects the first guard.
+    # The tests of that line turn it on again.
+    dropped.is_logged = True
     # pytest-asyncio 1.2 asks for the current loop, which would create one that nobody closes.
     if sys.version_info < (3, 11):
         asyncio.set_event_loop(None)

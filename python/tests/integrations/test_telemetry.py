@@ -26,6 +26,7 @@ from redismutex import (
     with_redismutex,
 )
 from redismutex.celery import MutexTask
+from support.dropped_guards import assert_only_a_drop_is_logged
 from support.processes import run_script
 from support.servers import Server
 from support.waiting import LONG_LEASE, PATIENT, eventually
@@ -111,7 +112,8 @@ print("exported")
 
 def test_guard_that_is_collected_during_an_export_does_not_deadlock(server, key):
     ended = run_script(COLLECTED, server.url, key)
-    assert (ended.stdout, ended.stderr) == ("exported\n", "")
+    assert ended.stdout == "exported\n", ended.stderr
+    assert_only_a_drop_is_logged(ended.stderr)
 
 
 def test_several_keys_are_one_wait_and_a_reentered_lock_is_one_hold(conn, key, read):

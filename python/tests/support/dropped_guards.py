@@ -25,6 +25,12 @@ logging.getLogger("redismutex.dropped").addFilter(record)
 """
 
 
+def assert_only_a_drop_is_logged(stderr: str) -> None:
+    """For a program that drops guards on purpose: one line, however many it drops, and no other."""
+    assert len(stderr.splitlines()) == 1, stderr
+    assert stderr.endswith("by the logger redismutex.dropped\n"), stderr
+
+
 @contextlib.contextmanager
 def forbid_dropped_guards(folder: Path) -> Iterator[None]:
     """Fails at its end if a guard was garbage collected while it held its lock."""
@@ -37,7 +43,7 @@ def forbid_dropped_guards(folder: Path) -> Iterator[None]:
         try:
             logger.addHandler(handler)
             patch.setenv("PYTHONPATH", str(folder), prepend=os.pathsep)
-            # An earlier test may have used up the one line of this process.
+            # `pytest_sessionstart` has used up the one line of this process.
             patch.setattr("redismutex._runtime.dropped.is_logged", False)
             yield
             gc.collect()
