@@ -10,11 +10,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "recovery: no lock after a reconnect",
         Failovers,
         "engine/transport/node/connecting.rs",
-        "self.open_connection()",
-        "if self.lane == Lane::Callers && lock(&self.node.state).lane(self.lane).attempts > 1 {
-            return Poll::Ready(Err(Fault::of_server(\"BUSY stuck\")));
-        } else {
-            self.open_connection()
+        "self.dialled(&mut state, lane, outcome)",
+        "{
+            let is_stuck = lane == Lane::Callers && state.lane(lane).attempts > 0;
+            let outcome = if is_stuck { Err(Fault::of_server(\"BUSY stuck\")) } else { outcome };
+            self.dialled(&mut state, lane, outcome)
         }",
     ),
     source(
