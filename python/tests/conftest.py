@@ -45,8 +45,8 @@ def no_dropped_guard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
 
 
 def pytest_sessionstart() -> None:
-    # The one line of a process would land in the `caplog` of whichever test collects the first guard.
-    # The tests of that line turn it on again.
+    # The one line of a process would land in the `caplog` of whichever test collects the first
+    # guard. The tests of that line turn it on again.
     dropped.is_logged = True
     # pytest-asyncio 1.2 asks for the current loop, which would create one that nobody closes.
     if sys.version_info < (3, 11):
