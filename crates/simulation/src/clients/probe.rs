@@ -10,7 +10,7 @@ use redismutex_core::{DEFAULT_BLOCK_TIME, DEFAULT_DELAY, Settings};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What all callers of one process share.
+/// The client that all callers of one process share.
 #[derive(Clone)]
 pub(crate) enum Client {
     Engine(Worker),

@@ -34,7 +34,7 @@ fn full_pause(world: &World) -> Nanos {
     nanos(world.plan.longest_pause().max(world.plan.longest_expiry)) * 101 / 100
 }
 
-/// Who calls, and how.
+/// The age of a probe's process, and its pattern of calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeKind {
     /// A process that has started after the last fault.

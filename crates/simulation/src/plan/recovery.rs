@@ -1,8 +1,8 @@
-//! What a plan says about the recovery at its end, and about a cluster whose addresses change.
+//! The settings of a `Plan` for its final recovery, and for a cluster whose addresses change.
 
 use super::{FaultMix, Plan};
 
-/// What the hosts in a cluster's URL are.
+/// The kind of hosts in a cluster's URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UrlHosts {
     /// The first address of each node.

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 /// The number of callers of a process that has several.
 const SEVERAL_CALLERS: usize = 4;
 
-/// What a process does in one round.
+/// The probes of one process in one round.
 struct Role {
     client: Client,
     kind: ProbeKind,

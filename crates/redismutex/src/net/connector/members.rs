@@ -27,7 +27,7 @@ const NO_NODE_IDS: &str = "the server refuses CLUSTER NODES: a node of another c
 const VETOED: &str = "it is not in the same cluster as the other hosts of the URL (if those are \
                       gone for good, update the URL and restart this process)";
 
-/// What one mutex knows of the nodes of its cluster.
+/// The cluster nodes that one mutex knows.
 pub(crate) struct ClusterMembers(Mutex<Membership>);
 
 struct Membership {
@@ -49,7 +49,7 @@ struct Seed {
     is_down: bool,
 }
 
-/// What a seed was when it was last connected to.
+/// The kind of server that a seed led to at its last connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Seen {
     Never,
