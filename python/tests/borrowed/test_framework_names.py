@@ -211,6 +211,19 @@ def test_asgiref_refuses_a_call_from_the_sync_thread_itself():
     assert not asgiref.is_refusal_of_shared_thread(refusal.value)
 
 
+async def test_asgiref_refuses_an_ended_context_in_known_words():
+    with ThreadPoolExecutor(1) as executor:
+        try:
+            context = ThreadSensitiveContext(executor=executor)
+        except TypeError:
+            pytest.skip("this asgiref takes no executor")
+        async with context:
+            late = asyncio.create_task(sync_to_async(lambda: None)())
+        with pytest.raises(RuntimeError) as refusal:
+            await late
+    asgiref.require_thread_is_gone(refusal.value)
+
+
 async def test_asgiref_shows_a_task_that_its_request_has_ended():
     may_look = asyncio.Event()
 

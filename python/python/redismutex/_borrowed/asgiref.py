@@ -7,6 +7,7 @@ import asyncio
 import contextvars
 import sys
 import threading
+import traceback
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -17,6 +18,7 @@ from typing import Callable, Optional, TypeVar
 from asgiref import sync
 from asgiref.sync import SyncToAsync
 
+from ..errors import MutexConfigError
 from .base import PYTHON, Borrowed, Library
 
 T = TypeVar("T")
@@ -25,6 +27,8 @@ ASGIREF = Library("asgiref", "asgiref")
 
 _CANNOT = "find the tenant of async code"
 _REMEDY = "lock in a plain function, and call that through sync_to_async"
+# How asgiref refuses a task that has outlived its `async_to_sync` or its `ThreadSensitiveContext`.
+_THREAD_IS_GONE = ("already quit", "has exited")
 
 SYNC_TO_ASYNC = Borrowed(
     ASGIREF,
@@ -75,6 +79,18 @@ def is_refusal_of_shared_thread(error: RuntimeError) -> bool:
 
 def is_refusal_of_own_thread(error: RuntimeError) -> bool:
     return "from its own thread" in str(error)
+
+
+def require_thread_is_gone(error: RuntimeError) -> None:
+    """For an error that is neither of the two refusals above. If asgiref raised it in unknown words,
+    it may be one of them after all, and a lock that went on would lack its tenant."""
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    is_from_asgiref = frames[-1].f_globals.get("__package__") == ASGIREF.module
+    if is_from_asgiref and not any(words in str(error) for words in _THREAD_IS_GONE):
+        raise MutexConfigError(
+            f"redismutex cannot {_CANNOT}, because asgiref {ASGIREF.version()} refuses a call in unknown words, "
+            f"{str(error)!r}: upgrade redismutex, or go back to an earlier asgiref, or {_REMEDY}"
+        ) from error
 
 
 def shared_threads() -> Optional[set[threading.Thread]]:
