@@ -92,7 +92,7 @@ from redismutex.django import acache_lock, cache_client, cache_lock
 
 cache = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": url}
 settings.configure(
-    CACHES={"default": cache, "tenants": {**cache, "KEY_FUNCTION": lambda key, *_: f"tenant:{key}"}},
+    CACHES={"default": cache, "tenants": {**cache, "KEY_FUNCTION": lambda key, *_: f"{connection.alias}:{key}"}},
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
 )
 key = str(uuid.uuid4())

@@ -1,12 +1,17 @@
 """Django's async entry points find the tenant: a sample of the table, and what the table leaves out."""
 
+import shutil
 import sys
+from importlib.metadata import version
+from pathlib import Path
 
+import asgiref
 import pytest
 
 from support.celery_worker import Worker
 from support.django_project import Project
 from support.django_tenant_table import check_rows
+from support.processes import run_program
 from support.waiting import LIMITS, LONG_LEASE, PATIENCE
 
 
@@ -37,6 +42,13 @@ SAMPLE = [
 
 def test_no_cell_of_the_sample_is_wrong(quiet_server):
     check_rows(quiet_server.url, first=0, step=97, names=SAMPLE)
+
+
+def test_only_harmless_keys_skip_the_search(quiet_server):
+    command = [sys.executable, "-m", "support.django_key_cases", quiet_server.url]
+    ran = run_program(command, cwd=Path(__file__).parents[1])
+    assert ran.returncode == 0, ran.stderr
+    assert not ran.stdout, ran.stdout
 
 
 # Keeps the tenant in `store`, which for django-tenants is the database connection of the thread.
@@ -299,6 +311,25 @@ SyncToAsync.single_thread_executor.submit(job)
 assert asyncio.run(name()).startswith("a:")
 """
     project.script(LIMITS + TENANTS + script)
+
+
+def test_reworded_refusal_names_asgiref_and_its_version(project, key):
+    copy = project.place / "asgiref"
+    shutil.copytree(Path(asgiref.__file__).parent, copy, ignore=shutil.ignore_patterns("__pycache__"))
+    source = copy / "sync.py"
+    source.write_bytes(source.read_bytes().replace(b"would deadlock", b"would hang"))
+    script = f"""
+from redismutex import MutexConfigError
+locked = with_cache_lock({key!r}, **PATIENT)(echo)
+assert under_asgi("a", locked)
+try:
+    asyncio.run(after(partial(sync_to_async(enter), "a"), locked)())
+except MutexConfigError as error:
+    print(error)
+"""
+    message = project.script(LIMITS + TENANTS + script)
+    assert f"asgiref {version('asgiref')}" in message
+    assert "would hang" in message
 
 
 FORKS = """
