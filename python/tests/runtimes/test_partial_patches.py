@@ -447,3 +447,65 @@ join(waiters)
 @pytest.mark.timed
 def test_burst_of_waiters_blocks_hub_only_once_when_they_have_tokens(server, key):
     run(WAYS + BURST, server, key, "gevent", "time")
+
+
+EXITS_BESIDE_WAITERS = """
+import atexit
+
+# gevent itself lets greenlets run once more before the exit hooks.
+hooks = []
+atexit.register(hooks.append, "begun")
+
+def work():
+    with mutex.acquire(key):
+        if hooks:
+            print("an exit hook has woken a greenlet")
+
+with mutex.acquire(key):
+    for count in (1, 2, 3):
+        green.spawn(work)
+        until_waiting(count)
+"""
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_exit_beside_waiting_greenlets_leaves_the_lock_free(server, key, library):
+    run(EXITS_BESIDE_WAITERS, server, key, library, "select thread time")
+    assert not server.client().exists(key, f"redismutex:{{{key}}}:queue")
+
+
+JOINS_AFTER_EXIT_HOOKS = """
+import atexit
+
+def work():
+    with mutex.acquire(key) as guard:
+        assert conn.get(key) == guard.value.encode()
+
+with mutex.acquire(key):
+    waiters = [green.spawn(work) for _ in range(2)]
+    until_waiting(2)
+atexit._run_exitfuncs()
+join(waiters)
+"""
+
+
+def test_waiter_that_a_later_exit_hook_joins_gets_its_lock(server, key):
+    run(JOINS_AFTER_EXIT_HOOKS, server, key, "gevent", "select thread time")
+
+
+MOCKS_SLEEP = """
+from unittest import mock
+
+with mock.patch("time.sleep", autospec=AUTOSPEC) as sleep:
+    # A greenlet that called the mock would never let another one run.
+    sleep.side_effect = lambda seconds: os._exit(1)
+    with Lock(conn, key):
+        green.sleep(0.01)
+with Lock(conn, key):
+    green.sleep(0.15)
+"""
+
+
+@pytest.mark.parametrize(("library", "autospec"), [("gevent", None), ("gevent", True), ("eventlet", None)])
+def test_background_greenlet_does_not_call_a_mock_of_sleep(server, key, library, autospec):
+    run(MOCKS_SLEEP.replace("AUTOSPEC", str(autospec)), server, key, library, " ".join(PARTS))

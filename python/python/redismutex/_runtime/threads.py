@@ -48,8 +48,9 @@ def _greenlet_library() -> Optional[str]:
 
 
 def sleep(seconds: float) -> None:
-    """`time.sleep`, but other greenlets go on even if their library has not patched that."""
-    library = hubs.switching_library() if hubs.library_of(time.sleep) is None else None
+    """`time.sleep`, but other greenlets go on even if their library has not patched that, or a
+    test has mocked it."""
+    library = hubs.switching_library()
     if library is None:
         time.sleep(seconds)
     else:
