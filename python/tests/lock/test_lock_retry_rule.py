@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import math
+import random
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -157,3 +159,71 @@ def test_slow_link_keeps_its_connection_with_a_short_socket_timeout(quiet_server
             assert lock.acquire()
             lock.release()
     assert admin.info()["total_connections_received"] - before == 1
+
+
+@pytest.mark.timed
+def test_holder_outlasts_a_restart_if_its_client_lists_connection_error(own_server, monkeypatch):
+    """redis-py 5 does not retry a refused connection for that setting, but its user has asked."""
+    monkeypatch.setattr(redis, "VERSION", (5, 3, 1))
+    server = own_server("--save", "3600 1000000")
+    client = client_with(server.port, Retry(*LONG), retry_on_error=[redis.ConnectionError])
+    locks = [Lock(client, name, HOUR, thread_local=False, after_failover="grant_at_once") for name in "abc"]
+    assert all(lock.acquire() for lock in locks)
+    server.process.terminate()
+    server.process.wait()
+    with ThreadPoolExecutor(3) as pool:
+        calls = [pool.submit(locks[0].release), pool.submit(locks[1].reacquire), pool.submit(locks[2].extend, 1)]
+        # `extend` begins with a read, which must outlast a read that begins later.
+        time.sleep(0.5)
+        with Stopwatch() as watch, pytest.raises(redis.ConnectionError):
+            Lock(client, "free", HOUR).locked()
+        server.start()
+        assert [call.result() for call in calls] == [None, True, True]
+    assert watch.seconds < PATIENCE / 2
+
+
+class Jittered(NeedsReset):
+    def compute(self, failures):
+        return min(random.uniform(0, math.pow(2, failures)), self.seconds)
+
+
+class Listed(NeedsReset):
+    def __init__(self):
+        self.sleeps = [0.1, 0.2, 0.3]
+
+    def compute(self, failures):
+        return self.sleeps.pop()
+
+
+@pytest.mark.timed
+def test_release_and_new_lease_follow_a_short_backoff_of_the_user(quiet_server):
+    listed = Listed()
+    calls = []
+    for backoff in (NeedsReset(), Jittered(), listed):
+        for method in (Lock.release, Lock.reacquire):
+            lock = Lock(
+                client_with(quiet_server.port, Retry(backoff, 3)), str(len(calls)), HOUR, thread_local=False
+            )
+            assert lock.acquire()
+            calls.append((method, lock))
+    quiet_server.kill()
+    with Stopwatch() as watch, ThreadPoolExecutor(len(calls)) as pool:
+        failed = [pool.submit(*call) for call in calls]
+        assert all(isinstance(call.exception(), redis.ConnectionError) for call in failed)
+    assert watch.seconds < PATIENCE / 2
+    assert listed.sleeps == Listed().sleeps
+
+
+def test_own_backoff_has_no_effect_at_a_healthy_server(server, key, capsys):
+    calls = []
+    for compute in (
+        lambda self, failures: print("retrying"),
+        lambda self, failures: sys.stdout.write("retrying"),
+        lambda self, failures: calls.append(failures),
+        lambda self, failures, calls=calls: calls.append(failures),
+        lambda self, failures: self.calls.append(failures),
+        lambda self, failures: self.reports[0](failures),
+    ):
+        kind = type("Reports", (NeedsReset,), {"compute": compute, "calls": calls, "reports": [calls.append]})
+        use(Lock(client_with(server.port, Retry(kind(), 3), socket_timeout=PATIENCE), key, HOUR))
+    assert calls == [] and capsys.readouterr().out == ""

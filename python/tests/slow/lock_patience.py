@@ -71,7 +71,8 @@ def is_named_in_manual(cell: Cell, ours: Outcome, default_seconds: float) -> boo
         return ours.seconds <= CLUSTER_SECONDS + LATE_SECONDS
     if OUTAGES[cell.outage].server == "is demoted":
         return cell.retries == "default" and ours.seconds <= default_seconds + LATE_SECONDS
-    return cell.retries == "12 s, own backoff" and cell.call == "release"
+    is_asked_for = cell.retries == "12 s, ConnectionError listed" and cell.call != "try"
+    return is_asked_for and ours.seconds <= 12 + LATE_SECONDS
 
 
 class Outages:

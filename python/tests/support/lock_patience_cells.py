@@ -101,6 +101,7 @@ class Library:
             parts += [
                 (["12 s", "12 s, errors listed"], plain, calls),
                 (["12 s, errors listed"], long, ["reacquire", "owned"]),
+                (["12 s, ConnectionError listed"], long, [*calls, "reacquire"]),
                 (["12 s, own backoff"], long, calls),
                 (["12 s, health check"], ["loading for 9 s"], calls),
                 (["12 s, replicas only"], ["replica for 8 s", "down for good"], calls),
@@ -121,6 +122,10 @@ class Library:
             "default": {},
             "12 s": {"retry": retry(constant(2), 6)},
             "12 s, errors listed": {"retry": retry(constant(2), 6), "retry_on_error": listed},
+            "12 s, ConnectionError listed": {
+                "retry": retry(constant(2), 6),
+                "retry_on_error": [self.root.ConnectionError],
+            },
             "12 s, own backoff": {"retry": retry(OwnBackoff(), 6), "retry_on_error": listed},
             "12 s, health check": {"retry": retry(constant(2), 6), "health_check_interval": 0.1},
             "12 s, replicas only": {"retry": retry(constant(2), 6, (replica,)), "retry_on_error": [replica]},
