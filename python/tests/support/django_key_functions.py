@@ -1,4 +1,4 @@
-"""The part of the table of tenants that varies the cache: keys that are harmless, and keys that only
+"""The part of the table of tenants that varies the cache: harmless keys, and keys that only
 look so. `django_key_cases.py` plays them. This module does not need Django."""
 
 import hashlib

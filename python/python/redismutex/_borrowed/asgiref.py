@@ -82,7 +82,7 @@ def is_refusal_of_own_thread(error: RuntimeError) -> bool:
 
 
 def require_thread_is_gone(error: RuntimeError) -> None:
-    """For an error that is neither of the two refusals above. If asgiref raised it in unknown words,
+    """For an error other than the two refusals above. If asgiref raised it in unknown words,
     it may be one of them after all, and a lock that went on would lack its tenant."""
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     is_from_asgiref = frames[-1].f_globals.get("__package__") == ASGIREF.module

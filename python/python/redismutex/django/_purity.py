@@ -1,4 +1,4 @@
-"""Proves that a function or a value cannot read a tenant. `False` means only that there is no proof.
+"""Proves that a function or a value cannot read a tenant. `False` means only "no proof".
 
 A pure function that is called with constants returns the same in every thread and task. The proof
 runs none of the user's code, so it asks `type`: a lazy object would answer `isinstance` itself.
