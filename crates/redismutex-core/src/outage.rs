@@ -13,6 +13,7 @@
 //! 3. **A call skips a server only if that has failed within the last 3 s** ([`Outage::check`]).
 //!    The call then has it probed, and an unanswered probe counts as failing. So an idle process
 //!    needs no probe, and a busy one never waits. Nor does a vote wait for such a server alone.
+//!    A request that is still unanswered counts for 5 s after the last cancelled call.
 
 use crate::protocol::{Fault, FaultKind};
 use crate::{ConnectionId, Instant};
@@ -22,6 +23,9 @@ use std::time::Duration;
 pub(crate) const SILENCE: Duration = Duration::from_secs(1);
 /// The 3 s of rule 3.
 const FAILURE_COUNTS_FOR: Duration = Duration::from_secs(3);
+/// The 5 s of rule 3. A call with a deadline below [`SILENCE`] never finds an outage by itself, and
+/// relies on an earlier one. The limit is for a silent address whose successor is healthy.
+const UNANSWERED_COUNTS_FOR: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether a server that has refused a waiter with `fault` may still say that the lock is busy. A
@@ -62,10 +66,19 @@ pub(crate) enum Outage {
 pub(crate) struct Failure {
     fault: Fault,
     at: Instant,
+    /// When calls ask the server again. Each probe puts that off.
+    counts_until: Instant,
     /// The connection that was silent, if the server may still answer on it.
     silent: Option<ConnectionId>,
     /// The last probe, which would have ended the outage if it had succeeded.
     probed: Option<Instant>,
+}
+
+impl Failure {
+    fn new(fault: Fault, link: Option<Link>, at: Instant, counts_for: Duration) -> Self {
+        let silent = link.and_then(|link| link.connection);
+        Self { fault, at, counts_until: at + counts_for, silent, probed: None }
+    }
 }
 
 /// The verdict of rule 3 on a call that skips its server.
@@ -77,8 +90,7 @@ pub(crate) struct Skip {
 impl Outage {
     /// Takes a call that has failed. In this and the other methods, `link` is the current one.
     pub(crate) fn on_failed(&mut self, fault: Fault, link: Option<Link>, now: Instant) {
-        let silent = link.and_then(|link| link.connection);
-        *self = Self::Failed(Failure { fault, at: now, silent, probed: None });
+        *self = Self::Failed(Failure::new(fault, link, now, FAILURE_COUNTS_FOR));
     }
 
     /// Takes a call that has failed on a quorum. Its `fault` does not say which voters are to
@@ -114,6 +126,12 @@ impl Outage {
         *self = Self::Unanswered { since, last_cancelled: now };
     }
 
+    /// Takes a `link` that the client gives up because it is silent. Its silence is judged now,
+    /// because the host of a frozen server accepts the next connection, which counts as an answer.
+    pub(crate) fn on_link_timed_out(&mut self, link: Link, now: Instant) {
+        self.update(Some(link), now);
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         matches!(self, Self::Failed(_))
     }
@@ -125,6 +143,7 @@ impl Outage {
         let needs_probe = failure.probed.unwrap_or(failure.at) + PROBE_INTERVAL <= now;
         if needs_probe {
             failure.probed = Some(now);
+            failure.counts_until = failure.counts_until.max(now + FAILURE_COUNTS_FOR);
         }
         Some(Skip { fault: failure.fault.clone(), needs_probe })
     }
@@ -136,7 +155,8 @@ impl Outage {
                 *self = Self::None;
             } else if since + SILENCE <= now {
                 let fault = Fault::unknown("no reply from the server before the callers gave up");
-                self.on_failed(fault, link, last_cancelled);
+                *self =
+                    Self::Failed(Failure::new(fault, link, last_cancelled, UNANSWERED_COUNTS_FOR));
             }
         }
         if let Self::Failed(failure) = self {
@@ -146,7 +166,7 @@ impl Outage {
                     && link.connection == failure.silent
                     && link.has_answered_since(failure.at)
             });
-            if has_late_reply || failure.probed.unwrap_or(failure.at) + FAILURE_COUNTS_FOR <= now {
+            if has_late_reply || failure.counts_until <= now {
                 *self = Self::None;
             }
         }
@@ -179,7 +199,18 @@ mod tests {
             assert!(skips(link(1, 0), 2000));
             assert!(!skips(link(1, 1300), 2500));
             assert!(!skips(None, 2500), "the request has gone with its connection");
-            assert!(!skips(link(1, 0), 4100), "no call has failed for 3 s");
+            assert!(skips(link(1, 0), 6099));
+            assert!(!skips(link(1, 0), 6100), "no call was cancelled for 5 s");
+        }
+    }
+
+    #[test]
+    fn silence_of_a_second_outlasts_its_connection() {
+        for (closed_ms, skips) in [(1999, false), (2000, true)] {
+            let mut outage = after_cancelled_calls(1);
+            outage.on_link_timed_out(link(1, 0).unwrap(), at(closed_ms));
+            let accepted = Link { connection: None, last_answer: Some(at(2100)) };
+            assert_eq!(outage.check(Some(accepted), at(5000)).is_some(), skips);
         }
     }
 

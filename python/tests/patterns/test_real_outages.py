@@ -93,6 +93,28 @@ async def test_cancelled_calls_do_not_get_the_next_one_past_a_holder(own_server)
     await end_other_tasks()
 
 
+async def test_unanswered_request_counts_for_five_seconds(own_server):
+    async def work():
+        return "ran"
+
+    server = server_with_holder(own_server)
+    with Relay(server.port) as silent, Relay(server.port) as replaced, unless_stalled(server):
+        calls = {relay: optional(relay.url, work) for relay in (replaced, silent)}
+        for relay, call in calls.items():
+            with pytest.raises(MutexLockError):
+                await call()
+            relay.fall_silent()
+            with pytest.raises(asyncio.TimeoutError):
+                await asyncio.wait_for(call(), 0.2)
+        replaced.lead_to_successor()
+        await asyncio.sleep(3.2)
+        assert await asyncio.wait_for(calls[silent](), 0.8) == "ran"
+        await asyncio.sleep(1.8)
+        with pytest.raises(MutexLockError):
+            await calls[replaced]()
+    await end_other_tasks()
+
+
 async def test_slow_tls_handshake_is_no_outage(own_server, work, tmp_path):
     server = server_with_holder(own_server)
     with contextlib.ExitStack() as stack:

@@ -68,6 +68,11 @@ class Relay:
         for flow in self._flows:
             flow.passes.clear()
 
+    def lead_to_successor(self) -> None:
+        """Ends `fall_silent` for new connections only."""
+        self.forget_flows()
+        self._is_silent = False
+
     def hold_next(self, containing: bytes, closes: bool = False) -> None:
         """Holds the next request with these bytes until `deliver`. Its client hears nothing more on
         that connection, or with `closes` sees it end."""

@@ -62,6 +62,8 @@ impl<E: Env> Servers<E> {
     /// Notes that a caller has given up on its request of `asked_at`.
     pub(crate) fn note_unanswered(&self, keys: &LockKeys, asked_at: Instant) {
         for node in self.servers_of(keys) {
+            // A call that had to connect has asked the server only since its host accepted.
+            let asked_at = node.handshake_began().map_or(asked_at, |began| began.max(asked_at));
             let link = node.link();
             node.outage.change(|outage| outage.on_cancelled(asked_at, link, self.env.now()));
         }
