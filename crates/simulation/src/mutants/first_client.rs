@@ -53,7 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "arrival: failback goes unnoticed",
         Restarts,
         STATE,
-        "run.promotion.is_some() && run.promotion != self.promotion",
+        "run.promotion.is_some() && is_new_history",
         "false",
     ),
     source(
