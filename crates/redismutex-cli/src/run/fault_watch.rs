@@ -15,6 +15,8 @@ pub(super) struct FaultWatch {
     key: String,
     is_quiet: bool,
     began: Instant,
+    /// Whether `--wait` ends the wait.
+    has_time_limit: bool,
     wait_for_server: Duration,
     /// When cron starts the next `once`, by this host's clock. `None` for other commands, and for a
     /// `once` that was told how long to wait.
@@ -36,6 +38,7 @@ impl FaultWatch {
             key: text::clean_key(args.key.as_bytes()),
             is_quiet: args.quiet,
             began,
+            has_time_limit: args.busy.wait.is_some(),
             wait_for_server: args.wait_for_server.unwrap_or_default(),
             period_end,
             login: RefusedLogin::new(&args.server),
@@ -45,11 +48,15 @@ impl FaultWatch {
 
     /// Takes the present faults of the wait, and returns the failure that ends it.
     pub(super) fn check(&mut self, faults: &[Cause], report: &Reporter) -> Option<Failure> {
-        if let Some(message) = self.login.ends_wait(faults.iter().cloned()) {
+        let waits_for_server = self.began.elapsed() < self.wait_for_server;
+        if let Some(message) = self.login.ends_wait(faults.iter().cloned())
+            && !self.has_time_limit
+            && !waits_for_server
+        {
             return Some(Failure::new(exit::OTHER, message));
         }
         let refusal = self.refusal.update(faults)?;
-        if self.began.elapsed() < self.wait_for_server {
+        if waits_for_server {
             return None;
         }
         if self.period_end.is_some_and(|end| end <= SystemTime::now()) {

@@ -83,7 +83,9 @@ fn until_free(
                 {
                     report.emit(&Event::Warning { message });
                 }
-                if let Some(refusal) = login.ends_wait(fault) {
+                if args.wait.is_none()
+                    && let Some(refusal) = login.ends_wait(fault)
+                {
                     return Err(Failure::new(exit::OTHER, refusal));
                 }
                 last = Some(sample);

@@ -141,6 +141,24 @@ fn lasting_refusal_ends_a_command_unless_its_password_can_change() {
     });
 }
 
+#[test]
+fn refusal_does_not_shorten_a_wait_of_a_given_length() {
+    let commands = ["run --wait 10m", "run --wait-for-server 10m"].map(|it| (it, "$K true"));
+    let commands = commands.into_iter().chain([("wait --wait 10m", "$K")]);
+    let all: Vec<_> = commands.map(|command| Waiting::start(command, Source::Url)).collect();
+    for waiting in &all {
+        waiting.refuse();
+    }
+    std::thread::sleep(RETRIED_FOR + Duration::from_secs(2));
+    for waiting in &all {
+        waiting.admin.cmd(&["DEL", &waiting.bench.key]);
+        add_user(&waiting.admin, "old");
+    }
+    for mut waiting in all {
+        waiting.process.end().code(0);
+    }
+}
+
 /// A change of the password closes no connection.
 #[test]
 fn repeat_outlasts_a_change_of_the_password() {
