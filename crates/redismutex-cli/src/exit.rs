@@ -2,6 +2,7 @@
 
 use nix::sys::signal::SigSet;
 use redismutex::unstable::{names_limit, with_remedy};
+use redismutex_core::protocol::Fault;
 use signal_hook::low_level::{emulate_default_handler, raise};
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -84,11 +85,13 @@ pub(crate) struct Failure {
     pub(crate) message: String,
     /// Whether `lead` and `once --repeat` try again.
     pub(crate) is_outage: bool,
+    /// The fault of the request, if one has failed.
+    pub(crate) fault: Option<Fault>,
 }
 
 impl Failure {
     pub(crate) fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), is_outage: code == UNAVAILABLE }
+        Self { code, message: message.into(), is_outage: code == UNAVAILABLE, fault: None }
     }
 
     pub(crate) fn report(&self) -> u8 {
@@ -126,10 +129,19 @@ impl From<redismutex::Error> for Failure {
             Error::Unavailable { key: None, cause, .. } => cause.to_string(),
             _ => crate::login_hint::blame_empty_file(&error).unwrap_or_else(|| error.to_string()),
         };
-        let failure = Self::new(code, message);
+        let failure = Self { fault: fault_of(&error).cloned(), ..Self::new(code, message) };
         // A limit of this host is not the server's fault, but it may pass as an outage does.
         let is_local = failure.is_outage && names_limit(&failure.message);
         if is_local { Self { code: OTHER, ..failure } } else { failure }
+    }
+}
+
+/// The fault behind `error`, if a request has failed.
+pub(crate) fn fault_of(error: &redismutex::Error) -> Option<&Fault> {
+    use redismutex::Error;
+    match error {
+        Error::Unavailable { cause, .. } | Error::Denied { cause, .. } => Some(cause.fault()),
+        _ => None,
     }
 }
 

@@ -13,7 +13,10 @@ pub(crate) fn set_empty_file(name: Option<String>) {
 /// The cause and the remedy, if `error` is a login that failed because the file was empty.
 pub(crate) fn blame_empty_file(error: &Error) -> Option<String> {
     let Error::Denied { cause, .. } = error else { return None };
-    let code = cause.code().filter(|code| matches!(*code, "NOAUTH" | "WRONGPASS"))?;
+    if !cause.fault().is_refused_login() {
+        return None;
+    }
+    let code = cause.code()?;
     let name = lock(&EMPTY_FILE).clone()?;
     Some(format!(
         "{name} is empty, but the server needs a password ({code}): write it into the file"

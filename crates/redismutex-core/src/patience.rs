@@ -85,16 +85,17 @@ impl ClientRetries {
     /// Whether the call goes on after it has met `fault` at `now`.
     pub fn go_on_after(&mut self, now: Instant, fault: &Fault) -> bool {
         let patience = self.patience;
-        let from_start_ms = match &*fault.code {
-            "LOADING" => {
-                self.loads_since.get_or_insert(now);
-                0
-            }
-            _ if !fault.may_pass() || fault.is_timeout() => return false,
-            // With these codes, a Sentinel service or a cluster has no primary to connect to.
-            "" | "UNCONFIRMED" | "CLUSTERDOWN" => patience.down_ms,
-            "READONLY" | "MASTERDOWN" => patience.read_only_ms,
-            _ => return false,
+        let from_start_ms = if fault.is_loading() {
+            self.loads_since.get_or_insert(now);
+            0
+        } else if !fault.may_pass() || fault.is_timeout() {
+            return false;
+        } else if fault.lacks_primary() {
+            patience.down_ms
+        } else if fault.is_from_replica() {
+            patience.read_only_ms
+        } else {
+            return false;
         };
         let is_within = |since: Instant, ms: u16| now < since + Duration::from_millis(ms.into());
         // The client's retries of a command also cover a server that goes down again as it loads.

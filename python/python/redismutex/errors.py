@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import cache
 from typing import Any, Optional, Union
 
+from . import _core
 from ._interpreter import once_per_interpreter
 
 __all__ = [
@@ -136,6 +137,8 @@ class MutexUnavailableError(MutexError, ConnectionError):
     _is_timeout = False
     # Whether `on_unavailable="run"` applies, which it does not to a wrong password or certificate.
     _allows_running = False
+    # Whether TLS has failed over a certificate that the client's TLS library may accept.
+    _is_rejected_certificate = False
 
 
 @once_per_interpreter
@@ -248,13 +251,18 @@ def _paused(message: str, key: Optional[Key], retry_after: float) -> MutexPaused
     return error
 
 
-_DENIALS = {"NOAUTH": "AuthenticationError", "WRONGPASS": "AuthenticationError", "NOPERM": "NoPermissionError"}
+def _denial_class(code: Optional[str]) -> str:
+    """The name of the class that redis-py raises for the server's `code`."""
+    fault = _core.Fault.of_server(code or "")
+    if fault.is_refused_login():
+        return "AuthenticationError"
+    return "NoPermissionError" if fault.is_acl_denial() else "ResponseError"
 
 
 @once_per_interpreter
 def _refused(message: str, key: Optional[Key], code: Optional[str]) -> MutexConfigError:
     """Builds a `MutexConfigError` that is also what redis-py raises for the server's `code`."""
-    also = _client_errors(_DENIALS.get(code or "", "ResponseError"))
+    also = _client_errors(_denial_class(code))
     error: MutexConfigError = _extended(MutexConfigError, *also)(message, key)
     error._code = code
     return error

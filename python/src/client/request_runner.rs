@@ -140,6 +140,18 @@ impl Fault {
     fn timeout(why: &str) -> Self {
         Self(protocol::Fault::unknown(why).timed_out())
     }
+
+    fn is_refused_login(&self) -> bool {
+        self.0.is_refused_login()
+    }
+
+    fn is_acl_denial(&self) -> bool {
+        self.0.is_acl_denial()
+    }
+
+    fn is_command_refusal(&self) -> bool {
+        self.0.is_command_refusal()
+    }
 }
 
 /// The argument of `answered`. Python passes a Redis reply, a `Fault`, or a finished

@@ -260,11 +260,7 @@ impl<'a> Wait<'a> {
         {
             return false;
         }
-        // A server that is full or a replica has answered, and waiting seldom changes that.
-        let is_unready = match cause.code() {
-            None | Some("LOADING" | "CLUSTERDOWN" | "MASTERDOWN") => true,
-            Some(_) => cause.fault().is_auth_failure(),
-        };
+        let is_unready = cause.fault().is_unready() || cause.fault().is_auth_failure();
         // The default of `--wait-for-server` covers only the connection.
         let is_asked_for = self.args.wait_for_server.or(self.args.busy.wait).is_some();
         let has_time = self.connecting_since.is_some_and(|since| may_retry(self.args, since));

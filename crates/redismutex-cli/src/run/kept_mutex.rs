@@ -41,11 +41,11 @@ impl KeptMutex {
     ) -> Result<(), Failure> {
         let cause = outcome.as_ref().err().and_then(refused_login::outage_cause);
         // A server that loads is about to accept the login, or to refuse it for the first time.
-        let is_refused = cause.is_some_and(|it| it.code().is_some_and(|code| code != "LOADING"));
+        let is_refused = cause.is_some_and(|it| it.code().is_some() && !it.fault().is_loading());
         if !self.login.gives_up(is_refused) {
             return Ok(outcome?);
         }
-        let is_about_login = cause.is_some_and(refused_login::is_about_login);
+        let is_about_login = cause.is_some_and(|it| it.fault().is_refused_login());
         let Err(lasting) = builder.clone().connect() else { return Ok(outcome?) };
         let mut failure = Failure::from(lasting);
         if is_about_login && !failure.is_outage {

@@ -2,7 +2,8 @@
 //!
 //! The library retries such a login without limit. But a command that cannot read a new password
 //! needs a restart, which its supervisor performs only after an exit. So it retries for 10 s, in
-//! which a restarted server may get its ACL users back.
+//! which a restarted server may get its ACL users back. A wait whose length the user has set is
+//! never cut short.
 
 use super::password;
 use crate::args::ServerArgs;
@@ -36,7 +37,7 @@ impl RefusedLogin {
 
     /// Takes the faults of a wait, and returns the error's text if the command is to give up.
     pub(crate) fn ends_wait(&self, faults: impl IntoIterator<Item = Cause>) -> Option<String> {
-        let refusal = faults.into_iter().find(is_about_login);
+        let refusal = faults.into_iter().find(|it| it.fault().is_refused_login());
         if !self.gives_up(refusal.is_some()) {
             return None;
         }
@@ -55,10 +56,6 @@ pub(crate) fn outage_cause(error: &Error) -> Option<&Cause> {
         Error::Unavailable { cause, .. } => Some(cause),
         _ => None,
     }
-}
-
-pub(crate) fn is_about_login(cause: &Cause) -> bool {
-    matches!(cause.code(), Some("WRONGPASS" | "NOAUTH"))
 }
 
 pub(crate) fn with_remedy(refusal: &str) -> String {

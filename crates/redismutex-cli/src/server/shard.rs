@@ -1,9 +1,10 @@
 //! Notices a single server's URL that leads to one shard of a cluster, and so to only some locks.
 
+use crate::exit::fault_of;
 use crate::report;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::{Error, Value};
-use redismutex_core::protocol::era_of;
+use redismutex_core::protocol::{Fault, era_of};
 
 const SLOTS: u16 = 16384;
 /// The distance between the slots that are tried if this user may not read the slot map.
@@ -39,7 +40,7 @@ fn is_one_of_several(server: &Server) -> bool {
     }
     let map = match server.command(&["CLUSTER", "SLOTS"]) {
         Ok(map) => Some(map),
-        Err(error) if has_code(&error, "NOPERM") => None,
+        Err(error) if fault_of(&error).is_some_and(Fault::is_acl_denial) => None,
         Err(_) => return false,
     };
     let slots = map.as_ref().map_or_else(|| (0..SLOTS).step_by(SLOT_STEP).collect(), first_slots);
@@ -49,8 +50,8 @@ fn is_one_of_several(server: &Server) -> bool {
     // A proxy may show the map of the cluster behind it, but it never redirects.
     let reads: Vec<_> = slots.into_iter().map(|slot| [b"GET".to_vec(), era_of(slot)]).collect();
     let replies = server.commands(&reads).unwrap_or_default();
-    let mut errors = replies.iter().filter_map(|reply| reply.as_ref().err());
-    errors.any(|error| has_code(error, "MOVED") || map.is_some() && has_code(error, "NOPERM"))
+    let mut faults = replies.iter().filter_map(|reply| fault_of(reply.as_ref().err()?));
+    faults.any(|fault| fault.is_moved() || map.is_some() && fault.is_acl_denial())
 }
 
 /// One slot of each primary in a reply to CLUSTER SLOTS.
@@ -66,8 +67,4 @@ fn first_slots(map: &Value) -> Vec<u16> {
         }
     }
     slots
-}
-
-fn has_code(error: &Error, code: &str) -> bool {
-    error.to_string().contains(code)
 }

@@ -4,12 +4,13 @@ use super::confirm::confirm;
 use super::json::{JsonRecord, cause_name};
 use super::output::Stdout;
 use crate::args::PauseArgs;
-use crate::exit::{BUSY, Failure};
+use crate::exit::{BUSY, Failure, fault_of};
 use crate::report::pause::JUST_STARTED;
 use crate::server::{connect, deployment, summaries};
 use crate::text::{clean, span};
 use redismutex::Error;
 use redismutex::unstable::pause::{PauseStatus, Primary};
+use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::failover::PauseCause;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -86,7 +87,7 @@ fn read(args: &PauseArgs) -> Result<(Vec<Primary>, Vec<Reading>), Failure> {
         summaries(&args.server)?.iter().any(|it| it.address.contains("+sentinel://"));
     let deadline = Instant::now() + SENTINEL_TIMEOUT;
     let should_retry =
-        |why: &str| has_sentinel && Instant::now() < deadline && why.contains("READONLY");
+        |fault: &Fault| has_sentinel && Instant::now() < deadline && fault.is_from_replica();
     let read = |primary: &Primary| {
         if args.prove {
             primary.prove()?;
@@ -97,12 +98,12 @@ fn read(args: &PauseArgs) -> Result<(Vec<Primary>, Vec<Reading>), Failure> {
         match connect(&args.server).and_then(|mutex| Ok(Primary::all(&mutex, longest_lease)?)) {
             Ok(primaries) => {
                 let readings: Vec<_> = primaries.iter().map(read).collect();
-                let mut errors = readings.iter().filter_map(|reading| reading.as_ref().err());
-                if !errors.any(|error| should_retry(&error.to_string())) {
+                let errors = readings.iter().filter_map(|reading| reading.as_ref().err());
+                if !errors.filter_map(fault_of).any(should_retry) {
                     return Ok((primaries, readings));
                 }
             }
-            Err(failure) if should_retry(&failure.message) => {}
+            Err(failure) if failure.fault.as_ref().is_some_and(should_retry) => {}
             Err(failure) => return Err(failure),
         }
         std::thread::sleep(SENTINEL_POLL_INTERVAL);

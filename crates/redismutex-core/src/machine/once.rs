@@ -217,7 +217,7 @@ impl Once {
     #[must_use]
     pub fn awaits_load(&mut self, now: Instant, fault: &Fault) -> bool {
         let is_first_check = matches!(self.state, OnceState::Checking { was_busy: false });
-        let has_found_load = &*fault.code == "LOADING" || self.load_fault.is_some();
+        let has_found_load = fault.is_loading() || self.load_fault.is_some();
         let has_time = now < self.awaits_load_until;
         if !(is_first_check && has_found_load && has_time && fault.may_pass()) {
             return false;

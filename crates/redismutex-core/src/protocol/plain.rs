@@ -46,10 +46,8 @@ impl Dialect {
     pub(crate) fn cost(self, refusal: &Fault) -> &'static str {
         match self {
             Self::Scripts => "",
-            // `clock.lua` raises this error if TIME is denied. Otherwise the time serves as fence.
-            Self::LockOnly if !refusal.message.contains("may not call TIME") => {
-                "waiters poll and have no order"
-            }
+            // The server's time serves as the fence.
+            Self::LockOnly if !refusal.denies_time() => "waiters poll and have no order",
             _ => "waiters poll, have no order, and get no fence",
         }
     }

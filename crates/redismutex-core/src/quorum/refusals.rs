@@ -24,7 +24,7 @@ impl Refusal {
                 Ok(AcquireReply::Busy(_)) => Some(Self::Busy),
                 Ok(AcquireReply::Granted(_)) | Err(_) => None,
             },
-            Err(fault) if &*fault.code == "LOADING" => Some(Self::Loading),
+            Err(fault) if fault.is_loading() => Some(Self::Loading),
             Err(_) => None,
         }
     }

@@ -87,7 +87,9 @@ class Attempts:
 
     def _is_rotation(self, error: Exception) -> bool:
         """Whether a login that has worked is refused. A native connection reports that as an outage."""
-        if not isinstance(error, MutexConfigError) or error._code not in ("NOAUTH", "WRONGPASS"):
+        if not isinstance(error, MutexConfigError):
+            return False
+        if not _core.Fault.of_server(error._code or "").is_refused_login():
             return False
         transport = self._mutex._transport()
         return isinstance(transport, BaseClientTransport) and transport.has_worked

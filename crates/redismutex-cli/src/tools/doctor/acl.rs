@@ -9,11 +9,12 @@ use super::needs::{COMMANDS, KEY, Probe, Sender};
 use super::server::{merged, name_in_cluster};
 use super::url::has_sentinels;
 use super::user::{ASK_FOR_PATTERN, AclUser};
+use crate::exit::fault_of;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::UrlSummary;
 use redismutex::{Error, Value};
-use redismutex_core::protocol::era_of;
 use redismutex_core::protocol::failover::ERA;
+use redismutex_core::protocol::{Fault, era_of};
 
 const CHECK: &str = "acl";
 /// The remedy that other checks of `doctor` print, so that the ACL rules appear once.
@@ -38,13 +39,10 @@ enum Access {
 impl Access {
     /// The access that `reply` shows for the key or the channel of its request.
     fn by<T>(reply: &Result<T, Error>) -> Self {
-        let Err(error) = reply else { return Self::Allowed };
-        let error = error.to_string();
-        let Some((_, message)) = error.split_once("NOPERM ") else { return Self::Allowed };
-        // The wording differs between servers, but always has these words for a command.
-        match message.split(" (").next().unwrap_or_default().contains("to run the") {
-            true => Self::Hidden,
-            false => Self::Denied,
+        match reply.as_ref().err().and_then(fault_of) {
+            Some(fault) if fault.is_acl_denial_of_command() => Self::Hidden,
+            Some(fault) if fault.is_acl_denial() => Self::Denied,
+            _ => Self::Allowed,
         }
     }
 }
@@ -78,7 +76,9 @@ pub(super) fn examine(
         for server in servers {
             let missing = match Missing::at(server, url, user) {
                 Ok(missing) => missing,
-                Err(error) if is_denial(&error.to_string()) => Missing::all(url, user),
+                Err(error) if fault_of(&error).is_some_and(Fault::is_acl_denial) => {
+                    Missing::all(url, user)
+                }
                 // The other checks report a server that is down.
                 Err(_) => continue,
             };
@@ -97,10 +97,6 @@ pub(super) fn examine(
 pub(super) fn without_connection(urls: &[UrlSummary], user: &AclUser) -> Vec<Finding> {
     let findings = |url: &UrlSummary| (url.address.clone(), Missing::all(url, user).findings(user));
     merged(urls.iter().map(findings).collect())
-}
-
-pub(super) fn is_denial(message: &str) -> bool {
-    message.contains("NOPERM")
 }
 
 /// The remedy for a failure that the ACL may have caused. `None` if no rule is missing.

@@ -46,7 +46,7 @@ pub(super) fn examine(server: &Server) -> Vec<Finding> {
     for (name, request, consequence) in PROBES {
         let text = match server.command(request) {
             Ok(_) => continue,
-            Err(Error::Denied { cause, .. }) if cause.code() == Some("NOSCRIPT") => continue,
+            Err(Error::Denied { cause, .. }) if cause.fault().lacks_script() => continue,
             Err(error @ Error::Denied { .. }) => {
                 format!("{name} does not work: {consequence} ({})", reason(&error))
             }

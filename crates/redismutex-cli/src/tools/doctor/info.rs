@@ -1,15 +1,17 @@
 //! Reads INFO for a check, and words the warning if the server refuses a command.
 
 use super::{Finding, string_of};
+use crate::exit::fault_of;
 use redismutex::Error;
 use redismutex::blocking::Server;
+use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::failover::info_field;
 
 /// The warning for a check that could not run because `command` failed.
 pub(super) fn unchecked(check: &'static str, command: &str, error: &Error) -> Finding {
     let mut why = error.to_string();
     // The library's advice for NOPERM is about locks, and does not apply here.
-    if why.contains("NOPERM") {
+    if fault_of(error).is_some_and(Fault::is_acl_denial) {
         why = format!("this user may not run {command}");
     }
     Finding::warning(check, format!("could not be checked: {why}"))

@@ -27,6 +27,7 @@ use crate::text::clean_key;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::pause::ignore_pauses;
 use redismutex::{Error, Value};
+use redismutex_core::protocol::Fault;
 use redismutex_core::text::printable;
 use std::os::unix::ffi::OsStrExt as _;
 use terminal_size::{Width, terminal_size_of};
@@ -97,7 +98,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let user_of = |mutex| AclUser::of(mutex, &urls, prefix).map_err(Failure::usage);
     let mutex = match connect_quietly(&args.server) {
         Ok(mutex) => mutex,
-        Err(failure) if acl::is_denial(&failure.message) => {
+        Err(failure) if failure.fault.as_ref().is_some_and(Fault::is_acl_denial) => {
             let user = user_of(None)?;
             let mut findings = acl::without_connection(&urls, &user);
             findings.extend(user.is_guess.then(|| Finding::remedy("acquire", ASK_FOR_PATTERN)));

@@ -2,12 +2,14 @@
 
 use crate::args::ServerArgs;
 use crate::exit::Failure;
+use crate::exit::fault_of;
 use crate::report::pause::{JUST_STARTED, Pause};
 use crate::server::{acknowledged_by, voters};
 use crate::tools::locks::current_pause;
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex, Server};
 use redismutex::unstable::pause::Primary;
+use redismutex_core::protocol::Fault;
 
 /// Why a voter is not known to grant locks.
 enum Obstacle {
@@ -20,7 +22,7 @@ impl From<Error> for Obstacle {
     fn from(error: Error) -> Self {
         match error {
             // ERR is also what a proxy says to a command that it does not know.
-            Error::Unavailable { cause, .. } if cause.code() != Some("ERR") => {
+            Error::Unavailable { cause, .. } if !cause.fault().has_generic_code() => {
                 Self::Refusal(cause.to_string())
             }
             _ => Self::Unknown,
@@ -94,7 +96,7 @@ impl GrantProbe {
 fn accepts_writes(server: &Server) -> Result<(), Error> {
     match server.command(&["EVAL", "#!lua\nreturn", "0"]) {
         // Redis 6 knows no such first line. It counts all of XGROUP as a write instead.
-        Err(error) if error.to_string().contains("compiling") => {
+        Err(error) if fault_of(&error).is_some_and(Fault::is_compile_error) => {
             server.command(&["XGROUP", "HELP"])
         }
         reply => reply,

@@ -24,7 +24,7 @@ pub(crate) fn verify(
     let needs_check = attempt.takes_in_moving_slot()
         && match &reply {
             Ok(value) => attempt.request().verdict(value) == Verdict::Granted,
-            Err(fault) => &*fault.code == "ASK",
+            Err(fault) => fault.is_ask(),
         };
     if !needs_check {
         return NextStep::Reply(reply, read);

@@ -108,7 +108,7 @@ impl Probe {
 /// `None` for any error but BUSY, after which the handshake has to be repeated.
 async fn answer(reply: Reply) -> Result<Option<Value>, Fault> {
     match sent(reply).await {
-        Err(fault) if &*fault.code == "BUSY" => Err(fault),
+        Err(fault) if fault.is_blocked_by_script() => Err(fault),
         reply => Ok(reply.ok()),
     }
 }

@@ -40,9 +40,8 @@ pub async fn optional(reply: Reply) -> Result<Option<Value>, Fault> {
 /// As [`optional`].
 pub fn unless_refused(reply: Result<Value, Fault>) -> Result<Option<Value>, Fault> {
     let Err(fault) = reply else { return Ok(reply.ok()) };
-    let is_about_the_key = matches!(&*fault.code, "WRONGTYPE" | "MOVED" | "ASK" | "CLUSTERDOWN");
     match fault.kind {
-        _ if is_about_the_key || fault.is_command_refusal() => Ok(None),
+        _ if fault.is_about_key() || fault.is_command_refusal() => Ok(None),
         FaultKind::Nonsense => Err(Fault { kind: FaultKind::Refusing, ..fault }),
         _ => Err(fault),
     }

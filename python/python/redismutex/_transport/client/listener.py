@@ -15,6 +15,7 @@ from typing import Any, Optional
 
 from ... import _log
 from ..._runtime.threads import ProcessLocal, after_fork_in_child, sleep, start
+from .faults import fault_of
 from .waiters import wait_queues
 
 # An unused subscription is closed after this time, since a program may make a client per request.
@@ -141,7 +142,8 @@ class _SingleConnection:
 
 
 def _is_permanent(error: Exception) -> bool:
-    return type(error).__name__ == "NoPermissionError" or str(error).startswith(("NOPERM", "unknown command"))
+    fault = fault_of(error)
+    return fault is not None and fault.is_command_refusal()
 
 
 def _begin_process() -> weakref.WeakKeyDictionary[Any, PushListener]:

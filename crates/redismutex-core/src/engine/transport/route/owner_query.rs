@@ -179,7 +179,7 @@ impl<E: Env> Questions<E> {
 /// The owner of the slot according to `node`'s `reply` to a GET, if it knows one.
 fn named_owner<E: Env>(node: &Node<E>, reply: &Result<Value, Fault>) -> Option<E> {
     match reply {
-        Err(fault) if &*fault.code == "MOVED" => Some(node.env().at(redirect_address(fault)?)),
+        Err(fault) if fault.is_moved() => Some(node.env().at(redirect_address(fault)?)),
         Err(fault) if fault.may_pass() && !fault.is_redirect() => None,
         _ => Some(node.env().clone()),
     }
