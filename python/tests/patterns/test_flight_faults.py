@@ -11,7 +11,15 @@ import redis.asyncio
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from redismutex import BlockTimeExceedError, MutexConfigError, MutexUnavailableError, RedisMutex, aio, single_flight
+from redismutex import (
+    BlockTimeExceedError,
+    MutexConfigError,
+    MutexLockError,
+    MutexUnavailableError,
+    RedisMutex,
+    aio,
+    single_flight,
+)
 from redismutex._mutex import lockless
 from support.locks import leftovers, queued
 from support.waiting import LONG_LEASE, PATIENCE, eventually, eventually_async
@@ -232,3 +240,23 @@ def test_failover_pause_delays_no_computation_that_may_go_without_the_lock(own_s
     assert in_time(mutex.get_or_compute, key, lambda: b"value", on_unavailable="compute") == b"value"
     with pytest.raises(MutexConfigError, match="'raise' or 'compute'"):
         mutex.get_or_compute(key, never, on_unavailable="ignore")
+
+
+@pytest.mark.timed
+def test_busy_reply_ends_an_outage_of_the_client_transport(quiet_server, key):
+    client = quiet_server.client(socket_timeout=1, retry=Retry(NoBackoff(), 0))
+    mutex = RedisMutex(client, transport="client", on_unavailable="compute", blocking=False)
+    quiet_server.client().set(key, "~flight:other", ex=10 * LONG_LEASE)
+
+    def is_busy():
+        try:
+            mutex.get_or_compute(key, lambda: b"without the lock")
+        except MutexLockError:
+            return True
+        return False
+
+    quiet_server.signal("SIGSTOP")
+    assert not is_busy()
+    quiet_server.signal("SIGCONT")
+    eventually(is_busy)
+    assert [is_busy() for _ in range(3)] == [True] * 3
