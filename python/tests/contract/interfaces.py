@@ -8,7 +8,7 @@ import subprocess
 import threading
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Optional
 
 import redismutex
 from support.processes import run_program
@@ -24,6 +24,8 @@ class Caller(NamedTuple):
     api: Any
     server: Any
     settings: dict
+    #: Collects the mutexes, if the connection to a URL is to outlive each call.
+    kept: Optional[list] = None
 
     def with_settings(self, **settings):
         return self._replace(settings={**settings, **self.settings})
@@ -33,7 +35,10 @@ class Caller(NamedTuple):
         return {"expiry": LONG_LEASE, **waiting, **more, **self.settings}
 
     def mutex(self, wait, **more):
-        return self.api.RedisMutex(self.server, **self.options(wait, **more))
+        mutex = self.api.RedisMutex(self.server, **self.options(wait, **more))
+        if self.kept is not None:
+            self.kept.append(mutex)
+        return mutex
 
     def callback(self, function):
         return (lambda *args: finish(function(*args))) if self.api is redismutex else function
@@ -57,11 +62,12 @@ async def acquire_lock(caller, key, wait, body):
     await done(mutex.release_lock())
 
 
-async def decorator(caller, key, wait, body):
+async def decorator(caller, key, wait, body, **settings):
     async def work():
         await body(None)
 
-    await done(redismutex.with_redismutex(caller.server, key, **caller.options(wait))(caller.callback(work))())
+    decorate = redismutex.with_redismutex(caller.server, key, **caller.options(wait, **settings))
+    await done(decorate(caller.callback(work))())
 
 
 async def lock(caller, key, wait, body, **settings):
@@ -85,12 +91,12 @@ async def acquire_all(caller, key, wait, body):
     await done(guards.release())
 
 
-async def single_flight(caller, key, wait, body):
+async def single_flight(caller, key, wait, body, **settings):
     async def compute():
         await body(None)
         return b"result"
 
-    assert await done(caller.mutex(wait).get_or_compute(key, caller.callback(compute))) == b"result"
+    assert await done(caller.mutex(wait, **settings).get_or_compute(key, caller.callback(compute))) == b"result"
 
 
 async def once(caller, key, wait, body):
@@ -153,28 +159,39 @@ async def wait_until_free(caller, key, wait, body=None):
         await command(caller, key, PATIENCE, body, "run")
 
 
+# What a call that may wait for its lock does while the server is unavailable.
+WAITS = "waits for the server"
+FAILS = "fails without waiting"
+RUNS = "runs without its lock"
+
+
 class Interface(NamedTuple):
     hold: Any
     #: Its column in the table of docs/reference/platforms.md.
     feature: str = "locks"
     #: The flows for which it has no method or option.
     lacks: str = ""
+    in_outage: str = WAITS
 
 
 PYTHON = {
     "acquire": Interface(acquire),
     "acquire_lock": Interface(acquire_lock),
     "decorator": Interface(decorator, lacks="lease"),
-    "Lock": Interface(partial(lock, expiry=LONG_LEASE), lacks="lease"),
-    "Lock with timeout": Interface(partial(lock, timeout=2 * LONG_LEASE)),
+    "Lock": Interface(partial(lock, expiry=LONG_LEASE), lacks="lease", in_outage=FAILS),
+    "Lock with timeout": Interface(partial(lock, timeout=2 * LONG_LEASE), in_outage=FAILS),
     "re-entrant": Interface(reentrant),
     "semaphore": Interface(partial(acquire, limit=2), "shares"),
     "read lock": Interface(partial(acquire, shared=True), "shares"),
     "rate": Interface(partial(acquire, limit=2, min_hold=0.2), "shares"),
     "acquire_all": Interface(acquire_all),
     "single flight": Interface(single_flight, "single flight", lacks="lease min_hold"),
-    "once": Interface(once, "once"),
+    "once": Interface(once, "once", in_outage=FAILS),
     "lead": Interface(lead, lacks="busy_at_once"),
+    '"run"': Interface(partial(decorator, on_unavailable="run"), lacks="lease", in_outage=RUNS),
+    '"compute"': Interface(
+        partial(single_flight, on_unavailable="compute"), "single flight", lacks="lease min_hold", in_outage=RUNS
+    ),
 }
 COMMANDS = {
     "run": Interface(partial(command, words="run"), lacks="lease"),
@@ -182,5 +199,5 @@ COMMANDS = {
     "once": Interface(partial(command, words="once --every 1h"), "once", lacks="lease"),
     "hold": Interface(partial(command, words="hold"), lacks="lease min_hold"),
     "release": Interface(partial(command, words="hold", releases=True), lacks="lease min_hold"),
-    "wait": Interface(wait_until_free, lacks="lease min_hold"),
+    "wait": Interface(wait_until_free, lacks="lease min_hold", in_outage=FAILS),
 }

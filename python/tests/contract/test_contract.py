@@ -5,28 +5,21 @@ import asyncio
 import contextlib
 import threading
 import time
-import traceback
 import uuid
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import pytest
-import redis
-import redis.asyncio
 
 import redismutex
-from contract.interfaces import COMMANDS, PYTHON, Busy, Caller
-from contract.setups import SETUPS
+from contract.interfaces import RUNS, Busy, Caller
+from contract.setups import FEATURES, REFUSALS, SETUPS, refusal
+from contract.table import check_all, interfaces, reach
 from redismutex import BlockTimeExceedError, MutexConfigError, MutexLockError, MutexUnavailableError, aio
 from support.host import ROOT, unix_only
 from support.relay import Relay
-from support.waiting import LONG_LEASE, PATIENCE, done, end_other_tasks, eventually, finish
+from support.waiting import LONG_LEASE, PATIENCE, done, eventually
 
 pytestmark = unix_only
-
-FEATURES = ["locks", "shares", "single flight", "once"]
-#: The features that a set-up refuses, and the word by which the error names the cause.
-REFUSALS = {"quorum": (FEATURES[1:], "quorum"), "no scripts": (FEATURES[1:], "script")}
 
 
 class Cell:
@@ -116,56 +109,15 @@ async def refused(cell, cause):
     assert time.monotonic() - begin < PATIENCE
 
 
-@contextlib.asynccontextmanager
-async def reach(setup, way, api):
-    if way == "url":
-        yield Caller(api, setup.urls[0] if api and len(setup.urls) == 1 else setup.urls, {})
-        return
-    client = setup.client(redis.asyncio if api is aio else redis)
-    try:
-        yield Caller(api, client, {"transport": "native" if way == "client" else "client"})
-    finally:
-        if api is aio:
-            await end_other_tasks()
-        manager = getattr(getattr(client, "connection_pool", None), "sentinel_manager", None)
-        for one in client if isinstance(client, list) else [client, *getattr(manager, "sentinels", [])]:
-            await done(one.aclose() if api is aio else one.close())
-
-
-def interfaces(ways):
-    for way in ways:
-        for api, face in (redismutex, "threads"), (aio, "asyncio"):
-            yield from ((f"{name}, {face}, {way}", one, way, api) for name, one in PYTHON.items())
-    yield from ((f"redismutex {name}", one, "url", None) for name, one in COMMANDS.items())
-
-
-def check_all(cells, threads):
-    """Runs each `(name, api, coroutine)` on a thread, and names all that fail."""
-
-    def run(cell):
-        name, api, coroutine = cell
-        try:
-            (asyncio.run if api is aio else finish)(coroutine)
-        except (Exception, pytest.fail.Exception) as error:
-            print(name, traceback.format_exc())
-            return f"{name}: {error!r}"
-
-    with ThreadPoolExecutor(threads) as pool:
-        wrong = [*filter(None, pool.map(run, cells))]
-    print(f"{len(wrong)} of {len(cells)} cells are wrong")
-    assert not wrong, "\n".join(wrong)
-
-
 @pytest.mark.parametrize("name", SETUPS)
 def test_each_interface_works_or_is_refused(name, own_server, request):
-    setup = SETUPS[name](partial(own_server, patient=True), request)
+    setup = SETUPS[name](partial(own_server, patient=True), request, PATIENCE)
     rival = redismutex.RedisMutex(setup.urls, expiry=10 * LONG_LEASE, block_time=PATIENCE, delay=0.1)
-    refuses, cause = REFUSALS.get(name, ([], ""))
 
     async def check(interface, way, api, flow):
         async with reach(setup, way, api) as caller:
             cell = Cell(interface, caller, rival)
-            await (refused(cell, cause) if flow is refused else flow(cell))
+            await (refused(cell, refusal(name, interface)) if flow is refused else flow(cell))
             # On another thread for asyncio, whose loop may still have a release to send.
             take = partial(rival.acquire, cell.key)
             (await asyncio.to_thread(take) if api is aio else take()).release()
@@ -173,7 +125,7 @@ def test_each_interface_works_or_is_refused(name, own_server, request):
     cells = [
         (f"{row}, {flow.__name__}", api, check(interface, way, api, flow))
         for row, interface, way, api in interfaces(setup.ways)
-        for flow in ([refused] if interface.feature in refuses else FLOWS)
+        for flow in ([refused] if refusal(name, interface) else FLOWS)
         if flow.__name__ not in interface.lacks.split()
     ]
     check_all(cells, threads=16)
@@ -220,6 +172,8 @@ def test_call_to_a_silent_server_ends_when_the_manual_says(quiet_server, call):
     if call == "release":
         others += ("once", "single flight", "redismutex once", "redismutex hold", "redismutex release")
     cells = [
-        (row, api, check(row, one, api)) for row, one, _, api in interfaces(["url"]) if not row.startswith(others)
+        (row, api, check(row, one, api))
+        for row, one, _, api in interfaces(["url"])
+        if not row.startswith(others) and one.in_outage != RUNS
     ]
     check_all(cells, threads=len(cells))

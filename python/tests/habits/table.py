@@ -45,6 +45,8 @@ PYTHON = {
         *decorators.of_decorator("once", "URL, KEY, every=3600"),
     ],
     "lead": callbacks.of_method("lead"),
+    '"run"': decorators.of_decorator("with_redismutex", "URL, KEY, on_unavailable='run'", variant=" run"),
+    '"compute"': decorators.of_decorator("single_flight", "URL, KEY, on_unavailable='compute'", variant=" compute"),
 }
 
 #: The same for `contract.interfaces.COMMANDS`.

@@ -28,10 +28,12 @@ RISKY_HABITS = {
 }
 
 
-def of_decorator(name: str, arguments: str, setup: str = "", lock_key: str = "KEY") -> list[Cell]:
+def of_decorator(
+    name: str, arguments: str, setup: str = "", lock_key: str = "KEY", variant: str = ""
+) -> list[Cell]:
     words = {"OURS": f"{name}({arguments}, **PATIENT)", "BARE": name, "LOCK_KEY": lock_key}
     return [
-        Cell(f"@{name}: {habit}", fill(template, words), remedy, setup=setup)
+        Cell(f"@{name}{variant}: {habit}", fill(template, words), remedy, setup=setup)
         for habits, remedy in [(SOUND_HABITS, None), (RISKY_HABITS, f"{LOCK_INSIDE}|parenthes")]
         for habit, template in habits.items()
     ]
