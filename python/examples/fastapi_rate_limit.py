@@ -4,6 +4,7 @@ request while Redis is unavailable.
     REDIS_URL=redis://localhost:6379/1 uvicorn fastapi_rate_limit:app
 """
 
+import math
 import os
 
 from fastapi import FastAPI, Request, Response
@@ -15,7 +16,8 @@ app = FastAPI()
 
 @app.exception_handler(MutexLockError)
 async def too_many_requests(request: Request, error: MutexLockError) -> Response:
-    return Response(status_code=429)
+    # `free_in` is the time until a permit is free, and the header takes whole seconds.
+    return Response(status_code=429, headers={"Retry-After": str(math.ceil(error.free_in or 1))})
 
 
 @app.get("/search")

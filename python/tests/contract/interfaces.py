@@ -87,7 +87,11 @@ async def reentrant(caller, key, wait, body):
 
 async def acquire_all(caller, key, wait, body):
     guards = await done(caller.mutex(wait).acquire_all([f"{key}:other", key]))
-    await body(SimpleNamespace(value=guards.values[key], fence=guards.fences[key], extend=guards.extend))
+    await body(
+        SimpleNamespace(
+            value=guards.values[key], fence=guards.fences[key], extend=guards.extend, refund=guards.refund
+        )
+    )
     await done(guards.release())
 
 
@@ -177,27 +181,30 @@ class Interface(NamedTuple):
 PYTHON = {
     "acquire": Interface(acquire),
     "acquire_lock": Interface(acquire_lock),
-    "decorator": Interface(decorator, lacks="lease"),
-    "Lock": Interface(partial(lock, expiry=LONG_LEASE), lacks="lease", in_outage=FAILS),
-    "Lock with timeout": Interface(partial(lock, timeout=2 * LONG_LEASE), in_outage=FAILS),
-    "re-entrant": Interface(reentrant),
+    "decorator": Interface(decorator, lacks="lease refund"),
+    "Lock": Interface(partial(lock, expiry=LONG_LEASE), lacks="lease refund", in_outage=FAILS),
+    "Lock with timeout": Interface(partial(lock, timeout=2 * LONG_LEASE), lacks="refund", in_outage=FAILS),
+    "re-entrant": Interface(reentrant, lacks="refund"),
     "semaphore": Interface(partial(acquire, limit=2), "shares"),
     "read lock": Interface(partial(acquire, shared=True), "shares"),
     "rate": Interface(partial(acquire, limit=2, min_hold=0.2), "shares"),
     "acquire_all": Interface(acquire_all),
-    "single flight": Interface(single_flight, "single flight", lacks="lease min_hold"),
+    "single flight": Interface(single_flight, "single flight", lacks="lease refund min_hold"),
     "once": Interface(once, "once", in_outage=FAILS),
     "lead": Interface(lead, lacks="busy_at_once"),
-    '"run"': Interface(partial(decorator, on_unavailable="run"), lacks="lease", in_outage=RUNS),
+    '"run"': Interface(partial(decorator, on_unavailable="run"), lacks="lease refund", in_outage=RUNS),
     '"compute"': Interface(
-        partial(single_flight, on_unavailable="compute"), "single flight", lacks="lease min_hold", in_outage=RUNS
+        partial(single_flight, on_unavailable="compute"),
+        "single flight",
+        lacks="lease refund min_hold",
+        in_outage=RUNS,
     ),
 }
 COMMANDS = {
-    "run": Interface(partial(command, words="run"), lacks="lease"),
-    "run --limit": Interface(partial(command, words="run --limit 2"), "shares", lacks="lease"),
-    "once": Interface(partial(command, words="once --every 1h"), "once", lacks="lease"),
-    "hold": Interface(partial(command, words="hold"), lacks="lease min_hold"),
-    "release": Interface(partial(command, words="hold", releases=True), lacks="lease min_hold"),
-    "wait": Interface(wait_until_free, lacks="lease min_hold", in_outage=FAILS),
+    "run": Interface(partial(command, words="run"), lacks="lease refund"),
+    "run --limit": Interface(partial(command, words="run --limit 2"), "shares", lacks="lease refund"),
+    "once": Interface(partial(command, words="once --every 1h"), "once", lacks="lease refund"),
+    "hold": Interface(partial(command, words="hold"), lacks="lease refund min_hold"),
+    "release": Interface(partial(command, words="hold", releases=True), lacks="lease refund min_hold"),
+    "wait": Interface(wait_until_free, lacks="lease refund min_hold", in_outage=FAILS),
 }

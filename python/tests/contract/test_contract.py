@@ -14,7 +14,14 @@ import redismutex
 from contract.interfaces import RUNS, Busy, Caller
 from contract.setups import FEATURES, REFUSALS, SETUPS, refusal
 from contract.table import check_all, interfaces, reach
-from redismutex import BlockTimeExceedError, MutexConfigError, MutexLockError, MutexUnavailableError, aio
+from redismutex import (
+    BlockTimeExceedError,
+    MutexConfigError,
+    MutexLockError,
+    MutexUnavailableError,
+    MutexUnlockError,
+    aio,
+)
 from support.host import ROOT, unix_only
 from support.relay import Relay
 from support.waiting import LONG_LEASE, PATIENCE, done, eventually
@@ -87,6 +94,20 @@ async def min_hold(cell):
     assert cell.rival.release_by_force(cell.key)
 
 
+async def refund(cell):
+    """The check that follows each flow takes the lock, long before this `min_hold` would end."""
+    guards = []
+
+    def check(held):
+        held.refund()
+        assert cell.rival.try_acquire(cell.key) is None
+        guards.append(held)
+
+    await cell.hold(check, min_hold=600)
+    with pytest.raises(MutexUnlockError, match=r"refund\(\) before"):
+        guards[0].refund()
+
+
 async def who_holds_it(cell):
     async def check(held):
         asker = cell.caller.mutex(0) if cell.caller.api else cell.rival
@@ -99,7 +120,7 @@ async def who_holds_it(cell):
     await cell.hold(check)
 
 
-FLOWS = [free, after_a_wait, busy, busy_at_once, lease, min_hold, who_holds_it]
+FLOWS = [free, after_a_wait, busy, busy_at_once, lease, min_hold, refund, who_holds_it]
 
 
 async def refused(cell, cause):

@@ -7,7 +7,7 @@ import pytest
 import redis.asyncio
 
 from redismutex import BlockTimeExceedError, MutexConfigError, RedisMutex, aio, with_redismutex
-from support.locks import requests
+from support.locks import queued, requests
 from support.waiting import LONG_LEASE, PATIENT, eventually
 
 HOUR = 3600
@@ -60,6 +60,37 @@ def test_lock_that_the_caller_did_not_get_is_not_kept(conn, key, transport):
     eventually(lambda: not conn.exists(key + "a", key + "c", key + "d"))
     with pytest.raises(MutexConfigError, match="min_hold"):
         RedisMutex(conn, min_hold=HOUR, max_hold=LONG_LEASE, renew=True).acquire(key)
+
+
+def test_refund_frees_only_its_own_permit_and_hands_it_on(conn, key, transport):
+    mutex = RedisMutex(conn, transport=transport, limit=2, min_hold=HOUR, **PATIENT)
+    mutex.acquire(key).release()
+    with ThreadPoolExecutor(1) as pool:
+        with mutex.acquire(key) as guard:
+            waiter = pool.submit(mutex.acquire, key)
+            eventually(lambda: queued(conn, key) == 1)
+            guard.refund()
+        waiter.result().release()
+    assert mutex.try_acquire(key) is None
+
+
+@pytest.mark.parametrize("refunder", ["outer", "nested"])
+def test_only_the_outer_reentrant_guard_has_a_refund(conn, key, transport, refunder):
+    mutex = RedisMutex(conn, transport=transport, reentrant=True, min_hold=HOUR)
+    with mutex.acquire(key) as outer, mutex.acquire(key) as nested:
+        (outer if refunder == "outer" else nested).refund()
+    assert conn.exists(key) == (refunder == "nested")
+
+
+@pytest.mark.parametrize("steps", ["refund downgrade", "downgrade refund"])
+def test_refund_holds_across_a_downgrade_of_an_adopted_lock(conn, key, transport, steps):
+    mutex = RedisMutex(conn, transport=transport, min_hold=HOUR, **PATIENT)
+    first = mutex.acquire(key)
+    first.leak()
+    with mutex.adopt(key, first.value) as guard:
+        for step in steps.split():
+            getattr(guard, step)()
+    assert not conn.exists(key)
 
 
 def test_five_a_second_without_polling(quiet_conn, key, transport):

@@ -38,6 +38,7 @@ def fetch(port):
     except urllib.error.HTTPError as error:
         with error:
             status = error.code
+            assert status != 429 or int(error.headers["Retry-After"]) >= 1
     return began, time.monotonic() - began, status
 
 

@@ -65,6 +65,12 @@ macro_rules! guard_getters {
             self.0.lease().cancellation_token()
         }
 
+        /// Cancels this acquisition's [`min_hold`](crate::Builder::min_hold), so that the release
+        /// or the drop frees the lock or permit at once. Until then it is still held.
+        pub fn refund(&self) {
+            self.lease().keep_for(Duration::ZERO);
+        }
+
         /// Forgets the guard: the lock stays taken until its expiry, without renewal.
         pub fn leak(self) {
             self.0.leak();

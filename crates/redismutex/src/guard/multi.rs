@@ -57,6 +57,11 @@ macro_rules! multi_guard_getters {
             self.lease.cancellation_token()
         }
 
+        /// Cancels the `min_hold` of every key; see [`Guard::refund`].
+        pub fn refund(&self) {
+            self.guards.iter().for_each(Guard::refund);
+        }
+
         /// Forgets the guard: the locks stay taken until their expiry, without renewal.
         pub fn leak(self) {
             self.guards.into_iter().for_each(Guard::leak);

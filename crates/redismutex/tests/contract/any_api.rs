@@ -272,6 +272,13 @@ impl AnyGuard {
         })
     }
 
+    pub(crate) fn refund(&self) {
+        match self {
+            Self::Async(guard) => guard.refund(),
+            Self::Blocking(guard) => guard.refund(),
+        }
+    }
+
     pub(crate) fn leak(self) {
         match self {
             Self::Async(guard) => guard.leak(),

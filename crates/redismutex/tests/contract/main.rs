@@ -123,6 +123,9 @@ contract! {
         waiters_do_not_poll_while_shares_are_renewed ["does not apply: there are no shares"]
     };
     several_keys { all_keys_are_taken_or_none };
-    min_hold { early_release_or_drop_keeps_the_key_for_min_hold };
+    min_hold {
+        early_release_or_drop_keeps_the_key_for_min_hold,
+        refund_lets_a_release_or_drop_free_the_key
+    };
     flight { one_caller_computes_for_all };
 }

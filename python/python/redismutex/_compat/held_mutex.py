@@ -69,6 +69,13 @@ class CurrentLockMixin(Generic[G]):
         guard = self._current()
         return 0.0 if guard is None else guard.remaining()
 
+    def refund(self) -> None:
+        """Cancels the `min_hold` of the current lock; see `Guard.refund`."""
+        guard = self._current()
+        if guard is None:
+            raise MutexUnlockError("no lock is held here: call refund() before the release, inside the with block")
+        guard.refund()
+
 
 class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
     """One acquisition of a blocking or asyncio mutex. Delegates other attributes to the mutex."""

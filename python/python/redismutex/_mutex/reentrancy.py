@@ -59,6 +59,7 @@ class CountedGrant:
         self._lock: Optional[ReentrantLock] = lock
         self._grant: Union[AnyGrant, _EndedGrant] = lock.grant
         self._key = key
+        self._is_nested = bool(lock.acquisitions)
         # `dict.pop` is the callback because a Python callback would swallow a signal handler's
         # exception.
         lock.acquisitions[weakref.ref(self, lock.acquisitions.pop)] = None
@@ -78,6 +79,11 @@ class CountedGrant:
         with lock.mutex:
             is_last = len(lock.acquisitions) == 1 and lock.pending_leak is None
             return is_last and self._end()
+
+    def keep_for(self, min_hold: float) -> None:
+        """`min_hold` belongs to the acquisition that took the lock from the server."""
+        if self._lock is not None and not self._is_nested:
+            self._lock.grant.keep_for(min_hold)
 
     def set_logs_drop(self, logs: bool) -> None:
         """The block of a nested acquisition does not release the outer one."""
