@@ -38,7 +38,8 @@ def fetch(port):
     except urllib.error.HTTPError as error:
         with error:
             status = error.code
-            assert status != 429 or int(error.headers["Retry-After"]) >= 1
+            retry_after = error.headers["Retry-After"]
+        assert status != 429 or int(retry_after) >= 1
     return began, time.monotonic() - began, status
 
 
