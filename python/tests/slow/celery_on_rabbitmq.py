@@ -1,5 +1,6 @@
-"""`"requeue"` on a private RabbitMQ with quorum queues and a topic exchange. The gate does not
-collect this file: name it to pytest, with `rabbitmq-server` and `epmd` on the `PATH`."""
+"""`"requeue"` and `mutex_unique_for` on a private RabbitMQ with quorum queues and a topic exchange.
+The gate does not collect this file: name it to pytest, with `rabbitmq-server` and `epmd` on the
+`PATH`."""
 
 import os
 import signal
@@ -7,7 +8,9 @@ import socket
 import subprocess
 
 import pytest
+from kombu import Exchange, Queue
 
+from support.celery_unique_tasks import IN_WORKER, define, sender
 from support.celery_worker import Worker
 from support.servers import free_port
 from support.waiting import LONG_LEASE, PATIENCE, eventually
@@ -90,7 +93,7 @@ def broker(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def worker(server, broker, tmp_path_factory):
-    conn, tasks = server.client(), f"BROKER = {broker!r}\n{TASKS}"
+    conn, tasks = server.client(), f"BROKER = {broker!r}\n{TASKS}{IN_WORKER}"
     for name in NAMES:
         conn.set(name, "another client", ex=10 * LONG_LEASE)
     with Worker(tmp_path_factory.mktemp("celery"), tasks, server.port, server.url, processes=1) as worker:
@@ -104,3 +107,18 @@ def test_task_returns_to_its_queue_and_runs(worker, conn, name):
     assert conn.lrange(f"{name}:deliveries", 0, 2) == [b"gpu hidden"] * 3
     conn.delete(name)
     eventually(lambda: conn.llen(f"{name}:ended") == 1)
+
+
+def test_equal_calls_share_a_task_through_its_requeues(worker, broker, server, conn, key):
+    with sender(broker, worker.app.conf.result_backend, server.url, "default") as app:
+        quorum = {"x-queue-type": "quorum"}
+        app.conf.task_queues = [Queue("default", Exchange("tasks", "topic"), "default", queue_arguments=quorum)]
+        job = define(app, conn).job
+        conn.set(key, "another client")
+        first = job.delay(key)
+        eventually(lambda: conn.llen(f"{key}:deliveries") >= 3)
+        assert job.delay(key) == first
+        conn.delete(key)
+        first.get(PATIENCE)
+        job.delay(key).get(PATIENCE)
+        assert conn.llen(f"{key}:runs") == 2
