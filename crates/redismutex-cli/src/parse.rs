@@ -24,7 +24,7 @@ pub(crate) fn command() -> Command {
     });
     let mut command = cli.into_command();
     if has_default_expiry {
-        shorten_expiry(&mut command);
+        apply_url_to_expiry(&mut command);
     }
     command
 }
@@ -83,13 +83,13 @@ fn has_default_expiry(matches: &ArgMatches) -> bool {
     })
 }
 
-/// Caps the default `--expiry` at the `longest_lease` of the URL.
-fn shorten_expiry(command: &mut Command) {
+/// Lets the `expiry` or the `longest_lease` of the URL change the default `--expiry`.
+fn apply_url_to_expiry(command: &mut Command) {
     let (expiry, server) = match command {
         Command::Run(args) | Command::Lead(args) => (&mut args.expiry, &args.server),
         Command::Once(args) => (&mut args.run.expiry, &args.run.server),
         Command::Hold(args) => (&mut args.expiry, &args.server),
         _ => return,
     };
-    *expiry = server::allowed(server, *expiry);
+    *expiry = server::default_expiry(server, *expiry);
 }

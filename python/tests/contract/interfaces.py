@@ -26,13 +26,18 @@ class Caller(NamedTuple):
     settings: dict
     #: Collects the mutexes, if the connection to a URL is to outlive each call.
     kept: Optional[list] = None
+    #: `None` leaves the lease to the URL.
+    expiry: Optional[float] = LONG_LEASE
+
+    def lease(self):
+        return {} if self.expiry is None else {"expiry": self.expiry}
 
     def with_settings(self, **settings):
         return self._replace(settings={**settings, **self.settings})
 
     def options(self, wait, **more):
         waiting = {"block_time": wait, "delay": 0.1} if wait else {"blocking": False, "block_time": 0}
-        return {"expiry": LONG_LEASE, **waiting, **more, **self.settings}
+        return {**self.lease(), **waiting, **more, **self.settings}
 
     def mutex(self, wait, **more):
         mutex = self.api.RedisMutex(self.server, **self.options(wait, **more))
@@ -70,8 +75,9 @@ async def decorator(caller, key, wait, body, **settings):
     await done(decorate(caller.callback(work))())
 
 
-async def lock(caller, key, wait, body, **settings):
-    lock = caller.api.Lock(caller.server, key, **settings, **caller.settings)
+async def lock(caller, key, wait, body, timeout=None):
+    lease = {"timeout": timeout} if timeout else caller.lease()
+    lock = caller.api.Lock(caller.server, key, **lease, **caller.settings)
     if not await done(lock.acquire(blocking=wait > 0, blocking_timeout=wait)):
         raise Busy
     assert await done(lock.owned()) and await done(lock.locked())
@@ -139,8 +145,8 @@ def check_exit(code, message):
 
 
 async def command(caller, key, wait, body, words, releases=False):
-    flags = [f"--{name.replace('_', '-')}={value}" for name, value in caller.settings.items()]
-    line = [*caller.command(*words.split(), "--expiry", LONG_LEASE, "--wait", wait, *flags), key]
+    flags = [f"--{name.replace('_', '-')}={value}" for name, value in {**caller.lease(), **caller.settings}.items()]
+    line = [*caller.command(*words.split(), "--wait", wait, *flags), key]
     script = ["sh", "-c", f'eval "$("$@")" || exit; {JOB}', "sh"]
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     line = [*script, *line] if words == "hold" else [*line, "-c", JOB]
@@ -182,7 +188,7 @@ PYTHON = {
     "acquire": Interface(acquire),
     "acquire_lock": Interface(acquire_lock),
     "decorator": Interface(decorator, lacks="lease refund"),
-    "Lock": Interface(partial(lock, expiry=LONG_LEASE), lacks="lease refund", in_outage=FAILS),
+    "Lock": Interface(lock, lacks="lease refund", in_outage=FAILS),
     "Lock with timeout": Interface(partial(lock, timeout=2 * LONG_LEASE), lacks="refund", in_outage=FAILS),
     "re-entrant": Interface(reentrant, lacks="refund"),
     "semaphore": Interface(partial(acquire, limit=2), "shares"),

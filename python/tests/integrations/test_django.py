@@ -68,6 +68,24 @@ except MutexConfigError as error:
     assert re.search("LocMemCache.*LOCK_SERVER", project.script(script))
 
 
+def test_expiry_in_the_lock_server_is_the_default_lease(project, server):
+    script = f"""
+import redis
+from django.conf import settings
+from django.core.management import call_command
+from redismutex import with_redismutex
+from redismutex.django import cache_client, with_cache_lock
+
+settings.CACHES["default"]["LOCK_SERVER"] = "{server.url}&expiry=600"
+redis.show = lambda: print("lease", round(redis.from_url("{server.url}").ttl("app:1:leased") / 200) * 200)
+with_cache_lock("leased", block_time=100)(redis.show)()
+with_redismutex(cache_client(raw_keys=True), "app:1:leased", block_time=100)(redis.show)()
+for flags in [], ["--expiry=200"]:
+    call_command("with_redismutex", *flags, "leased", "shell", "-c", "import redis; redis.show()")
+"""
+    assert re.findall(r"lease (\d+)", project.script(script)) == ["600", "600", "600", "200"]
+
+
 def test_empty_lock_server_is_refused_by_name(project):
     script = """
 from django.conf import settings

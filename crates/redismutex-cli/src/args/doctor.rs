@@ -29,8 +29,8 @@ use std::ffi::OsString;
 /// grants no new lock, and `uptime` warns if a server's uptime is missing or stands still.
 ///
 /// With Sentinel, `partition` warns of a listed replica that is missing, and `priority` of a
-/// `replica-priority` of 0 or above 100. `margin` warns if a default `expiry` would use up the
-/// margin in `longest_lease`.
+/// `replica-priority` of 0 or above 100. `margin` warns if a default `expiry`, or that of the URL,
+/// would use up the margin in `longest_lease`.
 ///
 /// In a cluster it takes a test lock at each shard, and a shard that refuses it needs a remedy. A
 /// URL that reaches only one shard fails the check `url`, and `doctor` stops there with exit code

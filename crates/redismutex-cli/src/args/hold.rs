@@ -55,8 +55,8 @@ pub(crate) struct HoldArgs {
     pub(crate) share: ShareArgs,
     #[command(flatten)]
     pub(crate) busy: BusyArgs,
-    /// How long the lease lasts unless renewed. The default is capped by `longest_lease` in the
-    /// URL.
+    /// How long the lease lasts unless renewed. In the URL, `expiry` replaces the default, or else
+    /// `longest_lease` caps it.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]
     pub(crate) expiry: Duration,
     /// Treat the lock as lost after this time.

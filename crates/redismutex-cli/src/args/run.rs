@@ -79,8 +79,8 @@ pub(crate) struct RunArgs {
     pub(crate) close: bool,
 
     /// How long the lease lasts unless renewed: if this machine dies, the lock is free after this
-    /// time. A longer server outage loses the lock. The default is capped by `longest_lease` in the
-    /// URL.
+    /// time. A longer server outage loses the lock. In the URL, `expiry` replaces the default, or
+    /// else `longest_lease` caps it.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]
     pub(crate) expiry: Duration,
     /// Keep the lock for at least this time, even after a fast command, so that hosts whose clocks

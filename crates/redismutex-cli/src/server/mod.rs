@@ -13,7 +13,7 @@ use crate::exit::Failure;
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::unstable::{Pem, UrlSummary};
-use redismutex_core::{DEFAULT_EXPIRY, Deployment};
+use redismutex_core::Deployment;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -36,14 +36,14 @@ fn pem_files(args: &ServerArgs) -> Result<PemFiles, Failure> {
     files.clone().map_err(Failure::usage)
 }
 
-/// Caps `expiry` at the `longest_lease` of the URLs.
-pub(crate) fn allowed(args: &ServerArgs, expiry: Duration) -> Duration {
+/// The lease without `--expiry`: that of the URLs, or else `usual` within their `longest_lease`.
+pub(crate) fn default_expiry(args: &ServerArgs, usual: Duration) -> Duration {
     // `--local` has no limit. Return early, as `ServerUrls::of` would start the private server.
     if args.local && args.url.is_empty() {
-        return expiry;
+        return usual;
     }
     // Invalid URLs are reported when they are used.
-    ServerUrls::of(args).map_or(expiry, |urls| urls.allowed(expiry))
+    ServerUrls::of(args).map_or(usual, |urls| urls.default_expiry(usual))
 }
 
 /// How many replicas must confirm a write: the lowest `acknowledged_by` in the URLs, or 0.
@@ -101,7 +101,7 @@ fn configured(urls: &ServerUrls, args: &ServerArgs) -> Result<Builder, Failure> 
     }
     let mut nodes = urls.urls.iter();
     let first = RedisMutex::builder(nodes.next().cloned().unwrap_or_default());
-    let builder = nodes.fold(first, Builder::node).expiry(urls.allowed(DEFAULT_EXPIRY));
+    let builder = nodes.fold(first, Builder::node);
     let builder = builder.tls_pem(roots, client);
     if let Err(error @ Error::Config { .. }) = builder.clone().build() {
         // An error about a TLS file already begins with the file's option.

@@ -4,7 +4,7 @@ use crate::args::ServerArgs;
 use crate::exit::Failure;
 use crate::{local, report};
 use redismutex::unstable::{UrlSummary, split_urls};
-use redismutex_core::SHORTEST_EXPIRY;
+use redismutex_core::{Deployment, SHORTEST_EXPIRY};
 use std::process::Command;
 use std::sync::Once;
 use std::time::Duration;
@@ -89,10 +89,9 @@ impl ServerUrls {
         self.summaries.iter().map(|url| &*url.address).collect::<Vec<_>>().join(" ")
     }
 
-    /// Caps `expiry` at `longest_lease`.
-    pub(super) fn allowed(&self, expiry: Duration) -> Duration {
-        let longest = self.summaries.iter().filter_map(|url| url.deployment.longest_lease);
-        longest.fold(expiry, Duration::min).max(SHORTEST_EXPIRY)
+    pub(super) fn default_expiry(&self, usual: Duration) -> Duration {
+        let urls: Vec<_> = self.summaries.iter().map(|url| url.deployment).collect();
+        Deployment::default_expiry(&urls, usual).max(SHORTEST_EXPIRY)
     }
 }
 

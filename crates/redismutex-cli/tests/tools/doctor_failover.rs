@@ -23,10 +23,7 @@ fn assert_recommends_the_documented_url(output: &CommandOutput, topology: &str) 
     let documented = page.lines().find(|line| line.starts_with(&format!("| {topology}"))).unwrap();
     let query = |text: &str| text.split_once('?')?.1.split([' ', '`']).next().map(str::to_owned);
     assert_eq!(query(row(output, "url")), query(documented), "{output:?}");
-    assert!(
-        page.contains("`expiry` to 15 s") && output.stdout.contains("`--expiry 15`"),
-        "{output:?}"
-    );
+    assert!(row(output, "url").contains("need redismutex 2.8"), "{output:?}");
 }
 
 #[test]
@@ -40,9 +37,18 @@ fn doctor_recommends_the_settings_to_copy() {
 
     let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.url());
     let output = call(&own, &["doctor"]);
-    let advice = format!("{own} for all clients of your keys");
+    let advice = format!("{} for all clients of your keys", own.replace('?', "?expiry=8&"));
     assert!(row(&output, "url").contains(&advice), "{output:?}");
-    assert!(row(&output, "url").contains("`--expiry 8`"), "{output:?}");
+    let output = call(&(own + "&expiry=15"), &["doctor"]);
+    assert!(row(&output, "margin").contains("raise longest_lease to 27 s"), "{output:?}");
+}
+
+#[test]
+fn doctor_follows_the_expiry_of_the_url() {
+    let server = Server::start();
+    let output = call(&(server.url() + "?expiry=40"), &["doctor"]);
+    assert!(row(&output, "url").contains("?expiry=40&longest_lease=40&"), "{output:?}");
+    assert!(output.stdout.contains("wait for 40s"), "{output:?}");
 }
 
 #[test]
@@ -57,7 +63,7 @@ fn always_pause_is_recommended_with_its_price_unless_another_setting_decides() {
         ("?after_failover=grant_at_once", false),
     ] {
         let output = call(&(server.url() + query), &["doctor"]);
-        for words in ["&after_restart=always_pause ", "first locks wait", "need redismutex 2.7"] {
+        for words in ["&after_restart=always_pause ", "first locks wait"] {
             assert_eq!(row(&output, "url").contains(words), is_recommended, "{query}: {output:?}");
         }
     }
@@ -80,7 +86,10 @@ fn doctor_accepts_the_url_that_it_recommends() {
                 output.code == 0 && row(&output, "replication").starts_with("ok"),
                 "{output:?}"
             );
-            assert!(url.ends_with(&format!("?longest_lease=15&acknowledged_by={needed}")), "{url}");
+            assert!(
+                url.ends_with(&format!("?expiry=15&longest_lease=15&acknowledged_by={needed}")),
+                "{url}"
+            );
             assert!(!output.stdout.contains("margin"), "{output:?}");
         }
     }
@@ -119,7 +128,7 @@ fn doctor_leaves_no_key_in_a_cluster_or_a_quorum() {
     let output = doctor_without_a_trace(&cluster.url(), cluster.servers());
     assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
     assert!(
-        row(&output, "url").contains("?longest_lease=15&after_restart=always_pause "),
+        row(&output, "url").contains("?expiry=15&longest_lease=15&after_restart=always_pause "),
         "{output:?}"
     );
     let servers = [(); 3].map(|()| Server::start());
@@ -139,9 +148,14 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     assert!(row(&output, "unplanned").contains("--set-length"), "{output:?}");
     let recommended = row(&output, "url").split_whitespace().nth(2).unwrap();
     // With one replica there is no `acknowledged_by`, so the pause needs its margin.
-    assert!(recommended.ends_with("?longest_lease=27&after_restart=always_pause"), "{output:?}");
+    assert!(
+        recommended.ends_with("?expiry=15&longest_lease=27&after_restart=always_pause"),
+        "{output:?}"
+    );
     assert!(row(&output, "margin").starts_with("warning"), "{output:?}");
-    assert!(row(&call(recommended, &["doctor"]), "unplanned").contains("27s"));
+    let advised = call(recommended, &["doctor"]);
+    assert!(row(&advised, "unplanned").contains("27s"));
+    assert!(!advised.stdout.contains("margin"), "{advised:?}");
 
     // The replicas do not know this user.
     primary.admin().acl_setuser("app", &["on", ">secret", "~*", "&*", "+@all"]);

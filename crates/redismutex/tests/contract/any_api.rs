@@ -61,6 +61,24 @@ impl Setting {
         }
     }
 
+    /// A mutex whose lease only its URLs name.
+    pub(crate) fn mutex_with_url_expiry(&self, expiry: Duration) -> AnyMutex {
+        let query = format!("?expiry={}&reply_timeout={}", expiry.as_secs(), PATIENCE.as_secs());
+        let mut urls = self.running.urls().into_iter().map(|url| url + &query);
+        let first = urls.next().unwrap();
+        match self.kind {
+            Kind::Async => {
+                let builder = urls.fold(RedisMutex::builder(first), redismutex::Builder::node);
+                AnyMutex::Async(builder.block_time(PATIENCE).build().unwrap())
+            }
+            Kind::Blocking => {
+                let builder = blocking::RedisMutex::builder(first);
+                let builder = urls.fold(builder, blocking::Builder::node);
+                AnyMutex::Blocking(builder.block_time(PATIENCE).build().unwrap())
+            }
+        }
+    }
+
     /// Waits until `key` is free, which must be long before a `LONG_LEASE` would end.
     pub(crate) async fn until_released(&self, key: &str) {
         until_released(|| self.at(key).get(key)).await;

@@ -18,6 +18,18 @@ pub(crate) async fn expiry_frees_the_lock_of_the_dead(setting: &Setting) {
     next.release().await.unwrap();
 }
 
+pub(crate) async fn expiry_of_the_url_is_the_default(setting: &Setting) {
+    let of_url = setting.mutex_with_url_expiry(LONG_LEASE * 4);
+    let in_code = of_url.clone().with_expiry(LONG_LEASE);
+    for (mutex, lease) in [(of_url, LONG_LEASE * 4), (in_code, LONG_LEASE)] {
+        let key = random_key();
+        let guard = mutex.acquire(&key).await.unwrap();
+        let left = ms(setting.at(&key).pttl(&key).try_into().unwrap());
+        assert!(lease / 2 < left && left <= lease, "{left:?} of {lease:?}");
+        guard.release().await.unwrap();
+    }
+}
+
 pub(crate) async fn renewal_outlives_expiry(setting: &Setting) {
     let (key, mutex) = (random_key(), setting.mutex_with(RENEWED_LEASE, PATIENCE).await);
     let guard = mutex.acquire(&key).await.unwrap();

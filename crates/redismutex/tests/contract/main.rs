@@ -97,7 +97,8 @@ contract! {
         extend_replaces_and_never_adds, a_shorter_extension_is_not_undone_by_renewal,
         extend_of_what_was_lost_is_refused, release_of_what_was_lost_is_told,
         a_prefix_of_a_token_owns_nothing, dropping_gives_back, lock_is_handed_over_to_one,
-        plain_locks_and_ours_exclude_each_other, release_from_another_thread
+        plain_locks_and_ours_exclude_each_other, release_from_another_thread,
+        expiry_of_the_url_is_the_default
     } timed: {
         expiry_frees_the_lock_of_the_dead, renewal_outlives_expiry, max_hold_ends_it,
         deleting_the_key_is_a_loss, lost_comes_before_the_next_holder, leak_leaves_it_to_the_expiry

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Optional, get_args
 
-from .. import _core
 from .._types import FailoverSettings
 from ..errors import MutexConfigError
 from .values import AfterFailover, AfterRestart, Seconds, count, optional_lease
@@ -63,8 +62,3 @@ def refuse_through_client(settings: FailoverSettings, reason: str) -> None:
             "fence_retention, longest_lease, after_failover, after_restart and acknowledged_by need the native "
             f"transport, but locks go through the client: {reason}"
         )
-
-
-def longest_lease_of(failover: FailoverSettings, urls: list[str]) -> Optional[float]:
-    """The `longest_lease` of the settings, or else the shortest that one of `urls` has."""
-    return failover["longest_lease"] or min(filter(None, map(_core.url_longest_lease, urls)), default=None)

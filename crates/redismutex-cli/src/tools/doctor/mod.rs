@@ -22,7 +22,7 @@ use super::output::Stdout;
 use super::table::wrapped_table;
 use crate::args::DoctorArgs;
 use crate::exit::{BUSY, Failure};
-use crate::server::{allowed, connect_quietly, deployment, shard, summaries};
+use crate::server::{connect_quietly, deployment, shard, summaries};
 use crate::text::clean_key;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::pause::ignore_pauses;
@@ -129,7 +129,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         // An ordinary acquire would store this client's pause length, and might begin a pause.
         let tester = connect_quietly(&args.server)?;
         ignore_pauses(&tester);
-        let expiry = allowed(&args.server, lock::EXPIRY);
+        let expiry = lock::expiry(&args.server);
         findings.extend(lock::examine(&args.server, &tester, &user, expiry));
     }
     // If the server is gone, every further check would time out.

@@ -6,7 +6,7 @@ use super::user::AclUser;
 use super::{Finding, lock, uptime, url};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
-use crate::server::{acknowledged_by, allowed, deployment, shard, voters};
+use crate::server::{acknowledged_by, deployment, shard, voters};
 use crate::text::span;
 use crate::tools::locks::current_pause;
 use redismutex::Error;
@@ -71,7 +71,7 @@ pub(super) fn examine(
                 let pause = pause(&voter, status);
                 // From here on, an inspection shows no pause.
                 ignore_pauses(&voter);
-                let tried = lock::try_each_server(&voter, user, allowed(args, lock::EXPIRY));
+                let tried = lock::try_each_server(&voter, user, lock::expiry(args));
                 let refusal = tried.err().map(|why| format!("it fails the test lock: {why}"));
                 let reasons: Vec<_> = refusal.into_iter().chain(pause).collect();
                 voting += usize::from(reasons.is_empty());
