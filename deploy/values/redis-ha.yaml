@@ -14,7 +14,7 @@ redis:
             # With sentinel.auth, give this container SENTINELAUTH: the chart does not.
             export PRESTOP_PASSWORD="$AUTH" PRESTOP_SENTINEL_PASSWORD="$SENTINELAUTH"
             export PRESTOP_SERVICE=mymaster PRESTOP_LOG=/proc/1/fd/1
-            url="redis+sentinel://localhost/$PRESTOP_SERVICE?longest_lease=15&acknowledged_by=1"
+            url="redis+sentinel://localhost/$PRESTOP_SERVICE?expiry=15&longest_lease=15&acknowledged_by=1"
             export REDISMUTEX_URL="$url&password={password}&sentinel_password={sentinel_password}"
             timeout 25 sh /usr/local/bin/sentinel-prestop.sh
             code=$?
