@@ -128,6 +128,15 @@ async fn request_that_loses_its_lock_is_stopped() {
 }
 
 #[tokio::test]
+async fn request_holds_the_lease_of_the_url() {
+    let (server, job) = (Server::start(), Job::default());
+    let mutex = RedisMutex::builder(server.url() + "?expiry=10min").build().unwrap();
+    let _request = sending(&with_layer(&job, MutexLayer::new(mutex, path_of as Key)), "/a");
+    job.begun.notified().await;
+    assert!(server.admin().pttl("/a") > 300_000);
+}
+
+#[tokio::test]
 async fn request_without_a_server_gets_503() {
     let mutex = RedisMutex::builder("redis://127.0.0.1:1").build().unwrap();
     let app = with_layer(&Job::default(), MutexLayer::new(mutex, path_of as Key));

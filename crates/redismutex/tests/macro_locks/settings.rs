@@ -103,3 +103,18 @@ async fn min_hold_keeps_the_lock_after_the_call() {
     limited(mutex).await.unwrap();
     assert!(mutex.holder("rate").await.unwrap().is_some());
 }
+
+#[with_redismutex(mutex, key = "plain", block_time = PATIENCE)]
+async fn without_expiry(mutex: &RedisMutex) -> Result<Inspection, Error> {
+    mutex.inspect("plain").await
+}
+
+#[tokio::test]
+async fn expiry_of_the_url_counts_unless_an_option_names_one() {
+    let server = redismutex_testkit::Server::start();
+    let mutex = RedisMutex::builder(server.url() + "?expiry=10min").build().unwrap();
+    let lease = |seen: Inspection| seen.holder.unwrap().remaining.unwrap();
+    let named = Duration::from_secs(30);
+    assert!(lease(without_expiry(&mutex).await.unwrap()) > 10 * named);
+    assert!(lease(inspected(&mutex, named, false, 1).await.unwrap()) <= named);
+}
