@@ -1,4 +1,4 @@
-"""`mutex_unique_for` with a real worker. The senders' queue has no worker until `site.deliver()`."""
+"""`mutex_unique_for` with a real worker. The senders' queue is unread until `site.deliver()`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The markers of `mutex_unique_for` on each set-up, and beside the failover pause of other locks."""
+"""The markers of `mutex_unique_for` on each set-up, and beside the pause of other locks."""
 
 from __future__ import annotations
 
