@@ -5,9 +5,21 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
+from pathlib import Path
 from typing import Any
 
 from support.waiting import PATIENCE
+
+PROGRAMS = Path(__file__).resolve().parents[1] / "programs"
+
+
+def read_program(name: str) -> str:
+    """The text of `programs/NAME.py`, which a test runs like any script in a string.
+
+    A test may put other text first, such as `LIMITS` or gevent's patches. The program imports the
+    names of that text from the module that both run in, usually `__main__`. That import changes
+    nothing, but lets ruff find undefined names."""
+    return (PROGRAMS / f"{name}.py").read_text(encoding="utf-8")
 
 
 def run_program(
