@@ -14,7 +14,7 @@ from sqlalchemy.orm import Session
 from redismutex import MutexLockError, RedisMutex, with_redismutex
 from redismutex._borrowed import sqlalchemy
 from redismutex.apscheduler import start_in_one_process
-from support.processes import run_script
+from support.processes import read_program, run_script
 from support.waiting import LONG_LEASE
 
 
@@ -62,39 +62,7 @@ assert "celery" not in sys.modules
     assert (ended.returncode, ended.stdout) == (0, "ran\n"), ended.stderr
 
 
-DJANGO = """
-import contextlib, sys, warnings, django, redismutex
-from types import SimpleNamespace
-from unittest import mock
-from django.conf import settings
-from django.core.cache.backends.redis import RedisCache
-from redismutex._borrowed import django as borrowed
-
-URL, KEY = sys.argv[1:]
-settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
-django.setup()
-import django.db.transaction
-
-def first_lock(target, stand_in):
-    borrowed.can_watch.cache_clear()
-    with mock.patch(target, stand_in), warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
-        redismutex.RedisMutex(URL).acquire(KEY).release()
-    if caught or getattr(stand_in, "mock_calls", []) or not borrowed.can_watch():
-        print(target, stand_in, [str(it.message) for it in caught])
-
-for name in "transaction", "transaction.atomic", "transaction.Atomic":
-    for stand_in in mock.MagicMock(), contextlib.nullcontext:
-        first_lock(f"django.db.{name}", stand_in)
-first_lock("django.db.connections", {"default": SimpleNamespace()})
-
-class OwnCache(RedisCache):
-    _cache = {}
-
-for backend in mock.create_autospec(RedisCache, instance=True), OwnCache(URL, {}):
-    backend._cache = {}
-    assert borrowed.redis_cache_client(backend) is None
-"""
+DJANGO = read_program("django_stand_ins")
 
 
 def test_stand_ins_for_parts_of_django(server, key):
