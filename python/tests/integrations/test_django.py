@@ -16,6 +16,7 @@ from redismutex.django import with_cache_lock
 from support.django_project import Project
 from support.host import ROOT
 from support.locks import pause, queued, requests
+from support.processes import read_program
 from support.servers import Server
 from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually
 
@@ -332,41 +333,7 @@ with cache_lock("report", using={using!r}):
 
 def test_no_password_on_the_error_page(own_server, tmp_path):
     server = own_server("--requirepass", "another")
-    script = """
-import asyncio, os, sys
-from django.conf import settings
-from django.views.debug import ExceptionReporter
-from redismutex import with_redismutex
-from redismutex.django import acache_lock, cache_client, cache_lock, cache_single_flight, with_cache_lock
-
-settings.DEBUG, settings.SECRET_KEY = True, "test"
-calls = [lambda: cache_lock("key"), lambda: cache_lock("key", transport="client")]
-calls += [lambda: cache_lock("key", using="dummy", atomic=True), lambda: asyncio.run(view())]
-
-async def view():
-    await acache_lock("key", using="dummy")
-
-for decorator in (
-    with_cache_lock("key"),
-    cache_single_flight("key", using="dummy"),
-    with_cache_lock("key", using="other", transport="client"),
-    with_redismutex(cache_client(), "key"),
-    with_redismutex(os.environ["TEST_URL"], "key"),
-    with_redismutex(os.environ["TEST_URL"] + "?nonsense=1", "key"),
-    with_redismutex("x" + os.environ["TEST_URL"], "key"),
-):
-    calls.append(decorator(print))
-
-def frames(call):
-    try:
-        call()
-    except Exception:
-        return ExceptionReporter(None, *sys.exc_info()).get_traceback_data()["frames"]
-
-for number, call in enumerate(calls):
-    for frame in frames(call):
-        print(number, frame["function"], frame["exc_cause"], frame["vars"])
-"""
+    script = read_program("django_error_page")
     page = Project(tmp_path, server.url.replace("//", "//:S3cret@")).script(script)
     assert [line for line in page.splitlines() if "S3cret" in line] == []
 

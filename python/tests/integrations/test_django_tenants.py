@@ -11,7 +11,7 @@ import pytest
 from support.celery_worker import Worker
 from support.django_project import Project
 from support.django_tenant_table import check_rows
-from support.processes import run_program
+from support.processes import read_program, run_program
 from support.waiting import LIMITS, LONG_LEASE, PATIENCE
 
 
@@ -51,110 +51,12 @@ def test_only_harmless_keys_skip_the_search(quiet_server):
     assert not ran.stdout, ran.stdout
 
 
-# Keeps the tenant in `store`, which for django-tenants is the database connection of the thread.
-TENANTS = """
-import asyncio, contextvars, logging, sys, threading
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
-from asgiref.sync import SyncToAsync, ThreadSensitiveContext, async_to_sync, sync_to_async
-from django.conf import settings
-from django.core.cache import caches
-from django.core.cache.backends.redis import RedisCache
-from django.db import connection
-from django.utils.functional import lazy
-from redismutex import single_flight, with_redismutex
-from redismutex.django import acache_lock, cache_client, cache_lock, cache_single_flight, with_cache_lock
-
-store = connection
-
-def make_key(key, *_, **__):
-    return f"{getattr(store, 'tenant', 'public')}:{key}"
-
-class TenantCache(RedisCache):
-    make_key = staticmethod(make_key)
-
-settings.CACHES["subclass"] = {**settings.CACHES["default"], "BACKEND": "__main__.TenantCache"}
-settings.CACHES["lazy"] = {**settings.CACHES["default"], "KEY_PREFIX": lazy(make_key, str)("")}
-for using in ("default", "other", "shards"):
-    settings.CACHES[using]["KEY_FUNCTION"] = make_key
-
-def enter(tenant):
-    store.tenant = tenant
-
-def under_asgi(tenant, view):
-    async def request():
-        async with ThreadSensitiveContext():
-            await sync_to_async(enter)(tenant)
-            return await view()
-    return asyncio.run(request())
-
-def in_own_loop_behind_middleware(tenant, view):
-    return under_asgi(tenant, sync_to_async(lambda: async_to_sync(sync_to_async(lambda: asyncio.run(view())))()))
-
-def in_script(tenant, view):
-    enter(tenant)
-    return asyncio.run(view())
-
-def after(step, view):
-    async def both():
-        await step()
-        return await view()
-    return both
-
-def with_two_tenants(view):
-    return in_script("a", after(partial(sync_to_async(enter), "b"), view))
-
-def left_running(tenant, job, has_middleware=True, start=asyncio.create_task):
-    async def serve():
-        has_answered, tasks = asyncio.Event(), []
-
-        async def view():
-            tasks.append(start(after(has_answered.wait, job)()))
-
-        async with ThreadSensitiveContext():
-            await sync_to_async(enter)(tenant)
-            await (sync_to_async(lambda: async_to_sync(view)()) if has_middleware else view)()
-        has_answered.set()
-        return await tasks[0]
-    return asyncio.run(serve())
-
-async def echo(value=True):
-    return value
-"""
+TENANTS = read_program("tenants_prelude")
 
 
 @pytest.mark.parametrize("serve", ["under_asgi", "in_own_loop_behind_middleware"])
 def test_each_kind_of_cache_makes_the_key_of_the_tenant(project, key, serve):
-    script = f"""
-serve, KEY = {serve}, {key!r}
-
-for using in ("default", "other", "shards", "subclass", "lazy"):
-    stored = cache_single_flight(KEY + using, using=using, ttl=LONG_LEASE)(echo)
-
-    def result(tenant, value, invalidates=False):
-        async def view():
-            if invalidates:
-                await stored.invalidate()
-            return await stored(value)
-        return serve(tenant, view)
-
-    assert [result("a", 1), result("b", 2), result("b", 3, True), result("a", 4)] == [1, 2, 3, 1], using
-
-    async def name():
-        async with acache_lock(KEY, using=using, **PATIENT) as guard:
-            return guard.key
-
-    assert serve("a", name) == ("a::1:" if using == "lazy" else "a:") + KEY
-    skip = dict(expiry=LONG_LEASE, blocking=False, on_busy="skip")
-    decorators = [with_cache_lock(KEY, using=using, **skip), with_cache_lock(keys=[KEY], using=using, **skip)]
-    if using == "shards":
-        decorators.append(with_redismutex(cache_client(using), KEY, **skip))
-    enter("a")
-    with cache_lock(KEY, using=using, **PATIENT):
-        for decorator in decorators:
-            assert [serve(tenant, decorator(echo)) for tenant in "ab"] == [None, True]
-    enter("public")
-"""
+    script = f"serve, KEY = {serve}, {key!r}\n" + read_program("tenants_caches")
     project.script(LIMITS + TENANTS + script)
 
 
@@ -395,32 +297,5 @@ def report(tenant):
 
 
 def test_cache_with_default_keys_pays_nothing_for_the_rule(project, key):
-    script = f"""
-import asyncio, sys
-from redismutex.django import acache_lock, cache_single_flight, with_cache_lock
-
-async def work():
-    return 1
-
-async def main(using):
-    await (await acache_lock({key!r}, using=using, **PATIENT)).release()
-    await with_cache_lock({key!r}, using=using, **PATIENT)(work)()
-    flight = cache_single_flight({key!r}, using=using, **PATIENT)(work)
-    await flight()
-    await flight.invalidate()
-
-def note(frame, event, _):
-    if event == "call":
-        calls.append((frame.f_globals.get("__name__"), frame.f_code.co_name))
-
-for using in ("default", "other", "shards"):
-    calls = []
-    sys.setprofile(note)
-    asyncio.run(main(using))
-    sys.setprofile(None)
-    modules = {{module for module, _ in calls}}
-    assert not modules & {{"redismutex.django._tenants", "redismutex.django._threads"}}
-    assert ("asgiref.sync", "__call__") not in calls
-    assert calls.count(("django.core.cache.backends.base", "default_key_func")) == 4
-"""
+    script = f"KEY = {key!r}\n" + read_program("tenants_default_keys")
     project.script(LIMITS + script)

@@ -12,47 +12,11 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
-from support.processes import end
+from support.processes import end, read_program
 from support.servers import free_port
 from support.waiting import LIMITS, PATIENCE, eventually
 
-WEB = (
-    LIMITS
-    + """
-import json, os, time, redis
-from gevent.monkey import get_original
-from redismutex import RedisMutex
-
-# A server that takes no part in the failover.
-witness = redis.from_url(os.environ["WITNESS"])
-settings = dict(renew=True, expiry=SHORT_LEASE, longest_lease=SHORT_LEASE, block_time=PATIENCE)
-mutex = RedisMutex(os.environ["LOCKS"], **settings)
-# With --preload, the master connects before it forks and before any patch.
-with mutex.acquire("work"):
-    pass
-
-def work():
-    with mutex.acquire("work") as guard:
-        inside = witness.incr("inside")
-        witness.rpush("fences", guard.fence)
-        time.sleep(0.005)
-        witness.decr("inside")
-    return inside
-
-def block():
-    name = f"block:{os.getpid()}"
-    with mutex.acquire(name) as guard:
-        witness.rpush("blocked", name)
-        get_original("time", "sleep")(3 * SHORT_LEASE)
-        is_kept = guard.is_valid() and mutex.holder(name).value == guard.value
-    return is_kept and work()
-
-def application(environ, start_response):
-    result = {"/": int, "/work": work, "/block": block}[environ["PATH_INFO"]]()
-    start_response("200 OK", [("Content-Type", "application/json")])
-    return [json.dumps([os.getpid(), mutex.transport, result]).encode()]
-"""
-)
+WEB = LIMITS + read_program("gunicorn_site")
 
 
 def fetch(url):
