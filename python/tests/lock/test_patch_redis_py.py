@@ -14,7 +14,7 @@ import redismutex
 from redismutex import MutexConfigError
 from support.host import unix_only
 from support.locks import pause
-from support.processes import run_script
+from support.processes import read_program, run_script
 from support.servers import port_of
 from support.waiting import LIMITS, PATIENCE
 
@@ -41,35 +41,7 @@ def works(lock):
 IGNORED = "patch_redis_py ignores a setting"
 
 # What docs/switching/packages.md of 2.4 had users paste.
-RECIPE = """
-import re
-
-import redis.asyncio
-import redismutex.aio
-
-SETTINGS = {"longest_lease": 15}
-
-def switch(ours, *modules):
-    plain = modules[0].Lock
-
-    class Lock(ours):
-        def __new__(cls, redis, *args, **kwargs):
-            if hasattr(redis, "execute"):  # a pipeline
-                return plain(redis, *args, **kwargs)
-            return super().__new__(cls)
-
-        def __init__(self, redis, name, *args, **kwargs):
-            # kombu and dogpile.cache carry on without their locks.
-            if not re.search("unacked_mutex$|^_lock", str(name)):
-                kwargs.setdefault("on_pause", "raise")
-            super().__init__(redis, name, *args, **{**SETTINGS, **kwargs})
-
-    for module in modules:
-        module.Lock = Lock
-
-switch(redismutex.Lock, redis.lock, redis.client, redis.cluster)
-switch(redismutex.aio.Lock, redis.asyncio.lock, redis.asyncio.client, redis.asyncio.cluster)
-"""
+RECIPE = read_program("pasted_recipe")
 
 
 @pytest.fixture
@@ -402,45 +374,7 @@ assert conn.lock(KEY, timeout=3600).acquire() and conn.ttl(KEY) > 3000
 
 @pytest.mark.parametrize("library", ["redis", "valkey"])
 def test_mock_of_the_original_class_decides(run, library):
-    run(f"""
-import asyncio, {library}.asyncio
-from unittest import mock
-with mock.patch("{library}.lock.Lock.release"), mock.patch("{library}.lock.Lock.owned", autospec=True):
-    patch_redis_py()
-client = {library}.from_url(URL)
-earlier = client.lock(KEY, timeout=LONG_LEASE)
-for options in ({{}}, {{"autospec": True}}):
-    with mock.patch("{library}.lock.Lock.acquire", return_value=False, **options) as mocked:
-        assert earlier.acquire() is False and client.lock(KEY).acquire() is False
-        assert mocked.call_count == 2 and not conn.exists(KEY)
-for name in ("locked", "owned", "reacquire", "release", "__enter__"):
-    with mock.patch.object({library}.lock.Lock, name, return_value=name):
-        assert getattr(earlier, name)() == name
-        getattr(earlier, name).assert_called_once()
-class Subclass({library}.lock.Lock):
-    pass
-special = client.lock(KEY, timeout=LONG_LEASE, lock_class=Subclass)
-with mock.patch.object(type(special), "__enter__", autospec=True, return_value="entered"):
-    assert special.__enter__() == "entered"
-with mock.patch("{library}.lock.Lock.do_acquire", return_value=False):
-    assert not earlier.acquire(blocking=False)
-with mock.patch("{library}.lock.Lock.do_release") as mocked, earlier:
-    assert earlier.fence
-assert mocked.called and conn.delete(KEY)
-with mock.patch("redismutex.Lock.acquire", return_value=False):
-    assert not earlier.acquire()
-assert works(earlier) and not is_plain(earlier)
-
-async def main():
-    client = {library}.asyncio.from_url(URL)
-    with mock.patch("{library}.asyncio.lock.Lock.acquire", return_value=False):
-        assert await client.lock(KEY).acquire() is False
-    async with client.lock(KEY) as lock:
-        assert lock.fence
-    await client.aclose()
-
-asyncio.run(main())
-""")
+    run(f"LIBRARY = {library!r}\n" + read_program("mocked_lock_class"))
 
 
 @pytest.mark.parametrize("is_early", [False, True])
