@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from support.locks import leftovers, pause
-from support.processes import run_program
+from support.processes import read_program, run_program
 from support.runtimes import PATCH
 from support.servers import port_of
 from support.waiting import LIMITS, eventually
@@ -50,49 +50,7 @@ def check(script, server, key, *args, patch=PATCH["gevent"]):
     assert (ran.returncode, ran.stderr) == (0, ""), ran.stderr
 
 
-OPERATIONS = """
-with mutex.acquire(key) as guard:
-    assert mutex.try_acquire(key) is None and mutex.holder(key).value == guard.value
-    guard.extend(600)
-    assert conn.pttl(key) > 500_000
-    written = guard.fence
-    guard.downgrade()
-    assert guard.fence > written
-    mutex.acquire(key, shared=True).release()
-with mutex.acquire_all([key, key + "2"]):
-    assert conn.exists(key, key + "2") == 2
-
-guard = mutex.acquire(key)
-guard.leak()
-guard = mutex.adopt(key, guard.value)
-watcher = gevent.spawn(guard.lost.wait, PATIENCE)
-assert not guard.lost.wait(0.01) and mutex.release_by_force(key)
-try:
-    guard.extend(LONG_LEASE)
-except LockLost:
-    pass
-assert watcher.get()
-
-with mutex.once(key + ":once", 10**8):
-    pass
-assert not mutex.once(key + ":once", 10**8)
-
-computed = []
-def compute():
-    computed.append(gevent.sleep(0.01))
-    return b"page"
-calls = [gevent.spawn(mutex.get_or_compute, key + ":page", compute, LONG_LEASE) for _ in range(5)]
-assert [call.get() for call in calls] == [b"page"] * 5 and len(computed) == 1
-mutex.invalidate(key + ":page")
-assert mutex.get_or_compute(key + ":page", lambda: b"new") == b"new"
-
-with redismutex.Lock(conn, key, timeout=LONG_LEASE) as lock:
-    assert lock.extend(600) and lock.owned() and conn.pttl(key) > 500_000
-
-gevent.spawn(mutex.acquire(key).release).get()
-mutex.acquire(key)
-mutex.acquire(key).release()
-"""
+OPERATIONS = read_program("gevent_operations")
 
 
 def test_every_operation(server, conn, key):
@@ -100,37 +58,7 @@ def test_every_operation(server, conn, key):
     assert leftovers(conn, key) == []
 
 
-INTERRUPTIONS = """
-def wait_briefly():
-    with gevent.Timeout(0.05, False):
-        mutex.acquire(key)
-
-with mutex.acquire(key):
-    waiter = gevent.spawn(mutex.acquire, key)
-    eventually(queued)
-    waiter.kill()
-    gevent.spawn(wait_briefly).get()
-    eventually(lambda: not queued())
-
-# The grant has reached the socket when its waiter is killed.
-guard = RedisMutex(conn, transport="client", **PATIENT).acquire(key)
-waiter = gevent.spawn(mutex.acquire, key)
-eventually(queued)
-guard.release()
-waiter.kill()
-del waiter
-
-# The release is killed before the turn that would send it.
-guard = mutex.acquire(key)
-waiter = gevent.spawn(mutex.acquire, key)
-eventually(queued)
-releasing = gevent.spawn(guard.release)
-gevent.spawn(releasing.throw)
-waiter.get().release()
-
-# The idle connection is no reason for the hub to go on.
-assert gevent.wait(timeout=PATIENCE)
-"""
+INTERRUPTIONS = read_program("gevent_interruptions")
 
 
 def test_timeout_and_kill_leave_nothing_behind(server, conn, key):
@@ -154,41 +82,7 @@ def test_greenlets_share_script_calls(quiet_server, key):
     check(BATCHES, quiet_server, key)
 
 
-THREADS = """
-from concurrent.futures import ThreadPoolExecutor
-
-with ThreadPoolExecutor(3) as pool:
-    turns = [pool.submit(take_turns, mutex) for _ in range(3)]
-    take_turns(mutex)
-    [one.result() for one in turns]
-
-    # The hub of the guard is blocked, and one of its greenlets waits for the lock.
-    guard = mutex.acquire(key)
-    waiter = gevent.spawn(mutex.acquire, key)
-    eventually(queued)
-    pool.submit(guard.release).result()
-    guard = waiter.get()
-
-    # The other thread has to reconnect, and the hub must then watch the new socket.
-    conn.client_kill_filter(_type="normal", skipme=True)
-    conn.client_kill_filter(_type="pubsub")
-    pool.submit(guard.extend, 600).result()
-    guard.release()
-
-    guard = pool.submit(mutex.acquire, key).result()
-# The thread of the guard has ended.
-guard.extend(600)
-guard.release()
-
-def in_thread():
-    with ThreadPoolExecutor(1) as pool:
-        pool.submit(take_turns, mutex, 1).result()
-before = len(conn.client_list())
-for _ in range(10):
-    in_thread()
-# The mutex keeps the connection that it used last, and killed ones may still be reopened.
-eventually(lambda: len(conn.client_list()) < before + 5)
-"""
+THREADS = read_program("gevent_threads")
 
 
 def test_each_thread_has_a_hub_and_may_use_any_guard(quiet_server, key):

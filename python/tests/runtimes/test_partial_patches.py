@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from support.locks import leftovers
-from support.processes import run_program
+from support.processes import read_program, run_program
 from support.relay import Relay
 from support.waiting import LIMITS, PATIENCE, eventually
 
@@ -44,53 +44,7 @@ def until_waiting(count, name=key):
 """
 )
 
-# The main greenlet sees each waiter arrive, so no waiter blocks it.
-TAKES_TURNS = """
-through_client = RedisMutex(conn, transport="client", delay=0.05, **PATIENT)
-# A subclass with its own tokens, which are good for one request only.
-class Chooses(RedisMutex):
-    generate_unique_id = lambda self: os.urandom(8).hex()
-ways = {
-    "acquire": lambda: mutex.acquire(key),
-    "Lock": lambda: Lock(conn, key, LONG_LEASE, blocking_timeout=PATIENCE),
-    "acquire_lock": lambda: RedisMutex(conn, **PATIENT).acquire_lock(key),
-    "client": lambda: through_client.acquire(key),
-    "endless Lock": lambda: Lock(conn, key, blocking_timeout=PATIENCE),
-    "chosen token": lambda: Chooses(conn, **PATIENT).acquire(key),
-    "acquire_all": lambda: mutex.acquire_all([key]),
-}
-order = []
-
-def work(way):
-    with ways[way]():
-        order.append(way)
-        green.sleep(0.002)
-        order.append(way)
-
-waiters = []
-with mutex.acquire(key):
-    for way in ways:
-        waiters.append(green.spawn(work, way))
-        until_waiting(len(waiters))
-join(waiters)
-assert order == [way for way in ways for _ in range(2)], order
-
-def compute():
-    order.append("compute")
-    green.sleep(0.02)
-    return b"result"
-
-def run_once():
-    if turn := mutex.once(key + ":once", 10**8):
-        with turn:
-            order.append("once")
-            green.sleep(0.02)
-
-order.clear()
-join([green.spawn(mutex.get_or_compute, key + ":flight", compute, ttl=LONG_LEASE) for _ in range(2)])
-join([green.spawn(run_once) for _ in range(2)])
-assert order == ["compute", "once"], order
-"""
+TAKES_TURNS = read_program("partial_patch_turns")
 
 
 def run(script, server, key, library, parts):
@@ -105,43 +59,7 @@ def test_waiters_queue_in_order_and_block_nobody(server, key, library, parts):
     run(TAKES_TURNS, server, key, library, parts)
 
 
-GIVES_UP = """
-def times_out(wait):
-    with green.Timeout(0.05, False):
-        wait()
-        raise AssertionError("it got the lock")
-
-guard = mutex.acquire(key + ":b")
-for wait in (
-    lambda: mutex.acquire(key + ":b"),
-    lambda: mutex.acquire_all([key + ":a", key + ":b"]),
-    lambda: Lock(conn, key + ":b", LONG_LEASE).acquire(),
-):
-    times_out(wait)
-    until_waiting(0, key + ":b")
-try:
-    mutex.acquire(key + ":b", block_time=0.1)
-    raise AssertionError("it got the lock")
-except BlockTimeExceedError as error:
-    assert error.holder and error.key == key + ":b", error
-guard.release()
-
-def holds(lock):
-    with lock():
-        green.sleep(PATIENCE)
-
-# The lock is granted, and its greenlet is killed before it has noticed, unless `select` switches.
-for lock in (lambda: mutex.acquire(key), lambda: Lock(conn, key, LONG_LEASE)):
-    with mutex.acquire(key):
-        waiter = green.spawn(holds, lock)
-        until_waiting(1)
-    while not conn.exists(key):
-        pass
-    waiter.kill()
-    mutex.acquire(key).release()
-# Nothing is left that a program could try to join.
-assert not [it for it in threading.enumerate() if it.name.startswith("Dummy")] or "thread" in parts
-"""
+GIVES_UP = read_program("partial_patch_gives_up")
 
 FORKS = """
 got = []
@@ -214,40 +132,7 @@ def test_first_sleeps_are_short_so_that_a_short_wait_is_quick(server, key):
     run(SLEEPS, server, key, "gevent", "time")
 
 
-WAYS = """
-from functools import partial
-from redismutex import LockLost, MutexUnavailableError
-class Chooses(RedisMutex):
-    generate_unique_id = lambda self: os.urandom(8).hex()
-
-def ways(server=conn, block_time=PATIENCE, **settings):
-    chooses = Chooses(server, **settings)
-    plain = RedisMutex(server, **settings)
-    return {
-        "acquire": partial(plain.acquire, block_time=block_time),
-        "token": partial(chooses.acquire, block_time=block_time),
-        "share": partial(plain.acquire, limit=2, block_time=block_time),
-        "all": lambda name: plain.acquire_all([name, name + "2"], block_time=block_time),
-        "all with token": lambda name: chooses.acquire_all([name, name + "2"], block_time=block_time),
-        "once": lambda name: RedisMutex(server, block_time=block_time, renew=True, **settings).once(name, 10**8),
-    }
-
-def grant_unnoticed(calls):
-    # Each waiter is handed its lock, and does not run until the caller yields.
-    guards = [mutex.acquire(key + way) for way in calls]
-    waiters = [green.spawn(call, key + way) for way, call in calls.items()]
-    for way in calls:
-        until_waiting(1, key + way)
-    for guard in guards:
-        guard.release()
-    return waiters
-
-def block_hub_until(holds):
-    while not holds():
-        threading.Event().wait(0.01)
-
-green.sleep(0)
-"""
+WAYS = read_program("partial_patch_ways")
 
 FREE = """
 from redismutex._transport import threaded_wait
