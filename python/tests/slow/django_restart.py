@@ -22,43 +22,11 @@ from typing import Any
 import pytest
 import redis
 
-from support.processes import end
+from support.processes import end, read_program
 from support.servers import Server, free_port, listens
 from support.waiting import PATIENCE, eventually
 
-SITE = """
-import os, time, uuid, redis, redismutex
-from django.conf import settings
-from django.core.cache import cache
-from django.core.wsgi import get_wsgi_application
-from django.http import JsonResponse
-from django.urls import path
-
-port = int(os.environ["PORT"])
-backend = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": f"redis://127.0.0.1:{port}/1"}
-settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"], SECRET_KEY="test", CACHES={"default": backend})
-by_host, by_url = redis.Redis(host="127.0.0.1", port=port, db=1), redis.from_url(backend["LOCATION"])
-clients = {"host": lambda: by_host, "url": lambda: by_url, "cache": lambda: cache._cache.get_client(write=True)}
-lock_class = redismutex.Lock if os.environ["LOCK"] == "redismutex" else None
-
-def work(request, client, key, way):
-    name = f"{os.environ['LOCK']}:{client}:{uuid.uuid4() if key == 'own' else key}"
-    lock = clients[client]().lock(name, timeout=600, blocking_timeout=1, lock_class=lock_class)
-    began, outcome = time.monotonic(), "busy"
-    try:
-        if lock.acquire(blocking=way == "wait"):
-            time.sleep(0.005)
-            lock.release()
-            outcome = "ok"
-    except redis.RedisError as error:
-        outcome = type(error).__name__
-    return JsonResponse(dict(client=client, key=key, way=way, began=began, ended=time.monotonic(), outcome=outcome))
-
-urlpatterns = [path("<client>/<key>/<way>", work)]
-application = get_wsgi_application()
-# With --preload, the master connects before it forks.
-work(None, "url", "own", "try")
-"""
+SITE = read_program("restart_site")
 # Of these clients, only the one from `Redis(host=...)` retries after a connection error.
 PATHS = ["/".join(path) for path in itertools.product(("host", "url", "cache"), ("own", "hot"), ("wait", "try"))]
 REQUESTS_PER_SECOND = 40
