@@ -27,7 +27,7 @@ fn waiting_line_keeps_the_hold_time() {
 fn doctor_wraps_between_words() {
     let bench = Bench::new("narrow");
     let terminal = Terminal::with_columns(&bench.program(&["doctor"]), 80);
-    terminal.shows("15`");
+    terminal.shows("2.8 first");
     let shown = terminal.shown();
     assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
     assert!(shown.contains(&bench.server.url()), "{shown}");
