@@ -20,7 +20,7 @@ from redismutex import (
     aio,
     single_flight,
 )
-from redismutex._mutex import lockless
+from redismutex._patterns import lockless
 from support.locks import leftovers, queued
 from support.waiting import LONG_LEASE, PATIENCE, eventually, eventually_async
 

@@ -25,7 +25,7 @@ MISTAKES = {
         ("_frozen.min_hold", "_min_hlod", '"_min_hlod"'),
         ("lock.local.grant", "lock.local.grnat", '"grnat"'),
     ],
-    "_mutex/lead_and_repeat.py": [
+    "_patterns/leader.py": [
         ("self.guard._give_back()", "self.guard._give_bakc()", '"_give_bakc"'),
         ('record["value"]', 'record["valeu"]', '"valeu"'),
     ],

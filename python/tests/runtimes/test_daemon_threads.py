@@ -10,7 +10,7 @@ SCRIPT = read_program("exit_during_callback")
 @pytest.mark.parametrize(
     ("transport", "work", "function"),
     [
-        ("client", "block", "guard.py:_enter"),
+        ("client", "block", "base.py:_enter"),
         ("client", "block", "guard.py:_leave"),
         ("client", "drop", "base.py:give_back"),
         ("native", "block", "threading.py:main_thread"),

@@ -41,7 +41,8 @@ MOST_NEEDED = {
 }
 # Other names are in the order of their files here, and then in the order of their definitions.
 FIRST_FILES = (
-    "mutex turns aio aio_turns guard aio_guard several_keys aio_several_keys held_mutex periods decorators lock"
+    "mutex turns aio aio_turns guard aio_guard aio_turn several_keys aio_several_keys held_mutex periods turn "
+    "decorators lock"
 )
 # The library creates these objects, so their constructors are not public.
 RETURNED = {"Acquisition", "Guard", "HeldMutex", "Lost", "MultiGuard", "Turn", "Turns"}

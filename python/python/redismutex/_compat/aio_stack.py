@@ -6,7 +6,7 @@ import asyncio
 import weakref
 from typing import Any, Optional
 
-from .._mutex.aio_guard import Guard
+from .._guards.aio_guard import Guard
 from .._transport import event_loop
 from .stack import HeldLock, HeldLockStack
 

@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, Optional, TypeVar
 
 from .. import _core
+from .._guards.guard import Guard, Lost
 from .._keys import Key, quoted
 from .._settings import Seconds
 from ..errors import MutexUnlockError
-from ..guard import Guard, Lost
 from .stack import HeldLock
 
 if TYPE_CHECKING:

@@ -1,1 +1,1 @@
-"""The base class of both mutexes, and the guards of the asyncio mutex."""
+"""What both mutexes share: their base class, and the inner object that their helpers take."""

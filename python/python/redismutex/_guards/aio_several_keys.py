@@ -7,12 +7,13 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Optional, cast
 
 from .._holding.blocks import handle_release_error
+from .._mutex.key_request import KeyRequest
 from .._runtime.aio_steps import running_loop
 from .._settings import OnLost, Seconds
 from .._types import AsyncGrant
 from ..errors import MutexError, MutexUnavailableError, MutexUnlockError
 from .aio_guard import Guard, Lost
-from .several_keys import AllGrants, KeyRequest, MultiHolding, ReleaseBatch
+from .several_keys import AllGrants, MultiHolding, ReleaseBatch
 
 if TYPE_CHECKING:
     from typing_extensions import Self

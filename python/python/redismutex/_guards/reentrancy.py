@@ -20,11 +20,12 @@ from .._runtime.flow import lock_owner
 from .._settings import WHOLE_LOCK
 from .._types import BaseGrant, ShareOptions
 from ..errors import LockLost, MutexLockError, MutexUnlockError
-from ..guard import Guard, Holding
+from .base import Holding
+from .guard import Guard
 
 if TYPE_CHECKING:
+    from .._mutex.base import BaseMutex
     from .._types import AnyGrant, SingleGuard
-    from .base import BaseMutex
 
 G = TypeVar("G", bound=Holding)
 T = TypeVar("T")

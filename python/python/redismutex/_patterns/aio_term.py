@@ -7,9 +7,9 @@ from collections.abc import Awaitable
 from typing import Optional, TypeVar
 
 from .. import _log
+from .._guards.aio_guard import Guard
 from .._keys import quoted
 from ..errors import LockLost
-from .aio_guard import Guard
 
 T = TypeVar("T")
 

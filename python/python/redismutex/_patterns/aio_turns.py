@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
+from .._guards.aio_turn import Turn
 from .._runtime.aio_steps import drive
-from .aio_guard import Turn
-from .lead_and_repeat import Job
+from .job import Job
 
 if TYPE_CHECKING:
     from ..aio import RedisMutex

@@ -1,22 +1,20 @@
-"""The guards of the asyncio mutex, their `Lost` event, and the awaitable `Acquisition`."""
+"""The asyncio guard of one key, its `Lost` event, and the awaitable `Acquisition`."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Generator
-from datetime import datetime
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Literal, Optional, TypeVar
+from typing import TYPE_CHECKING, Any, Optional, TypeVar
 
 from .. import _log
-from .._holding.blocks import handle_release_error, keeping_cancellation
+from .._holding.blocks import handle_release_error
 from .._keys import Key, is_prefixed, mark_key
 from .._runtime.aio_steps import running_loop
 from .._settings import OnLost, Seconds, seconds
 from .._types import AsyncGrant
 from ..errors import LockLost, MutexError
-from ..guard import GUARD_SLOTS, Holding, _BaseLostEvent
-from ..periods import checked_exit_code, due_since, exit_code_of, is_shutdown
+from .base import GUARD_SLOTS, Holding, _BaseLostEvent
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -196,53 +194,3 @@ class Acquisition(Coroutine[Any, Any, T]):
         trace: Optional[TracebackType],
     ) -> None:
         await self._acquired.__aexit__(kind, error, trace)
-
-
-class Turn(Guard):
-    """The guard of a period's run; see `redismutex.Turn`.
-
-    Attributes:
-        due: The run's due time by the server's clock. It is equal on all hosts, so it identifies
-            the run.
-    """
-
-    __slots__ = ("_repeats", "due")
-
-    due: datetime
-
-    def __init__(self, key: Key, run: AsyncGrant, on_lost: OnLost) -> None:
-        super().__init__(key, run, on_lost)
-        self.due = due_since(run)
-        self._repeats = False
-
-    def __bool__(self) -> Literal[True]:
-        return True
-
-    async def finish(self, exit_code: int = 0) -> None:
-        """Records the exit code and releases the lock; see `redismutex.Turn.finish`.
-
-        Args:
-            exit_code: The default, 0, means success, and any other code a failure.
-        """
-        if self._done:
-            self._raise_released()
-        code = checked_exit_code(exit_code)
-        try:
-            await self._grant.note_end(code, True)
-        except BaseException as error:
-            with keeping_cancellation(error):
-                await self.release()
-            raise
-        await self.release()
-
-    async def _release_after(self, error: Optional[BaseException]) -> None:
-        code = exit_code_of(error, self._repeats)
-        if not is_shutdown(error, code):
-            await self.finish(code)
-            return
-        try:
-            await self._grant.note_end(code, False)
-        except BaseException:
-            self._give_back()
-            raise
-        await self.release()

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from .._guards.turn import Turn
 from .._runtime.steps import drive
-from ..periods import Turn
-from .lead_and_repeat import Job, Stopped
+from .attempts import Stopped
+from .job import Job
 
 if TYPE_CHECKING:
     from ..mutex import RedisMutex

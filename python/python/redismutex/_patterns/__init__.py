@@ -1,0 +1,1 @@
+"""What both mutexes share of leaders, repeating jobs and single flight."""

@@ -1,0 +1,94 @@
+"""One call of `repeat`."""
+
+from __future__ import annotations
+
+import threading
+import weakref
+from collections.abc import Generator
+from functools import partial
+from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union
+
+from .. import _calls, _core
+from .._guards.base import Holding
+from .._guards.turn import Turn
+from .._keys import KeyLike, quoted
+from .._runtime.steps import Action
+from .._runtime.wait_log import wait_log
+from .._settings import WHOLE_LOCK, Seconds, count, seconds
+from .._types import DoneRecord, NativeSettings, Schedule
+from ..errors import MutexConfigError
+from ..periods import skipped
+from .attempts import Ask, Attempts
+
+if TYPE_CHECKING:
+    from .._guards.aio_turn import Turn as AsyncTurn
+    from .._types import AnyMutex
+
+
+G = TypeVar("G", bound="Union[Turn, AsyncTurn]")
+
+
+class Job(Attempts):
+    """One call of `repeat`."""
+
+    def __init__(
+        self,
+        mutex: AnyMutex,
+        key: KeyLike,
+        when: Schedule,
+        retries: int,
+        retry_delay: Optional[Seconds],
+        stop: Optional[threading.Event] = None,
+    ) -> None:
+        delay = None if retry_delay is None else seconds("retry_delay", retry_delay)
+        super().__init__(mutex, key, _core.Repeat.job(when, count("retries", retries), delay), stop)
+        self._when = when
+        self._retries = retries
+        self._has_fault = False
+        # Weak, so that a turn that is dropped after `break` releases its lock.
+        self._turn: Optional[weakref.ref[Holding]] = None
+
+    def _on_outage(self, error: Exception) -> None:
+        self._has_fault = True
+        wait_log().reported(self, self._mutex._wait_id(self.name), str(error))
+
+    def recover(self, ask: Ask) -> Generator[Action, Any, None]:
+        """Clears the fault if the server answers, because the attempt may then wait for long."""
+        if self._has_fault:
+            yield partial(ask, _calls.Inspect(self.name))
+            self._has_fault = False
+            wait_log().recovered(self, self._mutex._wait_id(self.name))
+
+    def end_turn(self) -> None:
+        """Begins the delay after the last turn, if that has not begun."""
+        if self._turn is None:
+            return
+        turn, self._turn = self._turn(), None
+        self._ask_after(self._machine.ended())
+        if turn is not None and not turn._done and not turn._entered:
+            # The loop's variable would keep the lock renewed, and block the job on every host.
+            is_forgotten = turn.is_valid()
+            turn._give_back()
+            if is_forgotten:
+                raise MutexConfigError(
+                    f"the turn of {quoted(self.key)} has no outcome and was released: run the job in `with turn:` "
+                    "(`async with` in asyncio), or call turn.finish(), before taking the next turn",
+                    self.key,
+                )
+
+    def request(self) -> tuple[_calls.Once, NativeSettings]:
+        when = (*self._when[:2], self._machine.max_late())
+        call = _calls.Once(self.name, when, self._retries, self._stop_check(), self._machine.retry_delay())
+        return call, self._mutex._native_settings(block_time=None, share=WHOLE_LOCK)
+
+    def turn_of(self, outcome: Union[G, DoneRecord]) -> Optional[G]:
+        if isinstance(outcome, dict):
+            self._ask_after(self._machine.had_turn(outcome["left"]))
+            if self._when[2] is not None and outcome["last"]["tries"] == 0:
+                skipped(self.key, outcome)
+            return None
+        assert outcome._grant.due is not None
+        self._machine.run_began(outcome._grant.due[1])
+        self._turn = weakref.ref(outcome)
+        outcome._repeats = True
+        return outcome

@@ -1,0 +1,148 @@
+"""One call of `lead`, and the steps of `next_holder`."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import threading
+from collections.abc import Generator, Iterator
+from functools import partial
+from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Union
+
+from .. import _calls, _core, _log
+from .._guards.guard import Guard
+from .._keys import Key, KeyLike
+from .._mutex.base import BaseMutex
+from .._runtime.steps import Action
+from .._settings import Seconds, seconds
+from .._types import NativeSettings
+from ..errors import LockLost
+from ..guard import Holder
+from .attempts import Ask, Attempts
+
+if TYPE_CHECKING:
+    from .._guards.aio_guard import Guard as AsyncGuard
+    from .._types import AnyMutex
+
+
+H = TypeVar("H", bound="Union[Guard, AsyncGuard]")
+
+R = TypeVar("R")
+
+
+class Candidate(Attempts, Generic[H]):
+    """One call of `lead`."""
+
+    #: The guard of the current term.
+    guard: Optional[H] = None
+    # Whether the work is the wrong kind of function, which no retry mends.
+    _is_refused = False
+
+    def __init__(
+        self, mutex: AnyMutex, key: KeyLike, retry_delay: Optional[Seconds], stop: Optional[threading.Event] = None
+    ) -> None:
+        delay = None if retry_delay is None else seconds("retry_delay", retry_delay)
+        super().__init__(mutex, key, _core.Repeat.leader(delay), stop)
+        #: Holds the value of the work, once that has returned in the current term.
+        self.returned: list[Any] = []
+
+    def request(self) -> tuple[_calls.Acquire, NativeSettings]:
+        self._since = _log.now()
+        call = _calls.Acquire(self.name, self._mutex._token(), True, self._stop_check())
+        return call, {**self._mutex._native_settings(block_time=None), "renew": True, "wait_for_release": True}
+
+    def elected(self, kind: Callable[[Key, R], H], grant: R) -> None:
+        self.guard = self._mutex._track(kind(self.key, grant), self._since, renews=True)
+
+    @contextlib.contextmanager
+    def term(self) -> Iterator[None]:
+        """Surrounds the guard's `with` block, whose release may be the first to find the loss."""
+        failure = None
+        self.returned = []
+        try:
+            yield
+        except Exception as error:
+            failure = error
+        assert self.guard is not None
+        is_lost = self.guard._loss_logged or self.guard.lost.is_set()
+        if is_lost:
+            _log.lost(self.guard)
+        self.give_back()
+        if failure is not None and self._is_refused:
+            _log.logger.error("cannot lead %r: %s", self.key, failure)
+            raise failure
+        if failure is not None and not is_lost and not self.returned:
+            self._ask_after(self._machine.failed())
+            then = (
+                "stops leading: see retry_delay"
+                if self.is_over
+                else f"campaigns again in {self.delay_left():.1f} s"
+            )
+            _log.logger.error(
+                "the leader's work for %r has failed, and this process %s", self.key, then, exc_info=failure
+            )
+            if self.is_over:
+                raise failure
+            return
+        if failure is not None and not isinstance(failure, LockLost):
+            _log.logger.warning("the term as leader of %r has ended with %r", self.key, failure)
+        self._ask_after(self._machine.lost() if is_lost else self._machine.ended())
+        if self.is_over:
+            _log.logger.info("the leader's work for %r has returned, and this process stops leading", self.key)
+
+    def checked(self, result: Any, is_async: bool) -> Any:
+        """Validates what the call of the work has returned."""
+        is_awaited = is_async and inspect.isawaitable(result)
+        is_generator = inspect.isgenerator(result) or inspect.isasyncgen(result)
+        if is_awaited or not (is_async or is_generator or inspect.iscoroutine(result)):
+            return result
+        self._is_refused = True
+        if inspect.iscoroutine(result):
+            result.close()
+        raise _wrong_work(is_async, is_generator)
+
+    def give_back(self) -> None:
+        """Releases a lock that no `with` block has released."""
+        if self.guard is not None and not self.guard._done:
+            self.guard._give_back()
+        self.guard = None
+
+
+def check_work(work: object, is_async: bool) -> None:
+    """Refuses the wrong kind of function at the call, and not when a standby takes over."""
+    if not callable(work):
+        raise TypeError(f"work must be a function that takes the guard, not {type(work).__name__}")
+    if inspect.isasyncgenfunction(work) or (inspect.isgeneratorfunction(work) and not is_async):
+        raise _wrong_work(is_async, is_generator=True)
+    # A function without `async` may return a coroutine, so `Candidate.checked` decides on those.
+    if not is_async and inspect.iscoroutinefunction(work):
+        raise _wrong_work(is_async)
+
+
+def _wrong_work(is_async: bool, is_generator: bool = False) -> TypeError:
+    if is_generator:
+        return TypeError("work gives a generator, which would run without the lock: consume it inside the work")
+    if is_async:
+        return TypeError("work would block the event loop: define it with async def, or use redismutex.RedisMutex")
+    return TypeError("work returns a coroutine: use redismutex.aio.RedisMutex, which awaits it")
+
+
+def _outcome(ask: Ask, call: _calls.Returning[object, R]) -> Generator[Action, R, R]:
+    """Keeps the type of the outcome, which a bare `yield` would lose."""
+    return (yield partial(ask, call))
+
+
+def watch_holder(
+    mutex: BaseMutex, ask: Ask, key: KeyLike, seen: Optional[Holder]
+) -> Generator[Action, Any, Optional[Holder]]:
+    """The steps of `next_holder`, for `drive`."""
+    if seen is not None and not isinstance(seen, Holder):
+        raise TypeError(f"seen must be a Holder or None, not {type(seen).__name__}")
+    call = _calls.InspectWithPause(mutex._lookup_name(key))
+    watch = _core.HolderWatch()
+    token = None if seen is None else seen.value
+    while True:
+        record, is_paused = yield from _outcome(ask, call)
+        if watch.has_changed(token, None if record is None else record["value"], is_paused):
+            return None if record is None else Holder._of(record)
+        yield max(seconds("delay", mutex.delay), _core.SHORTEST_DELAY)
