@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Optional, TypeVar
 
 from .. import _log
-from .._holding.blocks import handle_release_error
+from .._holding.failed_release import handle_release_error
 from .._keys import Key, is_prefixed, mark_key
 from .._runtime.aio_steps import running_loop
 from .._settings import OnLost, Seconds, seconds

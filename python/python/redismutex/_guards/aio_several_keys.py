@@ -6,7 +6,7 @@ import asyncio
 from types import TracebackType
 from typing import TYPE_CHECKING, Optional, cast
 
-from .._holding.blocks import handle_release_error
+from .._holding.failed_release import handle_release_error
 from .._mutex.key_request import KeyRequest
 from .._runtime.aio_steps import running_loop
 from .._settings import OnLost, Seconds

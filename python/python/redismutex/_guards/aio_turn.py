@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Literal, Optional
 
-from .._holding.blocks import keeping_cancellation
+from .._holding.failed_release import keeping_cancellation
 from .._keys import Key
 from .._settings import OnLost
 from .._types import AsyncGrant

@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Optional
 
 from .. import _log
-from .._holding.blocks import keeping_cancellation
+from .._holding.failed_release import keeping_cancellation
 from . import hooked, hooks
 from .hold import LEAKED, RENEWED, Hold
 from .library import errors_of

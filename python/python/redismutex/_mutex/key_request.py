@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Generic, Optional, TypeVar
 
 from .._guards import reentrancy
-from .._holding.blocks import refusal, self_wait_error
+from .._holding.refusals import refusal, self_wait_error
 from .._keys import Key, KeyLike, Name, as_bytes, key_list, key_name, mark_key
 from .._settings import WHOLE_LOCK
 from .._types import BaseGrant, NativeSettings, ShareOptions
