@@ -186,7 +186,9 @@ async def main(url, lease, work):
         cell.may_end = True
     if work == "return, and be cancelled":
         await eventually_async(lambda: all("valid in the work" in cell.seen for cell in cells))
-        await eventually_async(lambda: all(cell.guards[0]._done for cell in cells if cell.way == "lead"))
+        await eventually_async(
+            lambda: all(cell.guards[0]._guard_inner.is_done for cell in cells if cell.way == "lead")
+        )
     for cell in cells:
         if "cancelled" not in work:
             # A leader that stands again has no result yet.
@@ -200,7 +202,7 @@ async def main(url, lease, work):
     # A thread of its own writes the log. If a line stays missing, the report names its cell.
     with contextlib.suppress(AssertionError):
         await eventually_async(
-            lambda: all(it._loss_logged for cell in cells for it in cell.guards if it.lost.is_set())
+            lambda: all(it._guard_inner.has_logged_loss for cell in cells for it in cell.guards if it.lost.is_set())
         )
     for cell in cells:
         cell.look_back(log.buffer)

@@ -28,7 +28,7 @@ async def test_interrupted_decorator_releases(server, conn, key, monkeypatch, fu
     monkeypatch.setattr(guard_class, "__bool__", interrupt, raising=False)
     with pytest.raises(TimeoutError):
         await done(with_redismutex(server.url, key, **PATIENT)(function)())
-    assert kept[0]._done
+    assert kept[0]._guard_inner.is_done
     await eventually_async(lambda: not conn.exists(key))
 
 
@@ -44,5 +44,5 @@ def test_interrupted_task_releases(server, conn, key, monkeypatch):
     app = celery.Celery(set_as_current=False)
     with pytest.raises(TimeoutError):
         app.task(job, base=MutexTask, mutex_conn=server.url, mutex_key=key, shared=False)()
-    assert kept[0]._done
+    assert kept[0]._guard_inner.is_done
     eventually(lambda: not conn.exists(key))

@@ -224,7 +224,7 @@ async def test_failed_release_does_not_replace_a_cancellation_of_finish(server, 
 def test_failed_release_does_not_replace_an_interrupt_of_finish(conn, key, monkeypatch):
     turn = RedisMutex(conn, transport="client").once(key, HOUR)
     conn.delete(key)
-    monkeypatch.setattr(turn._grant, "note_end", Mock(side_effect=KeyboardInterrupt))
+    monkeypatch.setattr(turn._guard_inner.grant, "note_end", Mock(side_effect=KeyboardInterrupt))
     with pytest.raises(KeyboardInterrupt):
         turn.finish()
 

@@ -26,7 +26,7 @@ MISTAKES = {
         ("lock.local.grant", "lock.local.grnat", '"grnat"'),
     ],
     "_patterns/leader.py": [
-        ("self.guard._give_back()", "self.guard._give_bakc()", '"_give_bakc"'),
+        ("held.give_back()", "held.give_bakc()", '"give_bakc"'),
         ('record["value"]', 'record["valeu"]', '"valeu"'),
     ],
     "mutex.py": [WRONG_CALL],

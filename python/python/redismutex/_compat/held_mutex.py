@@ -15,7 +15,7 @@ from .stack import HeldLock
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-    from .._types import SingleGuard
+    from .._guards.kinds import SingleGuard
     from ..mutex import RedisMutex
 
 M = TypeVar("M")
@@ -91,8 +91,8 @@ class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
         object.__setattr__(self, "_unentered", unentered)
 
     def _current(self) -> Optional[G]:
-        guard = self._hold.guard
-        return None if guard._done else guard
+        hold = self._hold
+        return None if hold.inner.is_done else hold.guard
 
     def _take(self) -> G:
         """Removes the lock from its stack and returns the guard, for the caller to release."""
@@ -104,18 +104,18 @@ class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
 
     def _give_back(self) -> None:
         self._hold.forget()
-        self._hold.guard._give_back()
+        self._hold.inner.give_back()
 
     def _follow(self, other: HeldMutexBase[M, G]) -> None:
         """Makes this object refer to the lock of `other` if its own is released. In 1.0.0, `m`
         refers to b after `m = mutex.acquire_lock(a)`, `m.release_lock()` and
         `m.acquire_lock(b)`."""
-        if self._hold.guard._done:
+        if self._hold.inner.is_done:
             object.__setattr__(self, "_hold", other._hold)
 
     def reset(self) -> None:
         """Forgets the lock without releasing it. The key stays locked until the lease ends."""
-        if not self._hold.guard._done:
+        if not self._hold.inner.is_done:
             self._take().leak()
 
     if not TYPE_CHECKING:
@@ -142,7 +142,7 @@ class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
 
     def __repr__(self) -> str:
         guard = self._hold.guard
-        state = "released" if guard._done else f"fence={guard.fence} remaining={guard.remaining():.3f}"
+        state = "released" if self._hold.inner.is_done else f"fence={guard.fence} remaining={guard.remaining():.3f}"
         return f"<{type(self).__module__}.{type(self).__qualname__} {quoted(guard.key)} {state}>"
 
 

@@ -7,8 +7,8 @@ from collections.abc import Coroutine, Generator
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Optional, TypeVar
 
-from .. import _log
 from .._holding.failed_release import handle_release_error
+from .._holding.guard_inner import GuardInner
 from .._keys import Key, is_prefixed, mark_key
 from .._runtime.aio_steps import running_loop
 from .._settings import OnLost, Seconds, seconds
@@ -31,8 +31,8 @@ class Lost(_BaseLostEvent["Guard"]):
     async def wait(self) -> bool:
         """Waits until the lock is lost (`True`) or released (`False`)."""
         guard = self._guard
-        while guard is not None and not guard._done and not self.is_set():
-            waiter = asyncio.ensure_future(guard._grant.wait_lost())
+        while guard is not None and not guard._guard_inner.is_done and not self.is_set():
+            waiter = asyncio.ensure_future(guard._guard_inner.grant.wait_lost())
             guard._waiters.add(waiter)
             try:
                 await asyncio.wait({waiter})
@@ -59,10 +59,7 @@ class Guard(Holding):
 
     def __init__(self, key: Key, grant: AsyncGrant, on_lost: OnLost = "raise") -> None:
         self.key: Key = key
-        self._grant: AsyncGrant = grant
-        self._on_lost = on_lost
-        self._done = self._loss_logged = self._entered = self._is_renewed = False
-        self._watch = None
+        self._guard_inner: GuardInner[AsyncGrant] = GuardInner(key, grant, on_lost)
         self._waiters: set[asyncio.Future[None]] = set()
 
     @property
@@ -82,15 +79,15 @@ class Guard(Holding):
             MutexUnlockError: The lock was already released.
         """
         length = seconds("expiry", expiry)
-        if self._done:
-            self._raise_released()
+        if self._guard_inner.is_done:
+            self._guard_inner.raise_released()
         try:
-            await self._grant.extend(length)
+            await self._guard_inner.grant.extend(length)
         except LockLost as error:
             mark_key(error, is_prefixed(self.key))
-            if self._done:
-                self._raise_released()
-            _log.lost(self)
+            if self._guard_inner.is_done:
+                self._guard_inner.raise_released()
+            self._guard_inner.log_loss()
             raise
         self._extended()
 
@@ -99,7 +96,7 @@ class Guard(Holding):
         the lock may be lost."""
         try:
             with self._downgrading():
-                await self._grant.downgrade()
+                await self._guard_inner.grant.downgrade()
         finally:
             # `Lost.wait` then watches the new lease.
             for waiter in self._waiters:
@@ -113,23 +110,23 @@ class Guard(Holding):
         """
         try:
             self._end()
-            await self._grant.release()
+            await self._guard_inner.grant.release()
         except MutexError as error:
-            self._release_failed(error)
+            self._guard_inner.release_failed(error)
             raise
         except BaseException:
             # A signal handler may have raised before the release began.
-            self._grant.give_back()
+            self._guard_inner.grant.give_back()
             raise
 
     def leak(self) -> None:
         """Stops renewal and leaves the key locked until the lease ends; see
         `redismutex.Guard.leak`."""
         self._end()
-        self._grant.leak()
+        self._guard_inner.grant.leak()
 
     def _end(self) -> None:
-        self._done = True
+        self._guard_inner.is_done = True
         for waiter in self._waiters:
             waiter.cancel()
 
@@ -146,12 +143,12 @@ class Guard(Holding):
         if running_loop() is None:
             # The coroutine is being closed without a running loop, so it cannot await.
             self._end()
-            self._grant.give_back()
-        elif not self._done:
+            self._guard_inner.grant.give_back()
+        elif not self._guard_inner.is_done:
             try:
                 await self._release_after(error)
             except MutexError as failure:
-                handle_release_error(error, failure, self._on_lost)
+                handle_release_error(error, failure, self._guard_inner.on_lost)
 
     async def _release_after(self, error: Optional[BaseException]) -> None:
         await self.release()

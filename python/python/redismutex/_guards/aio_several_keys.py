@@ -7,23 +7,24 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Optional, cast
 
 from .._holding.failed_release import handle_release_error
-from .._mutex.key_request import KeyRequest
+from .._holding.multi_guard_inner import AllGrants
 from .._runtime.aio_steps import running_loop
 from .._settings import OnLost, Seconds
 from .._types import AsyncGrant
 from ..errors import MutexError, MutexUnavailableError, MutexUnlockError
 from .aio_guard import Guard, Lost
-from .several_keys import AllGrants, MultiHolding, ReleaseBatch
+from .release_batch import ReleaseBatch
+from .several_keys import AcquiredKeys, MultiHolding
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
 
-class _AllAsyncGrants(AllGrants[Guard]):
+class _AllAsyncGrants(AllGrants[AsyncGrant]):
     """The asyncio counterpart of `AllGrants`."""
 
     async def wait_lost(self) -> None:
-        waiters = [asyncio.ensure_future(guard._grant.wait_lost()) for guard in self._guards]
+        waiters = [asyncio.ensure_future(guard.grant.wait_lost()) for guard in self._guards]
         try:
             done, _ = await asyncio.wait(waiters, return_when=asyncio.FIRST_COMPLETED)
             await asyncio.gather(*done)
@@ -38,9 +39,9 @@ class MultiGuard(MultiHolding[Guard]):
 
     It is lost as soon as any lock is; the others stay held until it is released."""
 
-    def __init__(self, request: KeyRequest[Guard, AsyncGrant], on_lost: OnLost) -> None:
+    def __init__(self, request: AcquiredKeys[Guard], on_lost: OnLost) -> None:
         super().__init__(request, on_lost)
-        self._grant = _AllAsyncGrants(self._guards)
+        self._guard_inner.grant = _AllAsyncGrants([guard._guard_inner for guard in self._guards])
         self._waiters: set[asyncio.Future[None]] = set()
 
     @property
@@ -62,9 +63,9 @@ class MultiGuard(MultiHolding[Guard]):
         continues in the background."""
         with self._releasing() as failures:
             self._end()
-            if batch := ReleaseBatch(self._guards, self._requested):
+            if batch := ReleaseBatch(self._guard_inner.guards, self._requested):
                 batch.report(await batch.release(), failures)
-            for guard in batch.others:
+            for guard in self._outside(batch):
                 try:
                     await guard.release()
                 except MutexUnavailableError:
@@ -79,7 +80,7 @@ class MultiGuard(MultiHolding[Guard]):
             guard.leak()
 
     def _end(self) -> None:
-        self._done = True
+        self._guard_inner.is_done = True
         for waiter in self._waiters:
             waiter.cancel()
 
@@ -96,9 +97,9 @@ class MultiGuard(MultiHolding[Guard]):
         if running_loop() is None:
             # The coroutine is being closed without a running loop, so it cannot await.
             self._end()
-            self._give_back()
-        elif not self._done:
+            self._guard_inner.give_back()
+        elif not self._guard_inner.is_done:
             try:
                 await self.release()
             except MutexError as failure:
-                handle_release_error(error, failure, self._on_lost)
+                handle_release_error(error, failure, self._guard_inner.on_lost)

@@ -39,11 +39,11 @@ class Turn(Guard):
         Args:
             exit_code: The default, 0, means success, and any other code a failure.
         """
-        if self._done:
-            self._raise_released()
+        if self._guard_inner.is_done:
+            self._guard_inner.raise_released()
         code = checked_exit_code(exit_code)
         try:
-            await self._grant.note_end(code, True)
+            await self._guard_inner.grant.note_end(code, True)
         except BaseException as error:
             with keeping_cancellation(error):
                 await self.release()
@@ -56,8 +56,8 @@ class Turn(Guard):
             await self.finish(code)
             return
         try:
-            await self._grant.note_end(code, False)
+            await self._guard_inner.grant.note_end(code, False)
         except BaseException:
-            self._give_back()
+            self._guard_inner.give_back()
             raise
         await self.release()

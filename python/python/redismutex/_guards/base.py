@@ -6,24 +6,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Generic, NoReturn, Optional, TypeVar
 
-from .. import _log
-from .._holding import early_release
 from .._holding.blocks import enter_block
+from .._holding.guard_inner import GuardInner
 from .._holding.lease_log import lease_log
 from .._keys import Key, is_prefixed, mark_key, quoted
-from .._settings import OnLost
 from .._types import BaseGrant
 from ..errors import (
-    LockLost,
     MutexConfigError,
     MutexError,
-    MutexLockError,
-    MutexUnavailableError,
     MutexUnlockError,
-    _lost_in_outage,
 )
 
-GUARD_SLOTS = ("_client", "_done", "_entered", "_grant", "_is_renewed", "_loss_logged", "_on_lost", "_watch", "key")
+GUARD_SLOTS = ("_guard_inner", "key")
 
 _G = TypeVar("_G", bound="Holding")
 
@@ -37,37 +31,27 @@ class Holding:
         __slots__ = ()
 
     key: Key
-    _grant: BaseGrant
-    # Whether the lock was released or leaked.
-    _done: bool
-    _loss_logged: bool
-    # Whether a `with` block has been entered for this guard.
-    _entered: bool
-    _on_lost: OnLost
-    # Keeps the client's callbacks alive, to which the connection may refer only weakly.
-    _client: object
-    _is_renewed: bool
-    _watch: Optional[early_release.Watch]
+    _guard_inner: GuardInner[BaseGrant]
 
     @property
     def value(self) -> str:
         """The owner token stored under the key. It proves ownership, so do not log it."""
-        return self._grant.value
+        return self._guard_inner.grant.value
 
     @property
     def fence(self) -> Optional[int]:
         """The fencing token: a number that grows with every grant of the key. Pass it to the
         protected store, which should reject lower tokens. `None` if the server refuses scripts."""
-        return self._grant.fence
+        return self._guard_inner.grant.fence
 
     def remaining(self) -> float:
         """Seconds until the lease ends; 0 afterwards, or once the lock is lost. A lease that is
         longer than `longest_lease` is lost sooner if the server stops answering."""
-        return self._grant.remaining()
+        return self._guard_inner.grant.remaining()
 
     def is_valid(self) -> bool:
         """Whether the lease is still valid by the local clock. `False` in a forked child."""
-        return self._grant.is_valid()
+        return self._guard_inner.grant.is_valid()
 
     def refund(self) -> None:
         """Cancels this acquisition's `min_hold`, so that its release frees the lock or permit at
@@ -78,22 +62,22 @@ class Holding:
         Raises:
             MutexUnlockError: The lock was already released.
         """
-        if self._done:
+        if self._guard_inner.is_done:
             message = f"{quoted(self.key)} was released already: call refund() before that, inside the with block"
             raise MutexUnlockError(message, self.key)
-        self._grant.keep_for(0.0)
+        self._guard_inner.grant.keep_for(0.0)
 
     def _extended(self) -> None:
-        if self._done:
+        if self._guard_inner.is_done:
             # A signal handler, thread or task released the lock during the extension.
-            self._raise_released()
+            self._guard_inner.raise_released()
 
     @contextmanager
     def _downgrading(self) -> Iterator[None]:
         """Surrounds the downgrade of the grant."""
-        if self._done:
-            self._raise_released()
-        if self._grant.due is not None:
+        if self._guard_inner.is_done:
+            self._guard_inner.raise_released()
+        if self._guard_inner.grant.due is not None:
             raise MutexConfigError(
                 f"{quoted(self.key)} cannot be downgraded: a run of once needs the whole lock to record its end",
                 self.key,
@@ -102,51 +86,21 @@ class Holding:
             yield
         except MutexError as error:
             mark_key(error, is_prefixed(self.key))
-            if not self._done and self._grant.is_lost():
-                _log.lost(self)
+            if not self._guard_inner.is_done and self._guard_inner.grant.is_lost():
+                self._guard_inner.log_loss()
             raise
         self._extended()
-        if self._is_renewed:
-            lease_log().add(self)
+        if self._guard_inner.is_renewed:
+            lease_log().add(self._guard_inner)
 
     def _enter(self) -> None:
         """Begins a `with` block."""
-        self._claim_for_block()
-        enter_block(self)
-
-    def _claim_for_block(self) -> None:
-        """Raises if the body of a `with` block would run without the lock."""
-        if self._done:
-            self._raise_released()
-        if self._entered:
-            # The inner block would release the lock of the outer one.
-            raise MutexLockError(f"{quoted(self.key)} already protects another block: acquire it again", self.key)
-        if self._on_lost == "raise" and not self.is_valid():
-            # The lease has ended, or this is a forked child of the holder.
-            _log.lost(self)
-            raise LockLost(f"{quoted(self.key)} was lost before the block began", self.key)
-        self._entered = True
+        self._guard_inner.claim_for_block()
+        enter_block(self._guard_inner)
 
     def _give_back(self) -> None:
-        """Releases the lock in the background, as if the guard were dropped."""
-        self._done = True
-        self._grant.give_back()
-        self._watch = None
-
-    def _release_failed(self, error: MutexError) -> None:
-        """Logs a loss. Raises it if `error` tells only of an outage, which matters less."""
-        if isinstance(error, LockLost):
-            mark_key(error, is_prefixed(self.key))
-            _log.lost(self)
-        elif isinstance(error, MutexUnavailableError) and self._grant.is_lost():
-            _log.lost(self)
-            message = f"{quoted(self.key)} is no longer ours, and its release has failed: {error}"
-            raise _lost_in_outage(message, self.key) from None
-
-    def _raise_released(self) -> NoReturn:
-        if self._loss_logged:
-            raise LockLost(f"{quoted(self.key)} is no longer ours", self.key)
-        raise MutexUnlockError(f"{quoted(self.key)} was released already", self.key)
+        """Ends a `with` block whose entry or exit was interrupted."""
+        self._guard_inner.give_back()
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
@@ -167,4 +121,4 @@ class _BaseLostEvent(Generic[_G]):
 
     def is_set(self) -> bool:
         """Whether the lock is lost."""
-        return self._guard is not None and self._guard._grant.is_lost()
+        return self._guard is not None and self._guard._guard_inner.grant.is_lost()

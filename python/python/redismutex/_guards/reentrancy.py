@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Callable, NoReturn, Optional, TypeVar, Un
 
 from .. import _core
 from .._calls import give_back
+from .._holding.guard_inner import GuardInner
 from .._keys import Key, key_name, quoted
 from .._redis_py import proxies
 from .._runtime.flow import lock_owner
@@ -25,7 +26,7 @@ from .guard import Guard
 
 if TYPE_CHECKING:
     from .._mutex.base import BaseMutex
-    from .._types import AnyGrant, SingleGuard
+    from .._types import AnyGrant
 
 G = TypeVar("G", bound=Holding)
 T = TypeVar("T")
@@ -38,12 +39,12 @@ _locks: dict[object, weakref.ref[ReentrantLock]] = {}
 class ReentrantLock:
     """One lock on the server, and the acquisitions of its thread or task that have not ended."""
 
-    def __init__(self, guard: SingleGuard, client: object) -> None:
+    def __init__(self, guard: GuardInner[AnyGrant], client: object) -> None:
         # Keeps the client alive, because its `id` may be part of the lock's identity.
         self.client = client
-        self.grant: AnyGrant = guard._grant
-        self.is_renewed = guard._is_renewed
-        self.watch = guard._watch
+        self.grant: AnyGrant = guard.grant
+        self.is_renewed = guard.is_renewed
+        self.watch = guard.watch
         self.process = os.getpid()
         # Weak references, so that a dropped guard no longer counts.
         self.acquisitions: dict[weakref.ref[CountedGrant], None] = {}
@@ -58,7 +59,7 @@ class CountedGrant:
 
     def __init__(self, lock: ReentrantLock, key: Key) -> None:
         self._lock: Optional[ReentrantLock] = lock
-        self._grant: Union[AnyGrant, _EndedGrant] = lock.grant
+        self.shared: Union[AnyGrant, _EndedGrant] = lock.grant
         self._key = key
         self._is_nested = bool(lock.acquisitions)
         # `dict.pop` is the callback because a Python callback would swallow a signal handler's
@@ -66,14 +67,14 @@ class CountedGrant:
         lock.acquisitions[weakref.ref(self, lock.acquisitions.pop)] = None
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._grant, name)
+        return getattr(self.shared, name)
 
     def release(self) -> Any:
-        return self._grant.release() if self._end() else self._raise_if_lost()
+        return self.shared.release() if self._end() else self._raise_if_lost()
 
     def end_if_last(self) -> bool:
         """Ends this acquisition if no other one needs the lock. Returns whether it did, and then the
-        caller must release `_grant`."""
+        caller must release `shared`."""
         lock = self._lock
         if lock is None or lock.process != os.getpid():
             return False
@@ -93,7 +94,7 @@ class CountedGrant:
 
     def give_back(self) -> None:
         self._end()
-        self._grant.give_back()
+        self.shared.give_back()
 
     def leak(self) -> None:
         """Renewal stops only when the other acquisitions have ended, because they rely on it."""
@@ -109,14 +110,14 @@ class CountedGrant:
                 "release those first",
                 self._key,
             )
-        return self._grant.downgrade()
+        return self.shared.downgrade()
 
     def _raise_if_lost(self) -> Any:
-        if self._grant.is_lost():
+        if self.shared.is_lost():
             raise LockLost(f"{quoted(self._key)} is no longer ours", self._key)
 
     def _end(self) -> bool:
-        """Ends this acquisition. Returns whether the caller must pass its call on to `_grant`."""
+        """Ends this acquisition. Returns whether the caller must pass its call on to `shared`."""
         lock = self._lock
         # In a forked child, `lock.mutex` may be locked forever, and the grant refuses by itself.
         if lock is None or lock.process != os.getpid():
@@ -128,7 +129,7 @@ class CountedGrant:
             self._lock = None
             return True
         # Let go of the grant, so that dropping the remaining guards still releases the lock.
-        self._grant = _EndedGrant(self._key, lock.grant)
+        self.shared = _EndedGrant(self._key, lock.grant)
         self._lock = None
         if is_last and lock.pending_leak is not None:
             lock.pending_leak.run()
@@ -173,12 +174,12 @@ class _EndedGrant:
     downgrade = extend = note_end = release
 
 
-def register(mutex: BaseMutex, guard: SingleGuard, owner: object) -> None:
+def register(mutex: BaseMutex, guard: GuardInner[AnyGrant], owner: object) -> None:
     """Lets `owner`, or else the caller, re-enter the lock that `guard` has just acquired."""
-    is_blocking = isinstance(guard, Guard)
+    is_blocking = not mutex._is_async
     identity = _identity(mutex, guard.key, is_blocking, owner)
     lock = ReentrantLock(guard, proxies.unwrap(mutex.redis))
-    guard._grant = _count(lock, guard.key, is_blocking)
+    guard.grant = _count(lock, guard.key, is_blocking)
     _locks[identity] = weakref.ref(lock, partial(_locks.pop, identity))
 
 
@@ -204,8 +205,9 @@ def reenter(
             _check_nested(key, lock.grant, share)
             grant = _count(lock, key, kind is Guard)
         guard = kind(key, grant, mutex._frozen.on_lost)
-        guard._is_renewed = lock.is_renewed
-        guard._watch = lock.watch
+        inner = guard._guard_inner
+        inner.is_renewed = lock.is_renewed
+        inner.watch = lock.watch
         return wrap(guard)
     except BaseException:
         # The traceback would keep the acquisition, or the whole lock, alive.

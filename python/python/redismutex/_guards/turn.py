@@ -48,11 +48,11 @@ class Turn(Guard):
             MutexUnavailableError: The server did not answer before the lease ended. The run is then
                 treated as if its host had died.
         """
-        if self._done:
-            self._raise_released()
+        if self._guard_inner.is_done:
+            self._guard_inner.raise_released()
         code = checked_exit_code(exit_code)
         try:
-            self._grant.note_end(code, True)
+            self._guard_inner.grant.note_end(code, True)
         except BaseException as error:
             with keeping_cancellation(error):
                 self.release()
@@ -65,9 +65,9 @@ class Turn(Guard):
             self.finish(code)
             return
         try:
-            self._grant.note_end(code, False)
+            self._guard_inner.grant.note_end(code, False)
         except BaseException:
-            self._give_back()
+            self._guard_inner.give_back()
             raise
         self.release()
 

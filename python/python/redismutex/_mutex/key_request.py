@@ -18,7 +18,7 @@ from ..errors import (
 from .base import BaseMutex
 
 if TYPE_CHECKING:
-    from .._types import SingleGuard
+    from .._guards.kinds import SingleGuard
 
 G = TypeVar("G", bound="SingleGuard")
 # The kind of grant that a guard `G` has.
@@ -89,7 +89,7 @@ class KeyRequest(Generic[G, R]):
     def fail(self, error: BaseException) -> None:
         """Releases all keys in the background, because the traceback of `error` would keep them.
         Raises `MutexLockError` instead of a timeout if the call does not wait."""
-        for grant in (*(guard._grant for guard in self.guards.values()), *self.grants):
+        for grant in (*(guard._guard_inner.grant for guard in self.guards.values()), *self.grants):
             grant.give_back()
         if isinstance(error, MutexError):
             mark_key(error, bool(self._mutex._frozen.prefix))

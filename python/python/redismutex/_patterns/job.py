@@ -9,13 +9,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union
 
 from .. import _calls, _core
-from .._guards.base import Holding
 from .._guards.turn import Turn
+from .._holding.guard_inner import GuardInner
 from .._keys import KeyLike, quoted
 from .._runtime.steps import Action
 from .._runtime.wait_log import wait_log
 from .._settings import WHOLE_LOCK, Seconds, count, seconds
-from .._types import DoneRecord, NativeSettings, Schedule
+from .._types import BaseGrant, DoneRecord, NativeSettings, Schedule
 from ..errors import MutexConfigError
 from ..periods import skipped
 from .attempts import Ask, Attempts
@@ -46,7 +46,7 @@ class Job(Attempts):
         self._retries = retries
         self._has_fault = False
         # Weak, so that a turn that is dropped after `break` releases its lock.
-        self._turn: Optional[weakref.ref[Holding]] = None
+        self._turn: Optional[weakref.ref[GuardInner[BaseGrant]]] = None
 
     def _on_outage(self, error: Exception) -> None:
         self._has_fault = True
@@ -65,10 +65,10 @@ class Job(Attempts):
             return
         turn, self._turn = self._turn(), None
         self._ask_after(self._machine.ended())
-        if turn is not None and not turn._done and not turn._entered:
+        if turn is not None and not turn.is_done and not turn.is_entered:
             # The loop's variable would keep the lock renewed, and block the job on every host.
-            is_forgotten = turn.is_valid()
-            turn._give_back()
+            is_forgotten = turn.grant.is_valid()
+            turn.give_back()
             if is_forgotten:
                 raise MutexConfigError(
                     f"the turn of {quoted(self.key)} has no outcome and was released: run the job in `with turn:` "
@@ -87,8 +87,9 @@ class Job(Attempts):
             if self._when[2] is not None and outcome["last"]["tries"] == 0:
                 skipped(self.key, outcome)
             return None
-        assert outcome._grant.due is not None
-        self._machine.run_began(outcome._grant.due[1])
-        self._turn = weakref.ref(outcome)
+        turn = outcome._guard_inner
+        assert turn.grant.due is not None
+        self._machine.run_began(turn.grant.due[1])
+        self._turn = weakref.ref(turn)
         outcome._repeats = True
         return outcome

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Uni
 
 from .. import _calls, _core, _log
 from .._guards.guard import Guard
+from .._guards.kinds import inner_of
 from .._keys import Key, KeyLike
 from .._mutex.base import BaseMutex
 from .._runtime.steps import Action
@@ -64,9 +65,10 @@ class Candidate(Attempts, Generic[H]):
         except Exception as error:
             failure = error
         assert self.guard is not None
-        is_lost = self.guard._loss_logged or self.guard.lost.is_set()
+        held = self.guard._guard_inner
+        is_lost = held.has_logged_loss or self.guard.lost.is_set()
         if is_lost:
-            _log.lost(self.guard)
+            held.log_loss()
         self.give_back()
         if failure is not None and self._is_refused:
             _log.logger.error("cannot lead %r: %s", self.key, failure)
@@ -103,8 +105,8 @@ class Candidate(Attempts, Generic[H]):
 
     def give_back(self) -> None:
         """Releases a lock that no `with` block has released."""
-        if self.guard is not None and not self.guard._done:
-            self.guard._give_back()
+        if self.guard is not None and not (held := inner_of(self.guard)).is_done:
+            held.give_back()
         self.guard = None
 
 

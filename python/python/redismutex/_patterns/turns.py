@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from .._guards.kinds import inner_of
 from .._guards.turn import Turn
 from .._runtime.steps import drive
 from .attempts import Stopped
@@ -37,5 +38,5 @@ class Turns(Iterator[Turn]):
         except BaseException:
             # If a signal handler has raised, the traceback would keep the turn alive.
             if turn is not None:
-                turn._give_back()
+                inner_of(turn).give_back()
             raise
