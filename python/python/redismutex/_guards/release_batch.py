@@ -13,7 +13,7 @@ from ..errors import (
     MutexError,
     MutexUnlockError,
 )
-from . import reentrancy
+from .counted_grant import CountedGrant
 
 if TYPE_CHECKING:
     from .._types import AnyNativeGrant
@@ -30,7 +30,7 @@ class ReleaseBatch:
         for guard in reversed(guards):
             grant: object = guard.grant
             counted = measured = None
-            if isinstance(grant, reentrancy.CountedGrant):
+            if isinstance(grant, CountedGrant):
                 counted = grant
                 grant = counted.shared
             if isinstance(grant, MeasuredGrant):

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Generic, Optional, TypeVar
 
-from .._guards import reentrancy
 from .._holding.refusals import refusal, self_wait_error
 from .._keys import Key, KeyLike, Name, as_bytes, key_list, key_name, mark_key
 from .._settings import WHOLE_LOCK
@@ -15,6 +14,7 @@ from ..errors import (
     MutexConfigError,
     MutexError,
 )
+from . import reentrancy
 from .base import BaseMutex
 
 if TYPE_CHECKING:
