@@ -130,20 +130,20 @@ def test_later_change_of_the_sentinels_is_noticed(key):
     """Makes no request, so the Sentinels need not exist."""
     manager = redis.Sentinel([("127.0.0.1", free_port())])
     client = manager.master_for("it")
-    first = Lock(client, key)._mutex._binding
-    assert Lock(client, key)._mutex._binding is first
+    first = Lock(client, key)._mutex._mutex_inner.binding
+    assert Lock(client, key)._mutex._mutex_inner.binding is first
     manager.sentinels[0] = redis.Redis("127.0.0.1", port := free_port())
-    assert f":{port}/" in Lock(client, key)._mutex._binding.server["url"]
+    assert f":{port}/" in Lock(client, key)._mutex._mutex_inner.binding.server["url"]
 
 
 def test_cluster_client_may_change_or_be_collected(cluster, key):
     client = redis.RedisCluster("127.0.0.1", port_of(cluster))
-    first = RedisMutex(client)._binding
-    assert use(client, key) == "native" and RedisMutex(client, expiry=9)._binding is first
+    first = RedisMutex(client)._mutex_inner.binding
+    assert use(client, key) == "native" and RedisMutex(client, expiry=9)._mutex_inner.binding is first
     with mock.patch.object(client, "evalsha"):
         assert RedisMutex(client).transport == "client"
     client.nodes_manager.connection_kwargs["password"] = "changed"
-    assert RedisMutex(client)._binding.server["password"] == "changed"
+    assert RedisMutex(client)._mutex_inner.binding.server["password"] == "changed"
     client.close()
     reference = weakref.ref(client)
     del client

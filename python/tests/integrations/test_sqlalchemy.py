@@ -27,6 +27,7 @@ from redismutex import (
     single_flight,
 )
 from redismutex._frameworks.transactions import warn_of_snapshot
+from redismutex._mutex.blocking_inner import BlockingInner
 from redismutex.sqlalchemy import transaction_lock
 from support.accounts import Account, balance, create_account, engine_url
 from support.documents import example
@@ -173,13 +174,16 @@ async def test_lease_decides_in_an_outage(session, own_server, key, database):
 
 @blocking_only
 async def test_lease_that_ends_during_the_check_of_a_later_lock(session, server, key, database):
-    class SlowMutex(RedisMutex):
-        def _call(self, call, *settings):
+    class SlowInner(BlockingInner):
+        def call(self, call, *settings):
             if type(call).__name__ == "InspectAsOwner":
                 with contextlib.suppress(LockLost):
                     first.extend(0.05)
                 eventually(lambda: not first.is_valid())
-            return super()._call(call, *settings)
+            return super().call(call, *settings)
+
+    class SlowMutex(RedisMutex):
+        _mutex_inner_class = SlowInner
 
     first = await deposit(session, RedisMutex(server.url, **PATIENT), key)
     transaction_lock(session, SlowMutex(server.url, renew=True, **PATIENT), f"{key}:later")

@@ -28,7 +28,7 @@ conn = redis.from_url(URL)
 logging.basicConfig(stream=sys.stdout, format="%(message)s")
 
 def failover(lock):
-    return {{name: value for name, value in lock._mutex._frozen.failover.items() if value is not None}}
+    return {{name: value for name, value in lock._mutex._mutex_inner.options.failover.items() if value is not None}}
 
 def is_plain(lock):
     return not isinstance(lock, (redismutex.Lock, redismutex.aio.Lock))

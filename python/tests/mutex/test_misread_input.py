@@ -141,9 +141,9 @@ def test_celery_warns_of_a_limit_for_each_set_of_arguments():
 SWITCHES = {
     "blocking": lambda mutex: mutex.blocking,
     "renew": lambda mutex: mutex.renew,
-    "reentrant": lambda mutex: mutex._frozen.reentrant,
-    "wait_for_release": lambda mutex: mutex._frozen.wait_for_release,
-    "shared": lambda mutex: mutex._frozen.share.shared,
+    "reentrant": lambda mutex: mutex._mutex_inner.options.reentrant,
+    "wait_for_release": lambda mutex: mutex._mutex_inner.options.wait_for_release,
+    "shared": lambda mutex: mutex._mutex_inner.options.share.shared,
 }
 
 

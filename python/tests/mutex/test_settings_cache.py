@@ -24,7 +24,7 @@ VALUES = {
 def test_mutex_does_not_get_the_setting_of_an_earlier_one(server, name):
     def options(value):
         needed = {"limit": 2} if name == "permits" else {}
-        return RedisMutex(server.url, **needed, **{name: value})._frozen
+        return RedisMutex(server.url, **needed, **{name: value})._mutex_inner.options
 
     first, second = VALUES.get(name, (1, 2))
     cached = options(first)

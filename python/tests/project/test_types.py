@@ -7,13 +7,13 @@ from support.processes import run_program
 from support.waiting import PATIENCE
 
 PACKAGE = ROOT / "python/python/redismutex"
-WRONG_CALL = ("Inspect(self._lookup_name", "ReleaseByForce(self._lookup_name", 'incompatible type "bool"')
+WRONG_CALL = ("Inspect(inner.lookup_name", "ReleaseByForce(inner.lookup_name", 'incompatible type "bool"')
 # For each file: the right text, the mistake that replaces it, and a part of mypy's error.
 MISTAKES = {
     "_frameworks/transactions.py": [
         ("if not each.is_valid():", "if not each.is_valid:", "[truthy-function]"),
         ("if guard.is_valid() else", "if guard.is_vaild() else", '"is_vaild"'),
-        ("mutex._lookup_name(", "mutex._lookup_nmae(", '"_lookup_nmae"'),
+        ("inner.lookup_name(", "inner.lookup_nmae(", '"lookup_nmae"'),
         ("each.value, is_strict", "each.fence, is_strict", '"InspectAsOwner" has incompatible type'),
         ('holder["holders"]', 'holder["holdres"]', '"holdres"'),
         ("each.remaining())", "each.remaining)", '"max"'),
@@ -22,7 +22,7 @@ MISTAKES = {
     "_lock/acquire.py": [("guard.leak()", "guard.laek()", '"laek"')],
     "_lock/extend.py": [('["holders"]', '["holdres"]', '"holdres"')],
     "_lock/state.py": [
-        ("_frozen.min_hold", "_min_hlod", '"_min_hlod"'),
+        ("options.min_hold", "_min_hlod", '"_min_hlod"'),
         ("lock.local.grant", "lock.local.grnat", '"grnat"'),
     ],
     "_patterns/leader.py": [

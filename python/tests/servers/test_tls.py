@@ -41,7 +41,7 @@ def test_locks_share_a_binding_until_the_authorities_change(encrypted: Encrypted
 
     def snapshot() -> Any:
         with Lock(client, key, 3600) as lock:
-            return lock._mutex._binding.snapshot
+            return lock._mutex._mutex_inner.binding.snapshot
 
     # The first request decides whether locks fall back to the client.
     assert snapshot() is None

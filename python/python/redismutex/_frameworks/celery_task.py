@@ -44,7 +44,7 @@ def is_redelivered(task: Any) -> bool:
 
 def acquire_unless_far_off(mutex: RedisMutex, acquire: Callable[..., Held]) -> Held:
     """Calls `acquire`, but raises at once if `min_hold` keeps the permits beyond `block_time`."""
-    if mutex._frozen.min_hold and mutex.blocking:
+    if mutex._mutex_inner.options.min_hold and mutex.blocking:
         try:
             return acquire(blocking=False)
         except MutexLockError as busy:

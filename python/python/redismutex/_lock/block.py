@@ -14,6 +14,7 @@ from .hold import LEAKED, RENEWED, Hold
 from .library import errors_of
 from .state import (
     client_of,
+    inner_mutex,
     last_hold,
     local_token,
     own_hold,
@@ -47,7 +48,7 @@ def enter_block(lock: BaseLock) -> None:
     if (guard := hold.guard) is not None:
         guard.set_timed(True)
         hold.observe_guard()
-    elif hold.mode is LEAKED and lock._redismutex_mutex._binding.server and not hooks.are_untouched(lock):
+    elif hold.mode is LEAKED and inner_mutex(lock).binding.server and not hooks.are_untouched(lock):
         # Only in a block: packages such as celery-redbeat replace a script, and their
         # users have no remedy.
         hooked.warn_unrestored(lock, hooks.replaced_scripts(lock))

@@ -8,7 +8,7 @@ from .. import _log
 from .._keys import quoted
 from .._runtime.threads import ProcessLocal
 from ..errors import MutexPausedError
-from .state import key_of
+from .state import inner_mutex, key_of
 
 if TYPE_CHECKING:
     from .base import BaseLock
@@ -23,7 +23,7 @@ def report(lock: BaseLock, pause: MutexPausedError) -> None:
     now = _log.now()
     end = now + pause.retry_after
     is_switched = hasattr(type(lock), "_redismutex_origin")
-    server, _ = lock._redismutex_mutex._lock_id(key_of(lock))
+    server, _ = inner_mutex(lock).lock_id(key_of(lock))
     ends = _logged().setdefault((server, is_switched), [])
     if any(abs(end - known) < _SAME_END for known in ends):
         return
@@ -38,12 +38,12 @@ def report(lock: BaseLock, pause: MutexPausedError) -> None:
 
 
 def _remedy(lock: BaseLock, is_switched: bool) -> str:
-    is_acknowledged = bool(lock._redismutex_mutex._frozen.failover["acknowledged_by"])
+    is_acknowledged = bool(inner_mutex(lock).options.failover["acknowledged_by"])
     if is_switched:
         for_all = "" if is_acknowledged else ', or after_failover="grant_at_once" for the locks of every package'
         return f'pass patterns={{PATTERN: "no_pause"}} to patch_redis_py, with a pattern of its name{for_all}'
     instead = " instead of acknowledged_by" if is_acknowledged else ""
-    kind = "redismutex.aio.Lock" if lock._redismutex_mutex._is_async else "redismutex.Lock"
+    kind = "redismutex.aio.Lock" if inner_mutex(lock).is_async else "redismutex.Lock"
     return (
         f'pass after_failover="grant_at_once" to {kind}{instead}. In conn.lock(), write '
         f'lock_class=functools.partial({kind}, after_failover="grant_at_once")'

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Optional, Union
 
 from .. import _calls
 from .._keys import Name
+from .._mutex.inner import MutexInner
 from .._redis_py import detection
 from .._runtime.steps import Action
 from .._settings import WHOLE_LOCK
@@ -21,6 +22,11 @@ if TYPE_CHECKING:
     from .base import BaseLock
 
 Token = Union[str, bytes]
+
+
+def inner_mutex(lock: BaseLock) -> MutexInner:
+    """The steps of a free lock read it directly, to save the call."""
+    return lock._redismutex_mutex._mutex_inner
 
 
 def local_token(lock: BaseLock) -> Optional[Token]:
@@ -54,12 +60,12 @@ def is_releasing(lock: BaseLock, token: Token) -> bool:
 
 def guard_place(lock: BaseLock) -> object:
     """Equal for as long as a request by token would go where the guard of this call sends it."""
-    mutex = lock._redismutex_mutex
-    server = mutex._binding.server
+    mutex = lock._redismutex_mutex._mutex_inner
+    server = mutex.binding.server
     # A proxy or a key mapping may differ from call to call, for example by tenant.
     varies = server is not None and (server["proxy"] is not None or server["names"] is not None)
-    key = mutex._lock_id(key_of(lock)) if varies else lock.name
-    return mutex._redis, key, lock._redismutex_guard_home() if mutex._is_async else None
+    key = mutex.lock_id(key_of(lock)) if varies else lock.name
+    return mutex.given_client, key, lock._redismutex_guard_home() if mutex.is_async else None
 
 
 def lease_request(lock: BaseLock, token: bytes, expiry: Optional[float]) -> Action:
@@ -68,15 +74,15 @@ def lease_request(lock: BaseLock, token: bytes, expiry: Optional[float]) -> Acti
 
 
 def write_request(lock: BaseLock, change: Union[NewLease, OwnRelease], fence: Optional[int]) -> Action:
-    return partial(lock._redismutex_mutex._call, _calls.Write(key_of(lock), change, _calls.RETRY_SECONDS, fence))
+    return partial(inner_mutex(lock).call, _calls.Write(key_of(lock), change, _calls.RETRY_SECONDS, fence))
 
 
 def key_of(lock: BaseLock) -> Name:
-    return lock._redismutex_mutex._prefixed_name(lock.name)
+    return inner_mutex(lock).prefixed_name(lock.name)
 
 
 def checked_timeout(lock: BaseLock) -> Optional[float]:
-    return timeout_of(lock._redismutex_mutex._frozen, lock.timeout)
+    return timeout_of(inner_mutex(lock).options, lock.timeout)
 
 
 def token_for(lock: BaseLock, action: str) -> bytes:
@@ -89,15 +95,15 @@ def token_for(lock: BaseLock, action: str) -> bytes:
 def fits_plain_lock(lock: BaseLock) -> bool:
     """Whether the client's own lock could stand in for this one."""
     client = client_of(lock)
-    mutex = lock._redismutex_mutex
-    fits = detection.is_client(client) and detection.is_async_client(client) == mutex._is_async
-    return fits and mutex._frozen.share == WHOLE_LOCK and not mutex._frozen.min_hold
+    mutex = inner_mutex(lock)
+    fits = detection.is_client(client) and detection.is_async_client(client) == mutex.is_async
+    return fits and mutex.options.share == WHOLE_LOCK and not mutex.options.min_hold
 
 
 def lock_of_client(lock: BaseLock, token: Optional[bytes], sleep: float = 0.1) -> Any:
     """The client's own lock, for a token that this package has not made. Such a token may not
     be unique, so its requests must not be retried."""
-    is_async = lock._redismutex_mutex._is_async
+    is_async = inner_mutex(lock).is_async
     if not fits_plain_lock(lock):
         client = "an asyncio client" if is_async else "a client"
         raise MutexConfigError(f"a token of your own needs {client}, and no URL, limit, shared or min_hold")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Generator
 from functools import partial
-from typing import Callable
+from typing import Any
 
 from .. import _core
 from .._calls import RETRY_SECONDS, Write
@@ -14,32 +14,31 @@ from .._runtime.steps import Action
 from .._settings import Seconds, seconds
 from .._types import ByToken, NewLease
 from ..errors import LockLost
-from .base import BaseMutex, checked_value
+from .inner import MutexInner
 
 Steps = Generator[Action, object, None]
-Run = Callable[[Write], object]
 
 
-def extension(mutex: BaseMutex, run: Run, key: KeyLike, token: str, expiry: Seconds) -> Steps:
+def extension(mutex: MutexInner, key: KeyLike, token: str, expiry: Seconds) -> Steps:
     lease = NewLease(checked_value(token, "token"), seconds("expiry", expiry, is_lease=True))
-    return _write(run, _names(mutex, key, token), lease)
+    return _write(mutex, _names(mutex, key, token), lease)
 
 
-def release(mutex: BaseMutex, run: Run, key: KeyLike, token: str) -> Steps:
+def release(mutex: MutexInner, key: KeyLike, token: str) -> Steps:
     lease = NewLease(checked_value(token, "token"), None)
-    return _write(run, _names(mutex, key, token), lease)
+    return _write(mutex, _names(mutex, key, token), lease)
 
 
-def _names(mutex: BaseMutex, key: KeyLike, token: str) -> list[Name]:
+def _names(mutex: MutexInner, key: KeyLike, token: str) -> list[Name]:
     """The names to try, in order. A guard's key that has been through JSON looks like any other, so
     only the token can tell. A token of the user's cannot, because it may hold several locks."""
     if not is_prefixed(key) and _core.is_generated_token(as_bytes(token)):
-        return mutex._adoption_names(key)[::-1]
-    return mutex._meant_names(key)
+        return mutex.adoption_names(key)[::-1]
+    return mutex.meant_names(key)
 
 
-def _write(run: Run, names: list[Name], lease: NewLease) -> Steps:
-    first, *others = (partial(run, Write(name, ByToken(lease), RETRY_SECONDS)) for name in names)
+def _write(mutex: MutexInner, names: list[Name], lease: NewLease) -> Steps:
+    first, *others = (partial(mutex.call, Write(name, ByToken(lease), RETRY_SECONDS)) for name in names)
     try:
         yield first
     except LockLost:
@@ -48,3 +47,10 @@ def _write(run: Run, names: list[Name], lease: NewLease) -> Steps:
                 yield other
                 return
         raise
+
+
+def checked_value(value: Any, name: str = "value") -> str:
+    if not isinstance(value, str) or not value:
+        # The message omits the value, which may be the real token as bytes.
+        raise TypeError(f"{name} must be the owner token of a held lock: the str in guard.value")
+    return value

@@ -15,7 +15,7 @@ from ..errors import (
     MutexError,
 )
 from . import reentrancy
-from .base import BaseMutex
+from .inner import MutexInner
 
 if TYPE_CHECKING:
     from .._guards.kinds import SingleGuard
@@ -33,16 +33,16 @@ class KeyRequest(Generic[G, R]):
 
     def __init__(
         self,
-        mutex: BaseMutex,
+        mutex: MutexInner,
         keys: Iterable[KeyLike],
         share: ShareOptions,
         waits: bool,
         settings: Optional[NativeSettings],
     ) -> None:
         self._mutex = mutex
-        self._share = share
+        self.share = share
         self.waits: bool = waits
-        self.settings: NativeSettings = settings or mutex._native_settings()
+        self.settings: NativeSettings = settings or mutex.native_settings()
         if not waits:
             self.settings["block_time"] = 0.0
         #: The name in Redis of each key as it was passed.
@@ -56,25 +56,25 @@ class KeyRequest(Generic[G, R]):
         self.requested: list[Key] = []
         self._requests_nested = False
         for key in key_list(keys, "acquire_all", "acquire(key)"):
-            name = mutex._prefixed_name(key)
+            name = mutex.prefixed_name(key)
             self.names[key if _is_hashable(key) else key_name(key)] = as_bytes(name)
-            self._keys.setdefault(as_bytes(name), mutex._display_key(key, name))
+            self._keys.setdefault(as_bytes(name), mutex.display_key(key, name))
         if not self.names:
             raise MutexConfigError(NO_KEYS)
 
     def reenter(self, kind: type[G]) -> dict[Name, Key]:
         """Adds a guard for each key that a reentrant mutex holds in this thread or task already.
         Returns the other keys, by the names to request from the transport."""
-        if self._mutex._frozen.reentrant:
+        if self._mutex.options.reentrant:
             for key in self._keys.values():
-                reentrancy.reenter(self._mutex, key, self._share, kind, self.add)
+                reentrancy.reenter(self._mutex, key, self.share, kind, self.add)
         return {key_name(key): key for name, key in self._keys.items() if name not in self.guards}
 
     def batches(self, missing: dict[Name, Key], nested: set[Name]) -> Iterator[tuple[list[Name], NativeSettings]]:
         """Yields the names and settings of each request. `nested` are the keys inside whose `with`
         block the caller is. A share of those may fit beside the caller's own, but must not wait. They
         come last, because nothing would renew them during the wait for the others."""
-        if nested and self._share == WHOLE_LOCK:
+        if nested and self.share == WHOLE_LOCK:
             raise self_wait_error(next(key for name, key in missing.items() if name in nested), self.waits)
         for is_nested in (False, True):
             if names := [name for name in missing if (name in nested) is is_nested]:
@@ -92,7 +92,7 @@ class KeyRequest(Generic[G, R]):
         for grant in (*(guard._guard_inner.grant for guard in self.guards.values()), *self.grants):
             grant.give_back()
         if isinstance(error, MutexError):
-            mark_key(error, bool(self._mutex._frozen.prefix))
+            mark_key(error, bool(self._mutex.options.prefix))
             if type(error) is BlockTimeExceedError and error.key is not None:
                 raise refusal(error, error.key, self.waits, self._requests_nested) from None
 

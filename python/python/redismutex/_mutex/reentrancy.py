@@ -19,10 +19,10 @@ from .._runtime.flow import lock_owner
 from .._settings import WHOLE_LOCK
 from .._types import BaseGrant, ShareOptions
 from ..errors import LockLost, MutexLockError
+from .inner import MutexInner
 
 if TYPE_CHECKING:
     from .._types import AnyGrant
-    from .base import BaseMutex
 
 G = TypeVar("G", bound=Holding)
 T = TypeVar("T")
@@ -32,17 +32,17 @@ T = TypeVar("T")
 _locks: dict[object, weakref.ref[ReentrantLock]] = {}
 
 
-def register(mutex: BaseMutex, guard: GuardInner[AnyGrant], owner: object) -> None:
+def register(mutex: MutexInner, guard: GuardInner[AnyGrant], owner: object) -> None:
     """Lets `owner`, or else the caller, re-enter the lock that `guard` has just acquired."""
-    is_blocking = not mutex._is_async
+    is_blocking = not mutex.is_async
     identity = _identity(mutex, guard.key, is_blocking, owner)
-    lock = ReentrantLock(guard, proxies.unwrap(mutex.redis))
+    lock = ReentrantLock(guard, proxies.unwrap(mutex.client))
     guard.grant = _count(lock, guard.key, is_blocking)
     _locks[identity] = weakref.ref(lock, partial(_locks.pop, identity))
 
 
 def reenter(
-    mutex: BaseMutex,
+    mutex: MutexInner,
     key: Key,
     share: ShareOptions,
     kind: Callable[..., G],
@@ -62,7 +62,7 @@ def reenter(
                 return None
             _check_nested(key, lock.grant, share)
             grant = _count(lock, key, kind is Guard)
-        guard = kind(key, grant, mutex._frozen.on_lost)
+        guard = kind(key, grant, mutex.options.on_lost)
         inner = guard._guard_inner
         inner.is_renewed = lock.is_renewed
         inner.watch = lock.watch
@@ -87,9 +87,9 @@ def _find(identity: object) -> Optional[ReentrantLock]:
     return lock if lock.grant.is_valid() or lock.grant.is_lost() else None
 
 
-def _identity(mutex: BaseMutex, key: Key, is_blocking: bool, owner: object) -> object:
+def _identity(mutex: MutexInner, key: Key, is_blocking: bool, owner: object) -> object:
     """Names a lock and its owner."""
-    return os.getpid(), owner or lock_owner(), is_blocking, mutex._lock_id(key_name(key))
+    return os.getpid(), owner or lock_owner(), is_blocking, mutex.lock_id(key_name(key))
 
 
 def _check_nested(key: Key, grant: BaseGrant, wanted: ShareOptions) -> None:

@@ -28,6 +28,6 @@ class Turns(AsyncIterator[Turn]):
         while True:
             await asyncio.sleep(job.delay_left())
             with job.asking():
-                await drive(job.recover(self._mutex._call))
+                await drive(job.recover())
                 if turn := job.turn_of(await self._mutex._once(job.key, *job.request())):
                     return turn

@@ -12,17 +12,17 @@ from .. import _calls, _core
 from .._guards.turn import Turn
 from .._holding.guard_inner import GuardInner
 from .._keys import KeyLike, quoted
+from .._mutex.inner import MutexInner
 from .._runtime.steps import Action
 from .._runtime.wait_log import wait_log
 from .._settings import WHOLE_LOCK, Seconds, count, seconds
 from .._types import BaseGrant, DoneRecord, NativeSettings, Schedule
 from ..errors import MutexConfigError
 from ..periods import skipped
-from .attempts import Ask, Attempts
+from .attempts import Attempts
 
 if TYPE_CHECKING:
     from .._guards.aio_turn import Turn as AsyncTurn
-    from .._types import AnyMutex
 
 
 G = TypeVar("G", bound="Union[Turn, AsyncTurn]")
@@ -33,7 +33,7 @@ class Job(Attempts):
 
     def __init__(
         self,
-        mutex: AnyMutex,
+        mutex: MutexInner,
         key: KeyLike,
         when: Schedule,
         retries: int,
@@ -50,14 +50,14 @@ class Job(Attempts):
 
     def _on_outage(self, error: Exception) -> None:
         self._has_fault = True
-        wait_log().reported(self, self._mutex._wait_id(self.name), str(error))
+        wait_log().reported(self, self._mutex.wait_id(self.name), str(error))
 
-    def recover(self, ask: Ask) -> Generator[Action, Any, None]:
+    def recover(self) -> Generator[Action, Any, None]:
         """Clears the fault if the server answers, because the attempt may then wait for long."""
         if self._has_fault:
-            yield partial(ask, _calls.Inspect(self.name))
+            yield partial(self._mutex.call, _calls.Inspect(self.name))
             self._has_fault = False
-            wait_log().recovered(self, self._mutex._wait_id(self.name))
+            wait_log().recovered(self, self._mutex.wait_id(self.name))
 
     def end_turn(self) -> None:
         """Begins the delay after the last turn, if that has not begun."""
@@ -79,7 +79,7 @@ class Job(Attempts):
     def request(self) -> tuple[_calls.Once, NativeSettings]:
         when = (*self._when[:2], self._machine.max_late())
         call = _calls.Once(self.name, when, self._retries, self._stop_check(), self._machine.retry_delay())
-        return call, self._mutex._native_settings(block_time=None, share=WHOLE_LOCK)
+        return call, self._mutex.native_settings(block_time=None, share=WHOLE_LOCK)
 
     def turn_of(self, outcome: Union[G, DoneRecord]) -> Optional[G]:
         if isinstance(outcome, dict):

@@ -13,17 +13,17 @@ from .. import _calls, _core, _log
 from .._guards.guard import Guard
 from .._guards.kinds import inner_of
 from .._keys import Key, KeyLike
-from .._mutex.base import BaseMutex
+from .._mutex.inner import MutexInner
+from .._mutex.tracking import track
 from .._runtime.steps import Action
 from .._settings import Seconds, seconds
 from .._types import NativeSettings
 from ..errors import LockLost
 from ..guard import Holder
-from .attempts import Ask, Attempts
+from .attempts import Attempts
 
 if TYPE_CHECKING:
     from .._guards.aio_guard import Guard as AsyncGuard
-    from .._types import AnyMutex
 
 
 H = TypeVar("H", bound="Union[Guard, AsyncGuard]")
@@ -40,20 +40,26 @@ class Candidate(Attempts, Generic[H]):
     _is_refused = False
 
     def __init__(
-        self, mutex: AnyMutex, key: KeyLike, retry_delay: Optional[Seconds], stop: Optional[threading.Event] = None
+        self,
+        mutex: MutexInner,
+        new_token: Callable[[], Optional[str]],
+        key: KeyLike,
+        retry_delay: Optional[Seconds],
+        stop: Optional[threading.Event] = None,
     ) -> None:
         delay = None if retry_delay is None else seconds("retry_delay", retry_delay)
         super().__init__(mutex, key, _core.Repeat.leader(delay), stop)
+        self._new_token = new_token
         #: Holds the value of the work, once that has returned in the current term.
         self.returned: list[Any] = []
 
     def request(self) -> tuple[_calls.Acquire, NativeSettings]:
         self._since = _log.now()
-        call = _calls.Acquire(self.name, self._mutex._token(), True, self._stop_check())
-        return call, {**self._mutex._native_settings(block_time=None), "renew": True, "wait_for_release": True}
+        call = _calls.Acquire(self.name, self._new_token(), True, self._stop_check())
+        return call, {**self._mutex.native_settings(block_time=None), "renew": True, "wait_for_release": True}
 
     def elected(self, kind: Callable[[Key, R], H], grant: R) -> None:
-        self.guard = self._mutex._track(kind(self.key, grant), self._since, renews=True)
+        self.guard = track(self._mutex, kind(self.key, grant), self._since, renews=True)
 
     @contextlib.contextmanager
     def term(self) -> Iterator[None]:
@@ -129,22 +135,22 @@ def _wrong_work(is_async: bool, is_generator: bool = False) -> TypeError:
     return TypeError("work returns a coroutine: use redismutex.aio.RedisMutex, which awaits it")
 
 
-def _outcome(ask: Ask, call: _calls.Returning[object, R]) -> Generator[Action, R, R]:
+def _outcome(mutex: MutexInner, call: _calls.Returning[object, R]) -> Generator[Action, R, R]:
     """Keeps the type of the outcome, which a bare `yield` would lose."""
-    return (yield partial(ask, call))
+    return (yield partial(mutex.call, call))
 
 
 def watch_holder(
-    mutex: BaseMutex, ask: Ask, key: KeyLike, seen: Optional[Holder]
+    mutex: MutexInner, key: KeyLike, seen: Optional[Holder], delay: Callable[[], Seconds]
 ) -> Generator[Action, Any, Optional[Holder]]:
     """The steps of `next_holder`, for `drive`."""
     if seen is not None and not isinstance(seen, Holder):
         raise TypeError(f"seen must be a Holder or None, not {type(seen).__name__}")
-    call = _calls.InspectWithPause(mutex._lookup_name(key))
+    call = _calls.InspectWithPause(mutex.lookup_name(key))
     watch = _core.HolderWatch()
     token = None if seen is None else seen.value
     while True:
-        record, is_paused = yield from _outcome(ask, call)
+        record, is_paused = yield from _outcome(mutex, call)
         if watch.has_changed(token, None if record is None else record["value"], is_paused):
             return None if record is None else Holder._of(record)
-        yield max(seconds("delay", mutex.delay), _core.SHORTEST_DELAY)
+        yield max(seconds("delay", delay()), _core.SHORTEST_DELAY)

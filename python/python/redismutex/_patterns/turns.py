@@ -30,7 +30,7 @@ class Turns(Iterator[Turn]):
             while turn is None:
                 job.sleep()
                 with job.asking():
-                    drive(job.recover(self._mutex._call))
+                    drive(job.recover())
                     turn = self._mutex._once(job.key, *job.request(), job.turn_of)
             return turn
         except Stopped:
