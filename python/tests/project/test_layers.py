@@ -1,4 +1,4 @@
-"""At run time, the package's imports go only down the layers of docs/internals/architecture.md."""
+"""The package's imports go only down the layers of docs/internals/architecture.md."""
 
 from __future__ import annotations
 
@@ -20,30 +20,36 @@ LAYERS = {
     for module in re.findall(r"`(\w+)`", modules)
 }
 FILES = [file.relative_to(PACKAGE) for file in PACKAGE.rglob("*") if file.suffix in (".py", ".pyi")]
+#: A handle names the mutex that returns it.
+HANDLES = {
+    "_compat/held_mutex.py imports redismutex.mutex.RedisMutex",
+    "_compat/aio_held_mutex.py imports redismutex.aio.RedisMutex",
+    "_patterns/turns.py imports redismutex.mutex.RedisMutex",
+    "_patterns/aio_turns.py imports redismutex.aio.RedisMutex",
+}
 
 
 def top_module(file: PurePath) -> str:
     return PurePath(file.parts[0]).stem
 
 
-def run_time_imports(node: ast.AST, package: str) -> Iterator[str]:
-    """The full names that `node` imports, also inside its functions."""
+def imports(node: ast.AST, package: str) -> Iterator[str]:
+    """The full names that `node` imports, also inside its functions and under `TYPE_CHECKING`."""
     if isinstance(node, ast.Import):
         yield from (it.name for it in node.names)
     elif isinstance(node, ast.ImportFrom):
         module = resolve_name("." * node.level + (node.module or ""), package)
         yield from (f"{module}.{it.name}" for it in node.names)
-    is_for_types = isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING"
-    for child in node.orelse if is_for_types else ast.iter_child_nodes(node):
-        yield from run_time_imports(child, package)
+    for child in ast.iter_child_nodes(node):
+        yield from imports(child, package)
 
 
 def upward_imports(file: PurePath, source: str) -> Iterator[str]:
-    for name in run_time_imports(ast.parse(source), ".".join(("redismutex", *file.parts[:-1]))):
+    for name in imports(ast.parse(source), ".".join(("redismutex", *file.parts[:-1]))):
         package, module, *_ = *name.split("."), ""
         # A name of the package that is no module comes from `__init__`.
         if package == "redismutex" and LAYERS.get(module, LAYERS["__init__"]) > LAYERS[top_module(file)]:
-            yield f"{file} imports {name}"
+            yield f"{file.as_posix()} imports {name}"
 
 
 def test_every_module_has_a_layer() -> None:
@@ -51,7 +57,26 @@ def test_every_module_has_a_layer() -> None:
 
 
 def test_no_module_imports_from_a_higher_layer() -> None:
-    assert [it for file in FILES for it in upward_imports(file, (PACKAGE / file).read_text(encoding="utf-8"))] == []
+    found = {it for file in FILES for it in upward_imports(file, (PACKAGE / file).read_text(encoding="utf-8"))}
+    assert found == HANDLES
+
+
+def test_no_circle_has_more_than_three_modules() -> None:
+    modules = {".".join(("redismutex", *it.with_suffix("").parts)).removesuffix(".__init__"): it for it in FILES}
+    reached = {}
+    for module, file in modules.items():
+        tree = ast.parse((PACKAGE / file).read_text(encoding="utf-8"))
+        names = imports(tree, ".".join(("redismutex", *file.parts[:-1])))
+        reached[module] = {name if name in modules else name.rpartition(".")[0] for name in names} & modules.keys()
+    # The extension imports nothing. Its stub only names the values that it is passed.
+    reached["redismutex._core"] = set()
+    for middle in modules:
+        for targets in reached.values():
+            if middle in targets:
+                targets |= reached[middle]
+    for module, targets in reached.items():
+        circle = {other for other in targets if module in reached[other]}
+        assert len(circle) <= 3, sorted(circle)
 
 
 @pytest.mark.parametrize(
@@ -62,7 +87,7 @@ def test_no_module_imports_from_a_higher_layer() -> None:
         "from .. import RedisMutex",
         "import redismutex",
         "def late():\n    import redismutex._lock.base",
-        "if TYPE_CHECKING:\n    from .. import aio\nelse:\n    from redismutex import lock",
+        "if TYPE_CHECKING:\n    from .. import aio",
     ],
 )
 def test_upward_import_is_found_in_every_form(source: str) -> None:

@@ -34,7 +34,7 @@ def test_no_guard_mutex_or_grant_is_any() -> None:
     files = [file for file in PACKAGE.rglob("*") if file.suffix in (".py", ".pyi")]
     assert files
     found = [f"{file.relative_to(PACKAGE)}:{it}" for file in files for it in untyped(file.read_text("utf-8"))]
-    assert not found, "use a type of _types.py for:\n" + "\n".join(found)
+    assert not found, "use a type of _types.py, _guards/kinds.py or _mutex/inner.py for:\n" + "\n".join(found)
 
 
 @pytest.mark.parametrize(

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Optional
+from typing import Optional
 
 from .. import _log
 from .._holding.failed_release import keeping_cancellation
 from . import hooked, hooks
 from .hold import LEAKED, RENEWED, Hold
 from .library import errors_of
+from .protocols import AnyLock
 from .state import (
     client_of,
     inner_mutex,
@@ -20,20 +21,17 @@ from .state import (
     own_hold,
 )
 
-if TYPE_CHECKING:
-    from .base import BaseLock
-
 _NOT_ENTERED = (
     "a with block does not restore its lock after a restart or a failover, because __enter__ or __aenter__ was "
     "replaced by code that does not call redismutex's: call patch_redis_py first, and call super() in an override "
     "(logged once for each class)"
 )
 # The lock whose `with` statement is acquiring. Tasks share a lock's `local`, but not their context.
-entered: ContextVar[Optional[BaseLock]] = ContextVar("redismutex_entered", default=None)
+entered: ContextVar[Optional[AnyLock]] = ContextVar("redismutex_entered", default=None)
 
 
 @contextmanager
-def entering(lock: BaseLock) -> Iterator[None]:
+def entering(lock: AnyLock) -> Iterator[None]:
     """Tells `acquire`, which a subclass may override, that it is for a `with` block."""
     before = entered.set(lock)
     try:
@@ -42,7 +40,7 @@ def entering(lock: BaseLock) -> Iterator[None]:
         entered.reset(before)
 
 
-def enter_block(lock: BaseLock) -> None:
+def enter_block(lock: AnyLock) -> None:
     hold = lock._redismutex_last_block = last_hold(lock)
     hold.blocks += 1
     if (guard := hold.guard) is not None:
@@ -54,14 +52,14 @@ def enter_block(lock: BaseLock) -> None:
         hooked.warn_unrestored(lock, hooks.replaced_scripts(lock))
 
 
-def warn_unless_entered(lock: BaseLock) -> None:
+def warn_unless_entered(lock: AnyLock) -> None:
     """Follows an `__enter__` of the program's, which may have acquired without calling ours."""
     hold = own_hold(lock, local_token(lock))
     if hold is not None and hold.mode is not RENEWED and hold.blocks <= 0:
         _log.once(type(lock), _NOT_ENTERED)
 
 
-def hold_of_block(lock: BaseLock) -> Hold:
+def hold_of_block(lock: AnyLock) -> Hold:
     """Call this before the release, during which another task may acquire through this object."""
     hold = last_hold(lock)
     if hold.blocks <= 0 and local_token(lock) is None and isinstance(lock._redismutex_last_block, Hold):
@@ -70,7 +68,7 @@ def hold_of_block(lock: BaseLock) -> Hold:
     return hold
 
 
-def failed_exit(lock: BaseLock, failure: Exception, error: Optional[BaseException]) -> None:
+def failed_exit(lock: AnyLock, failure: Exception, error: Optional[BaseException]) -> None:
     """Handles the `failure` of `release` at the end of a `with` block. As in redis-py, it
     replaces the block's `error`, unless that is to stop the caller."""
     try:

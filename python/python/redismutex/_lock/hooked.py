@@ -4,17 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Optional
+from typing import Any, Optional
 
 from .. import _log
 from .._runtime.steps import Action
 from .._warn import warn_caller
 from . import hooks
 from .hold import Hold, end_guards
+from .protocols import AnyLock
 from .state import client_of, fits_plain_lock, not_owned
-
-if TYPE_CHECKING:
-    from .base import BaseLock
 
 PLAIN_ACQUIRE = (
     "Lock.acquire was replaced by code that does not call redismutex's, so locks may have no order, fence or "
@@ -22,18 +20,18 @@ PLAIN_ACQUIRE = (
 )
 
 
-def uses_do_acquire(lock: BaseLock) -> bool:
+def uses_do_acquire(lock: AnyLock) -> bool:
     """Whether to poll an override of `do_acquire`."""
     return hooks.is_overridden(lock, "do_acquire") and can_use(lock, "do_acquire")
 
 
-def uses_script(lock: BaseLock, action: str) -> bool:
+def uses_script(lock: AnyLock, action: str) -> bool:
     """Whether to run a replaced script for `action`."""
     name = hooks.replaced_script(lock, action)
     return bool(name) and can_use(lock, name)
 
 
-def can_use(lock: BaseLock, hook: str) -> bool:
+def can_use(lock: AnyLock, hook: str) -> bool:
     """Whether the lock is just the key `name` of a client, as every hook assumes."""
     if fits_plain_lock(lock) and not lock._redismutex_mutex.prefix:
         return True
@@ -41,19 +39,19 @@ def can_use(lock: BaseLock, hook: str) -> bool:
     return False
 
 
-def register_scripts(lock: BaseLock) -> None:
+def register_scripts(lock: AnyLock) -> None:
     """Calls an override of `register_scripts`, as the constructor of redis-py's lock does."""
     if hooks.is_overridden(lock, "register_scripts") and can_use(lock, "register_scripts"):
         lock.register_scripts()
 
 
-def poll_override(lock: BaseLock, plain: Any) -> None:
+def poll_override(lock: AnyLock, plain: Any) -> None:
     """Makes `plain`, the client's own lock, poll the `do_acquire` of `lock`."""
     plain.do_acquire = lock.do_acquire
     _log.once(type(lock), "do_acquire was replaced: no order, fence, renewal or failover check")
 
 
-def warn_unrestored(lock: BaseLock, replaced: list[str]) -> None:
+def warn_unrestored(lock: AnyLock, replaced: list[str]) -> None:
     """`replaced`: the hooks because of which `lock` has no guard, if there are any."""
     if replaced:
         message = (
@@ -64,13 +62,13 @@ def warn_unrestored(lock: BaseLock, replaced: list[str]) -> None:
         _log.once(type(lock), message)
 
 
-def warn_of_plain_acquire(lock: BaseLock) -> None:
+def warn_of_plain_acquire(lock: AnyLock) -> None:
     """For our `do_acquire`. Unless that is overridden, only another `acquire` than ours calls it."""
     if not hooks.is_overridden(lock, "do_acquire"):
         _log.once(_log.logger, PLAIN_ACQUIRE)
 
 
-def release_by_override(lock: BaseLock, token: bytes, own: Optional[Hold]) -> Generator[Action, Any, None]:
+def release_by_override(lock: AnyLock, token: bytes, own: Optional[Hold]) -> Generator[Action, Any, None]:
     try:
         yield partial(lock.do_release, token)
     finally:
@@ -78,19 +76,19 @@ def release_by_override(lock: BaseLock, token: bytes, own: Optional[Hold]) -> Ge
         end_guards(token, own)
 
 
-def release_by_script(lock: BaseLock, token: bytes, own: Optional[Hold]) -> Generator[Action, Any, None]:
+def release_by_script(lock: AnyLock, token: bytes, own: Optional[Hold]) -> Generator[Action, Any, None]:
     end_guards(token, own)
     yield from _run_script(lock, "release", token)
 
 
 def extend_by_script(
-    lock: BaseLock, action: str, token: bytes, expiry: float, replaces: bool
+    lock: AnyLock, action: str, token: bytes, expiry: float, replaces: bool
 ) -> Generator[Action, Any, None]:
     """`action` is "extend" or "reacquire". Only the script of the first takes `replaces`."""
     flags = ["1" if replaces else "0"] if action == "extend" else []
     yield from _run_script(lock, action, token, int(expiry * 1000), *flags)
 
 
-def _run_script(lock: BaseLock, action: str, *args: Any) -> Generator[Action, Any, None]:
+def _run_script(lock: AnyLock, action: str, *args: Any) -> Generator[Action, Any, None]:
     if not (yield partial(hooks.script(lock, action), keys=[lock.name], args=list(args), client=client_of(lock))):
         raise not_owned(lock, action)

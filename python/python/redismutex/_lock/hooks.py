@@ -5,10 +5,9 @@ from __future__ import annotations
 from functools import cache
 from importlib import util
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Optional
+from typing import Any, Optional
 
-if TYPE_CHECKING:
-    from .base import BaseLock
+from .protocols import AnyLock
 
 _SCRIPT_NAMES = {one: (f"lua_{one}", f"LUA_{one.upper()}_SCRIPT") for one in ("release", "extend", "reacquire")}
 _SCRIPTS = frozenset(name for names in _SCRIPT_NAMES.values() for name in names)
@@ -17,7 +16,7 @@ _HOOKS = _SCRIPTS.union(METHODS)
 methods_of = attrgetter(*METHODS)
 
 
-def are_untouched(lock: BaseLock) -> bool:
+def are_untouched(lock: AnyLock) -> bool:
     """Whether no script and no `do_…` method was assigned. It spares most locks the slower checks
     of each hook, and is not cached, because a program may patch a class at any time."""
     kind = type(lock)
@@ -47,13 +46,13 @@ class DefaultScript:
         self._name = name
         owner._redismutex_script_owner = owner
 
-    def __get__(self, lock: Optional[BaseLock], owner: type) -> Any:
+    def __get__(self, lock: Optional[AnyLock], owner: type) -> Any:
         if self._name.isupper():
             return getattr(original_lock("redis.lock"), self._name)
         return None if lock is None else _register(lock, self._name)
 
 
-def replaced_script(lock: BaseLock, action: str) -> str:
+def replaced_script(lock: AnyLock, action: str) -> str:
     """The name of the attribute that replaces the script for `action`; empty if there is none."""
     for name in _SCRIPT_NAMES[action]:
         # Not `getattr`, which would register the default script, nor the slow `getattr_static`.
@@ -76,29 +75,29 @@ def _is_cached(owner: object, name: str) -> bool:
     return getattr(members[name], "script", None) == text
 
 
-def is_overridden(lock: BaseLock, method: str) -> bool:
+def is_overridden(lock: AnyLock, method: str) -> bool:
     # Not `__module__`, which `functools.wraps` copies to a wrapper.
     origin = getattr(getattr(lock, method), "__globals__", {})
     return not origin.get("__name__", "").startswith("redismutex.")
 
 
-def replaced_scripts(lock: BaseLock) -> list[str]:
+def replaced_scripts(lock: AnyLock) -> list[str]:
     return [name for action in _SCRIPT_NAMES if (name := replaced_script(lock, action))]
 
 
-def replaced_methods(lock: BaseLock) -> list[str]:
+def replaced_methods(lock: AnyLock) -> list[str]:
     return [method for method in METHODS if is_overridden(lock, method)]
 
 
-def has_any(lock: BaseLock) -> bool:
+def has_any(lock: AnyLock) -> bool:
     """Whether a script or a `do_…` method was replaced."""
     return bool(replaced_scripts(lock) or replaced_methods(lock))
 
 
-def script(lock: BaseLock, action: str) -> Any:
+def script(lock: AnyLock, action: str) -> Any:
     return getattr(lock, f"lua_{action}") or _register(lock, f"lua_{action}")
 
 
-def _register(lock: BaseLock, name: str) -> Any:
+def _register(lock: AnyLock, name: str) -> Any:
     client = getattr(lock, lock._redismutex_client_name)
     return client.register_script(getattr(lock, f"{name.upper()}_SCRIPT"))

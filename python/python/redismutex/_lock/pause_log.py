@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from .. import _log
 from .._keys import quoted
 from .._runtime.threads import ProcessLocal
 from ..errors import MutexPausedError
+from .protocols import AnyLock
 from .state import inner_mutex, key_of
-
-if TYPE_CHECKING:
-    from .base import BaseLock
 
 # Two replies name the end of one pause with less than this difference, in seconds.
 _SAME_END = 1.5
@@ -19,7 +15,7 @@ _SAME_END = 1.5
 _logged: ProcessLocal[dict[tuple[object, bool], list[float]]] = ProcessLocal(dict)
 
 
-def report(lock: BaseLock, pause: MutexPausedError) -> None:
+def report(lock: AnyLock, pause: MutexPausedError) -> None:
     now = _log.now()
     end = now + pause.retry_after
     is_switched = hasattr(type(lock), "_redismutex_origin")
@@ -37,7 +33,7 @@ def report(lock: BaseLock, pause: MutexPausedError) -> None:
     )
 
 
-def _remedy(lock: BaseLock, is_switched: bool) -> str:
+def _remedy(lock: AnyLock, is_switched: bool) -> str:
     is_acknowledged = bool(inner_mutex(lock).options.failover["acknowledged_by"])
     if is_switched:
         for_all = "" if is_acknowledged else ', or after_failover="grant_at_once" for the locks of every package'

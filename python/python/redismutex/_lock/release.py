@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator
-from typing import TYPE_CHECKING, Any, Optional
+from typing import Any, Optional
 
 from .. import _core
 from .._holding.kept_guards import KeptGuard, kept_guards
@@ -17,8 +17,8 @@ from ..errors import (
 from . import hooked, hooks
 from .hold import GUARDED, Hold, end_guards
 from .library import errors_of
+from .protocols import AnyLock, Token
 from .state import (
-    Token,
     client_of,
     guard_place,
     key_of,
@@ -32,11 +32,8 @@ from .state import (
     write_request,
 )
 
-if TYPE_CHECKING:
-    from .base import BaseLock
 
-
-def release_steps(lock: BaseLock) -> Generator[Action, Any, None]:
+def release_steps(lock: AnyLock) -> Generator[Action, Any, None]:
     if (held := local_token(lock)) is None:
         raise lock_error(lock, "Cannot release an unlocked lock")
     token = token_bytes(held)
@@ -51,7 +48,7 @@ def release_steps(lock: BaseLock) -> Generator[Action, Any, None]:
     forget_local_token(lock, held)
 
 
-def do_release_steps(lock: BaseLock, expected: Token, is_untouched: bool = False) -> Generator[Action, Any, None]:
+def do_release_steps(lock: AnyLock, expected: Token, is_untouched: bool = False) -> Generator[Action, Any, None]:
     token = token_bytes(expected)
     own = own_hold(lock, token)
     renewed = kept_guards.get(token)
@@ -77,13 +74,13 @@ def do_release_steps(lock: BaseLock, expected: Token, is_untouched: bool = False
         end_guards(token, own)
 
 
-def _check_key(lock: BaseLock, guard: KeptGuard) -> None:
+def _check_key(lock: AnyLock, guard: KeptGuard) -> None:
     """Refuses the token of another key."""
     if guard.key is not (key := key_of(lock)) and as_bytes(guard.key) != as_bytes(key):
         raise not_owned(lock, "release")
 
 
-def _release_request(lock: BaseLock, token: bytes, own: Optional[Hold]) -> Action:
+def _release_request(lock: AnyLock, token: bytes, own: Optional[Hold]) -> Action:
     if own is not None and own.mode is GUARDED and (timed := own.guard_at(guard_place(lock))) is not None:
         return _release_by_timed_guard(own, timed)
     renewed, home = kept_guards.get(token, (None, None))
@@ -107,22 +104,22 @@ def _release_by_renewed_guard(token: bytes, guard: KeptGuard) -> Action:
     return guard.release
 
 
-def _release_by_own_token(lock: BaseLock, own: Hold) -> Action:
+def _release_by_own_token(lock: AnyLock, own: Hold) -> Action:
     """The token is unique, so a release that fails is retried in the background."""
     return write_request(lock, own.release_by_token(), own.fence)
 
 
-def _release_by_foreign_token(lock: BaseLock, token: bytes) -> Action:
+def _release_by_foreign_token(lock: AnyLock, token: bytes) -> Action:
     """The token may belong to the next holder too, so nothing is retried in the background."""
     return lease_request(lock, token, None)
 
 
-def _release_by_plain_lock(lock: BaseLock, token: bytes) -> Action:
+def _release_by_plain_lock(lock: AnyLock, token: bytes) -> Action:
     release: Action = lock_of_client(lock, token).release
     return release
 
 
-def forget_local_token(lock: BaseLock, token: Optional[Token]) -> None:
+def forget_local_token(lock: AnyLock, token: Optional[Token]) -> None:
     # Another task or thread may have acquired through this object during the release.
     if getattr(lock.local, "token", None) is token:
         lock.local.token = None

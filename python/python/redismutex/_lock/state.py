@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, Optional, Union
+from typing import Any, Optional, Union
 
 from .. import _calls
 from .._keys import Name
@@ -17,25 +17,21 @@ from . import hooks
 from .hold import LEAKED, Hold
 from .library import errors_of, library_of
 from .plan import timeout_of
-
-if TYPE_CHECKING:
-    from .base import BaseLock
-
-Token = Union[str, bytes]
+from .protocols import AnyLock, Token
 
 
-def inner_mutex(lock: BaseLock) -> MutexInner:
+def inner_mutex(lock: AnyLock) -> MutexInner:
     """The steps of a free lock read it directly, to save the call."""
     return lock._redismutex_mutex._mutex_inner
 
 
-def local_token(lock: BaseLock) -> Optional[Token]:
+def local_token(lock: AnyLock) -> Optional[Token]:
     """`local.token`, which is unset in a thread that has not acquired. The fast path of
     `release` reads it directly, to save the call."""
     return getattr(lock.local, "token", None)
 
 
-def last_hold(lock: BaseLock) -> Hold:
+def last_hold(lock: AnyLock) -> Hold:
     stored: Union[Hold, tuple[Any, ...]] = getattr(lock.local, "grant", ())
     if isinstance(stored, Hold):
         return stored
@@ -46,19 +42,19 @@ def last_hold(lock: BaseLock) -> Hold:
     return hold
 
 
-def own_hold(lock: BaseLock, token: Optional[Token]) -> Optional[Hold]:
+def own_hold(lock: AnyLock, token: Optional[Token]) -> Optional[Hold]:
     """The acquisition for which this object has drawn `token`."""
     hold = last_hold(lock)
     return hold if token and hold.token == token else None
 
 
-def is_releasing(lock: BaseLock, token: Token) -> bool:
+def is_releasing(lock: AnyLock, token: Token) -> bool:
     """Whether the background may free the lock at any moment."""
     own = own_hold(lock, token)
     return own is not None and own.is_releasing
 
 
-def guard_place(lock: BaseLock) -> object:
+def guard_place(lock: AnyLock) -> object:
     """Equal for as long as a request by token would go where the guard of this call sends it."""
     mutex = lock._redismutex_mutex._mutex_inner
     server = mutex.binding.server
@@ -68,31 +64,31 @@ def guard_place(lock: BaseLock) -> object:
     return mutex.given_client, key, lock._redismutex_guard_home() if mutex.is_async else None
 
 
-def lease_request(lock: BaseLock, token: bytes, expiry: Optional[float]) -> Action:
+def lease_request(lock: AnyLock, token: bytes, expiry: Optional[float]) -> Action:
     own = own_hold(lock, token)
     return write_request(lock, NewLease(token.decode(), expiry), None if own is None else own.fence)
 
 
-def write_request(lock: BaseLock, change: Union[NewLease, OwnRelease], fence: Optional[int]) -> Action:
+def write_request(lock: AnyLock, change: Union[NewLease, OwnRelease], fence: Optional[int]) -> Action:
     return partial(inner_mutex(lock).call, _calls.Write(key_of(lock), change, _calls.RETRY_SECONDS, fence))
 
 
-def key_of(lock: BaseLock) -> Name:
+def key_of(lock: AnyLock) -> Name:
     return inner_mutex(lock).prefixed_name(lock.name)
 
 
-def checked_timeout(lock: BaseLock) -> Optional[float]:
+def checked_timeout(lock: AnyLock) -> Optional[float]:
     return timeout_of(inner_mutex(lock).options, lock.timeout)
 
 
-def token_for(lock: BaseLock, action: str) -> bytes:
+def token_for(lock: AnyLock, action: str) -> bytes:
     token = local_token(lock)
     if token is None:
         raise lock_error(lock, f"Cannot {action} an unlocked lock")
     return token_bytes(token)
 
 
-def fits_plain_lock(lock: BaseLock) -> bool:
+def fits_plain_lock(lock: AnyLock) -> bool:
     """Whether the client's own lock could stand in for this one."""
     client = client_of(lock)
     mutex = inner_mutex(lock)
@@ -100,7 +96,7 @@ def fits_plain_lock(lock: BaseLock) -> bool:
     return fits and mutex.options.share == WHOLE_LOCK and not mutex.options.min_hold
 
 
-def lock_of_client(lock: BaseLock, token: Optional[bytes], sleep: float = 0.1) -> Any:
+def lock_of_client(lock: AnyLock, token: Optional[bytes], sleep: float = 0.1) -> Any:
     """The client's own lock, for a token that this package has not made. Such a token may not
     be unique, so its requests must not be retried."""
     is_async = inner_mutex(lock).is_async
@@ -114,22 +110,22 @@ def lock_of_client(lock: BaseLock, token: Optional[bytes], sleep: float = 0.1) -
     return plain
 
 
-def lock_error(lock: BaseLock, message: str, kind: str = "LockError") -> Exception:
+def lock_error(lock: AnyLock, message: str, kind: str = "LockError") -> Exception:
     error: Exception = getattr(errors_of(client_of(lock)), kind)(message)
     # Assigned, because the constructor of redis-py before 5.0 does not take it.
     vars(error)["lock_name"] = lock.name
     return error
 
 
-def not_owned(lock: BaseLock, action: str) -> Exception:
+def not_owned(lock: AnyLock, action: str) -> Exception:
     return lock_error(lock, f"Cannot {action} a lock that's no longer owned", "LockNotOwnedError")
 
 
-def not_acquired(lock: BaseLock) -> Exception:
+def not_acquired(lock: AnyLock) -> Exception:
     return lock_error(lock, "Unable to acquire lock within the time specified")
 
 
-def client_of(lock: BaseLock) -> Any:
+def client_of(lock: AnyLock) -> Any:
     """The client or URL. A subclass of valkey-py's lock may use the name `redis` for itself."""
     return getattr(lock, lock._redismutex_client_name)
 
