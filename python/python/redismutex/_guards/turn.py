@@ -26,11 +26,9 @@ class Turn(Guard):
 
     __slots__ = ("_repeats", "due")
 
-    due: datetime
-
     def __init__(self, key: Key, run: Grant, on_lost: OnLost) -> None:
         super().__init__(key, run, on_lost)
-        self.due = due_since(run)
+        self.due: datetime = due_since(run)
         self._repeats = False
 
     def __bool__(self) -> Literal[True]:
