@@ -78,16 +78,17 @@ class Guard(Holding):
             LockLost: The lock was lost.
             MutexUnlockError: The lock was already released.
         """
+        inner = self._guard_inner
         length = seconds("expiry", expiry)
-        if self._guard_inner.is_done:
-            self._guard_inner.raise_released()
+        if inner.is_done:
+            inner.raise_released()
         try:
-            await self._guard_inner.grant.extend(length)
+            await inner.grant.extend(length)
         except LockLost as error:
             mark_key(error, is_prefixed(self.key))
-            if self._guard_inner.is_done:
-                self._guard_inner.raise_released()
-            self._guard_inner.log_loss()
+            if inner.is_done:
+                inner.raise_released()
+            inner.log_loss()
             raise
         self._extended()
 
@@ -108,15 +109,16 @@ class Guard(Holding):
 
         Raises `LockLost` if the lock was lost, and `MutexUnlockError` if it was already released.
         """
+        inner = self._guard_inner
         try:
             self._end()
-            await self._guard_inner.grant.release()
+            await inner.grant.release()
         except MutexError as error:
-            self._guard_inner.release_failed(error)
+            inner.release_failed(error)
             raise
         except BaseException:
             # A signal handler may have raised before the release began.
-            self._guard_inner.grant.give_back()
+            inner.grant.give_back()
             raise
 
     def leak(self) -> None:
@@ -140,15 +142,16 @@ class Guard(Holding):
         error: Optional[BaseException],
         trace: Optional[TracebackType],
     ) -> None:
+        inner = self._guard_inner
         if running_loop() is None:
             # The coroutine is being closed without a running loop, so it cannot await.
             self._end()
-            self._guard_inner.grant.give_back()
-        elif not self._guard_inner.is_done:
+            inner.grant.give_back()
+        elif not inner.is_done:
             try:
                 await self._release_after(error)
             except MutexError as failure:
-                handle_release_error(error, failure, self._guard_inner.on_lost)
+                handle_release_error(error, failure, inner.on_lost)
 
     async def _release_after(self, error: Optional[BaseException]) -> None:
         await self.release()

@@ -94,12 +94,13 @@ class MultiGuard(MultiHolding[Guard]):
         error: Optional[BaseException],
         trace: Optional[TracebackType],
     ) -> None:
+        inner = self._guard_inner
         if running_loop() is None:
             # The coroutine is being closed without a running loop, so it cannot await.
             self._end()
-            self._guard_inner.give_back()
-        elif not self._guard_inner.is_done:
+            inner.give_back()
+        elif not inner.is_done:
             try:
                 await self.release()
             except MutexError as failure:
-                handle_release_error(error, failure, self._guard_inner.on_lost)
+                handle_release_error(error, failure, inner.on_lost)

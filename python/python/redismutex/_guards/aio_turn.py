@@ -37,11 +37,12 @@ class Turn(Guard):
         Args:
             exit_code: The default, 0, means success, and any other code a failure.
         """
-        if self._guard_inner.is_done:
-            self._guard_inner.raise_released()
+        inner = self._guard_inner
+        if inner.is_done:
+            inner.raise_released()
         code = checked_exit_code(exit_code)
         try:
-            await self._guard_inner.grant.note_end(code, True)
+            await inner.grant.note_end(code, True)
         except BaseException as error:
             with keeping_cancellation(error):
                 await self.release()

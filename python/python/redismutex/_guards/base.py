@@ -11,11 +11,7 @@ from .._holding.guard_inner import GuardInner
 from .._holding.lease_log import lease_log
 from .._keys import Key, is_prefixed, mark_key, quoted
 from .._types import BaseGrant
-from ..errors import (
-    MutexConfigError,
-    MutexError,
-    MutexUnlockError,
-)
+from ..errors import MutexConfigError, MutexError, MutexUnlockError
 
 GUARD_SLOTS = ("_guard_inner", "key")
 
@@ -75,9 +71,10 @@ class Holding:
     @contextmanager
     def _downgrading(self) -> Iterator[None]:
         """Surrounds the downgrade of the grant."""
-        if self._guard_inner.is_done:
-            self._guard_inner.raise_released()
-        if self._guard_inner.grant.due is not None:
+        inner = self._guard_inner
+        if inner.is_done:
+            inner.raise_released()
+        if inner.grant.due is not None:
             raise MutexConfigError(
                 f"{quoted(self.key)} cannot be downgraded: a run of once needs the whole lock to record its end",
                 self.key,
@@ -86,12 +83,12 @@ class Holding:
             yield
         except MutexError as error:
             mark_key(error, is_prefixed(self.key))
-            if not self._guard_inner.is_done and self._guard_inner.grant.is_lost():
-                self._guard_inner.log_loss()
+            if not inner.is_done and inner.grant.is_lost():
+                inner.log_loss()
             raise
         self._extended()
-        if self._guard_inner.is_renewed:
-            lease_log().add(self._guard_inner)
+        if inner.is_renewed:
+            lease_log().add(inner)
 
     def _enter(self) -> None:
         """Begins a `with` block."""

@@ -8,11 +8,7 @@ from typing import TYPE_CHECKING, Any, Optional
 from .._holding.guard_inner import GuardInner
 from .._keys import is_prefixed, mark_key
 from .._types import BaseGrant, MeasuredGrant, is_native
-from ..errors import (
-    LockLost,
-    MutexError,
-    MutexUnlockError,
-)
+from ..errors import LockLost, MutexError, MutexUnlockError
 from .counted_grant import CountedGrant
 
 if TYPE_CHECKING:

@@ -46,11 +46,12 @@ class Turn(Guard):
             MutexUnavailableError: The server did not answer before the lease ended. The run is then
                 treated as if its host had died.
         """
-        if self._guard_inner.is_done:
-            self._guard_inner.raise_released()
+        inner = self._guard_inner
+        if inner.is_done:
+            inner.raise_released()
         code = checked_exit_code(exit_code)
         try:
-            self._guard_inner.grant.note_end(code, True)
+            inner.grant.note_end(code, True)
         except BaseException as error:
             with keeping_cancellation(error):
                 self.release()

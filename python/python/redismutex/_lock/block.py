@@ -13,13 +13,7 @@ from . import hooked, hooks
 from .hold import LEAKED, RENEWED, Hold
 from .library import errors_of
 from .protocols import AnyLock
-from .state import (
-    client_of,
-    inner_mutex,
-    last_hold,
-    local_token,
-    own_hold,
-)
+from .state import client_of, inner_mutex, last_hold, local_token, own_hold
 
 _NOT_ENTERED = (
     "a with block does not restore its lock after a restart or a failover, because __enter__ or __aenter__ was "
@@ -45,7 +39,9 @@ def enter_block(lock: AnyLock) -> None:
     hold.blocks += 1
     if (guard := hold.guard) is not None:
         guard.set_timed(True)
-        hold.observe_guard()
+        # Most holds that need an observer got it in `acquire`, so this saves a call.
+        if not hold.is_observed:
+            hold.observe_guard()
     elif hold.mode is LEAKED and inner_mutex(lock).binding.server and not hooks.are_untouched(lock):
         # Only in a block: packages such as celery-redbeat replace a script, and their
         # users have no remedy.

@@ -10,10 +10,7 @@ from .._holding.kept_guards import KeptGuard, kept_guards
 from .._keys import as_bytes
 from .._runtime.steps import Action
 from .._types import TimedGrant
-from ..errors import (
-    MutexUnavailableError,
-    MutexUnlockError,
-)
+from ..errors import MutexUnavailableError, MutexUnlockError
 from . import hooked, hooks
 from .hold import GUARDED, Hold, end_guards
 from .library import errors_of

@@ -11,9 +11,7 @@ from .._calls import AsyncTransport, Returning
 from .._holding.blocks import enclosing_tokens, is_held_by_generator, is_held_under
 from .._keys import Name, mark_key
 from .._redis_py import detection, patches
-from .._settings import (
-    Options,
-)
+from .._settings import Options
 from .._transport import aio_native, event_loop
 from .._types import AsyncGrant, NativeSettings
 from ..errors import MutexError, _ForkError

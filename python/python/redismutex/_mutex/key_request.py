@@ -9,11 +9,7 @@ from .._holding.refusals import refusal, self_wait_error
 from .._keys import Key, KeyLike, Name, as_bytes, key_list, key_name, mark_key
 from .._settings import WHOLE_LOCK
 from .._types import BaseGrant, NativeSettings, ShareOptions
-from ..errors import (
-    BlockTimeExceedError,
-    MutexConfigError,
-    MutexError,
-)
+from ..errors import BlockTimeExceedError, MutexConfigError, MutexError
 from . import reentrancy
 from .inner import MutexInner
 
