@@ -140,30 +140,47 @@ impl Ballot {
             return self.count_inspection(answered);
         }
         self.votes.push((self.vote(&answered), answered));
+        self.decide()
+    }
+
+    /// The combined response, or `None` while the round waits for the missing votes.
+    fn decide(&self) -> Option<Response> {
         let quorum = majority(self.voters);
         let granted = self.tally(Vote::Granted);
         let refused = self.tally(Vote::Refused);
         let missing = self.voters - self.votes.len();
-        // With an even number of servers, half of them refusing already rules out a majority.
-        let can_refuse = self.voters - quorum + 1;
+        if granted >= quorum {
+            return Some(self.granted(quorum));
+        }
         // A release is done once every server that may have had a vote has answered.
         let lacks_only_skipped = self.skipped > 0 && self.tally(Vote::Fault) == self.skipped;
-        if granted >= quorum {
-            Some(self.granted(quorum))
-        } else if lacks_only_skipped && refused < can_refuse {
-            (missing == 0).then(|| self.answered(self.begun, Ok(Value::Int(0))))
-        } else if granted + missing >= quorum {
-            None
-        } else if refused >= can_refuse || self.is_split_by(granted + refused) {
-            Some(self.close())
-        } else if refused + missing >= can_refuse
-            || self.is_split_by(granted + refused + missing)
-            || self.may_find_wrong_setting(missing)
-        {
-            None
-        } else {
-            Some(self.unavailable(granted + refused))
+        if lacks_only_skipped && !self.rules_out_majority(refused) {
+            return (missing == 0).then(|| self.answered(self.begun, Ok(Value::Int(0))));
         }
+        let may_be_granted = granted + missing >= quorum;
+        if may_be_granted {
+            return None;
+        }
+        self.refusal_or_fault(granted, refused, missing)
+    }
+
+    /// Decides a round that can no longer be granted.
+    fn refusal_or_fault(&self, granted: usize, refused: usize, missing: usize) -> Option<Response> {
+        let is_refused_by =
+            |refusals| self.rules_out_majority(refusals) || self.is_split_by(granted + refusals);
+        if is_refused_by(refused) {
+            return Some(self.close());
+        }
+        // A refusal or a wrong setting tells the caller more than an outage, so it is worth a wait.
+        if is_refused_by(refused + missing) || self.may_find_wrong_setting(missing) {
+            return None;
+        }
+        Some(self.unavailable(granted + refused))
+    }
+
+    /// Whether the other servers are too few to grant. Of an even number, half refusing is enough.
+    fn rules_out_majority(&self, refusals: usize) -> bool {
+        refusals > self.voters - majority(self.voters)
     }
 
     fn wrong_settings(&self) -> impl Iterator<Item = &Fault> {
