@@ -12,54 +12,68 @@
 --#include publish.lua
 
 -- Returns the first entry, the first entry of another process, and the rank of that. It stops at
--- the first entry if its channel is `former_first`, and after about `most` entries that were not
--- known.
+-- the first entry if its channel is `former_first`, and after about `most` entries beyond the first
+-- page and the bookmark. Its steps are not functions, because each would cost a closure per call.
 local function watchers(former_first, most)
-  local PAGE, LONGEST_PAGE = 10, 500
+  local FIRST_PAGE, LONGEST_PAGE = 10, 500
+
+  -- Step 1: search the first page, which is enough for most queues.
   local page = try('ZRANGE', queue, '0', '9')
   -- ZRANGE fails in a migrating slot if the queue was just emptied: its key counts as moved.
   if page.err then return end
   if #page < 2 then try('ZREM', seen, '~bookmark') end
-  local first, leader
+  local first, first_channel
   for at, waiter in ipairs(page) do
     local channel = channel_of(waiter)
-    if channel and channel ~= leader then
+    if channel and channel ~= first_channel then
       if first then return first, waiter, at - 1 end
       if channel == former_first then return waiter end
-      first, leader = waiter, channel
+      first, first_channel = waiter, channel
     end
   end
-  if #page < PAGE or not first then return first end
+  if #page < FIRST_PAGE or not first then return first end
 
-  local from = PAGE
-  local bookmark = call('PTTL', queue) > tonumber(QUEUE_KEPT_MS) and try('ZSCORE', seen, '~bookmark')
+  -- Step 2: one process fills that page, so skip its entries below the bookmark.
+  -- `rank` is that of the first entry that may belong to another process.
+  local rank = FIRST_PAGE
+  local bookmark = call('PTTL', queue) > tonumber(QUEUE_KEPT_MS)
+    and try('ZSCORE', seen, '~bookmark')
   if type(bookmark) == 'string' then
-    local unknown = call('ZRANGE', queue, bookmark, '+inf', 'BYSCORE', 'LIMIT', '0', '1')[1]
-    if not unknown then return first end
-    from = math.max(from, call('ZRANK', queue, unknown))
+    local at_bookmark = call('ZRANGE', queue, bookmark, '+inf', 'BYSCORE', 'LIMIT', '0', '1')[1]
+    if not at_bookmark then return first end
+    rank = math.max(rank, call('ZRANK', queue, at_bookmark))
   end
-  local size, limit, last, second = 2, from + most, nil, nil
-  leader = ' ' .. leader .. ' '
+
+  -- Step 3: search on in pages that start small, since few entries usually follow a bookmark.
+  local next_size = 2
+  local rank_limit = rank + most
+  local last_read, second
+  -- A plain search for this field is cheaper than parsing each entry.
+  local first_channel_field = ' ' .. first_channel .. ' '
   repeat
-    local asked, to = size, string.format('%.0f', from + size - 1)
-    page = call('ZRANGE', queue, string.format('%.0f', from), to)
+    local size = next_size
+    local page_end = string.format('%.0f', rank + size - 1)
+    page = call('ZRANGE', queue, string.format('%.0f', rank), page_end)
     for _, waiter in ipairs(page) do
-      last = waiter
-      if not string.find(waiter, leader, 1, true) and channel_of(waiter) then
+      last_read = waiter
+      if not string.find(waiter, first_channel_field, 1, true) and channel_of(waiter) then
         second = waiter
         break
       end
-      from = from + 1
+      rank = rank + 1
     end
-    size = math.min(4 * size, LONGEST_PAGE)
-  until second or #page < asked or from >= limit
-  -- A short search is cheaper than the bookmark.
-  if last and from > 2 * PAGE
-    and type(try('ZADD', seen, call('ZSCORE', queue, last), '~bookmark')) == 'number' then
-    call('PEXPIRE', seen, QUEUE_KEPT_MS)
-    call('PEXPIRE', queue, string.format('%.0f', 2 * QUEUE_KEPT_MS))
+    next_size = math.min(4 * size, LONGEST_PAGE)
+  until second or #page < size or rank >= rank_limit
+
+  -- Step 4: leave the bookmark, except after a short search, which is cheaper to repeat.
+  if last_read and rank > 2 * FIRST_PAGE then
+    -- The doubled TTL makes a bookmark count, so it is set only if the server has stored this one.
+    if type(try('ZADD', seen, call('ZSCORE', queue, last_read), '~bookmark')) == 'number' then
+      call('PEXPIRE', seen, QUEUE_KEPT_MS)
+      call('PEXPIRE', queue, string.format('%.0f', 2 * QUEUE_KEPT_MS))
+    end
   end
-  return first, second, from
+  return first, second, rank
 end
 
 -- Tells the watchers that the holder's lease ends in `left` ms, so that they wake then.
@@ -70,7 +84,10 @@ local function hint_first(left, former_first)
   local first, second = watchers(former_first, 10000)
   left = string.format('%.0f', left)
   for _, waiter in ipairs({ first, second }) do
-    local _, _, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
-    if string.sub(channel, 1, 1) ~= '-' then publish(channel, left, id, length, string.sub(named, 1, length)) end
+    local _, _, token_length, channel, id, rest = string.match(waiter, '$QUEUE_ENTRY(.*)')
+    -- A channel that begins with "-" stands for a waiter that polls, and gets no messages.
+    if string.sub(channel, 1, 1) ~= '-' then
+      publish(channel, left, id, token_length, string.sub(rest, 1, token_length))
+    end
   end
 end
