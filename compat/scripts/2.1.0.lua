@@ -48,58 +48,7 @@ end
 
 local holder_left = nil
 --#include enqueue.lua
---#file acquire_batch.lua
--- acquire_batch.lua: runs acquire.lua for several first attempts, in order. After an error the
--- client sends each attempt separately.
---
--- KEYS    n locks, then their n queue keys, n seen keys and n grant keys (see keys.lua); then, if
---         the server may have forgotten grants, era (see era.lua)
--- ARGV[1] tokens  the n owner tokens, one after the other
--- ARGV[2] length  of each token
--- ARGV[3] expiry  ms that each lease lasts
--- ARGV[4] kept    ms for which the grant records are kept
--- ARGV[5] label   of all holders
--- ARGV[6] and on: the n entries in the queues; absent: do not queue
--- returns {fence, position, reply, position, reply, ...}  each listed position (from 1) has its own
---         reply of acquire.lua; all other locks are granted with `fence`
-
-local keys, call, pcall, sub = KEYS, redis.call, redis.pcall, string.sub
-local tokens, length, expiry, kept, label = ARGV[1], tonumber(ARGV[2]), ARGV[3], ARGV[4], ARGV[5]
-local count = #tokens / length
---#include clock.lua
-
-local era_key = keys[4 * count + 1]
-if era_key then
-  --#include era.lua
-  if left ~= 0 then return redis.error_reply('SETTLING ask for each lock by itself') end
-end
-
-local function acquire(KEYS, ARGV)
-  --#include acquire.lua
-end
-
-local unpack = table.unpack or unpack
-local has_queues = call('EXISTS', unpack(keys, count + 1, 2 * count)) > 0
-local replies, head = { now_us }, now_us .. ' ' .. ARGV[2] .. ' '
-for at = 1, count do
-  local token, grant = sub(tokens, (at - 1) * length + 1, at * length), keys[3 * count + at]
-  local reply
-  if not (has_queues and call('EXISTS', keys[count + at]) == 1)
-    and call('SET', keys[at], token, 'NX', 'PX', expiry) then
-    local record = head .. token .. label
-    --#include fence.lua
-    reply = fence
-  else
-    local owner = ' ' .. ARGV[2] .. ' ' .. token .. label
-    reply = acquire({ keys[at], keys[count + at], keys[2 * count + at], grant },
-      { token, expiry, owner, kept, ARGV[5 + at] })
-  end
-  if reply ~= now_us then
-    replies[#replies + 1] = at
-    replies[#replies + 1] = reply
-  end
-end
-return replies
+--#file acquire_batch.lua unchanged
 --#file adopt.lua
 -- adopt.lua: take over a lock whose holder has passed on its owner token. The token is replaced, so
 -- two processes that were given the same token cannot both get the lock. Never recreates an expired
@@ -187,12 +136,7 @@ end
 write_era(history, since, longest, state, math.max(call('PTTL', KEYS[1]), 2 * longest))
 if lineage.history == history then write_lineage(lineage) end
 return 1
---#file channel.lua
--- channel.lua: sets the locals PUBLISH and NUMSUB to the command names that fit `channel`, which
--- the including script supplies: the sharded commands if it has a hash tag.
-
-local PUBLISH, NUMSUB = 'PUBLISH', 'NUMSUB'
-if string.find(channel, '{', 1, true) then PUBLISH, NUMSUB = 'SPUBLISH', 'SHARDNUMSUB' end
+--#file channel.lua unchanged
 --#file check_era.lua
 -- check_era.lua: returns the server's replication id (`history`) and the rest of its failover
 -- pause. Starts a pause if the id is new: after a failover or a restart, or with another server's
@@ -343,13 +287,7 @@ elseif KEYS[1] then
 end
 local pause = state == PRISTINE and 0 or state == UNCONFIRMED and longest or left()
 return { history, pause, longest, since, state, lineage_record }
---#file clock.lua
--- clock.lua: sets the locals `time` (the reply to TIME) and `now_us` (that time in microseconds).
--- `now_us` is a string of sixteen digits: Lua drops digits when it formats so large a number.
-
-local time = redis.pcall('TIME')
-if time.err then return redis.error_reply('ERR scripts may not call TIME: ' .. time.err) end
-local now_us = time[1] .. (#time[2] == 6 and time[2] or string.sub('00000' .. time[2], -6))
+--#file clock.lua unchanged
 --#file enqueue.lua
 -- enqueue.lua: the end of an acquire that was not granted. Queues the waiter `me`, if there is one,
 -- and returns the busy reply. `holder_left` is the time until the lock may become free without a
@@ -429,47 +367,8 @@ elseif is_current then
     if state == '0' then left, pause = tonumber(longest), nil end
   end
 end
---#file extend.lua
--- extend.lua: replace the length of the lease. Never recreates an expired lock.
---
--- KEYS    lock, queue, seen, grant (see keys.lua)
--- ARGV[1] token   owner token of the holder
--- ARGV[2] expiry  ms from now; replaces the remaining time, even if that is longer
--- ARGV[3] kept    ms for which the grant record is kept
--- returns 1 it lasts for expiry, 0 not ours
-
---#include keys.lua
-
-local holder = pcall('GET', lock)
-if type(holder) == 'table' then return holder end
--- Write first, so that a replica refuses instead of answering from stale data.
-local written = pcall('PEXPIRE', grant, ARGV[3])
-if type(written) == 'table' then return written end
---#include role.lua
-if holder ~= ARGV[1] then return 0 end
-local before = call('PTTL', lock)
-call('PEXPIRE', lock, ARGV[2])
-if before >= 0 and before <= tonumber(ARGV[2]) then return 1 end
-
--- The lease now ends earlier than the waiters expect.
---#include waiters.lua
---#include hint_first.lua
-hint_first(ARGV[2])
-return 1
---#file fence.lua
--- fence.lua: sets the local `fence` to `now_us`, or to the last fence plus one if that is greater,
--- and stores `record` with that fence at the key `grant` for `kept` ms. The including script
--- supplies `now_us`, `record` (which begins with `now_us`), `grant` and `kept`.
-
-local fence = now_us
-local last = pcall('SET', grant, record, 'PX', kept, 'GET')
--- Compared as text: both begin with sixteen digits, and only `last` has more text after them.
-if last and (type(last) == 'table' or last >= fence) then
-  -- If the old value has another type, or does not begin with a fence, it is just overwritten.
-  last = type(last) == 'string' and string.match(last, '^%d+ ')
-  if last and #last == 17 then fence = string.format('%.0f', last + 1) end
-  call('SET', grant, fence .. string.sub(record, 17), 'PX', kept)
-end
+--#file extend.lua unchanged
+--#file fence.lua unchanged
 --#file flight/acquire.lua
 -- flight/acquire.lua: return the stored result. If there is none, take the mutex or wait for it.
 --
@@ -662,43 +561,8 @@ elseif channel then
       id .. ' ' .. now_us .. ' ' .. fence .. ' ' .. lease .. ' ' .. length .. ' ' .. handed .. lock)
   end
 end
---#file hint_all.lua
--- hint_all.lua: tells the waiters of every process to queue again. Used when a waiter that has
--- queued before finds the queue empty, which means that the server has lost its data.
-
--- In a cluster each slot has channels of its own.
-local slot = string.match(channel_of(me) or '', '^redismutex:{%d+}:')
-local channels = pcall('PUBSUB', slot and 'SHARDCHANNELS' or 'CHANNELS', (slot or 'redismutex:') .. '*')
-for _, channel in ipairs(channels) do publish(channel, '0 0 0 0 0 ' .. lock) end
---#file hint_first.lua
--- hint_first.lua: tells waiters that the holder's lease ends in `left` ms, so that they wake then.
--- It tells the first waiter of each of two processes, because the waiters of a process die
--- together. `led` is the channel of the process that was first before, and is passed only if the
--- lease ends no earlier than before. If that process is still first, the second needs no message.
-
-local function hint_first(left, led)
-  -- How many waiters are searched for a second process.
-  local SEARCHED = 4000
-  left = string.format('%.0f', left)
-  local told, from, size = nil, 0, 10
-  while from < SEARCHED do
-    local waiters = pcall('ZRANGE', queue, string.format('%.0f', from), string.format('%.0f', from + size - 1))
-    -- ZRANGE fails in a migrating slot if the queue was just emptied: its key counts as moved.
-    if waiters.err then return end
-    for _, waiter in ipairs(waiters) do
-      local _, _, length, channel, id, start = string.match(waiter, '$QUEUE_ENTRY()')
-      if channel and channel ~= told then
-        local token = string.sub(waiter, start, start + length - 1)
-        local message = id .. ' 0 0 ' .. left .. ' ' .. length .. ' ' .. token .. lock
-        if string.sub(channel, 1, 1) ~= '-' then publish(channel, message) end
-        if told or channel == led then return end
-        told = channel
-      end
-    end
-    if #waiters < size then return end
-    from, size = from + size, 500
-  end
-end
+--#file hint_all.lua unchanged
+--#file hint_first.lua unchanged
 --#file holders.lua
 -- holders.lua: sets the local `holders` to the values of the first `count` of `keys`.
 
@@ -758,33 +622,7 @@ local function follow_confirmed_server()
   since, state = own_since, own_state
   inherit(later_pause(since, state))
 end
---#file inspect.lua
--- inspect.lua: read the holder and the waiters. Changes nothing.
---
--- KEYS    lock, queue, seen, grant (see keys.lua), last (see once_begin.lua), and, if the server
---         may have forgotten grants, era (see era.lua)
--- ARGV[1] most  how many waiters to list; unless it is 0, up to 100 holders of a group are listed
--- returns {server time us, token or nil, left ms, grant or nil, number of waiters,
---          {waiter, ticket, waiter, ticket, ...}, last run or nil, era record or nil,
---          the holders of a group (see list_holders.lua) or nil}
-
---#include clock.lua
-local last, holder, holders = tonumber(ARGV[1]) - 1, redis.call('GET', KEYS[1]), false
-if holder and string.sub(holder, 1, 7) == '~group:' then
-  --#include list_holders.lua
-  holders = list_holders(last >= 0 and 100 or 0)
-end
-return {
-  time[1] * 1000000 + time[2],
-  holder,
-  redis.call('PTTL', KEYS[1]),
-  redis.call('GET', KEYS[4]),
-  redis.call('ZCARD', KEYS[2]),
-  last >= 0 and redis.call('ZRANGE', KEYS[2], '0', string.format('%.0f', last), 'WITHSCORES') or {},
-  redis.call('GET', KEYS[5]),
-  KEYS[6] and redis.call('GET', KEYS[6]) or false,
-  holders,
-}
+--#file inspect.lua unchanged
 --#file keys.lua
 -- keys.lua: the keys of a lock, and the formats of their contents.
 --
@@ -878,141 +716,10 @@ if not (inherits and scope == 'slot') then
   lineage.ancestors = with_counts(lineage.ancestors or '')
   lineage.history, lineage.run, lineage.cause = history, run, new_cause or lineage.cause
 end
---#file listener.lua
--- listener.lua: sets the local `is_deserted` to whether `channel` has no subscriber on this server
--- (its process is dead or connected elsewhere). The including script supplies `channel`, `lock` and
--- `deserted`: nil, or the set of channels already found deserted, which this part adds to.
-
---#include channel.lua
-local is_deserted = deserted and deserted[channel]
--- If PUBSUB is refused, PUBLISH counts the subscribers, with a message that waiters ignore.
-if not is_deserted
-  and (pcall('PUBSUB', NUMSUB, channel)[2] or pcall(PUBLISH, channel, '0 0 0 0 0 ')) == 0 then
-  deserted = deserted or {}
-  is_deserted, deserted[channel] = true, true
-  -- If the process is connected to a demoted primary, replication brings it this "ask again".
-  pcall(PUBLISH, channel, '0 0 0 0 0 ' .. lock)
-end
---#file lock_only.lua
--- lock_only.lua: all mutex operations on the lock key alone, for a user who may not touch the other
--- keys, and for a cluster slot that is being migrated. There is no queue, so waiters poll. The
--- fence is the server's time. If scripts may not call TIME, a grant returns 'OK' instead.
---
--- KEYS[1] lock    the lock record
--- ARGV[1] verb    acquire, adopt, renew, extend, release or inspect
--- ARGV[2] token   owner token
--- ARGV[3] expiry  ms
--- ARGV[4] giver   adopt: the current owner token of the lock
--- returns what the script of that verb returns
-
--- Redis 6 needs this to write after it has read the clock; newer servers do it anyway.
-if redis.replicate_commands then redis.replicate_commands() end
-local lock, verb, token, expiry, giver = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-local call, pcall = redis.call, redis.pcall
-
-local holder = pcall('GET', lock)
-if type(holder) == 'table' then return holder end
-local time = pcall('TIME')
-local now_us = time[1] and string.format('%.0f', time[1] * 1000000 + time[2])
-if verb == 'inspect' then return { now_us or 0, holder, call('PTTL', lock), false, 0, {} } end
---#include role.lua
--- Every success follows a write, so that a replica refuses instead of answering from stale data.
-if holder == token and verb ~= 'extend' then
-  -- Only `extend` may shorten the lease.
-  expiry = string.format('%.0f', math.max(tonumber(expiry), call('PTTL', lock)))
-end
-if verb == 'acquire' or verb == 'adopt' then
-  local is_free = not holder and verb == 'acquire' or verb == 'adopt' and holder == giver
-  if not is_free and holder ~= token then return { now_us or 0, call('PTTL', lock), 0, 1 } end
-  local set = pcall('SET', lock, token, 'PX', expiry)
-  return set.err and set or now_us or 'OK'
-end
-if holder ~= token then return 0 end
-if verb == 'release' then return pcall('DEL', lock) end
-return pcall('PEXPIRE', lock, expiry)
---#file once_begin.lua
--- once_begin.lua: begin the run that is due, unless its period has had a run. The start is recorded
--- in the same step, so the run counts even if its host dies. Idempotent by owner token.
---
--- KEYS[1] lock    the lock record
--- KEYS[2] last    string: the last run, "<due ms> <started ms> <finished ms> <tries> <exit code>
---                 <length of token> <token><label>"; finished is 0 while it runs, tries is 0 if it
---                 did not begin after all
--- ARGV[1] token   owner token of the holder; empty: only read the state
--- ARGV[2] due     ms: since when the run is due, by the server's clock
--- ARGV[3] next    ms: when the next run is due
--- ARGV[4] tries   maximum number of attempts; only a failed run is repeated
--- ARGV[5] kept    ms that the record is kept
--- ARGV[6] owner   " <length of token> <token><label>"
--- returns {turn, server time ms, last run or nil, 1 if that run is in progress, else 0}; turn is
---         run     the run has begun
---         done    the period has had its run
---         wait    the run is due, but the lock is not ours
---         other   the server's clock is in another period
-
--- Redis 6 needs this to write after it has read the clock; newer servers do it anyway.
-if redis.replicate_commands then redis.replicate_commands() end
-local call, token, due = redis.call, ARGV[1], ARGV[2]
---#include clock.lua
---#include role.lua
-local now = time[1] * 1000 + math.floor(time[2] / 1000)
-local holder, record = call('GET', KEYS[1]), call('GET', KEYS[2])
-
-local last, finished, tries, code, length, start =
-  string.match(record or '', '^(%d+) %d+ (%d+) (%d+) (%d+) (%d+) ()')
-local runner = last and string.sub(record, start, start + length - 1)
-local function answer(turn)
-  return { turn, now, record, runner and runner == holder and finished == '0' and 1 or 0 }
-end
-
-if now < tonumber(due) or now >= tonumber(ARGV[3]) then return answer('other') end
-local begun = last and tries ~= '0'
-if begun and last == due then
-  -- If this token has already begun the run, this is a retry after a lost reply.
-  if runner == token and token ~= '' then return answer('run') end
-  if finished ~= '0' and code == '0' or tonumber(tries) >= tonumber(ARGV[4]) then return answer('done') end
-elseif begun and tonumber(last) > tonumber(due) then
-  -- A later period has had a run: the server's clock was set back, or another schedule was used.
-  return answer('done')
-else
-  tries = 0
-end
-if token == '' or holder ~= token then return answer('wait') end
-record = string.format('%s %.0f 0 %.0f 0', due, now, tries + 1) .. ARGV[6]
--- A server at maxmemory accepts SET only from a script that has already written.
-call('PEXPIRE', KEYS[2], ARGV[5])
-call('SET', KEYS[2], record, 'PX', ARGV[5])
-return { 'run', now, record, 1 }
---#file once_end.lua
--- once_end.lua: record the end time and exit code of a run, if it is still the last run. A run that
--- never started does not count as an attempt.
---
--- KEYS[1] lock, KEYS[2] last (see once_begin.lua)
--- ARGV[1] token   owner token under which the run began
--- ARGV[2] code    exit code; 0: success; empty: the run never started
--- returns 1 recorded, 0 another run has begun since
-
-if redis.replicate_commands then redis.replicate_commands() end
-local record = redis.call('GET', KEYS[2])
-local due, started, finished, tries, length, start =
-  string.match(record or '', '^(%d+) (%d+) (%d+) (%d+) %d+ (%d+) ()')
-if not due or string.sub(record, start, start + length - 1) ~= ARGV[1] then return 0 end
--- If the end is already recorded, this is a retry after a lost reply.
-if finished ~= '0' then return 1 end
-local code, rest = ARGV[2], string.sub(record, start)
-if code == '' then
-  -- Undo the attempt. Remove the token too, so that a repeated request cannot undo another one.
-  tries, code, length, rest = string.format('%.0f', tries - 1), '0', '0', string.sub(rest, length + 1)
-else
-  local time = redis.call('TIME')
-  finished = string.format('%.0f', time[1] * 1000 + math.floor(time[2] / 1000))
-end
-local head = table.concat({ due, started, finished, tries, code, length }, ' ')
--- A server at maxmemory accepts SET only from a script that has already written.
-local left = redis.call('PTTL', KEYS[2])
-if left > 0 then redis.call('PEXPIRE', KEYS[2], string.format('%.0f', left)) end
-redis.call('SET', KEYS[2], head .. ' ' .. rest, 'KEEPTTL')
-return 1
+--#file listener.lua unchanged
+--#file lock_only.lua unchanged
+--#file once_begin.lua unchanged
+--#file once_end.lua unchanged
 --#file overdue.lua
 -- overdue.lua: sets the local `is_overdue` if a waiter's block time ended over a second ago.
 -- Such a waiter would have left the queue, so its host is gone even if it is still subscribed. The
@@ -1020,55 +727,7 @@ return 1
 
 -- The id is cut as text, because it has more digits than a Lua number keeps.
 local is_overdue = id and #id > 14 and now_us - ticket > (string.sub(id, 1, -15) + 1) * 1000000
---#file place.lua
--- place.lua: local functions that find the queue position of `me`, the caller's queue entry, which
--- the including script supplies. The position decides how long the waiter sleeps.
-
--- How many waiters at the head of the queue may be watching for the end of the holder's lease.
-local WATCHERS_AMONG, LAST_WATCHER = 10, '9'
-
--- Removes the waiters of dead processes from the head of the queue, and returns the rank of `me`.
--- Nothing else removes them while the lock is held, and live waiters would wrongly rely on them to
--- notice the holder's death.
-local function bury_dead()
-  local alive, deserted = { [channel_of(me) or ''] = true }, nil
-  for _ = 1, 10 do
-    local found = false
-    for _, waiter in ipairs(call('ZRANGE', queue, '0', LAST_WATCHER)) do
-      local channel = channel_of(waiter)
-      if channel and not alive[channel] and string.sub(channel, 1, 1) ~= '-' then
-        --#include listener.lua
-        if is_deserted then found = call('ZREM', queue, waiter) else alive[channel] = true end
-      end
-    end
-    if not found then break end
-  end
-  return call('ZRANK', queue, me)
-end
-
--- Returns how many other processes are ahead of `me`, and so wake earlier when the holder's lease
--- ends. Processes are counted because all waiters of a process die together. Returns `rank` instead
--- if a waiter of the same process is ahead, or if four or more other processes are.
-local function place_of(rank)
-  if rank < 2 then return rank end
-  local mine, known, others = channel_of(me), {}, 0
-  for _, waiter in ipairs(call('ZRANGE', queue, '0', LAST_WATCHER)) do
-    if waiter == me then break end
-    local channel = channel_of(waiter)
-    if channel == mine then return rank end
-    if channel and not known[channel] then
-      known[channel], others = true, others + 1
-    end
-  end
-  -- Also look for a waiter of the same process among those directly ahead of `me`.
-  local from = math.max(WATCHERS_AMONG, rank - WATCHERS_AMONG)
-  local before = from < rank
-    and call('ZRANGE', queue, string.format('%.0f', from), string.format('%.0f', rank - 1))
-  for _, waiter in ipairs(before or {}) do
-    if channel_of(waiter) == mine then return rank end
-  end
-  return others < 4 and others or rank
-end
+--#file place.lua unchanged
 --#file preview.lua
 -- preview.lua: replies as check_era.lua would, and changes nothing. It has the same KEYS and ARGV.
 
@@ -1079,32 +738,7 @@ end
 -- Hides the server's `redis` from the code below.
 local redis = { call = only_reads(redis.call), pcall = only_reads(redis.pcall), error_reply = redis.error_reply }
 --#include check_era.lua
---#file prove.lua
--- prove.lua: ends the failover pause, after the client has checked at the previous primary that
--- this server has all its writes.
---
--- KEYS[1] era      the server's era record (see era.lua and records.lua)
--- ARGV[1] history  the replication id that was checked
--- ARGV[2] run      the run_id of the previous primary
--- returns 1 the pause is ended, 0 the records no longer wait for this proof
-
-local call, pcall = redis.call, redis.pcall
---#include role.lua
---#include clock.lua
---#include records.lua
-
-local history, since, longest, state = read_era(KEYS[1])
-local lineage = read_lineage()
--- Another failover may have happened since the check.
-if type(info) ~= 'string' or not string.find(info, 'master_replid:' .. ARGV[1], 1, true) then return 0 end
-if history ~= ARGV[1] or state ~= PAUSED then return 0 end
-if lineage.history ~= history or lineage.former_run ~= ARGV[2] then return 0 end
-
-lineage.former_run, lineage.lifted, longest = nil, since, tonumber(longest)
-since, state = carried_over(lineage.former_since, lineage.former_state, longest)
-write_era(history, since, longest, state, KEPT_MS)
-write_lineage(lineage)
-return 1
+--#file prove.lua unchanged
 --#file records.lua
 -- records.lua: reads and writes an era record (see era.lua), and the lineage record beside it.
 --
@@ -1328,28 +962,7 @@ for _, at in ipairs(others) do
   replies[#replies + 1] = has_run and type(reply) == 'number' and reply
 end
 return replies
---#file renew.lua
--- renew.lua: lengthen the lease to at least expiry. Never recreates an expired lock.
---
--- A late renewal from another connection must not shorten an extension.
---
--- KEYS[1] lock, KEYS[2] grant (see keys.lua)
--- ARGV[1] token   owner token of the holder
--- ARGV[2] expiry  ms from now
--- ARGV[3] kept    ms for which the grant record is kept
--- returns 1 it lasts for expiry at least, 0 not ours
-
--- Write first, so that a replica refuses instead of answering from stale data.
-local kept = redis.pcall('PEXPIRE', KEYS[2], ARGV[3])
-if type(kept) == 'table' then return kept end
---#include role.lua
-local holder = redis.pcall('GET', KEYS[1])
-if type(holder) == 'table' then return holder end
-if holder ~= ARGV[1] then return 0 end
--- Always write, so that replicas that acknowledge the renewal also have the lock.
-local lasts = math.max(redis.call('PTTL', KEYS[1]), tonumber(ARGV[2]))
-redis.call('PEXPIRE', KEYS[1], string.format('%.0f', lasts))
-return 1
+--#file renew.lua unchanged
 --#file renew_batch.lua
 -- renew_batch.lua: does what renew.lua does for several locks, with one check of the role. After an
 -- error the client sends each renewal separately.
@@ -1463,14 +1076,7 @@ if pause_left and pause and ARGV[7] == '0' then
   if not has_shown then hint_first(call('PTTL', lock)) end
 end
 return 1
---#file role.lua
--- role.lua: refuses the request at a replica, even one that is writable (`replica-read-only no`).
--- Sets the local `info` to the reply to INFO replication, or to an error table if INFO is denied.
-
-local info = redis.pcall('INFO', 'replication')
-if type(info) == 'string' and string.find(info, 'role:slave', 1, true) then
-  return redis.error_reply('READONLY this server is a replica')
-end
+--#file role.lua unchanged
 --#file score.lua
 -- score.lua: sets the local `score`, with which the caller's entry `me` is added to the queue. A
 -- waiter that queues again, as after a failover, keeps its position: `ticket` is its old score.
@@ -1870,43 +1476,7 @@ local function save()
     hint_first(math.max(1, first_lease_left()), led)
   end
 end
---#file share/list_holders.lua
--- list_holders.lua: defines `list_holders` for inspect.lua. It changes nothing, so it skips expired
--- holders itself. The two keys of group.lua are derived instead of declared, so that an ACL written
--- for mutexes still allows the script.
-
--- Returns {count, permits, smallest limit, {token, left ms, "<fence> <label>" or nil, ...}}.
-local function list_holders(most)
-  local stem = string.sub(KEYS[4], 1, -#'grant' - 1)
-  local shares, labels = stem .. 'shares', stem .. 'labels'
-  local now = time[1] * 1000 + math.floor(time[2] / 1000)
-  local rows = redis.pcall('ZRANGE', shares, '-inf', string.format('%.0f', now - 1), 'BYSCORE', 'WITHSCORES')
-  if rows.err then return false end
-  local weights = {}
-  for at = 1, #rows, 2 do
-    local weight, limit = string.match(rows[at], '^~share:(%d+):(%d+):')
-    if weight then
-      weights[limit] = (weights[limit] or 0) - weight
-    else
-      weights[rows[at]] = -rows[at + 1]
-    end
-  end
-  local permits, least = 0, nil
-  for limit, sum in pairs(weights) do
-    if sum > 0 then permits, least = permits + sum, math.min(least or math.huge, tonumber(limit)) end
-  end
-  if not least then return false end
-  local holders, first = {}, #rows / 2
-  local live = most > 0 and redis.call('ZRANGE', shares, string.format('%.0f', first),
-    string.format('%.0f', first + most - 1), 'WITHSCORES') or {}
-  for at = 1, #live, 2 do
-    local label = redis.pcall('HGET', labels, live[at])
-    holders[#holders + 1] = live[at]
-    holders[#holders + 1] = live[at + 1] - now
-    holders[#holders + 1] = type(label) == 'string' and label
-  end
-  return { redis.call('ZCARD', shares) - first, permits, least, holders }
-end
+--#file share/list_holders.lua unchanged
 --#file share/release.lua
 -- share/release.lua: release a share, or leave the queue. Admits the waiters that fit then.
 --
@@ -1988,89 +1558,8 @@ if has_queue and not pause_left then
 end
 save()
 return is_ours and 1 or 0
---#file share/restore.lua
--- share/restore.lua: a valid holder restores its share during the failover pause, whatever the
--- limit. It proves nothing about other holders, so it never ends the pause for the lock.
---
--- KEYS    lock, queue, seen, grant, era, shown (see keys.lua and era.lua), then shares, labels
--- ARGV[1] to ARGV[6] as in the mutex's restore.lua
--- returns 1 it lasts for expiry at least, 0 not ours
-
---#include keys.lua
---#include clock.lua
-local token, expiry, own_fence = ARGV[1], ARGV[2], tonumber(ARGV[5])
-
--- Write first, so that a replica refuses instead of answering from stale data.
-local written = pcall('PEXPIRE', grant, ARGV[4])
-if type(written) == 'table' then return written end
-local holder = pcall('GET', lock)
-if type(holder) == 'table' then return holder end
-local era_key, has_queue = KEYS[5], call('EXISTS', queue) == 1
---#include era.lua
---#include group.lua
-
--- Calls `visit` with each entry of the sorted set `key`, up to rank `last`, that has this token.
-local function with_entries_of(wanted, key, last, visit)
-  for _, waiter in ipairs(call('ZRANGE', key, '0', last)) do
-    local _, _, size, _, _, from = string.match(waiter, '$QUEUE_ENTRY()')
-    if size and string.sub(waiter, from, from + size - 1) == wanted then visit(waiter) end
-  end
-end
-
-local function restore()
-  if holds(token) then
-    lengthen(token, expiry)
-    return true
-  end
-  -- If a mutex has restored this lock, no share can have been valid beside it.
-  if not (left and left > 0 and history == ARGV[6]) or pcall('GET', KEYS[6]) == pause then return false end
-  local fence, named = last_grant()
-  -- Later shares come and go beside this one. Only a later exclusive grant shows that it has ended.
-  local was_shared = string.find(named, SHARE) or string.sub(named, 1, #GROUP) == GROUP
-  if tonumber(fence) > own_fence and not was_shared then return false end
-  if holder and not is_group and not string.find(holder, SHARE) then
-    -- The server has missed the release of this mutex, or of the reservation for a polling one. Any
-    -- other value is a foreign lock, which stays.
-    local is_stale = named == holder
-    with_entries_of(holder, seen, '-1', function() is_stale = true end)
-    if not is_stale then return false end
-    holder = false
-  end
-  if not is_group then open_group() end
-  enter(token, expiry)
-  set_label(token, ARGV[5], string.sub(string.match(ARGV[3], '^ %d+ (.*)'), #token + 1))
-  last_fence = text(math.max(tonumber(fence), own_fence))
-  name_group()
-  -- A stale queue may still list the holder as a waiter.
-  with_entries_of(token, queue, '99', function(waiter)
-    call('ZREM', queue, waiter)
-    call('ZREM', seen, waiter)
-  end)
-  return true
-end
-
-local is_ours = restore()
-save()
-return is_ours and 1 or 0
---#file share/share_only.lua
--- share_only.lua: a share's requests with the lock key alone, while its cluster slot moves. Only a
--- sole share is granted or released.
---
--- KEYS[1] and ARGV[1] to ARGV[4] as in lock_only.lua
--- returns what that script returns
-
-local group = redis.pcall('GET', KEYS[1])
-if type(group) == 'string' and string.sub(group, 1, 7) == '~group:' and ARGV[1] ~= 'acquire' then
-  if ARGV[1] ~= 'renew' and ARGV[1] ~= 'extend' then
-    return redis.error_reply('TRYAGAIN the holders of a shared lock cannot change while its slot moves')
-  end
-  -- The "!" makes group.lua lengthen all leases to the key's TTL, since it cannot tell whose it is.
-  local lasts = math.max(redis.call('PTTL', KEYS[1]), tonumber(ARGV[3]))
-  local marked = string.match(group, '^[^!]*') .. '!'
-  local set = redis.pcall('SET', KEYS[1], marked, 'PX', string.format('%.0f', lasts))
-  return set.err and set or 1
-end
---#include lock_only.lua
+--#file share/restore.lua unchanged
+--#file share/share_only.lua unchanged
 --#file take_over.lua
 -- take_over.lua: the part of acquire.lua for a lock that is already the caller's, or is free while
 -- there are waiters. Returns the fence, or sets `holder` to the waiter that gets the lock.
@@ -2125,16 +1614,4 @@ has_queue = false
 if holder == token then call('PEXPIRE', lock, expiry) end
 hint_first(call('PTTL', lock))
 if holder == token then return granted() end
---#file waiters.lua
--- waiters.lua: helpers for the channels of waiters.
-
-local function publish(channel, message)
-  --#include channel.lua
-  return pcall(PUBLISH, channel, message)
-end
-
--- The channel of a waiter's process; "-<window ms>" for a polling waiter.
-local function channel_of(waiter)
-  local _, _, _, channel = string.match(waiter, '$QUEUE_ENTRY')
-  return channel
-end
+--#file waiters.lua unchanged

@@ -8,6 +8,7 @@ mod api;
 mod block_time;
 mod bookmark;
 mod client;
+mod digests;
 mod flight;
 mod marks;
 mod once;

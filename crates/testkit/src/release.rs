@@ -2,6 +2,11 @@
 //!
 //! The assembler shares no code with the core's, so that a change there cannot alter a record.
 
+use std::sync::OnceLock;
+
+/// The name and the text of a Lua file.
+type File = (&'static str, &'static str);
+
 /// The placeholders in the recorded scripts, and their values.
 const CONSTANTS: [(&str, &str); 4] = [
     ("$FENCE_RETENTION_MS", "600000"),
@@ -102,16 +107,41 @@ impl Release {
     }
 
     fn file(self, name: &str) -> &'static str {
-        let find = |folder: &str| {
-            let head = format!("{folder}{name}\n");
-            self.record().split("--#file ").find_map(|file| file.strip_prefix(&head))
-        };
+        let find = |folder: &str| self.find(&format!("{folder}{name}"));
         // An `--#include` line names the parts of shares and flights without their folder.
         let text = ["", "share/", "flight/"].into_iter().find_map(find);
         text.unwrap_or_else(|| panic!("{self:?} has no {name}"))
     }
 
-    /// All Lua files of the release, each after a line `--#file <name>`.
+    fn find(self, name: &str) -> Option<&'static str> {
+        self.files().iter().find(|(it, _)| *it == name).map(|(_, text)| *text)
+    }
+
+    /// All Lua files of the release, including those that an earlier record stores.
+    pub fn files(self) -> &'static [File] {
+        const COUNT: usize = Release::ALL.len();
+        static FILES: [OnceLock<Vec<File>>; COUNT] = [const { OnceLock::new() }; COUNT];
+        FILES[self as usize].get_or_init(|| {
+            self.record().split("--#file ").skip(1).map(|entry| self.read(entry)).collect()
+        })
+    }
+
+    /// The file that one entry of the record stores or refers to.
+    fn read(self, entry: &'static str) -> File {
+        let (head, text) = entry.split_once('\n').expect("a record has whole lines");
+        let name = head.trim_end_matches(" unchanged");
+        let previous = Self::ALL.into_iter().rfind(|it| *it < self);
+        let previous_text = previous.and_then(|it| it.find(name));
+        if name == head {
+            assert!(previous_text != Some(text), "mark {name} of {self:?} as unchanged");
+            return (name, text);
+        }
+        assert!(text.is_empty(), "{name} of {self:?} is marked as unchanged, but has a text");
+        (name, previous_text.unwrap_or_else(|| panic!("the release before {self:?} has no {name}")))
+    }
+
+    /// Each Lua file of the release has a line `--#file <name>` and then its text, or only a line
+    /// `--#file <name> unchanged` if the release before has the same text.
     fn record(self) -> &'static str {
         match self {
             Self::V2_0_0A => include_str!("../../../compat/scripts/2.0.0-a.lua"),
