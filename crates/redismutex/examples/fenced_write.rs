@@ -5,22 +5,36 @@
 use redismutex::{Error, Fence, RedisMutex};
 use std::time::Duration;
 
-/// A store that remembers the highest fence it has seen. In SQL: `UPDATE … SET …, fence = $1 WHERE
-/// fence <= $1`.
+/// A store that remembers the highest fence it has seen. `docs/concepts/fencing.md` does the same
+/// with PostgreSQL and with Redis.
 #[derive(Default)]
 struct Store {
     highest: Option<Fence>,
-    text: String,
+    count: u64,
 }
 
 impl Store {
-    fn write(&mut self, fence: Fence, text: &str) -> bool {
+    /// A read records its fence too. Otherwise a late write could land between this read and the
+    /// write that follows it, and would be lost.
+    fn read(&mut self, fence: Fence) -> Option<u64> {
+        self.admit(fence, "read").then_some(self.count)
+    }
+
+    fn write(&mut self, fence: Fence, count: u64) -> bool {
+        let accepted = self.admit(fence, "write");
+        if accepted {
+            self.count = count;
+        }
+        accepted
+    }
+
+    fn admit(&mut self, fence: Fence, action: &str) -> bool {
         let accepted = self.highest.is_none_or(|highest| fence >= highest);
         if accepted {
             self.highest = Some(fence);
-            text.clone_into(&mut self.text);
         }
-        println!("{} {text:?} under fence {fence}", if accepted { "accepted" } else { "refused" });
+        let verdict = if accepted { "accepted" } else { "refused" };
+        println!("{verdict} a {action} under fence {fence}");
         accepted
     }
 }
@@ -33,13 +47,16 @@ async fn main() -> Result<(), Error> {
     let mut store = Store::default();
 
     let paused = mutex.acquire("examples:fenced_write").await?;
-    let stale = paused.fence().unwrap_or(Fence(0));
+    let stale = paused.fence().expect("the server allows scripts");
+    let stale_count = store.read(stale).expect("no later holder has used the store");
     // What a long pause of the whole process looks like to everybody else.
     tokio::time::sleep(Duration::from_millis(400)).await;
 
     let present = mutex.acquire("examples:fenced_write").await?;
-    assert!(store.write(present.fence().unwrap_or(Fence(0)), "by the present holder"));
-    assert!(!store.write(stale, "by the one that was paused"));
-    assert_eq!(store.text, "by the present holder");
+    let fence = present.fence().expect("the server allows scripts");
+    let count = store.read(fence).expect("no later holder has used the store");
+    assert!(!store.write(stale, stale_count + 1));
+    assert!(store.write(fence, count + 10));
+    assert_eq!(store.count, 10);
     present.release().await
 }

@@ -18,7 +18,7 @@ CONDITIONS = "reference/framework-conditions.md"
 # The page and the heading of each recipe.
 RECIPES = {
     "Django": ("integrations/django.md", "Updating a balance"),
-    "SQLAlchemy": ("concepts/transactions.md", "SQLAlchemy"),
+    "SQLAlchemy": ("concepts/fencing.md", "SQLAlchemy"),
     "Plain Python": ("concepts/transactions.md", "Plain Python"),
 }
 
