@@ -7,7 +7,6 @@ from __main__ import (
     RedisMutex,
     atomic,
     client,
-    early_release,
     mutex,
     on_commit,
     reentrant,
@@ -26,7 +25,8 @@ with warns(0), atomic():
 with warns(0), reentrant.acquire(KEY), atomic(), reentrant.acquire(KEY):
     write()
 with warns(0), atomic(), mutex.acquire_all([KEY, KEY + "b"]) as guard:
-    early_release.exempt(guard)
+    for inner in guard._guard_inner.guards:
+        inner.cancel_watch()
     write()
 with warns(0), atomic():
     write()
