@@ -12,7 +12,10 @@ from pathlib import Path
 
 _PROGRAM = "redismutex"
 _ON_WINDOWS = "the command line does not run on Windows; use it in WSL, or use the Python API."
-_MISSING = "the command line is missing from this installation; run: pip install --force-reinstall redismutex"
+_MISSING = (
+    "the command line is missing from this installation; "
+    "run `pip install --force-reinstall --no-deps` with the checkout, wheel or exact version that you installed."
+)
 
 
 def _candidates() -> Iterator[str]:

@@ -70,6 +70,8 @@ def test_module_says_how_to_restore_the_program(tmp_path: Path) -> None:
     ran = run_installed(tmp_path, [])
     assert ran.returncode == 127
     assert "pip install" in ran.stderr
+    # The bare name may fetch an older release from PyPI.
+    assert "redismutex" not in ran.stderr.partition("pip install")[2].split()
 
 
 def test_package_imports_no_framework() -> None:
