@@ -32,7 +32,11 @@ jobs:
         run: sudo -E env "PATH=$PATH" .ci/run
       # With `CI` set, the tests that need Linux tools would fail instead of being left out.
       - if: runner.os == 'macOS'
-        run: brew install valkey && env -u CI .ci/run
+        run: |
+          # The tests need `timeout`, which macOS lacks.
+          brew install coreutils valkey
+          timeout --version
+          env -u CI .ci/run
 
   # Other Pythons, ARM under qemu, and the lint for a Mac. Ubuntu keeps user namespaces for root.
   platforms:
@@ -113,7 +117,10 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - uses: taiki-e/install-action@cargo-semver-checks
+      - uses: taiki-e/install-action@v2
+        with:
+          # Each version reads the rustdoc of only a few versions of Rust, so raise both together.
+          tool: cargo-semver-checks@0.51.0
       - name: Compare with the last release in compat/README.md
         run: |
           commit=$(sed -En 's/^\| [0-9][^ ]* \| .([0-9a-f]+). \|.*/\1/p' compat/README.md | tail -n 1)
