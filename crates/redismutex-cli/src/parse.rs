@@ -20,7 +20,7 @@ pub(crate) fn command() -> Command {
         if subcommand == Some("hold") && error.use_stderr() {
             hold::fail(exit::USAGE);
         }
-        with_hint(without_echo(error), subcommand).exit()
+        with_hint(without_hidden_commands(without_echo(error)), subcommand).exit()
     });
     let mut command = cli.into_command();
     if has_default_expiry {
@@ -54,6 +54,20 @@ fn with_hint(mut error: clap::Error, subcommand: Option<&str>) -> clap::Error {
         }
         Some(hint) => exit::print_error(&format!("an option was read as -h: {hint}")),
         None => {}
+    }
+    error
+}
+
+/// Removes the hidden subcommands from clap's guesses, because they are not meant to be typed.
+fn without_hidden_commands(mut error: clap::Error) -> clap::Error {
+    let kind = ContextKind::SuggestedSubcommand;
+    let Some(ContextValue::Strings(mut names)) = error.get(kind).cloned() else { return error };
+    let parser = Cli::command();
+    names.retain(|name| !parser.find_subcommand(name).is_some_and(clap::Command::is_hide_set));
+    if names.is_empty() {
+        error.remove(kind);
+    } else {
+        error.insert(kind, ContextValue::Strings(names));
     }
     error
 }

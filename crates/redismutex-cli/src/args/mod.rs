@@ -267,6 +267,7 @@ pub(crate) struct KeysArgs {
 /// Start, stop or find the private server of `--local`.
 #[derive(Args)]
 pub(crate) struct LocalArgs {
+    /// What to do with the server.
     #[arg(value_enum)]
     pub(crate) action: LocalAction,
     /// Stop the server without confirmation, even if locks are held.

@@ -101,3 +101,12 @@ fn command_that_cannot_start_names_the_cause() {
         }
     }
 }
+
+#[test]
+fn hidden_commands_are_not_suggested() {
+    for word in ["keys", "key", "_keys", "pictures"] {
+        let said = call("", &[word]).code(2).stderr;
+        assert!(!said.contains("__") && !said.contains("tip:"), "{said}");
+    }
+    call("", &["docter"]).code(2).stderr_has("'doctor'");
+}

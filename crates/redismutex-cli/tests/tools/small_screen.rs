@@ -26,9 +26,12 @@ fn waiting_line_keeps_the_hold_time() {
 #[test]
 fn doctor_wraps_between_words() {
     let bench = Bench::new("narrow");
-    let terminal = Terminal::with_columns(&bench.program(&["doctor"]), 80);
-    terminal.shows("2.8 first");
-    let shown = terminal.shown();
-    assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
-    assert!(shown.contains(&bench.server.url()), "{shown}");
+    // A terminal that nobody has given a size reports 0 columns.
+    for columns in [80, 0] {
+        let terminal = Terminal::with_columns(&bench.program(&["doctor"]), columns);
+        terminal.shows("2.8 first");
+        let shown = terminal.shown();
+        assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
+        assert!(shown.contains(&bench.server.url()), "{shown}");
+    }
 }

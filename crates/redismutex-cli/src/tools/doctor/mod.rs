@@ -29,6 +29,7 @@ use redismutex::unstable::pause::ignore_pauses;
 use redismutex::{Error, Value};
 use redismutex_core::protocol::Fault;
 use redismutex_core::text::printable;
+use std::io::IsTerminal as _;
 use std::os::unix::ffi::OsStrExt as _;
 use terminal_size::{Width, terminal_size_of};
 use user::{ASK_FOR_PATTERN, AclUser, prefix_of};
@@ -162,12 +163,21 @@ fn report(args: &DoctorArgs, mut findings: Vec<Finding>) -> Result<u8, Failure> 
         }
     } else {
         let row = |it: &Finding| vec![it.level_name().into(), it.title().into(), it.text.clone()];
-        let room =
-            terminal_size_of(std::io::stdout()).map_or(usize::MAX, |(Width(it), _)| it.into());
-        wrapped_table(&mut out, &findings.iter().map(row).collect::<Vec<_>>(), room)?;
+        wrapped_table(&mut out, &findings.iter().map(row).collect::<Vec<_>>(), line_width())?;
     }
     let needs_remedy = findings.iter().any(|finding| finding.level == Severity::Remedy);
     Ok(if needs_remedy { BUSY } else { 0 })
+}
+
+/// The columns at which findings wrap. In a pipe, each stays on one line, for `grep`.
+fn line_width() -> usize {
+    const UNSIZED_TERMINAL_COLUMNS: usize = 80;
+    let stdout = std::io::stdout();
+    match terminal_size_of(&stdout) {
+        Some((Width(columns), _)) => columns.into(),
+        None if stdout.is_terminal() => UNSIZED_TERMINAL_COLUMNS,
+        None => usize::MAX,
+    }
 }
 
 /// Sends one raw command to the server, or to the first node of a cluster.
