@@ -1,0 +1,31 @@
+"""Runs the tests that docs/guides/testing.md shows, on an application with each kind of lock."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from support.documents import example
+from support.processes import read_program, run_program
+from support.waiting import PATIENCE
+
+# The second round finds the server emptied under connections that are still open.
+EACH_LOCK = """
+@pytest.mark.parametrize("round", [1, 2])
+def test_each_lock_is_on_the_private_server(shop, round):
+    for key, function in shop.FUNCTIONS_BY_KEY.items():
+        assert function(key), key
+"""
+
+
+@pytest.mark.timed
+@pytest.mark.usefixtures("local_place")
+def test_fixture_of_the_guide_redirects_an_application(tmp_path: Path) -> None:
+    pytest.importorskip("celery")
+    pytest.importorskip("django")
+    (tmp_path / "shop.py").write_text(read_program("shop_under_test"))
+    (tmp_path / "test_shop.py").write_text(example("guides/testing.md", "Python") + EACH_LOCK)
+    ended = run_program([sys.executable, "-m", "pytest", "-q"], PATIENCE, cwd=tmp_path)
+    assert "4 passed" in ended.stdout, ended.stdout + ended.stderr
