@@ -91,7 +91,7 @@ fn script(block: &Block) -> Option<String> {
         }
         "dockerfile" => vec![container(&block.text)],
         // Run by other tests, or nothing to run; "py" marks the signatures of the reference.
-        "rust" | "rust,no_run" | "python" | "py" | "toml" | "text" | "" => return None,
+        "rust" | "rust,no_run" | "python" | "py" | "sql" | "toml" | "text" | "" => return None,
         other => panic!("{}: nothing runs blocks of {other:?}", block.place),
     };
     (!lines.is_empty()).then(|| lines.join("\n"))
@@ -104,7 +104,8 @@ fn cron(line: &str) -> Option<String> {
     }
     match line.split_once("  ") {
         Some((_, command)) => Some(command.to_owned()),
-        None => Some(format!("export {line}")),
+        // cron gives no meaning to a value's `&`.
+        None => Some(format!("export '{line}'")),
     }
 }
 

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 /// How long a grant lasts.
 const LEASE: Duration = Duration::from_secs(3);
-/// The lease of "A faster row" in docs/operations/sentinel.md.
+/// The lease of "A faster failover" in docs/operations/sentinel.md.
 const FAST_LEASE: Duration = Duration::from_secs(5);
 
 const LOAD: Load = Load {
