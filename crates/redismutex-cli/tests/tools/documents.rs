@@ -85,6 +85,8 @@ fn script(block: &Block) -> Option<String> {
         "cron" => lines.filter_map(cron).collect(),
         // python/tests/servers/test_sentinel_prestop.py runs that hook, which needs Sentinels.
         "yaml" if block.text.contains("sentinel-prestop.sh") => return None,
+        // python/tests/project/test_container_probe.py runs that probe, which needs a service.
+        "yaml" if block.text.starts_with("livenessProbe:") => return None,
         "yaml" => {
             let documents = YamlLoader::load_from_str(&block.text).expect(&block.place);
             documents.iter().flat_map(steps).collect()
