@@ -1,16 +1,14 @@
-"""The manual's Python recipes for a transaction, and its cures for a late commit, on PostgreSQL."""
+"""The manual's Python recipes for a transaction, and its cure for a late commit, on PostgreSQL."""
 
 import re
-from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
 
-from redismutex import RedisMutex
 from support.documents import example
 from support.host import ROOT
 from support.processes import run_script
-from support.waiting import PATIENCE, PATIENT, eventually
+from support.waiting import PATIENCE
 
 pytestmark = pytest.mark.usefixtures("no_dropped_guard")
 
@@ -72,7 +70,7 @@ assert not conn.keys("*account:7")
 
 @pytest.fixture
 def bank(database):
-    database.execute("CREATE TABLE account AS SELECT 7 AS id, 10 AS balance, 0::bigint AS fence")
+    database.execute("CREATE TABLE account AS SELECT 7 AS id, 10 AS balance")
     return database
 
 
@@ -92,17 +90,3 @@ def test_idle_timeout_refuses_a_late_commit(bank):
         assert bank.execute("SELECT balance FROM account FOR UPDATE") == [(10,)]
         with pytest.raises(psycopg.Error):
             frozen.commit()
-
-
-def test_fenced_read_waits_for_a_late_commit(bank, conn, key):
-    read = "UPDATE account SET fence = %(fence)s WHERE fence <= %(fence)s RETURNING balance"
-    mutex = RedisMutex(conn, **PATIENT)
-    with ThreadPoolExecutor() as pool, bank.connect(autocommit=False) as frozen:
-        with mutex.acquire(key) as first:
-            frozen.execute(read, {"fence": first.fence})
-            frozen.execute("UPDATE account SET balance = 11")
-        with mutex.acquire(key) as second:
-            seen = pool.submit(bank.execute, read, {"fence": second.fence})
-            eventually(lambda: bank.execute("SELECT 1 FROM pg_locks WHERE NOT granted"))
-            frozen.commit()
-            assert seen.result(PATIENCE) == [(11,)]
