@@ -56,3 +56,13 @@ def test_own_rule_for_pickling_counts(server, conn, key, kind, monkeypatch):
         monkeypatch.setitem(copyreg.dispatch_table, type(conn), lambda _: (redis.from_url, (server.url,)))
     with pickle.loads(pickle.dumps(mutex)).acquire(key, expiry=600):
         assert conn.exists(key)
+
+
+@pytest.mark.parametrize("base", [RedisMutex, aio.RedisMutex])
+@pytest.mark.parametrize("name", ["prefix", "redis"])
+def test_assignment_to_a_copy_by_dict_leaves_the_original(server, base, name):
+    original, twin = base(server.url), object.__new__(base)
+    before = original.prefix, repr(original)
+    vars(twin).update(vars(original))
+    setattr(twin, name, server.url.replace("/1?", "/2?"))
+    assert (original.prefix, repr(original)) == before != (twin.prefix, repr(twin))

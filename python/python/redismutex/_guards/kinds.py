@@ -1,6 +1,6 @@
 """For code that takes a guard of any kind: the types, and the way to each guard's inner object.
 
-Nothing here asks for the class, because a program may have wrapped or mocked the guard.
+Nothing here asks for the class, because a program may have a proxy or a `Mock` for the guard.
 """
 
 from __future__ import annotations
