@@ -48,7 +48,7 @@ pub(crate) fn check_interpreter(suite: Suite) -> Result {
     let python = |code| run::quietly(program("python3").args(["-c", code]));
     let found = match python("import sys; print(sys.version_info.minor, end='')") {
         Ok(minor) if minor.parse().is_ok_and(|minor: u32| minor >= needed) => {
-            let remedy = "python3 has no venv. This installs it: sudo apt-get install python3-venv";
+            let remedy = "python3 has no venv. On Debian and Ubuntu, install python3-venv";
             return python("import ensurepip, venv").map(drop).map_err(|_| remedy.to_owned());
         }
         Ok(minor) => format!("python3 is 3.{minor}"),

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 
 pub(crate) use conda::{Flavor, fetch_tools, install_package, with_pip as python_with_pip};
 pub(crate) use lock::FileLock;
-pub(crate) use system::{INSTALL, install_tools, on_path, unpack};
+pub(crate) use system::{install_advice, install_tools, on_path, unpack};
 
 use crate::run::{self, Result, root};
 
@@ -35,7 +35,7 @@ pub(crate) fn main_server() -> Result<PathBuf> {
 }
 
 fn no_server() -> String {
-    format!("no server at all to test against. This installs one: {INSTALL}")
+    format!("no server at all to test against. {}", install_advice())
 }
 
 /// Fetches PostgreSQL to where `python/tests/support/postgres.py` looks for it.
@@ -50,8 +50,9 @@ pub(crate) fn command() -> Result {
     match on_path() {
         Some(binary) => println!("  {:<11} {}  {}", "on PATH", binary.display(), version(&binary)?),
         None => println!(
-            "  {:<11} no server; the tests of it are left out. To add it: {INSTALL}",
-            "on PATH"
+            "  {:<11} no server; the tests of it are left out. {}",
+            "on PATH",
+            install_advice()
         ),
     }
     if fetched.contains(&true) || on_path().is_some() {

@@ -42,8 +42,8 @@ pub(super) fn find() -> Result<PathBuf> {
     }
     servers::fetch(&Flavor::VALKEY).map_err(|why| {
         format!(
-            "there is no server on PATH, and none can be fetched ({why}). This installs one: {}",
-            servers::INSTALL
+            "there is no server on PATH, and none can be fetched ({why}). {}",
+            servers::install_advice()
         )
     })
 }

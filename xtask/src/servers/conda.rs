@@ -137,7 +137,8 @@ pub(crate) fn with_pip() -> Result<PathBuf> {
     let python = venv.join("bin/python");
     if !has_pip(&mut program(&python)) {
         run::quietly(program("python3").args(["-m", "venv"]).arg(&venv)).map_err(|_| {
-            "python3 has neither pip nor venv (sudo apt-get install python3-venv)".to_owned()
+            "python3 has neither pip nor venv. On Debian and Ubuntu, install python3-venv"
+                .to_owned()
         })?;
     }
     Ok(python)

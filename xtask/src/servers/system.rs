@@ -5,12 +5,27 @@ use std::path::PathBuf;
 
 use crate::run::{self, Result, root};
 
-/// The command that installs a server, for error messages.
-pub(crate) const INSTALL: &str = if cfg!(target_os = "macos") {
-    "brew install redis"
-} else {
-    "sudo apt-get install redis-server"
-};
+/// Package managers, and the command with which each installs a server.
+const INSTALL_COMMANDS: &[(&str, &str)] = &[
+    ("dnf", "sudo dnf install valkey"),
+    ("zypper", "sudo zypper install valkey"),
+    ("apt-get", "sudo apt-get install redis-server"),
+    ("pacman", "sudo pacman -S valkey"),
+    ("apk", "sudo apk add valkey"),
+    ("brew", "brew install valkey"),
+];
+
+/// The sentence that says how to install a server on this system, for error messages.
+pub(crate) fn install_advice() -> String {
+    advice_for(|manager| run::on_path(manager).is_some())
+}
+
+fn advice_for(is_installed: impl Fn(&str) -> bool) -> String {
+    match INSTALL_COMMANDS.iter().find(|(manager, _)| is_installed(manager)) {
+        Some((_, command)) => format!("This installs one: {command}"),
+        None => "Install Valkey or Redis".to_owned(),
+    }
+}
 
 pub(crate) fn on_path() -> Option<PathBuf> {
     ["redis-server", "valkey-server"].into_iter().find_map(run::on_path)
@@ -84,4 +99,15 @@ fn apt() -> std::process::Command {
     let mut apt = run::program("apt-get");
     apt.arg("-qq").env("DEBIAN_FRONTEND", "noninteractive");
     apt
+}
+
+#[cfg(test)]
+mod tests {
+    use super::advice_for;
+
+    #[test]
+    fn advice_names_only_a_package_manager_that_is_installed() {
+        assert!(advice_for(|manager| manager == "dnf").ends_with("sudo dnf install valkey"));
+        assert_eq!(advice_for(|_| false), "Install Valkey or Redis");
+    }
 }
