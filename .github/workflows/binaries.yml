@@ -46,7 +46,8 @@ jobs:
       - run: cargo build --release --locked -p redismutex-cli --target ${{ matrix.target }}
       - name: Pack it and try it
         run: |
-          tar -czf redismutex-${{ matrix.target }}.tar.gz LICENSE-APACHE LICENSE-MIT \
+          tar -czf redismutex-${{ matrix.target }}.tar.gz \
+            LICENSE-APACHE LICENSE-MIT THIRD-PARTY-NOTICES \
             -C target/${{ matrix.target }}/release redismutex
           target/${{ matrix.target }}/release/redismutex --version
       - if: runner.os == 'Linux'

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::run::{self, Result, WORKSPACE, cargo, root};
-use crate::{lock_order, site};
+use crate::{lock_order, notices, site};
 
 /// Runs all checks, the quickest first.
 pub(crate) fn command() -> Result {
@@ -21,6 +21,8 @@ pub(crate) fn command() -> Result {
     packages::check()?;
     println!("  features of the library in the wheel");
     packages::check_wheel_features()?;
+    println!("  third-party notices");
+    notices::check()?;
     lock_order::check_users_builds()?;
     let lints = [
         format!("{WORKSPACE} --features redismutex-cli/pictures,xtask/servers --all-targets"),

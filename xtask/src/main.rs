@@ -15,6 +15,7 @@ mod lock_order;
 mod lowest;
 mod matrix;
 mod newest;
+mod notices;
 mod package;
 mod pictures;
 mod platforms;
@@ -67,9 +68,9 @@ The gate and its parts:
     --more                  also Redis 7.2 and 8.8 and Valkey 9.0, which the gate does not need
 
 Other platforms and versions:
-  platforms               lint for a Mac, test other Pythons, lock on ARM, lint the workflows
-    --only STEP             workflows, mac, other-unix, oldest-python, newest-python,
-                            free-threaded or arm
+  platforms               link for a Mac, test musl and other Pythons, lock on ARM, lint workflows
+    --only STEP             workflows, mac, mac-link, other-unix, oldest-python, newest-python,
+                            free-threaded, arm, musl or musl-link
   released -- PROGRAM...  run a program with the last release and with today's code
     --with PACKAGE          also install that Python package, such as redis==5.3.1; repeatable
   lowest                  an application with our lowest dependencies, and TLS with each provider
@@ -133,6 +134,7 @@ Measurements and documents:
   site                    the documents as a searchable site in target/site/
 
 Packages and releases:
+  notices                 write THIRD-PARTY-NOTICES again, after a change of dependencies
   package                 the static program, its Debian package and its image: target/package/
     --target TRIPLE         for another architecture
   wheel                   the sdist and a manylinux wheel of the last commit: target/dist/
@@ -210,6 +212,7 @@ fn parse(
             let target = option(args, "--target")?;
             Box::new(|| package::command(target))
         }
+        "notices" => Box::new(notices::command),
         "wheel" => Box::new(release::wheel),
         "installs" if args.contains("--quick") => Box::new(|| installs::command("dev")),
         "installs" => Box::new(|| installs::command("release")),

@@ -4,8 +4,8 @@
 use std::fs;
 use std::path::Path;
 
-use crate::image;
 use crate::run::{Result, built, cargo, on_path, program, quietly, read, root, run, write};
+use crate::{image, notices};
 
 /// What we publish is built with LTO. The profile has none, because users wait for it.
 pub(crate) const LTO: [(&str, &str); 1] = [("CARGO_PROFILE_RELEASE_LTO", "thin")];
@@ -43,6 +43,9 @@ pub(crate) fn command(target: Option<String>) -> Result {
         write(&tree.join(file), text.as_bytes())?;
     }
     fs::copy(&installed, dir.join("redismutex")).map_err(|error| format!("{DIR}: {error}"))?;
+    for file in ["LICENSE-APACHE", "LICENSE-MIT", notices::FILE] {
+        write(&dir.join(file), read(&root().join(file))?)?;
+    }
     image::build(DIR)?;
     if on_path("dpkg-deb").is_none() {
         println!("no Debian package: there is no dpkg-deb here");
@@ -52,7 +55,9 @@ pub(crate) fn command(target: Option<String>) -> Result {
     quietly(program("gzip").args(["-9nr"]).arg(tree.join("usr/share/man")))?;
     quietly(program("cp").args(["-R", "deploy"]).arg(tree.join("usr/share/redismutex")))?;
     let licence = read(&root().join("LICENSE-MIT"))?;
-    let copyright = [COPYRIGHT.as_bytes(), &licence].concat();
+    // The notices go into `copyright`, the only document that Debian's slim images keep.
+    let notices = read(&root().join(notices::FILE))?;
+    let copyright = [COPYRIGHT.as_bytes(), &licence, b"\n", &notices].concat();
     write(&tree.join("usr/share/doc/redismutex/copyright"), &copyright)?;
     write(&tree.join("DEBIAN/control"), control(&installed, &target)?.as_bytes())?;
     run(program("dpkg-deb").args(["--root-owner-group", "--build"]).arg(&tree).arg(&dir))

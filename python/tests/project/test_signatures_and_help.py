@@ -95,7 +95,7 @@ def test_a_number_that_no_float_can_hold_is_a_value_error(server: Server) -> Non
 
 def test_the_licences_come_with_the_wheel() -> None:
     files = [str(file) for file in importlib.metadata.files("redismutex") or []]
-    for name in ("LICENSE-APACHE", "LICENSE-MIT"):
+    for name in ("LICENSE-APACHE", "LICENSE-MIT", "THIRD-PARTY-NOTICES"):
         assert any(file.endswith(f"licenses/{name}") for file in files), files
 
 
