@@ -16,6 +16,24 @@ fn url(bench: &Bench, who: &str, parameters: &str) -> String {
     format!("redis://{who}{}/0{parameters}", bench.server.address())
 }
 
+#[test]
+fn lasting_refusal_keeps_the_connections_that_cannot_be_replaced() {
+    let bench = Bench::new(Kind::Blocking);
+    bench.admin.acl_setuser("app", &["on", ">old", "~*", "&*", "+@all"]);
+    let mutex = crate::builder(url(&bench, "app:old@", "")).connect().unwrap();
+    let held = mutex.acquire("held").unwrap();
+    // A change of the password closes no connection.
+    bench.admin.acl_setuser("app", &["resetpass", ">new"]);
+    bench.admin.cmd(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    eventually(|| {
+        assert!(mutex.try_acquire("other").is_err());
+        bench.admin.info("errorstats", "errorstat_WRONGPASS").is_some()
+    });
+    bench.admin.cmd(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    held.release().unwrap();
+    mutex.acquire("other").unwrap().release().unwrap();
+}
+
 fn user_without_password_is_not_the_default_user(kind: Kind) {
     let bench = Bench::new(kind);
     bench.admin.acl_setuser("app", &["on", ">secret", "~*", "&*", "+@all"]);
