@@ -37,8 +37,9 @@ use std::time::Duration;
 /// 2 s. If signal 9 hits all of them at once, the script runs on and the lock expires.
 ///
 /// PID 1 of a container ignores TERM and KILL. So for a script there without a trap for TERM, the
-/// output sets a trap for VTALRM, by which a loss ends the script with 79. That works neither in
-/// fish nor after `exec`: use `redismutex run`, or start the container with `--init`.
+/// output sets a trap for VTALRM, by which a loss ends the script with 79. That does not work
+/// in fish, after `exec`, or with `-c` in any shell but dash: use `redismutex run`, or start the
+/// container with `--init`.
 ///
 /// `hold` is not the parent of the script, so it has to guess which processes are the script's, and
 /// that guess is never complete. Where it matters that the job stops, use `redismutex run`. A

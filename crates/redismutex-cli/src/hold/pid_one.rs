@@ -50,7 +50,7 @@ pub(super) fn reads_our_output() -> bool {
 /// A script with a trap of its own for SIGTERM, even an empty one, decides for itself.
 fn needs_trap() -> bool {
     has_procfs()
-        && is_posix_shell()
+        && takes_trap()
         && Process::of(1).is_some_and(is_immune_to_sigterm)
         && !is_in_mask(1, "SigIgn:", SIGTERM)
 }
@@ -59,9 +59,31 @@ fn has_trap() -> bool {
     is_in_mask(1, "SigCgt:", LOSS_SIGNAL as i32)
 }
 
-fn is_posix_shell() -> bool {
+/// Whether PID 1 is a shell whose script behaves the same with a trap.
+fn takes_trap() -> bool {
     let program = fs::read_link("/proc/1/exe").unwrap_or_default();
     let name = program.file_name().unwrap_or_default().to_string_lossy();
     // The name may have a suffix, as in `ksh93` and `bash-static`.
-    name.split(|it: char| !it.is_alphabetic()).next().is_some_and(|it| SHELLS.contains(&it))
+    let name = name.split(|it: char| !it.is_alphabetic()).next().unwrap_or_default();
+    // Without a trap, all but Debian's dash `exec` the last command of `-c`. That command may rely
+    // on being PID 1, which alone gets the SIGTERM of `docker stop`.
+    SHELLS.contains(&name) && (name == "dash" || !has_command_string())
+}
+
+/// Whether PID 1 has the option `-c`, also as in `-ec` or after `-o pipefail`.
+fn has_command_string() -> bool {
+    let line = fs::read("/proc/1/cmdline").unwrap_or_default();
+    let mut args = line.split(|byte| *byte == 0).skip(1);
+    while let Some(arg) = args.next() {
+        match arg {
+            // BusyBox takes the shell's name first.
+            b"sh" | b"ash" | [b'-', b'-', ..] => {}
+            [b'-', letters @ ..] if letters.contains(&b'c') => return true,
+            [b'-' | b'+', .., b'o' | b'O'] => _ = args.next(),
+            [b'-' | b'+', ..] => {}
+            // The remaining arguments are those of a script file.
+            _ => break,
+        }
+    }
+    false
 }

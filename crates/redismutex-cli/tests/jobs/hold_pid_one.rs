@@ -32,12 +32,28 @@ fn loss_ends_the_script_before_its_next_step() {
             for shell in shells() {
                 scope.spawn(move || {
                     let text = format!("{first} || exit; {STEP}; echo {shell} went on");
-                    let said = lose(&Bench::new("pid-1"), shell, &text).end();
+                    let bench = Bench::new("pid-1");
+                    std::fs::write(bench.file("entry"), text).unwrap();
+                    let said = lose(&bench, "sh", &format!("exec {shell} $D/entry -c")).end();
                     let said = said.code(79).stdout_is("").stderr_has("the lock was lost");
                     assert!(!said.stderr.contains("--init"), "{said:?}");
                 });
             }
         });
+    }
+}
+
+#[test]
+fn last_command_of_a_string_is_pid_one_as_without_a_lock() {
+    if !Uid::effective().is_root() {
+        return;
+    }
+    for shell in shells() {
+        let is_pid_one = ["echo :", "redismutex hold $K"].map(|first| {
+            let text = format!("eval \"$({first})\"; /bin/sh -c 'echo $$'");
+            output(in_container(&Bench::new("last"), shell, &text)).code(0).stdout == "1\n"
+        });
+        assert_eq!(is_pid_one[0], is_pid_one[1], "{shell}");
     }
 }
 
