@@ -84,7 +84,9 @@ pub(crate) fn acquire(
         args.keys().try_for_each(|key| check_nesting(key, mutex))?;
     }
     let wait = Wait::new(args, mutex, began, is_standby);
-    let on_tick = wait.on_tick(FaultWatch::new(args, periods, began), signals, report, is_standby);
+    let watch = FaultWatch::new(args, periods, began);
+    let login = watch.login.clone();
+    let on_tick = wait.on_tick(watch, signals, report, is_standby);
     let schedule = periods.map(OnceSchedule::schedule).transpose()?;
     let outcome = wait.request_through_pauses(schedule.as_ref(), &on_tick);
     // The error of a pause has the same text as its warning.
@@ -132,7 +134,7 @@ pub(crate) fn acquire(
         (Err(error), Some(number)) if args.is_optional() && allows_running(&error) => {
             Ok(AcquireOutcome::Interrupted(number))
         }
-        (Err(error), _) => Err(error.into()),
+        (Err(error), _) => Err(login.failure_at_end(error)),
     }
 }
 

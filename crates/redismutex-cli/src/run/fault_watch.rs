@@ -9,6 +9,7 @@ use crate::server::refused_login::RefusedLogin;
 use crate::text;
 use redismutex::Cause;
 use std::os::unix::ffi::OsStrExt as _;
+use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
 pub(super) struct FaultWatch {
@@ -21,7 +22,7 @@ pub(super) struct FaultWatch {
     /// When cron starts the next `once`, by this host's clock. `None` for other commands, and for a
     /// `once` that was told how long to wait.
     period_end: Option<SystemTime>,
-    login: RefusedLogin,
+    pub(super) login: Rc<RefusedLogin>,
     refusal: LastingRefusal,
 }
 
@@ -41,7 +42,7 @@ impl FaultWatch {
             has_time_limit: args.busy.wait.is_some(),
             wait_for_server: args.wait_for_server.unwrap_or_default(),
             period_end,
-            login: RefusedLogin::new(&args.server),
+            login: Rc::new(RefusedLogin::new(&args.server)),
             refusal: LastingRefusal::default(),
         }
     }

@@ -3,10 +3,11 @@
 //! The library retries such a login without limit. But a command that cannot read a new password
 //! needs a restart, which its supervisor performs only after an exit. So it retries for 10 s, in
 //! which a restarted server may get its ACL users back. A wait whose length the user has set is
-//! never cut short.
+//! never cut short, but ends with the same exit code.
 
 use super::password;
 use crate::args::ServerArgs;
+use crate::exit::{self, Failure};
 use redismutex::{Cause, Error};
 use redismutex_core::engine::sync::{Mutex, lock};
 use std::time::{Duration, Instant};
@@ -42,6 +43,18 @@ impl RefusedLogin {
             return None;
         }
         refusal.map(|refusal| with_remedy(&refusal.to_string()))
+    }
+
+    /// The failure of a wait that has used up its time, and ended with `error`.
+    pub(crate) fn failure_at_end(&self, error: Error) -> Failure {
+        let is_unavailable = outage_cause(&error).is_some();
+        let failure = Failure::from(error);
+        if is_unavailable && self.time_left() == Some(Duration::ZERO) {
+            // The last try may have had no time to hear the refusal again.
+            let message = format!("{}, and the login fails", failure.message);
+            return Failure::new(exit::OTHER, with_remedy(&message));
+        }
+        failure
     }
 
     /// The time until the command gives up; `None` unless it is being refused.

@@ -63,7 +63,7 @@ fn until_free(
         let left = args.wait.map(|wait| wait.saturating_sub(began.elapsed()));
         // Even a zero timeout waits for the first sample.
         if let Some(sample) = last.take_if(|_| left == Some(Duration::ZERO)) {
-            return sample.map(|_| args.conflict_exit_code).map_err(Failure::from);
+            return sample.map(|_| args.conflict_exit_code).map_err(|it| login.failure_at_end(it));
         }
         let sample = poller.next_within(
             left.unwrap_or(SIGNAL_POLL_INTERVAL)
@@ -83,8 +83,8 @@ fn until_free(
                 {
                     report.emit(&Event::Warning { message });
                 }
-                if args.wait.is_none()
-                    && let Some(refusal) = login.ends_wait(fault)
+                if let Some(refusal) = login.ends_wait(fault)
+                    && args.wait.is_none()
                 {
                     return Err(Failure::new(exit::OTHER, refusal));
                 }

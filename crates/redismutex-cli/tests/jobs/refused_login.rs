@@ -159,6 +159,18 @@ fn refusal_does_not_shorten_a_wait_of_a_given_length() {
     }
 }
 
+#[test]
+fn refusal_that_outlasts_a_wait_of_a_given_length_exits_with_70() {
+    let all = [("run --wait 30", "$K true"), ("wait --wait 30", "$K")].map(|command| {
+        let waiting = Waiting::start(command, Source::Url);
+        waiting.refuse();
+        waiting
+    });
+    for mut waiting in all {
+        waiting.process.end().code(70).stderr_has("--password-file");
+    }
+}
+
 /// A change of the password closes no connection.
 #[test]
 fn repeat_outlasts_a_change_of_the_password() {
