@@ -42,16 +42,16 @@ def test_flask_apscheduler_keeps_its_allowed_hosts(scheduler, server, key):
     assert not scheduler.running
 
 
-def test_object_that_cannot_run_jobs_is_refused(scheduler, server, key):
-    methods = {"running": False, "start": scheduler.start, "add_listener": scheduler.add_listener}
-    for given in (
-        None,
-        BackgroundScheduler,
-        SimpleNamespace(inner=scheduler, **methods),
-        SimpleNamespace(**methods),
-    ):
+def test_object_that_cannot_run_jobs_is_refused(server, key):
+    for given in None, BackgroundScheduler:
         with pytest.raises(MutexConfigError, match="pass the scheduler"):
             start_in_one_process(given, server.url, key)
+
+
+def test_wrapper_that_hides_its_scheduler_is_logged(scheduler, server, key, caplog):
+    wrapper = SimpleNamespace(running=False, start=scheduler.start, add_listener=scheduler.add_listener)
+    start_in_one_process(wrapper, server.url, key)
+    assert "pass the scheduler" in caplog.text
 
 
 def test_first_one_off_job_in_a_standby_is_logged(scheduler, server, key, caplog, tmp_path):

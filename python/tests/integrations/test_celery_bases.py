@@ -1,7 +1,11 @@
 """A task that meets another base class or decorator has its lock, or is logged."""
 
-import pytest
+import inspect
 
+import pytest
+from celery import Task
+
+from redismutex.celery import MutexTask
 from support.celery_worker import Worker
 from support.processes import read_program, run_script
 from support.waiting import PATIENCE
@@ -74,3 +78,7 @@ with transaction.atomic():
 def test_task_is_sent_on_commit_in_a_django_project(server):
     ended = run_script(DJANGO, server.url)
     assert ended.stdout.split() == ["first", "second", "third"], ended.stderr
+
+
+def test_apply_async_keeps_the_signature_that_a_mock_matches_calls_by():
+    assert inspect.signature(MutexTask.apply_async) == inspect.signature(Task.apply_async)
