@@ -83,7 +83,7 @@ fn with_prefix(mut command: Command) -> Command {
 }
 
 fn require(tool: &str, packages: &str) -> Result {
-    let missing = || format!("there is no {tool} on PATH (sudo apt-get install {packages})");
+    let missing = || format!("there is no {tool} on PATH (on Debian, it is in {packages})");
     on_path(tool).map(drop).ok_or_else(missing)
 }
 
