@@ -8,6 +8,7 @@ use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
 use redismutex_testkit::{Cluster, Proxy, Server, eventually};
 use std::net::{SocketAddr, TcpListener};
+use std::time::Duration;
 
 fn cluster_url(hosts: impl IntoIterator<Item = SocketAddr>) -> String {
     let hosts: Vec<_> = hosts.into_iter().map(|host| host.to_string()).collect();
@@ -135,16 +136,18 @@ fn foreign_node_at_the_only_host_that_was_used_is_refused() {
 }
 
 #[test]
-fn server_that_keeps_refusing_is_left_for_the_one_at_its_name() {
-    for (setting, value) in [("min-replicas-to-write", "1"), ("maxmemory", "1")] {
+fn server_that_keeps_refusing_is_left_for_the_one_at_its_name_unless_it_is_full() {
+    for (setting, is_left) in [("min-replicas-to-write", true), ("maxmemory", false)] {
         let [old, new] = [Server::start(), Server::start()];
         let name = Proxy::start(old.address());
         let mutex = builder(&[format!("{}?after_restart=grant_at_once", name.url())]);
+        let mutex = if is_left { mutex } else { mutex.block_time(Duration::from_secs(5)) };
         let mutex = mutex.connect().unwrap();
         name.turn_to(new.address());
-        old.admin().config_set(setting, value);
-        let _guard = mutex.acquire("key").unwrap();
-        assert!(new.admin().exists("key"), "{setting}");
+        old.admin().config_set(setting, "1");
+        let outcome = mutex.acquire("key");
+        assert_eq!(outcome.is_ok(), is_left, "{setting}: {outcome:?}");
+        assert_eq!(new.admin().exists("key"), is_left, "{setting}");
     }
 }
 
