@@ -2,24 +2,29 @@
 //! Linux machine.
 
 mod arm;
+mod mac;
+mod musl;
+mod zig;
 
 use std::time::Instant;
 
 use crate::python::Venv;
 use crate::run::{self, Result, program};
 use crate::servers;
-use crate::toolchain::{EVERYTHING, Toolchain};
 
 type Step = fn() -> Result;
 
 const STEPS: &[(&str, Step)] = &[
     ("workflows", workflows),
-    ("mac", lint_for_mac),
+    ("mac", mac::lint),
+    ("mac-link", mac::link),
     ("other-unix", crate::test::other_unix::command),
     ("oldest-python", || test_python("python-oldest", "python=3.9")),
     ("newest-python", || test_python("python-newest", "python=3.15")),
     ("free-threaded", || test_python("python-free-threaded", "python=3.14 python-freethreading")),
     ("arm", arm::take_lock),
+    ("musl", musl::test),
+    ("musl-link", musl::link_extension),
 ];
 
 /// Runs every step, even after a failure, or only the one that `only` names.
@@ -39,15 +44,6 @@ fn workflows() -> Result {
     run::run(&mut program(bin.join("actionlint")))?;
     let check = ["--all-features", "check", "bans", "licenses", "sources"];
     run::run(program(bin.join("cargo-deny")).args(check))
-}
-
-/// Linking and C code would need Apple's SDK, so `true` stands in for the C compiler.
-fn lint_for_mac() -> Result {
-    const TARGET: &str = "aarch64-apple-darwin";
-    let line = format!("cargo-clippy clippy --keep-going --target {TARGET} {EVERYTHING}");
-    let mut clippy = Toolchain::find("1.96", Some(TARGET))?.command(&line);
-    clippy.envs(["CC", "AR"].map(|tool| (format!("{tool}_{TARGET}"), "true")));
-    run::run(clippy.args(["--", "-D", "warnings"]))
 }
 
 fn test_python(name: &str, packages: &str) -> Result {

@@ -133,6 +133,14 @@ pub(crate) fn command(suite: Suite, only: Option<&str>) -> Result {
     outcome.map_err(|failures| format!("{failures}\nTo repeat one step, add --only STEP."))
 }
 
+/// Builds and runs the main Rust tests of the packages that the command `cargo_test` selects.
+pub(crate) fn main_tests_of(cargo_test: &mut Command) -> Result {
+    signals::reset_for_children()?;
+    servers::main_server()?;
+    let binaries = binaries::build(cargo_test.args(partition::main_targets()))?;
+    binaries::run_all(&batches_of(Suite::Main, binaries.leak())?)
+}
+
 fn steps(lanes: Lanes) -> impl Iterator<Item = &'static Step> {
     lanes.into_iter().flatten()
 }
@@ -185,7 +193,10 @@ fn test_binaries(suite: Suite) -> Result<&'static [TestBinary]> {
 
 /// The Rust tests of `suite`, one batch for each binary.
 fn batches(suite: Suite) -> Result<Vec<Batch>> {
-    let binaries = test_binaries(suite)?;
+    batches_of(suite, test_binaries(suite)?)
+}
+
+fn batches_of(suite: Suite, binaries: &'static [TestBinary]) -> Result<Vec<Batch>> {
     partition::check(binaries)?;
     let batch = |binary: &'static TestBinary| {
         let tests = binary.tests.iter().filter(|test| Suite::of(binary, test) == suite);

@@ -70,10 +70,8 @@ impl Suite {
 
     /// The arguments with which Cargo builds this suite's binaries.
     pub(crate) fn cargo_targets(self) -> Vec<&'static str> {
-        let listed = RUST.iter().flat_map(|(target, _)| ["--test", target]);
-        let units = ["--exclude", SIMULATION, "--lib", "--bins"];
         match self {
-            Self::Main => units.into_iter().chain(listed).collect(),
+            Self::Main => ["--exclude", SIMULATION].into_iter().chain(main_targets()).collect(),
             Self::Rest => Vec::new(),
         }
     }
@@ -107,6 +105,12 @@ impl Suite {
             tests.env("REDISMUTEX_MAIN_TESTS", "1");
         }
     }
+}
+
+/// The arguments that select the targets with main tests, but no packages.
+pub(super) fn main_targets() -> impl Iterator<Item = &'static str> {
+    let listed = RUST.iter().flat_map(|(target, _)| ["--test", target]);
+    ["--lib", "--bins"].into_iter().chain(listed)
 }
 
 /// Fails if an entry of [`RUST`] selects nothing, as after a module was renamed. Names the tests
