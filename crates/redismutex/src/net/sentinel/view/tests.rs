@@ -73,6 +73,22 @@ fn sentinel_that_knows_less_does_not_bring_back_the_old() {
 }
 
 #[test]
+fn reinstalled_sentinels_count_once_although_they_announce_other_addresses() {
+    let mapped = |from: u16, epoch, primary| {
+        let mut report = answer(from, epoch, primary);
+        report.from.host = host(100 + from);
+        report
+    };
+    let mut view = ServiceView::new([101, 102, 103].map(host).into());
+    assert_eq!(decide(&mut view, &[1, 2, 3].map(|it| mapped(it, 1, 10)), START), Some(10));
+    let later = START + OLD_EPOCH_IGNORED_FOR;
+    let anew = [1, 2, 3].map(|it| mapped(it, 0, 20));
+    assert_eq!(decide(&mut view, &anew, START), Some(10));
+    assert_eq!(decide(&mut view, &anew[..1], later), Some(10), "it may be cut off");
+    assert_eq!(decide(&mut view, &anew, later), Some(20));
+}
+
+#[test]
 fn seed_that_lost_its_configuration_gets_time_to_catch_up() {
     let answers = [SentinelReport { peers: Vec::new(), ..answer(1, 0, 5) }, answer(2, 1, 10)];
     assert_eq!(decide(&mut view_of(&[1]), &answers, START + OLD_EPOCH_IGNORED_FOR), Some(10));
