@@ -13,7 +13,8 @@ use crate::servers::{self, Flavor};
 const PYTHON: &str = "3.11.16";
 
 /// The test requirements that have no Windows build, or that these tests do not use.
-const UNUSED: &[&str] = &["gunicorn", "maturin", "mypy", "pyright", "ruff", "uvloop"];
+const UNUSED: &[&str] =
+    &["flask-apscheduler", "gunicorn", "maturin", "mypy", "pyright", "ruff", "uvloop"];
 
 /// Indirect requirements on Windows. pip evaluates `sys_platform` markers for the host.
 const WINDOWS_ONLY: &[&str] = &["cffi", "colorama", "tzdata"];
