@@ -6,7 +6,7 @@ use crate::{builder, connect, connect_impatient};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, Proxy, Server, eventually};
+use redismutex_testkit::{Cluster, PATIENCE, Proxy, Server, eventually};
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
@@ -149,6 +149,27 @@ fn server_that_keeps_refusing_is_left_for_the_one_at_its_name_unless_it_is_full(
         assert_eq!(outcome.is_ok(), is_left, "{setting}: {outcome:?}");
         assert_eq!(new.admin().exists("key"), is_left, "{setting}");
     }
+}
+
+#[test]
+fn attempt_that_hangs_holds_up_no_request_to_a_refusing_server() {
+    let server = Server::start();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    silent.set_nonblocking(true).unwrap();
+    let name = Proxy::start(server.address());
+    let mutex = builder(&[name.url()]).reply_timeout(PATIENCE * 2).connect().unwrap();
+    name.turn_to(silent.local_addr().unwrap());
+    server.admin().config_set("min-replicas-to-write", "1");
+    let began = std::time::Instant::now();
+    let mut attempt = None;
+    eventually(|| {
+        assert!(mutex.try_acquire("key").is_err());
+        attempt = silent.accept().ok();
+        attempt.is_some()
+    });
+    server.admin().config_set("min-replicas-to-write", "0");
+    mutex.acquire("key").unwrap().release().unwrap();
+    assert!(began.elapsed() < PATIENCE);
 }
 
 #[test]
