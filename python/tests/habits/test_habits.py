@@ -28,6 +28,8 @@ SAMPLE = [
     "@single_flight: returns a coroutine",
     "sync.once: if call",
     "sync.lead: generator",
+    "@with_redismutex run: function",
+    "@single_flight compute: coroutine",
     "shell: run 'a && b'",
     "shell: run --limit without a command",
     "shell: once -c 'a && b'",

@@ -19,6 +19,7 @@ from kombu import Exchange, Queue
 from kombu.exceptions import OperationalError
 
 from redismutex import MutexLockError, MutexPausedError, RedisMutex, with_redismutex
+from redismutex._mutex.blocking_inner import BlockingInner
 from redismutex.celery import MutexTask
 from support.celery_worker import Worker
 from support.locks import pause, queued
@@ -231,7 +232,7 @@ class TestQuorumQueues:
 
     def test_last_second_of_a_pause_is_rounded_up(self, server, key, kind, on_busy):
         task = kind(server.url, key, body, on_busy=on_busy, bind=True)
-        with mock.patch.object(RedisMutex, "_call", side_effect=MutexPausedError("paused", key, 0.3)):
+        with mock.patch.object(BlockingInner, "call", side_effect=MutexPausedError("paused", key, 0.3)):
             assert published(task, key)["routing_key"] == delayed_by(1) + "celery.#"
 
 

@@ -15,8 +15,14 @@ from redismutex import MutexConfigError, MutexPausedError, MutexUnavailableError
 from redismutex.celery import MutexTask
 from support.waiting import PATIENCE, eventually
 
-# A sender takes a second of silence for an outage.
 pytestmark = pytest.mark.timed
+
+
+@pytest.fixture(autouse=True)
+def _patient_sender(monkeypatch):
+    """A sender that is slow sends another copy, which is not the subject here."""
+    for name in "_REPLY_TIMEOUT_SECONDS", "_UNCONFIRMED_SECONDS":
+        monkeypatch.setattr(f"redismutex._frameworks.celery_unique.{name}", PATIENCE)
 
 
 def unique_task(conn, **options):
