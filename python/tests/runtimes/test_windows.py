@@ -12,6 +12,7 @@ import redis.asyncio
 
 import redismutex
 from redismutex import MutexConfigError, RedisMutex, aio
+from support.dropped_guards import assert_only_a_drop_is_logged
 from support.locks import leftovers
 from support.processes import run_script
 from support.waiting import PATIENT, eventually
@@ -121,7 +122,8 @@ def test_ctrl_c_ends_a_wait(server, conn, key, transport, wait):
 
 def test_dropped_guard_is_released_before_the_exit(server, conn, key, transport):
     ran = run_script(MUTEX + "print(mutex.acquire(key).key)", server.url, key, transport)
-    assert (ran.stdout, ran.stderr, ran.returncode) == (f"{key}\n", "", 0)
+    assert (ran.stdout, ran.returncode) == (f"{key}\n", 0)
+    assert_only_a_drop_is_logged(ran.stderr)
     assert leftovers(conn, key) == []
 
 
