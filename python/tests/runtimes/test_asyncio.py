@@ -24,6 +24,7 @@ from redismutex import (
 )
 from redismutex._transport.event_loop import LoopConnections
 from redismutex.aio import RedisMutex
+from support.host import unix_only
 from support.locks import leftovers, renewed
 from support.servers import Server
 from support.waiting import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually, eventually_async
@@ -373,6 +374,8 @@ async def test_a_release_ends_the_wait_for_a_loss(mutex: RedisMutex, key: str) -
     assert await asyncio.wait_for(waiter, PATIENCE) is False
 
 
+# On Windows a thread reads the sockets, so the loop does not know which turn follows an input.
+@unix_only
 async def test_release_does_not_wait_for_the_loop_because_of_a_sleeping_waiter(server: Server, key: str) -> None:
     mutex = RedisMutex(server.url, **PATIENT)
 
