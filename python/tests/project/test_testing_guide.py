@@ -25,7 +25,7 @@ def test_each_lock_is_on_the_private_server(shop, round):
 def test_fixture_of_the_guide_redirects_an_application(tmp_path: Path) -> None:
     pytest.importorskip("celery")
     pytest.importorskip("django")
-    (tmp_path / "shop.py").write_text(read_program("shop_under_test"))
+    (tmp_path / "shop.py").write_text(read_program("tested_shop"))
     (tmp_path / "test_shop.py").write_text(example("guides/testing.md", "Python") + EACH_LOCK)
     ended = run_program([sys.executable, "-m", "pytest", "-q"], PATIENCE, cwd=tmp_path)
     assert "4 passed" in ended.stdout, ended.stdout + ended.stderr
