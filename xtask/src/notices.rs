@@ -37,7 +37,7 @@ are used on only one platform. The source of each is on https://crates.io.
 `cargo xtask notices` generates this file with cargo-about.
 ";
 const CRATE_LABEL: &str = "Crate: ";
-/// What cargo-about prints in place of the authors if it finds no licence file.
+/// cargo-about prints these in place of the authors if it finds no licence file.
 const PLACEHOLDERS: [&str; 2] = ["<copyright holders>", "<owner>"];
 
 /// Names with versions, such as `ring v0.17.14`.

@@ -169,7 +169,7 @@ async def wait_until_free(caller, key, wait, body=None):
         await command(caller, key, PATIENCE, body, "run")
 
 
-# What a call that may wait for its lock does while the server is unavailable.
+# The values of `Interface.in_outage`, for a call that may wait for its lock.
 WAITS = "waits for the server"
 FAILS = "fails without waiting"
 RUNS = "runs without its lock"

@@ -26,7 +26,7 @@ fn waiting_line_keeps_the_hold_time() {
 #[test]
 fn doctor_wraps_between_words() {
     let bench = Bench::new("narrow");
-    // A terminal that nobody has given a size reports 0 columns.
+    // A pseudo-terminal without a window size reports 0 columns.
     for columns in [80, 0] {
         let terminal = Terminal::with_columns(&bench.program(&["doctor"]), columns);
         terminal.shows("2.8 first");
