@@ -19,8 +19,9 @@ pub(crate) struct TestEnv(Arc<World>, Option<String>);
 struct World {
     now: AtomicU64,
     connections: Mutex<Vec<Arc<TestConnection>>>,
-    is_down: AtomicBool,
+    dial_fault: Mutex<Option<Fault>>,
     attempts: AtomicU64,
+    repeated_attempts: AtomicU64,
 }
 
 impl TestEnv {
@@ -30,7 +31,11 @@ impl TestEnv {
 
     /// From now on nobody can connect, or everybody can.
     pub(crate) fn set_down(&self, is_down: bool) {
-        self.0.is_down.store(is_down, Ordering::Relaxed);
+        *lock(&self.0.dial_fault) = is_down.then(|| Fault::not_sent("the server is down"));
+    }
+
+    pub(crate) fn fail_attempts_with(&self, fault: Fault) {
+        *lock(&self.0.dial_fault) = Some(fault);
     }
 
     /// The last connection that was made.
@@ -41,6 +46,11 @@ impl TestEnv {
     /// How many attempts to connect were ever made.
     pub(crate) fn attempts(&self) -> u64 {
         self.0.attempts.load(Ordering::Relaxed)
+    }
+
+    /// How many attempts had [`ConnectOptions::is_repeated`].
+    pub(crate) fn repeated_attempts(&self) -> u64 {
+        self.0.repeated_attempts.load(Ordering::Relaxed)
     }
 
     /// How many connections were ever made.
@@ -81,10 +91,11 @@ impl Env for TestEnv {
         TestSleep(self.clone(), when)
     }
 
-    fn dial(&self, _: ConnectOptions) -> Self::Dial {
+    fn dial(&self, options: ConnectOptions) -> Self::Dial {
         self.0.attempts.fetch_add(1, Ordering::Relaxed);
-        if self.0.is_down.load(Ordering::Relaxed) {
-            return ready(Err(Fault::not_sent("the server is down")));
+        self.0.repeated_attempts.fetch_add(options.is_repeated.into(), Ordering::Relaxed);
+        if let Some(fault) = lock(&self.0.dial_fault).clone() {
+            return ready(Err(fault));
         }
         let mut connections = lock(&self.0.connections);
         let connection = Arc::new(TestConnection {

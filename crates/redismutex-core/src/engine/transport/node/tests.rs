@@ -76,6 +76,25 @@ fn caller_connects_soon_however_often_the_server_cuts() {
     }
 }
 
+/// A healthy node whose peers were replaced is a stranger until each mutex has asked its seed. The
+/// holders among many mutexes lost their locks while they queued to connect again.
+#[test]
+fn attempts_at_a_stranger_back_off_but_wait_for_no_other_mutex() {
+    let down = Fault::not_sent("refused");
+    for (fault, is_paced) in [(down.clone(), true), (down.of_stranger(), false)] {
+        let env = TestEnv::default();
+        env.fail_attempts_with(fault);
+        let node = Node::new(env.clone(), Arc::default());
+        for ms in 0..2_000 {
+            env.set_time(Instant(5_000_000_000) + Duration::from_millis(ms));
+            let connecting = pin!(node.connection(Lane::Background));
+            drop(connecting.poll(&mut Context::from_waker(Waker::noop())));
+        }
+        assert_eq!(env.attempts(), 4);
+        assert_eq!(env.repeated_attempts(), if is_paced { 3 } else { 0 });
+    }
+}
+
 /// The next one took the connection for lost at each answer, and asked 1,500 times a second.
 #[test]
 fn waiter_is_reached_after_one_that_was_cancelled_while_it_subscribed() {

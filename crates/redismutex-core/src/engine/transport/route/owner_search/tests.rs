@@ -16,13 +16,17 @@ const IDLE_SECONDS: usize = 4;
 fn large_cluster(env: &TestEnv) -> Route<TestEnv> {
     let seeds = (0..NODES).map(|port| env.at(&format!("seed:{port}"))).collect();
     let route = Route::cluster(seeds, Arc::default(), Deployment::default());
+    route.learn(&route.nodes()[0], &Ok(slot_map()));
+    route
+}
+
+fn slot_map() -> Value {
     let range = |slot: u16| {
         let number = Value::Int(slot.into());
         let primary = Value::List(vec![Value::Bytes(b"node".to_vec()), number.clone()]);
         Value::List(vec![number.clone(), number, primary])
     };
-    route.learn(&route.nodes()[0], &Ok(Value::List((0..NODES).map(range).collect())));
-    route
+    Value::List((0..NODES).map(range).collect())
 }
 
 /// The attempts in each second while all nodes refuse. The `callers` use the first `shards`, retry
@@ -73,6 +77,20 @@ fn attempts_are_bounded_whatever_the_number_of_callers_and_end_with_them() {
         );
         assert_eq!(attempts.last(), Some(&0), "{attempts:?}");
     }
+}
+
+#[test]
+fn seed_that_has_given_the_slot_map_is_asked_again_without_a_wait() {
+    let env = TestEnv::default();
+    env.set_time(Instant(5_000_000_000));
+    let route = Route::cluster(vec![env.clone()], Arc::default(), Deployment::default());
+    let seed = route.nodes().remove(0);
+    let mut cx = Context::from_waker(Waker::noop());
+    assert!(Pin::new(&mut seed.connection(Lane::Callers)).poll(&mut cx).is_ready());
+    route.learn(&seed, &Ok(slot_map()));
+    env.set_time(env.now() + Duration::from_secs(60));
+    assert!(Pin::new(&mut seed.connection(Lane::Background)).poll(&mut cx).is_ready());
+    assert_eq!(env.repeated_attempts(), 0);
 }
 
 #[test]
