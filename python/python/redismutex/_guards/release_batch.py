@@ -19,7 +19,7 @@ class ReleaseBatch:
     """Those of `guards` that one native call releases."""
 
     def __init__(self, guards: Sequence[GuardInner[BaseGrant]], requested: set[GuardInner[BaseGrant]]) -> None:
-        self._grants: dict[GuardInner[BaseGrant], AnyNativeGrant] = {}
+        self.grants: dict[GuardInner[BaseGrant], AnyNativeGrant] = {}
         # The release bypasses these wrappers, so `report` has to tell them of it.
         self._measured: dict[GuardInner[BaseGrant], MeasuredGrant] = {}
         # The first key goes last, so that its next holder finds the other keys free.
@@ -39,24 +39,21 @@ class ReleaseBatch:
                 and (counted is None or counted.end_if_last())
             ):
                 guard.is_done = True
-                self._grants[guard] = grant
+                self.grants[guard] = grant
                 if measured is not None:
                     self._measured[guard] = measured
 
-    def __contains__(self, guard: GuardInner[BaseGrant]) -> bool:
-        return guard in self._grants
-
     def __bool__(self) -> bool:
-        return bool(self._grants)
+        return bool(self.grants)
 
     def release(self) -> Any:
         """The error of each release, or `None`. For asyncio, an awaitable of that list."""
-        grants = list(self._grants.values())
+        grants = list(self.grants.values())
         return grants[0].release_all(grants)
 
     def report(self, errors: list[Optional[MutexError]], failures: list[MutexUnlockError]) -> None:
         """Adds the `errors` of lost or released locks to `failures`, and raises any other."""
-        for guard, error in zip(self._grants, errors):
+        for guard, error in zip(self.grants, errors):
             if guard.watch is not None:
                 guard.end_watch()
             if guard in self._measured:

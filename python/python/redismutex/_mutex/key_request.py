@@ -50,11 +50,14 @@ class KeyRequest(Generic[G, R]):
         self.guards: dict[bytes, G] = {}
         #: The key of each of `grants`.
         self.requested: list[Key] = []
+        #: The guard of each of `grants`.
+        self.granted: list[G] = []
         self._requests_nested = False
         for key in key_list(keys, "acquire_all", "acquire(key)"):
             name = mutex.prefixed_name(key)
-            self.names[key if _is_hashable(key) else key_name(key)] = as_bytes(name)
-            self._keys.setdefault(as_bytes(name), mutex.display_key(key, name))
+            encoded = as_bytes(name)
+            self.names[key if _is_hashable(key) else key_name(key)] = encoded
+            self._keys.setdefault(encoded, mutex.display_key(key, name))
         if not self.names:
             raise MutexConfigError(NO_KEYS)
 
@@ -75,7 +78,7 @@ class KeyRequest(Generic[G, R]):
         for is_nested in (False, True):
             if names := [name for name in missing if (name in nested) is is_nested]:
                 self._requests_nested = is_nested
-                self.requested.extend(missing[name] for name in names)
+                self.requested += [missing[name] for name in names]
                 yield names, {**self.settings, "block_time": 0.0} if is_nested else self.settings
 
     def add(self, guard: G) -> G:
