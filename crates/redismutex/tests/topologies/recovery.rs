@@ -135,54 +135,54 @@ fn foreign_node_at_the_only_host_that_was_used_is_refused() {
     assert!(refused.to_string().contains("not in the same cluster"), "{refused}");
 }
 
+/// Holders renew at a primary that recovers, so a client that had left it could take their locks.
 #[test]
-fn server_that_keeps_refusing_is_left_for_the_one_at_its_name_unless_it_is_full() {
-    for (setting, is_left) in [("min-replicas-to-write", true), ("maxmemory", false)] {
+fn primary_that_refuses_writes_is_not_left_for_the_server_at_its_name() {
+    for (setting, remedy) in [("min-replicas-to-write", "stop it"), ("maxmemory", "maxmemory")] {
         let [old, new] = [Server::start(), Server::start()];
         let name = Proxy::start(old.address());
         let mutex = builder(&[format!("{}?after_restart=grant_at_once", name.url())]);
-        let mutex = if is_left { mutex } else { mutex.block_time(Duration::from_secs(5)) };
-        let mutex = mutex.connect().unwrap();
+        let mutex = mutex.block_time(Duration::from_secs(5)).connect().unwrap();
         name.turn_to(new.address());
         old.admin().config_set(setting, "1");
-        let outcome = mutex.acquire("key");
-        assert_eq!(outcome.is_ok(), is_left, "{setting}: {outcome:?}");
-        assert_eq!(new.admin().exists("key"), is_left, "{setting}");
+        let refused = mutex.acquire("key").unwrap_err();
+        assert!(refused.to_string().contains(remedy), "{refused}");
+        old.follow(&new);
+        old.admin().config_set(setting, "0");
+        eventually(|| lock(&mutex, "key").is_ok());
     }
 }
 
 #[test]
 fn attempt_that_hangs_holds_up_no_request_to_a_refusing_server() {
-    let server = Server::start();
+    let [server, successor] = [Server::start(), Server::start()];
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     silent.set_nonblocking(true).unwrap();
     let name = Proxy::start(server.address());
     let mutex = builder(&[name.url()]).reply_timeout(PATIENCE * 2).connect().unwrap();
+    let raw = mutex.servers().unwrap().remove(0);
     name.turn_to(silent.local_addr().unwrap());
-    server.admin().config_set("min-replicas-to-write", "1");
+    server.follow(&successor);
     let began = std::time::Instant::now();
     let mut attempt = None;
     eventually(|| {
-        assert!(mutex.try_acquire("key").is_err());
+        assert!(raw.command(&["SET", "key", "value"]).is_err());
         attempt = silent.accept().ok();
         attempt.is_some()
     });
-    server.admin().config_set("min-replicas-to-write", "0");
-    mutex.acquire("key").unwrap().release().unwrap();
+    server.admin().cmd(&["REPLICAOF", "NO", "ONE"]);
+    raw.command(&["SET", "key", "value"]).unwrap();
     assert!(began.elapsed() < PATIENCE);
 }
 
 #[test]
 fn raw_commands_leave_a_server_that_was_replaced() {
-    for fate in ["demoted", "without replicas", "frozen"] {
+    for fate in ["demoted", "frozen"] {
         let [old, new] = [Server::start(), Server::start()];
         let name = Proxy::start(old.address());
         let server = connect_impatient(&name.url()).servers().unwrap().remove(0);
         name.turn_to(new.address());
-        match fate {
-            "demoted" => old.follow(&new),
-            _ => old.admin().config_set("min-replicas-to-write", "1"),
-        }
+        old.follow(&new);
         let _paused = (fate == "frozen").then(|| old.pause());
         eventually(|| server.command(&["SET", "key", fate]).is_ok());
         assert!(new.admin().exists("key"), "{fate}");

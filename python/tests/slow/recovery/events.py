@@ -106,7 +106,10 @@ def primary_is_demoted(site):
 
 @event(Address)
 def old_primary_lacks_replicas(site):
-    site.replace_primary(lambda old: old.ask("CONFIG", "SET", "min-replicas-to-write", 1))
+    """Clients stay at a primary that may recover, until the operator does what their error says."""
+    old = site.replace_primary(lambda old: old.ask("CONFIG", "SET", "min-replicas-to-write", 1))
+    time.sleep(4)
+    old.ask("REPLICAOF", site.primaries[0].host, PORT)
 
 
 @event(Address, keeps_locks=True)

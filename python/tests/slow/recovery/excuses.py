@@ -22,14 +22,8 @@ EXCUSES = [
         columns="(?!kept).*",
     ),
     Excuse(
-        "A healthy connection does not follow a name, and the old server still serves their reads.",
-        rows="address/old_primary_lacks_replicas",
-        columns="cli-ls|cli-top",
-        verdicts="STUCK",
-    ),
-    Excuse(
         "A waiter asks once in each lease of the holder.",
-        rows="address/(primary_dies:frozen|old_primary_lacks_replicas)",
+        rows="address/primary_dies:frozen",
         columns="|".join(WAITERS),
         verdicts="STUCK",
     ),
