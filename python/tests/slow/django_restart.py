@@ -67,16 +67,17 @@ def test_clean_restart_fails_only_what_redis_py_fails(
     server.client().mset({f"data:{number}": os.urandom(200) for number in range(100)})
     (tmp_path / "shop.py").write_text(SITE)
 
-    def restart() -> tuple[float, float]:
+    def restart() -> tuple[float, float, float]:
         time.sleep(3)
         down = time.monotonic()
         end(server.process)
+        exited = time.monotonic()
         time.sleep(0.2)
         server.start()
         eventually(lambda: has_loaded(server))
         back = time.monotonic()
         time.sleep(7)
-        return down, back
+        return down, exited, back
 
     with ExitStack() as stack:
         sites = {lock: start_site(stack, lock, server, tmp_path, options) for lock in ("redis-py", "redismutex")}
@@ -87,12 +88,16 @@ def test_clean_restart_fails_only_what_redis_py_fails(
         for path in itertools.takewhile(lambda _: not restarted.done(), itertools.cycle(PATHS)):
             sent += [(lock, pool.submit(fetch, f"{url}/{path}")) for lock, url in sites.items()]
             time.sleep(1 / REQUESTS_PER_SECOND)
-        down, back = restarted.result()
+        down, exited, back = restarted.result()
         replies = {lock: [reply.result() for site, reply in sent if site == lock] for lock in sites}
 
     def has_failed(reply: Reply) -> bool:
         is_fairly_busy = (reply["outcome"], reply["key"], reply["way"]) == ("busy", "hot", "try")
-        return reply["outcome"] != "ok" and not is_fairly_busy
+        # A server may save a grant and exit without the reply. redis-py's retry finds that busy
+        # too.
+        was_in_flight = reply["began"] < exited < reply["ended"]
+        meets_own_grant = was_in_flight and (reply["outcome"], reply["way"]) == ("busy", "try")
+        return reply["outcome"] != "ok" and not is_fairly_busy and not meets_own_grant
 
     def moment(reply: Reply) -> str:
         return "before" if reply["ended"] < down else "outage" if reply["began"] < back else "after"
