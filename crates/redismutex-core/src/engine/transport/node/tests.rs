@@ -79,19 +79,19 @@ fn caller_connects_soon_however_often_the_server_cuts() {
 /// A healthy node whose peers were replaced is a stranger until each mutex has asked its seed. The
 /// holders among many mutexes lost their locks while they queued to connect again.
 #[test]
-fn attempts_at_a_stranger_back_off_but_wait_for_no_other_mutex() {
+fn first_attempts_at_a_stranger_wait_for_no_other_mutex() {
     let down = Fault::not_sent("refused");
-    for (fault, is_paced) in [(down.clone(), true), (down.of_stranger(), false)] {
+    for (fault, unpaced) in [(down.clone(), 1), (down.of_stranger(), 8)] {
         let env = TestEnv::default();
         env.fail_attempts_with(fault);
         let node = Node::new(env.clone(), Arc::default());
-        for ms in 0..2_000 {
+        for ms in 0..10_000 {
             env.set_time(Instant(5_000_000_000) + Duration::from_millis(ms));
             let connecting = pin!(node.connection(Lane::Background));
             drop(connecting.poll(&mut Context::from_waker(Waker::noop())));
         }
-        assert_eq!(env.attempts(), 4);
-        assert_eq!(env.repeated_attempts(), if is_paced { 3 } else { 0 });
+        assert!((10..=20).contains(&env.attempts()), "each node still backs off");
+        assert_eq!(env.attempts() - env.repeated_attempts(), unpaced);
     }
 }
 
