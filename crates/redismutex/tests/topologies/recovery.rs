@@ -154,6 +154,21 @@ fn primary_that_refuses_writes_is_not_left_for_the_server_at_its_name() {
 }
 
 #[test]
+fn node_behind_a_plain_url_is_not_left_while_its_cluster_is_down() {
+    let cluster = Cluster::start();
+    let old = &cluster.servers()[0];
+    let new = Server::start();
+    let key = cluster.key_at(old);
+    let name = Proxy::start(old.address());
+    let mutex = builder(&[format!("{}?after_restart=grant_at_once", name.url())]);
+    let mutex = mutex.block_time(Duration::from_secs(5)).connect().unwrap();
+    name.turn_to(new.address());
+    old.admin().cmd(&["CLUSTER", "DELSLOTS", &cluster.slot(&key).to_string()]);
+    let refused = mutex.acquire(&key).unwrap_err();
+    assert!(refused.to_string().contains("CLUSTERDOWN"), "{refused}");
+}
+
+#[test]
 fn attempt_that_hangs_holds_up_no_request_to_a_refusing_server() {
     let [server, successor] = [Server::start(), Server::start()];
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
