@@ -93,8 +93,7 @@ def test_clean_restart_fails_only_what_redis_py_fails(
 
     def has_failed(reply: Reply) -> bool:
         is_fairly_busy = (reply["outcome"], reply["key"], reply["way"]) == ("busy", "hot", "try")
-        # A server may save a grant and exit without the reply. redis-py's retry finds that busy
-        # too.
+        # A server may save a grant and exit without the reply. redis-py's retry meets it too.
         was_in_flight = reply["began"] < exited < reply["ended"]
         meets_own_grant = was_in_flight and (reply["outcome"], reply["way"]) == ("busy", "try")
         return reply["outcome"] != "ok" and not is_fairly_busy and not meets_own_grant
