@@ -81,7 +81,7 @@ fn caller_connects_soon_however_often_the_server_cuts() {
 #[test]
 fn first_attempts_at_a_stranger_wait_for_no_other_mutex() {
     let down = Fault::not_sent("refused");
-    for (fault, unpaced) in [(down.clone(), 1), (down.of_stranger(), 8)] {
+    for (fault, unpaced, in_first_second) in [(down.clone(), 1, 2), (down.of_stranger(), 8, 4)] {
         let env = TestEnv::default();
         env.fail_attempts_with(fault);
         let node = Node::new(env.clone(), Arc::default());
@@ -89,8 +89,11 @@ fn first_attempts_at_a_stranger_wait_for_no_other_mutex() {
             env.set_time(Instant(5_000_000_000) + Duration::from_millis(ms));
             let connecting = pin!(node.connection(Lane::Background));
             drop(connecting.poll(&mut Context::from_waker(Waker::noop())));
+            if ms == 999 {
+                assert_eq!(env.attempts(), in_first_second);
+            }
         }
-        assert!((10..=20).contains(&env.attempts()), "each node still backs off");
+        assert!((10..=24).contains(&env.attempts()), "each node still backs off");
         assert_eq!(env.attempts() - env.repeated_attempts(), unpaced);
     }
 }
