@@ -26,8 +26,10 @@ const MORE_PYTHON: &[&str] =
     &["python/tests/lock/test_lock_restarts.py", "python/tests/servers/test_short_pause.py"];
 
 /// The tests that are not run, by a part of their name, each with the reason.
-const LEFT_OUT: &[(&str, &str)] =
-    &[("system_authorities_are_those_of_ssl_cert_file", "`current_exe` needs /proc on Linux")];
+const LEFT_OUT: &[(&str, &str)] = &[
+    ("system_authorities_are_those_of_ssl_cert_file", "`current_exe` needs /proc on Linux"),
+    ("attempt_that_is_given_up_closes_its_socket", "it reads /proc, and is for Linux only"),
+];
 
 pub(crate) fn command() -> Result {
     let host = script("host.sh");
