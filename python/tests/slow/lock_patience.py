@@ -42,6 +42,9 @@ CLIENTS = [
 ]
 #: A call is late if it fails this long after both the client's lock and redismutex 2.5.0.
 LATE_SECONDS = 3
+#: The last try of `acquire` or a read waits for two attempts to connect. Attempts are up to 1.2 s
+#: apart, and every other one may go to the connection that checks the leases of the other cells.
+LAST_TRY_SECONDS = 5
 #: For how long 2.5.0 retries a call whose client has a `Retry`.
 SECONDS_OF_2_5 = {"try": 5, "owned": 5, "release": 2, "reacquire": 2}
 #: What the manual allows 32 retries of a cluster client: 0.25 s each, and as much for the backoff.
@@ -60,8 +63,12 @@ def verdict(cell: Cell, theirs: Outcome, ours: Outcome, default_seconds: float) 
         return "the client's attempts were slow" if outlasts_sleeps else "fails"
     if ours.result not in ("unavailable", "waits"):
         return "odd error"
-    if ours.seconds <= max(theirs.seconds, SECONDS_OF_2_5[cell.call]) + LATE_SECONDS:
+    delay = ours.seconds - max(theirs.seconds, SECONDS_OF_2_5[cell.call])
+    if delay <= LATE_SECONDS:
         return "both fail"
+    connects_twice = cell.outage == "down for good" and cell.call in ("try", "owned")
+    if connects_twice and delay <= LAST_TRY_SECONDS:
+        return "the last try was paced"
     return "late, as the manual says" if is_named_in_manual(cell, ours, default_seconds) else "late"
 
 
