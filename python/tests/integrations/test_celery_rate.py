@@ -109,15 +109,19 @@ def test_five_tasks_a_second_with_a_kill(own_server, tmp_path):
 # Follows an example, and replaces only the functions that its body calls.
 BACKLOG = """
 import contextlib, types
+from redismutex import RedisMutex
 
 app.conf.update(task_default_queue=queue)
+observer = RedisMutex(app.conf.mutex_conn)
 
 def urlopen(*_, **__):
-    conn.rpush("starts", time.time())
+    now, holders = time.time(), observer.holder("partner-api").holders
+    conn.rpush("fences", max(one.fence for one in holders if call_partner.request.id in one.label))
+    conn.rpush("starts", now)
     return contextlib.nullcontext(types.SimpleNamespace(status=200))
 
 def print(*_):
-    urlopen()
+    conn.rpush("starts", time.time())
     time.sleep(0.2)
 
 @app.task
@@ -169,4 +173,9 @@ def test_backlog_does_not_starve_an_unrelated_task(own_server, tmp_path, heading
         f"load {os.getloadavg()[0]:.1f}"
     )
     assert len(starts) == backlog and max(waits) < 5
-    assert name == "import_feed" or (rate > 4 and gap >= 0.999)
+    if name == "call_partner":
+        # `min_hold` spaces the grants. A body that begins late after its grant shortens `gap`.
+        by_server = smallest_gap(map(int, conn.lrange("fences", 0, -1))) / 1e6
+        print(f"six grants took at least {by_server:.4f} s")
+        assert by_server >= 0.999
+        assert rate > 4
