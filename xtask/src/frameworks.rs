@@ -46,6 +46,10 @@ const DASK: &str = "dask[array,distributed]==2026.11.0";
 const DJANGO_NEIGHBOURS: &[&str] =
     &["django==5.2.20", "django-cachalot==2.9.1", "django-cacheops==7.2", "django-tenants==4.0.1"];
 
+/// The packages that send a Celery task to its tenant's schema, with the gate's Django and Celery.
+const CELERY_TENANTS: &[&str] =
+    &["celery==5.7.0", "django==5.2.20", "django-tenants==4.0.1", "tenant-schemas-celery==5.0.0"];
+
 /// The tracing agents that are too heavy for the gate.
 const AGENTS: &[&str] = &["ddtrace==4.16.1", "elastic-apm==6.26.3", "newrelic==14.1.0"];
 
@@ -66,10 +70,12 @@ pub(crate) fn command(only: Option<&str>) -> Result {
     steps.iter().try_for_each(|step| step(&venv))
 }
 
-/// Runs Celery's recipes with up to 200 tasks, and each other job queue's recipe in its worker.
+/// Runs Celery's recipes with up to 200 tasks and through outages, and each other job queue's
+/// recipe in its worker.
 fn job_queues(venv: &Venv) -> Result {
     let mut rate = venv.command("pytest -q -s python/tests/integrations/test_celery_rate.py");
     run::run(rate.env("REDISMUTEX_TEST_JOBS", "200"))?;
+    run::run(&mut venv.command("pytest -q -n 3 python/tests/slow/celery_outages.py"))?;
     JOB_QUEUES.iter().try_for_each(|(name, package)| {
         let line = format!("pytest -q python/tests/slow/job_queues.py::test_recipe[{name}]");
         venv.test_with(&[package], &line)
@@ -120,8 +126,11 @@ fn neighbours(venv: &Venv) -> Result {
     venv.test_with(DJANGO_NEIGHBOURS, "pytest -q -s python/tests/slow/django_neighbours.py")
 }
 
-/// Runs the whole table of Django's tenants, with the newest asgiref and the oldest.
+/// Runs the whole table of Django's tenants, with the newest asgiref and the oldest, and Celery's
+/// tasks in the schemas of django-tenants.
 fn tenants(venv: &Venv) -> Result {
+    servers::fetch_postgres()?;
+    venv.test_with(CELERY_TENANTS, "pytest -q python/tests/slow/celery_tenants.py")?;
     let line = "pytest -q -n 2 -rP python/tests/slow/django_tenants.py";
     run::run(&mut venv.command(line))?;
     venv.test_with(OLDEST_ASGIREF, line)

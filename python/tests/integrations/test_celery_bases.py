@@ -3,7 +3,7 @@
 import inspect
 
 import pytest
-from celery import Task
+from celery import Celery, Task
 
 from redismutex.celery import MutexTask
 from support.celery_worker import Worker
@@ -50,6 +50,41 @@ def test_task_without_its_lock_is_logged_once(worker, name, remedy):
 @pytest.mark.parametrize("name", ["cached", "own_lock", "bad_key", "plain"])
 def test_task_that_needs_no_lock_is_not_logged(worker, name):
     assert warnings_after_two_runs(worker, name) == []
+
+
+class CommonBase(Task):
+    mutex_conn = "unused"
+
+
+class AnnotateAll:
+    def annotate(self, task):
+        return SKIP
+
+
+SKIP = {"mutex_on_busy": "skip"}
+
+
+@pytest.mark.parametrize(
+    ("annotations", "options", "is_logged"),
+    [
+        ({"*": SKIP}, {}, False),
+        ([AnnotateAll()], {}, False),
+        (None, {"base": CommonBase}, False),
+        ({"*": SKIP}, {"mutex_key": "own"}, True),
+        ({"*": SKIP, "job": SKIP}, {}, True),
+        (None, {"base": CommonBase, "mutex_conn": "own"}, True),
+    ],
+)
+def test_plain_task_is_logged_only_for_an_option_of_its_own(annotations, options, is_logged, caplog):
+    app = Celery(broker="memory://", set_as_current=False)
+    app.conf.task_annotations = annotations
+
+    @app.task(name="job", shared=False, **options)
+    def job():
+        pass
+
+    job.apply().get()
+    assert ["without its lock" in one.message for one in caplog.records] == ([True] if is_logged else [])
 
 
 DJANGO = """

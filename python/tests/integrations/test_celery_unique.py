@@ -20,7 +20,7 @@ from support.celery_worker import Worker
 from support.host import ROOT
 from support.processes import run_program
 from support.servers import Server
-from support.waiting import PATIENCE, Stopwatch, eventually
+from support.waiting import LONG_LEASE, PATIENCE, Stopwatch, eventually
 
 # A sender takes a second of silence for an outage.
 pytestmark = [pytest.mark.timed, pytest.mark.usefixtures("no_dropped_guard")]
@@ -123,6 +123,7 @@ def test_beat_without_workers_sends_one_message(site, key):
     site.finish(*results)
 
 
+@pytest.mark.usefixtures("without_results")
 def test_calls_during_a_run_give_one_more_run_which_sees_the_last_change(site, job, conn, key):
     first = site.start_slow_run()
     second = job.delay(key)
@@ -260,6 +261,13 @@ def test_rollback_leaves_no_marker(site, job, key):
     assert site.runs() == 2
 
 
+@pytest.fixture
+def without_results(monkeypatch):
+    """A sender that reads the task's result would hide a marker that the worker has left."""
+    monkeypatch.setattr("redismutex._frameworks.celery_results.Results.has_ended", lambda *_: False)
+
+
+@pytest.mark.usefixtures("without_results")
 def test_discarding_a_revoked_task_frees_its_marker(site, job, key):
     revoked = job.delay(key)
     eventually(lambda: site.app.control.revoke(revoked.id, reply=True, limit=1))
@@ -269,12 +277,26 @@ def test_discarding_a_revoked_task_frees_its_marker(site, job, key):
 
 
 @pytest.mark.parametrize("name", ["removed", "keyless"])
+@pytest.mark.usefixtures("without_results")
 def test_marker_is_freed_without_the_option_and_after_a_failure_before_the_lock(site, key, name):
     task = site.app.tasks[name]
     first = task.delay(key)
     assert task.delay(key) == first
     site.deliver()
     eventually(lambda: task.delay(key) != first)
+
+
+@pytest.mark.parametrize("name", ["limited", "unknown"])
+def test_call_is_sent_after_a_task_has_ended_without_freeing_its_marker(site, locks, key, name, monkeypatch):
+    monkeypatch.setattr("redismutex._frameworks.celery_results._TIMEOUT_SECONDS", PATIENCE)
+    locks.client().set(key, "another", ex=LONG_LEASE)
+    task = site.app.tasks[name]
+    first = task.delay(key)
+    site.deliver()
+    eventually(first.failed)
+    second = task.delay(key)
+    assert second != first and task.delay(key) == second
+    assert site.waiting() == 1
 
 
 def test_markers_work_in_a_failover_pause(site, job, locks, key):

@@ -13,7 +13,8 @@ from celery.exceptions import Ignore
 from contract.setups import SETUPS
 from redismutex import MutexConfigError, MutexPausedError, MutexUnavailableError, RedisMutex
 from redismutex.celery import MutexTask
-from support.waiting import PATIENCE, eventually
+from support.processes import run_script
+from support.waiting import LONG_LEASE, PATIENCE, Stopwatch, eventually
 
 pytestmark = pytest.mark.timed
 
@@ -25,8 +26,8 @@ def _patient_sender(monkeypatch):
         monkeypatch.setattr(f"redismutex._frameworks.celery_unique.{name}", PATIENCE)
 
 
-def unique_task(conn, **options):
-    app = celery.Celery(broker="memory://", set_as_current=False)
+def unique_task(conn, results=None, **options):
+    app = celery.Celery(broker="memory://", backend=results, set_as_current=False)
     app.conf.task_default_queue = uuid.uuid4().hex
     options = {"mutex_conn": conn, "mutex_unique_for": 600, "mutex_on_busy": "requeue", **options}
     return app.task(base=MutexTask, name=uuid.uuid4().hex, shared=False, lazy=False, **options)(job)
@@ -84,6 +85,105 @@ def test_task_is_requeued_and_refunded_if_its_marker_cannot_be_freed(server, con
     assert not conn.exists(key) and task.delay() == first
     assert deliver(task) == "ran"
     assert task.delay() != first
+
+
+def marker_key(task, conn):
+    (key,) = (key for key in conn.keys(f"redismutex-queued:{task.name}:*") if key.count(b":") == 2)
+    return key.decode()
+
+
+def test_call_without_a_tenant_has_the_marker_of_2_8(server, conn):
+    task = unique_task(server.url)
+    task.apply_async([7], priority=3)
+    assert marker_key(task, conn) == f"redismutex-queued:{task.name}:e2f0ab192ae32c30699bfb79ec6c9848"
+
+
+DJANGO_SENDER = """
+import sys
+import celery
+from django.conf import settings
+from django.db import connection
+from redismutex._frameworks import celery_unique
+from redismutex.celery import MutexTask
+
+celery_unique._REPLY_TIMEOUT_SECONDS = celery_unique._UNCONFIRMED_SECONDS = 45
+app = celery.Celery(broker="memory://in-process")
+
+@app.task(base=MutexTask, name=sys.argv[2], mutex_conn=sys.argv[1], mutex_unique_for=600, mutex_on_busy="requeue")
+def job(value=None): ...
+
+print(job.delay())
+settings.configure(DATABASES={"default": {"ENGINE": "a.driver.that.this.sender.lacks"}})
+print(job.delay())
+settings.DATABASES["default"]["ENGINE"] = "django.db.backends.sqlite3"
+print(job.delay())
+for connection.schema_name in "aab":
+    print(job.delay())
+"""
+
+
+def test_django_changes_the_marker_only_if_its_connection_has_a_schema(server):
+    """slow/celery_tenants.py has the real django-tenants."""
+    task = unique_task(server.url)
+    plain = task.delay().id
+    ended = run_script(DJANGO_SENDER, server.url, task.name)
+    assert ended.returncode == 0, ended.stderr
+    *without_tenant, a, a_again, b = ended.stdout.split()
+    assert without_tenant == [plain] * 3
+    assert a == a_again and len({plain, a, b}) == 3
+
+
+@pytest.mark.parametrize("cause", ["busy", "time limit", "pause"])
+def test_requeue_confirms_the_marker_again(quiet_server, quiet_conn, key, cause):
+    task = unique_task(quiet_server.url, mutex_key=key, time_limit=0.1)
+    if cause == "pause":
+        other = RedisMutex(quiet_server.url, longest_lease=LONG_LEASE)
+        other.acquire("seen").release()
+        quiet_server.kill()
+        quiet_server.start()
+        with pytest.raises(MutexPausedError):
+            other.acquire("free", block_time=0.5)
+    first = task.delay()
+    if cause != "pause":
+        # A task waits in its worker for a holder that has its own label.
+        label = f"{task.name}[{first.id}]" if cause == "time limit" else "another"
+        RedisMutex(quiet_server.url, label=label, expiry=LONG_LEASE).acquire(key).leak()
+    marker = marker_key(task, quiet_conn)
+    quiet_conn.expire(marker, LONG_LEASE)
+    with pytest.raises(Ignore):
+        deliver(task)
+    assert quiet_conn.ttl(marker) > LONG_LEASE
+    assert task.delay() == first
+
+
+def test_task_is_requeued_after_its_option_was_removed(server, conn, key):
+    task = unique_task(server.url, mutex_key=key)
+    task.delay()
+    task.mutex_unique_for = None
+    conn.set(key, "another", ex=LONG_LEASE)
+    with pytest.raises(Ignore):
+        deliver(task)
+
+
+@pytest.mark.parametrize("fault", ["SIGKILL", "SIGSTOP"])
+def test_calls_are_merged_promptly_while_the_result_backend_is_down(server, own_server, fault, caplog):
+    results = own_server(patient=True)
+    task = unique_task(server.url, results.url, ignore_result=True)
+    task.app.conf.update(result_backend_always_retry=True, redis_retry_on_timeout=True)
+    first = task.delay()
+    assert task.delay() == first
+    results.signal(fault)
+    with Stopwatch() as waited:
+        assert {task.delay().id for _ in range(40)} == {first.id}
+    assert waited.seconds < 5
+    assert caplog.text.count("its result backend") == 1
+
+
+def test_other_result_backend_is_not_asked(server):
+    task = unique_task(server.url, "cache+memory://")
+    first = task.delay()
+    task.backend.mark_as_done(first.id, None)
+    assert task.delay() == first
 
 
 def test_calls_are_sent_with_a_warning_if_they_cannot_be_compared(server, caplog):

@@ -46,6 +46,8 @@ def define(app, conn, in_worker=False):
         job=task("job"),
         brief=task("brief", mutex_unique_for=0.3),
         keyless=task("keyless", mutex_key=lambda key: 1 / 0),
+        limited=task("limited", time_limit=0.5, mutex_settings={"block_time": 600}),
+        unknown=None if in_worker else task("unknown"),
         removed=task("removed", mutex_unique_for=None if in_worker else 600),
     )
 

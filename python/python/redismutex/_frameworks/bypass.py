@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Collection
 from types import CodeType, FunctionType
-from typing import Optional
+from typing import Any, Optional
 
 # RQ is absent because its workers import a job by name, and so find the outermost decorator.
 _QUEUES_BY_TASK_CLASS = {
@@ -45,13 +45,29 @@ def bypasses_call(kind: type, locking: type, is_eager: bool) -> bool:
     return False
 
 
-def has_unread_options(kind: type, options: Collection[str]) -> bool:
-    """Whether `kind` sets some of `options` in vain. A class with its own locking may use these names."""
+def has_unread_options(task: Any, options: Collection[str]) -> bool:
+    """Whether a Celery task was given some of `options` in vain. A class with its own locking may
+    use these names."""
+    kind = type(task)
     present = {name for name in options if getattr(kind, name, None) is not None}
-    if not present:
+    if not any(_is_own_option(task, name) for name in present):
         return False
     members = [member for base in kind.__mro__ for member in list(vars(base).values())]
     return all(present.isdisjoint(_names_used_by(member)) for member in members)
+
+
+def _is_own_option(task: Any, name: str) -> bool:
+    """Whether the option was given to this very task. One that comes from a base class, or from an
+    annotation of many tasks, is meant for those of them that have a lock."""
+    from celery.app.annotations import resolve_all
+
+    if name not in vars(type(task)):
+        return False
+    # Celery writes annotations into the task's class, where they look like its own options.
+    annotations = task.app.annotations
+    if any(name in one.get(task.name, ()) for one in annotations if isinstance(one, dict)):
+        return True
+    return not any(name in annotated for annotated in resolve_all(annotations, type(task)))
 
 
 def _names_used_by(member: object) -> set[str]:

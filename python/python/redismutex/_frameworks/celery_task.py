@@ -42,6 +42,11 @@ def is_redelivered(task: Any) -> bool:
     return bool((task.request.delivery_info or {}).get("redelivered"))
 
 
+def was_requeued(task: Any) -> bool:
+    """Whether this delivery has sent its message back to the broker. `Ignore` has other causes."""
+    return bool(task.request.get("redismutex_requeued"))
+
+
 def acquire_unless_far_off(mutex: RedisMutex, acquire: Callable[..., Held]) -> Held:
     """Calls `acquire`, but raises at once if `min_hold` keeps the permits beyond `block_time`."""
     if mutex._mutex_inner.options.min_hold and mutex.blocking:
@@ -121,6 +126,7 @@ def _requeue(task: Any, headers: dict[str, Any], delay: float = 0) -> NoReturn:
             # The broker is down. A task that failed would be acknowledged when it is back.
             raise Reject(error, requeue=True) from error
         raise
+    task.request.redismutex_requeued = True
     raise Ignore
 
 

@@ -1,0 +1,66 @@
+"""Asks Celery's result backend whether a task has ended, without holding up a sender."""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from celery import states
+from celery.app.task import Task
+from celery.backends.base import KeyValueStoreBackend
+
+from .. import _log
+
+# How long a sender waits for a silent backend, and how long it then goes on without asking.
+_TIMEOUT_SECONDS = 0.25
+_SKIP_SECONDS = 10.0
+
+
+class Results:
+    """The results of one task."""
+
+    def __init__(self, task: Task) -> None:
+        self._task = task
+        self._backend: Optional[KeyValueStoreBackend] = None
+        self._skipped_until = 0.0
+
+    def has_ended(self, task_id: str) -> bool:
+        """`False` if the backend cannot tell. To send the call instead would not help: Celery
+        subscribes to the result first, and raises if the backend is down."""
+        if _log.now() < self._skipped_until:
+            return False
+        try:
+            return self._state(task_id) in states.READY_STATES
+        except Exception as error:
+            # Besides redis-py, the result's serializer and a subclass of the backend can raise.
+            self._skipped_until = _log.now() + _SKIP_SECONDS
+            message = (
+                f"calls of {self._task.name} may be merged into a task that has ended: "
+                f"check that this process can read its result backend ({error})"
+            )
+            _log.once(self._task, message, topic="result backend")
+            return False
+
+    def _state(self, task_id: str) -> Optional[str]:
+        if self._backend is None:
+            self._backend = _impatient_backend(self._task)
+        if self._backend is None:
+            return None
+        # `get_state` would retry for ever under `result_backend_always_retry`.
+        stored = self._backend.get(self._backend.get_key_for_task(task_id))
+        return self._backend.decode(stored)["status"] if stored else None
+
+
+def _impatient_backend(task: Task) -> Optional[KeyValueStoreBackend]:
+    """A second instance of a Redis backend, because the app's own waits 120 s for a reply."""
+    # This imports redis-py, which other users of `MutexTask` need not load.
+    from celery.backends.redis import RedisBackend, SentinelBackend
+
+    # The timeouts would not apply to the Sentinels themselves.
+    if not isinstance(task.backend, RedisBackend) or isinstance(task.backend, SentinelBackend):
+        return None
+    backend = type(task.backend)(app=task.app, url=task.backend.url)
+    backend.connparams = {**task.backend.connparams, "socket_timeout": _TIMEOUT_SECONDS, "retry_on_timeout": False}
+    # Celery leaves this one out for a unix socket.
+    if "socket_connect_timeout" in backend.connparams:
+        backend.connparams["socket_connect_timeout"] = _TIMEOUT_SECONDS
+    return backend
