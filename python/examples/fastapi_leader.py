@@ -54,6 +54,7 @@ async def clean_up_until_lost(turn: aio.Turn) -> None:
 
 
 async def repeat_clean_up() -> None:
+    """The cleanup must be safe to repeat: even a finished run is retried if an outage hides its end."""
     async for turn in mutex.repeat(JOB, PERIOD_SECONDS, retries=2):
         try:
             async with turn:

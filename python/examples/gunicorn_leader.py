@@ -42,6 +42,7 @@ def publish(guard: Guard) -> None:
 
 
 def repeat_clean_up() -> None:
+    """The cleanup must be safe to repeat: even a finished run is retried if an outage hides its end."""
     for turn in mutex.repeat(JOB, PERIOD_SECONDS, retries=2, stop=stop):
         try:
             with turn:

@@ -19,6 +19,7 @@ sys.path.append({tests!r})
 control = redis.from_url({url!r})
 
 def checkpoint():
+    control.incr("runs")
     control.rpush("arrived", 1)
     order = control.blpop("orders")[1]
     if order == b"fail":
