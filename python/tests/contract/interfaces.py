@@ -28,6 +28,8 @@ class Caller(NamedTuple):
     kept: Optional[list] = None
     #: `None` leaves the lease to the URL.
     expiry: Optional[float] = LONG_LEASE
+    #: Whether a `with` block ends the lock, instead of an explicit release.
+    uses_block: bool = False
 
     def lease(self):
         return {} if self.expiry is None else {"expiry": self.expiry}
@@ -48,20 +50,37 @@ class Caller(NamedTuple):
     def callback(self, function):
         return (lambda *args: finish(function(*args))) if self.api is redismutex else function
 
+    async def work_and_end(self, block, work, release):
+        if self.uses_block:
+            await within(block, work)
+        else:
+            await work()
+            await done(release())
+
     def command(self, *words):
         if len(self.server) == 1:
             return ["env", f"REDISMUTEX_URL={self.server[0]}", "redismutex", *map(str, words)]
         return ["redismutex", *map(str, words), *(f"--url={url}" for url in self.server)]
 
 
+async def within(block, work):
+    if hasattr(block, "__aenter__"):
+        async with block:
+            return await work()
+    with block:
+        return await work()
+
+
 async def acquire(caller, key, wait, body, **settings):
     guard = await done(caller.mutex(wait, **settings).acquire(key))
-    await body(guard)
-    await done(guard.release())
+    await caller.work_and_end(guard, partial(body, guard), guard.release)
 
 
 async def acquire_lock(caller, key, wait, body):
     mutex = caller.mutex(wait)
+    if caller.uses_block:
+        await within(mutex.acquire_lock(key), partial(body, mutex))
+        return
     await done(mutex.acquire_lock(key))
     await body(mutex)
     await done(mutex.release_lock())
@@ -78,6 +97,10 @@ async def decorator(caller, key, wait, body, **settings):
 async def lock(caller, key, wait, body, timeout=None):
     lease = {"timeout": timeout} if timeout else caller.lease()
     lock = caller.api.Lock(caller.server, key, **lease, **caller.settings)
+    if caller.uses_block:
+        lock.blocking_timeout = wait
+        await within(lock, partial(body, None))
+        return
     if not await done(lock.acquire(blocking=wait > 0, blocking_timeout=wait)):
         raise Busy
     assert await done(lock.owned()) and await done(lock.locked())
@@ -93,12 +116,10 @@ async def reentrant(caller, key, wait, body):
 
 async def acquire_all(caller, key, wait, body):
     guards = await done(caller.mutex(wait).acquire_all([f"{key}:other", key]))
-    await body(
-        SimpleNamespace(
-            value=guards.values[key], fence=guards.fences[key], extend=guards.extend, refund=guards.refund
-        )
+    held = SimpleNamespace(
+        value=guards.values[key], fence=guards.fences[key], extend=guards.extend, refund=guards.refund
     )
-    await done(guards.release())
+    await caller.work_and_end(guards, partial(body, held), guards.release)
 
 
 async def single_flight(caller, key, wait, body, **settings):
@@ -111,8 +132,7 @@ async def single_flight(caller, key, wait, body, **settings):
 
 async def once(caller, key, wait, body):
     turn = await done(caller.mutex(wait).once(key, 3600))
-    await body(turn)
-    await done(turn.finish())
+    await caller.work_and_end(turn, partial(body, turn), turn.finish)
 
 
 async def lead(caller, key, wait, body):
@@ -136,7 +156,12 @@ async def lead(caller, key, wait, body):
 
 
 JOB = 'echo "$REDISMUTEX_VALUE,$REDISMUTEX_FENCE"; read _'
-ERRORS = {1: Busy, 69: redismutex.MutexUnavailableError, **dict.fromkeys((2, 70), redismutex.MutexConfigError)}
+ERRORS = {
+    1: Busy,
+    69: redismutex.MutexUnavailableError,
+    79: redismutex.LockLost,
+    **dict.fromkeys((2, 70), redismutex.MutexConfigError),
+}
 
 
 def check_exit(code, message):

@@ -178,10 +178,9 @@ def test_call_to_a_silent_server_ends_when_the_manual_says(quiet_server, call):
             wait = {"try": 0, "wait": 6, "release": PATIENCE}[call]
             if call != "release":
                 await fall_silent()
-            # The command line reports a failed release, but exits with its command's code.
-            with (
-                contextlib.nullcontext() if call == "release" and not api else pytest.raises(MutexUnavailableError)
-            ):
+            # The command line and the decorator only report a failed release.
+            succeeds = call == "release" and (not api or row.startswith("decorator"))
+            with contextlib.nullcontext() if succeeds else pytest.raises(MutexUnavailableError):
                 caller = Caller(api, url if api else [url], {})
                 await interface.hold(caller, str(uuid.uuid4()), wait, fall_silent)
             waits = call == "wait" and not row.startswith(("once", "redismutex wait"))

@@ -15,12 +15,13 @@ import anyio
 import pytest
 import redis
 import redis.asyncio
+import typer
 
 from redismutex import MutexConfigError, MutexUnavailableError, RedisMutex, aio
 from redismutex._runtime.scheduler import Scheduler
 from redismutex._runtime.wait_log import WaitLog, wait_log
 from support.host import unix_only
-from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE, end_other_tasks, eventually, eventually_async
+from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE, done, end_other_tasks, eventually, eventually_async
 
 YEARS = 9 * 365 * 86400
 
@@ -293,3 +294,23 @@ def test_outage_is_shown_only_for_its_own_server(quiet_server, conn, key, transp
         finally:
             quiet_server.start()
         waiting.result(PATIENCE)
+
+
+@pytest.mark.parametrize("kind", [RedisMutex, aio.RedisMutex])
+async def test_successful_exit_of_typer_ends_a_leader(server, conn, key, kind, caplog):
+    terms = []
+
+    def work(guard):
+        terms.append(guard)
+        if len(terms) > 1:
+            pytest.fail("finished work was repeated")
+        raise typer.Exit()
+
+    async def async_work(guard):
+        work(guard)
+
+    mutex = kind(server.url, expiry=LONG_LEASE)
+    with pytest.raises(typer.Exit):
+        await done(mutex.lead(key, work if kind is RedisMutex else async_work, retry_delay=0.01))
+    assert not conn.exists(key)
+    assert not logged(caplog, "has failed", logging.ERROR)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import subprocess
 import sys
 import threading
@@ -12,10 +13,12 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 from unittest import mock
 
+import click
 import fakeredis
 import pytest
 import redis
 import redis.asyncio
+import typer
 
 from redismutex import BlockTimeExceedError, Done, MutexConfigError, RedisMutex, Turn, aio, once
 from support.host import unix_only
@@ -95,6 +98,42 @@ def test_exit_code_of_a_program_is_noted(conn: redis.StrictRedis, key: str, tran
             sys.exit(7)
     done = mutex.once(key, DAYS)
     assert isinstance(done, Done) and done.last.exit_code == 7
+
+
+class FailureWithExitCode(RuntimeError):
+    exit_code = 0
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(
+    ("ending", "exit_code"),
+    [
+        (SystemExit(0), 0),
+        (typer.Exit(), 0),
+        (click.exceptions.Exit(), 0),
+        (typer.Exit(7), 7),
+        (typer.Abort(), 1),
+        (click.UsageError("no"), 1),
+        (FailureWithExitCode(), 1),
+    ],
+    ids=repr,
+)
+async def test_exit_of_typer_or_click_counts_like_sys_exit(server, key, ending, exit_code, is_async):
+    runs = []
+
+    def job():
+        runs.append(key)
+        raise ending
+
+    async def async_job():
+        job()
+
+    daily = once(server.url, key, every=DAYS, retries=2, **PATIENT)(async_job if is_async else job)
+    for _ in range(4):
+        with contextlib.suppress(type(ending)):
+            await daily() if is_async else daily()
+    assert len(runs) == (3 if exit_code else 1)
+    assert (await aio.RedisMutex(server.url).once(key, DAYS)).last.exit_code == exit_code
 
 
 @unix_only

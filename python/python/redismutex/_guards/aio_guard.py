@@ -151,7 +151,7 @@ class Guard(Holding):
             try:
                 await self._release_after(error)
             except MutexError as failure:
-                handle_release_error(error, failure, inner.on_lost)
+                handle_release_error(error, failure, inner.on_lost, lacks_record=inner.lacks_record)
 
     async def _release_after(self, error: Optional[BaseException]) -> None:
         await self.release()

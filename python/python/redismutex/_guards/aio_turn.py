@@ -44,6 +44,7 @@ class Turn(Guard):
         try:
             await inner.grant.note_end(code, True)
         except BaseException as error:
+            inner.lacks_record = True
             with keeping_cancellation(error):
                 await self.release()
             raise

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from datetime import datetime, timezone
 from typing import Literal, Optional
 
@@ -11,6 +12,9 @@ from .._settings import OnLost
 from .._types import BaseGrant, Grant
 from ..errors import MutexConfigError
 from .guard import Guard
+
+# The modules whose public exception `Exit` ends a command as `sys.exit` would.
+_MODULES_WITH_EXIT = ("click.exceptions", "typer")
 
 
 class Turn(Guard):
@@ -53,6 +57,7 @@ class Turn(Guard):
         try:
             inner.grant.note_end(code, True)
         except BaseException as error:
+            inner.lacks_record = True
             with keeping_cancellation(error):
                 self.release()
             raise
@@ -98,6 +103,18 @@ def exit_code_of(error: Optional[BaseException], repeats: bool = False) -> int:
     that of the service, and leaves the run unfinished."""
     if error is None:
         return 0
-    if isinstance(error, SystemExit) and (error.code is None or isinstance(error.code, int)):
-        return (error.code or 0) & 0xFF or int(repeats)
+    code = _requested_exit(error)
+    if code is None or isinstance(code, int):
+        return (code or 0) & 0xFF or int(repeats)
+    return 1
+
+
+def _requested_exit(error: BaseException) -> object:
+    """The argument of `sys.exit` for which `error` stands."""
+    if isinstance(error, SystemExit):
+        return error.code
+    for module in _MODULES_WITH_EXIT:
+        kind = getattr(sys.modules.get(module), "Exit", None)
+        if isinstance(kind, type) and isinstance(error, kind):
+            return getattr(error, "exit_code", 1)
     return 1

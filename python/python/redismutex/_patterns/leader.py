@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Uni
 from .. import _calls, _core, _log
 from .._guards.guard import Guard
 from .._guards.kinds import inner_of
+from .._guards.turn import exit_code_of
 from .._keys import Key, KeyLike
 from .._mutex.inner import MutexInner
 from .._mutex.tracking import track
@@ -69,6 +70,9 @@ class Candidate(Attempts, Generic[H]):
         try:
             yield
         except Exception as error:
+            if exit_code_of(error) == 0:
+                # `typer.Exit()` is an `Exception`, but means what `sys.exit(0)` does.
+                raise
             failure = error
         assert self.guard is not None
         held = self.guard._guard_inner
