@@ -1483,6 +1483,15 @@ mod always_pause {
     }
 }
 
+mod refund {
+    use redismutex::{Guard, MultiGuard, blocking};
+
+    const _: fn(&Guard) = Guard::refund;
+    const _: fn(&MultiGuard) = MultiGuard::refund;
+    const _: fn(&blocking::Guard) = blocking::Guard::refund;
+    const _: fn(&blocking::MultiGuard) = blocking::MultiGuard::refund;
+}
+
 #[allow(unused_imports, reason = "resolving the names is the check")]
 mod root_names {
     use redismutex::{AfterRestart, Cause, Key, LastRun, Loss, Once, Turn, Value};

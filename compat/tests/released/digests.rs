@@ -16,6 +16,7 @@ fn recorded(release: Release) -> (&'static str, &'static str) {
         Release::V2_5_0 => ("aecd36d3c5fbe516", "95a6519fa734f004"),
         Release::V2_6_0 => ("b111f5083c543dae", "17b73198696ed235"),
         Release::V2_7_0 => ("9ec97004231ea92b", "477a4c9bd2342865"),
+        Release::V2_8_0 => ("28a44704c0b17cbe", "57781725b0dda421"),
     }
 }
 
