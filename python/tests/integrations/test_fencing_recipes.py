@@ -96,7 +96,8 @@ class Site:
         self.text, count = re.subn(pattern, replacement, self.text)
         assert count == 1
 
-    def start_worker(self):
+    def start_worker(self, routing=None):
+        """With `routing`, the account is not in the worker's default database."""
         # Without a failover pause, only the recipe protects the data after a restart.
         locks = self.locks.url_with(expiry=LONG_LEASE, after_failover="grant_at_once")
         text = self.text.replace("'5s'", f"'{PATIENCE}s'")
@@ -104,6 +105,7 @@ class Site:
         text = text.replace("redis://localhost:6379/0", self.store.url)
         config = {
             "caller": self.caller,
+            "routing": routing,
             "text": text,
             "locks": locks,
             "store": self.store.url,
@@ -119,8 +121,10 @@ class Site:
         return self.database.execute("SELECT balance FROM account")[0][0]
 
     def has_blocked_transaction(self):
+        """`postgres` is the default database of a worker with `routing`."""
         return self.database.execute(
-            "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
+            "SELECT 1 FROM pg_stat_activity "
+            "WHERE datname IN (current_database(), 'postgres') AND wait_event_type = 'Lock'"
         )
 
     def end_lease(self):
@@ -199,6 +203,30 @@ def test_recipe_loses_no_update(site):
     deployed.begin(10)
     assert deployed.outcome() == "added"
     assert site.total() == before + 10
+
+
+@pytest.mark.parametrize(
+    ("site", "routing"),
+    [("django", "router"), ("django", "replica"), ("sqlalchemy", "binds"), ("sqlalchemy", "get_bind")],
+    indirect=["site"],
+)
+def test_recipe_protects_a_model_in_another_database(site, routing):
+    holder = site.start_worker(routing)
+    successor = site.start_worker(routing)
+    holder.begin(1)
+    assert holder.outcome() == "added"
+    for point in ("read", "commit"):
+        assert site.overlap(holder, successor, point) == site.safe_result(point)
+
+
+@pytest.mark.parametrize("site", ["redis"], indirect=True)
+def test_accepted_write_is_a_success_in_an_outage_of_the_lock_server(site):
+    holder = site.start_worker()
+    holder.begin(1, "read")
+    eventually(holder.has_frozen)
+    site.locks.kill()
+    assert holder.outcome() == "added"
+    assert site.total() == 1
 
 
 @pytest.mark.parametrize("site", ["django", "sqlalchemy"], indirect=True)

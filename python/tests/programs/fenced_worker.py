@@ -12,8 +12,12 @@ import psycopg
 
 from redismutex import RedisMutex
 
+# The default database of a site that routes its accounts elsewhere.
+OTHER_DATABASE = "postgres"
+
 config = json.loads(sys.argv[1])
 recipe = {}
+other_connections = []
 
 
 class Amount:
@@ -41,10 +45,27 @@ class Amount:
 
 def commit(connection, real_commit=psycopg.Connection.commit):
     """The driver's commit comes after every check of the lock."""
+    if connection.info.dbname == OTHER_DATABASE:
+        real_commit(connection)
+        return
+    # SQLAlchemy commits its databases in any order. This is the one in which a lock in the wrong
+    # database ends too early.
+    for other in other_connections:
+        real_commit(other)
     if amount.has_read:
         amount.reach("commit")
     real_commit(connection)
     amount.is_committed = amount.has_read
+
+
+class ShopRouter:
+    """The default database lacks the account, so it can stand for a replica that lags."""
+
+    def db_for_read(self, model, **hints):
+        return "default" if config["routing"] == "replica" else "shop"
+
+    def db_for_write(self, model, **hints):
+        return "shop"
 
 
 def django_caller():
@@ -54,7 +75,11 @@ def django_caller():
 
     cache = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": config["store"]}
     cache["LOCK_SERVER"] = config["locks"]
-    settings.configure(DATABASES={"default": config["django"]}, CACHES={"default": cache})
+    alias = "shop" if config["routing"] else "default"
+    databases = {"default": {**config["django"], "NAME": OTHER_DATABASE}}
+    databases[alias] = config["django"]
+    routers = [ShopRouter()] if config["routing"] else []
+    settings.configure(DATABASES=databases, DATABASE_ROUTERS=routers, CACHES={"default": cache})
     django.setup()
 
     class Account(models.Model):
@@ -64,7 +89,7 @@ def django_caller():
             app_label = "bank"
             db_table = "account"
 
-    return lambda: recipe["deposit"](Account.objects.get(pk=7), amount)
+    return lambda: recipe["deposit"](Account.objects.using(alias).get(pk=7), amount)
 
 
 def joined_caller():
@@ -74,17 +99,29 @@ def joined_caller():
 
 
 def sqlalchemy_caller():
-    from sqlalchemy import create_engine, orm
+    from sqlalchemy import create_engine, event, orm
 
     engine = create_engine(config["database"].replace(":", "+psycopg:", 1))
+    other_engine = create_engine(engine.url.set(database=OTHER_DATABASE))
+    event.listen(other_engine, "connect", lambda connection, _: other_connections.append(connection))
 
     class Account(orm.declarative_base()):
         __tablename__ = "account"
         id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
         balance: orm.Mapped[int]
 
+    class RoutingSession(orm.Session):
+        def get_bind(self, mapper=None, clause=None):
+            return engine if mapper is not None and mapper.class_ is Account else other_engine
+
+    sessions = {
+        None: orm.sessionmaker(engine),
+        "binds": orm.sessionmaker(other_engine, binds={Account: engine}),
+        "get_bind": RoutingSession,
+    }
+
     def call():
-        with orm.Session(engine) as session:
+        with sessions[config["routing"]]() as session:
             recipe["deposit"](session, session.get(Account, 7), amount)
 
     return call
