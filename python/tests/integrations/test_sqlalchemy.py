@@ -556,10 +556,48 @@ async def test_commit_extends_a_lease_past_its_half(session, mutex, server, key,
     assert not conn.exists(key)
 
 
-async def test_commit_goes_ahead_when_its_extension_is_refused(session, mutex, quiet_server, key, database):
-    guard = await deposit(session, type(mutex)(quiet_server.url, expiry=900, longest_lease=900), key)
-    await done(guard.extend(400))
+class ClientOfThread:
+    """A wrapper that uses the client which its thread has chosen, or else `default`."""
+
+    def __init__(self, default):
+        self.default = default
+        self.chosen = threading.local()
+
+    def __getattr__(self, name):
+        return getattr(getattr(self.chosen, "client", self.default), name)
+
+
+@blocking_only
+@pytest.mark.parametrize("reentrant", [False, True])
+async def test_commit_extends_through_the_client_of_its_thread(reentrant, session, conn, quiet_conn, key, database):
+    wrapper = ClientOfThread(default=quiet_conn)
+    wrapper.chosen.client = conn
+    mutex = RedisMutex(wrapper, expiry=900, reentrant=reentrant)
+    guard = await deposit(session, mutex, key)
+    if reentrant:
+        # A nested acquisition wraps the guard's grant.
+        mutex.acquire(key).release()
+    guard.extend(400)
+    leases = []
+    event.listen(session.bind, "commit", lambda _: leases.append(conn.ttl(key)))
+    session.commit()
+    assert leases[0] > 400
+    assert balance(database) == 1 and not conn.exists(key)
+
+
+@pytest.mark.parametrize(
+    ("kind", "transport"), [("blocking", "native"), ("blocking", "client"), ("asyncpg", "native")]
+)
+async def test_commit_goes_ahead_when_its_extension_is_refused(
+    transport, session, mutex, quiet_server, key, database
+):
     conn = quiet_server.client()
+    if transport == "client":
+        unrenewed = RedisMutex(conn, expiry=900, transport="client")
+    else:
+        unrenewed = type(mutex)(quiet_server.url, expiry=900, longest_lease=900)
+    guard = await deposit(session, unrenewed, key)
+    await done(guard.extend(400))
     conn.config_set("min-replicas-to-write", 1)
     event.listen(sync_session(session).bind, "commit", lambda _: conn.config_set("min-replicas-to-write", 0))
     await done(session.commit())
