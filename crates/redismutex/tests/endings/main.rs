@@ -17,7 +17,8 @@ mod telemetry;
 mod ways;
 
 use cell::Cell;
-use redismutex_testkit::{PATIENCE, Server, child};
+use redismutex::{Error, RedisMutex};
+use redismutex_testkit::{PATIENCE, RENEWED_LEASE, Server, child, patient};
 use std::thread;
 use support::Kind;
 use ways::Way;
@@ -69,7 +70,7 @@ async fn calls_without_a_lock_are_all_counted_and_logged_once() {
     telemetry::install();
     let server = Server::start();
     server.kill9();
-    let mutex = redismutex::RedisMutex::builder(server.url()).build().unwrap();
+    let mutex = RedisMutex::builder(server.url()).build().unwrap();
     let mutex = redismutex::unstable::OptionalMutex::new(mutex);
     for _ in 0..3 {
         assert!(mutex.acquire(b"key").await.unwrap().is_none());
@@ -121,4 +122,28 @@ fn freeze_that_leaves_time_to_renew_is_survived() {
 #[test]
 fn freeze_longer_than_the_lease_is_a_loss() {
     row(Ending::LongFreeze);
+}
+
+/// Work that never yields is not stopped, so only its release can report the loss.
+#[tokio::test]
+async fn work_that_ends_in_an_outage_after_its_lease_is_a_loss() {
+    for way in ["blocking", "one key", "several keys"] {
+        let server = Server::start();
+        let builder = RedisMutex::builder(patient(server.url())).expiry(RENEWED_LEASE);
+        let work = || {
+            server.kill9();
+            thread::sleep(RENEWED_LEASE);
+        };
+        let outcome = if way == "blocking" {
+            let call = || builder.into_blocking().connect()?.with("key", |_| work());
+            thread::scope(|scope| scope.spawn(call).join().unwrap())
+        } else if way == "one key" {
+            let guard = builder.connect().await.unwrap().acquire("key").await.unwrap();
+            guard.run(async |_| work()).await
+        } else {
+            let guard = builder.connect().await.unwrap().acquire_all(["a", "b"]).await.unwrap();
+            guard.run(async |_| work()).await
+        };
+        assert!(matches!(outcome, Err(Error::Lost { .. })), "{way}: {outcome:?}");
+    }
 }
