@@ -18,6 +18,7 @@ const STEPS: &[(&str, Step)] = &[
     ("retries", retries),
     ("faults", faults),
     ("rates", rates),
+    ("web", web),
 ];
 
 /// The job queues of `docs/integrations/job-queues.md`: each one's heading there, and its package.
@@ -49,6 +50,10 @@ const DJANGO_NEIGHBOURS: &[&str] =
 /// The packages that send a Celery task to its tenant's schema, with the gate's Django and Celery.
 const CELERY_TENANTS: &[&str] =
     &["celery==5.7.0", "django==5.2.20", "django-tenants==4.0.1", "tenant-schemas-celery==5.0.0"];
+
+const NEWEST_FASTAPI: &[&str] = &["fastapi==0.170.8", "starlette==1.11.2"];
+/// This FastAPI ends a dependency before it sends a stream.
+const OLDER_FASTAPI: &[&str] = &["fastapi==0.115.14", "starlette==0.46.2"];
 
 /// The tracing agents that are too heavy for the gate.
 const AGENTS: &[&str] = &["ddtrace==4.16.1", "elastic-apm==6.26.3", "newrelic==14.1.0"];
@@ -158,4 +163,13 @@ fn rates(venv: &Venv) -> Result {
     let service = run::built()?.join("debug/examples/rate_limit");
     let mut pytest = venv.command("pytest -q -n 2 -rP python/tests/slow/rate_limits.py");
     run::run(pytest.env("REDISMUTEX_TEST_RATE_LIMIT", service))
+}
+
+/// Runs the recipes for web requests through outages, and those for streams behind a middleware.
+fn web(venv: &Venv) -> Result {
+    let line = "pytest -q -n 4 python/tests/slow/web_outages.py \
+                python/tests/integrations/test_web_streams.py";
+    venv.test_with(NEWEST_FASTAPI, line)?;
+    // The filter also leaves out the recipes with `scope="function"` or an endpoint that yields.
+    venv.test_with(OLDER_FASTAPI, &format!("{line} -k fastapi"))
 }

@@ -107,7 +107,7 @@ Long runs:
   alerts                  a real Prometheus scrapes real exporters, and raises the right alerts
   frameworks              real Python software on our locks, with kill -9; redis-py's own tests
     --only STEP             queues, packages, clients, transactions, neighbours, tenants, retries,
-                            faults or rates
+                            faults, rates or web
   simulate                every topology of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)
     --failovers N           only runs with failovers, until there were that many
