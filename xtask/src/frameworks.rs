@@ -82,7 +82,7 @@ fn job_queues(venv: &Venv) -> Result {
     run::run(rate.env("REDISMUTEX_TEST_JOBS", "200"))?;
     run::run(&mut venv.command("pytest -q -n 3 python/tests/slow/celery_outages.py"))?;
     JOB_QUEUES.iter().try_for_each(|(name, package)| {
-        let line = format!("pytest -q python/tests/slow/job_queues.py::test_recipe[{name}]");
+        let line = format!("pytest -q python/tests/slow/job_queues.py -k queue_{name}");
         venv.test_with(&[package], &line)
     })
 }
