@@ -27,6 +27,10 @@ jobs:
       - if: startsWith(github.ref, 'refs/tags/v')
         run: python3 .github/scripts/check_tag.py "$GITHUB_REF_NAME"
 
+  gate:
+    if: startsWith(github.ref, 'refs/tags/v')
+    uses: ./.github/workflows/gate.yml
+
   build:
     strategy:
       fail-fast: false
@@ -67,7 +71,7 @@ jobs:
 
   publish:
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [tag, build]
+    needs: [tag, gate, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

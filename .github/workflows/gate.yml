@@ -5,12 +5,14 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
 
 concurrency:
-  group: gate-${{ github.ref }}
+  # Both publishing workflows call this one for a tag, and must not cancel each other's call.
+  group: gate-${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:

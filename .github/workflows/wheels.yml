@@ -27,6 +27,10 @@ jobs:
       - if: startsWith(github.ref, 'refs/tags/v')
         run: python3 .github/scripts/check_tag.py "$GITHUB_REF_NAME"
 
+  gate:
+    if: startsWith(github.ref, 'refs/tags/v')
+    uses: ./.github/workflows/gate.yml
+
   linux:
     name: ${{ matrix.libc }} ${{ matrix.arch }}
     runs-on: ${{ matrix.arch == 'aarch64' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
@@ -40,8 +44,11 @@ jobs:
           - libc: manylinux_2_28
             # The oldest Python on the oldest Debian that is still in use.
             image: python:3.9-slim-bullseye
+            # The default stream has Redis 5, which is too old.
+            install-server: dnf module install --assumeyes redis:6
           - libc: musllinux_1_2
             image: python:3.13-alpine
+            install-server: apk add redis
     env:
       TARGET: ${{ matrix.arch }}-unknown-linux-${{ matrix.libc == 'manylinux_2_28' && 'gnu' || 'musl' }}
     steps:
@@ -70,22 +77,13 @@ jobs:
             python -c "import redis, redismutex; print(redismutex.__version__)"
             python -m redismutex --version
           '
-      # The job `free-threaded` takes locks with glibc. Threads, sockets and clocks differ in musl.
-      - name: Take a lock with it
-        if: matrix.libc == 'musllinux_1_2'
+      - name: Take a lock with each wheel
         run: |
-          docker run --rm -v "$PWD/dist:/dist:ro" -v "$PWD/.github/scripts:/scripts:ro" ${{ matrix.image }} sh -ec '
-            apk add redis
-            pip install /dist/redismutex-*-abi3-*.whl
-            sh /scripts/take_lock.sh
-          '
-      - name: Install and import it where there is no global interpreter lock
-        run: |
-          docker run --rm -v "$PWD/dist:/dist:ro" quay.io/pypa/${{ matrix.libc }}_${{ matrix.arch }} sh -ec '
-            python3.14t -m pip install /dist/redismutex-*-cp314t-*.whl
-            python3.14t -W error -c "import redis, redismutex; print(redismutex.__version__)"
-            python3.14t -m redismutex --version
-          '
+          docker run --rm -v "$PWD/dist:/dist:ro" -v "$PWD/.github/scripts:/scripts:ro" \
+            quay.io/pypa/${{ matrix.libc }}_${{ matrix.arch }} sh -ec '
+              ${{ matrix.install-server }}
+              sh /scripts/try_wheels.sh python3.13 /dist/*.whl
+            '
       - uses: actions/upload-artifact@v7
         with:
           name: wheels-${{ matrix.libc }}-${{ matrix.arch }}
@@ -143,11 +141,10 @@ jobs:
           rust-toolchain: ${{ env.RUST }}
           target: ${{ matrix.arch }}-apple-darwin
           args: --release --locked --out dist -i python3.13 python3.14t python3.15t
-      - name: Install and import it
+      - name: Take a lock with each wheel
         run: |
-          pip install dist/redismutex-*-abi3-*.whl
-          python -c "import redis, redismutex; print(redismutex.__version__)"
-          python -m redismutex --version
+          brew install redis
+          sh .github/scripts/try_wheels.sh python3.13 dist/*.whl
       - uses: actions/upload-artifact@v7
         with:
           name: wheels-macos-${{ matrix.arch }}
@@ -190,7 +187,7 @@ jobs:
 
   publish:
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [tag, linux, free-threaded, macos, windows, source]
+    needs: [tag, gate, linux, free-threaded, macos, windows, source]
     runs-on: ubuntu-24.04
     environment: pypi
     permissions:
