@@ -202,6 +202,39 @@ def test_command_is_stopped_after_max_hold(project, key):
     assert project.run("with_redismutex", "--max-hold", "-1", key, "job", "0")[0] == 70
 
 
+@pytest.mark.timed
+def test_loss_as_the_command_starts_has_the_exit_code_of_a_loss(project, key):
+    script = f"""
+import threading, time
+from django.core.management import CommandError, call_command
+start = threading.Thread.start
+# As on a busy host, the thread that watches the lock runs before `start` returns.
+threading.Thread.start = lambda self: (start(self), time.sleep(1.5 * ("_stop_on_loss" in self.name)))
+try:
+    call_command("with_redismutex", "--max-hold=1", {key!r}, "job", "{LONG_LEASE}")
+except CommandError as error:
+    print(error.returncode)
+"""
+    assert project.script(script).endswith("79\n")
+
+
+def test_async_backend_of_django_valkey_gets_the_remedy(project):
+    script = """
+import pytest
+from django.conf import settings
+from redismutex import MutexConfigError
+from redismutex.django import cache_lock
+cache = settings.CACHES["default"]
+cache["BACKEND"] = "django_valkey.async_cache.cache.AsyncValkeyCache"
+with pytest.raises(MutexConfigError, match="async.*LOCK_SERVER"):
+    cache_lock("key")
+cache["LOCK_SERVER"] = cache["LOCATION"]
+with cache_lock("valkey", expiry=60) as guard:
+    print(guard.key)
+"""
+    assert project.script(script) == "app:1:valkey\n"
+
+
 def test_command_keeps_the_exit_code_of_what_it_runs(project: Project, conn: redis.StrictRedis, key: str) -> None:
     assert project.run("with_redismutex", key, "job", "0", "--fail")[0] == 7
     assert not conn.exists(f"app:1:{key}")

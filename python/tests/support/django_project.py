@@ -51,7 +51,9 @@ class Command(BaseCommand):
         if ignore_term:
             signal.signal(signal.SIGTERM, signal.SIG_IGN)
         print("works", flush=True)
-        time.sleep(seconds)
+        # Since Python 3.14, a signal that comes just after `print` can wait for the end of a sleep.
+        for _ in range(round(seconds * 20)):
+            time.sleep(0.05)
         if read:
             sys.stdin.read()
         if fail:
