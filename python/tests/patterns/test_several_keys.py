@@ -289,3 +289,14 @@ async def test_release_reports_a_loss_that_only_the_server_knows(mutex, awaited,
         assert error.key == f"{key}:{name}" and mutex.locked(error.key)
         assert caplog.text.count(f"lost '{key}:{name}'") == 1
     assert conn.exists(*first.keys, *second.keys) == 2
+
+
+@pytest.mark.parametrize(("name", "of_one_key"), [("fences", "fence"), ("values", "value")])
+def test_mapping_visits_each_key_once_and_returns_copies(mutex, key, monkeypatch, name, of_one_key):
+    keys = [f"{key}:{number}" for number in range(5)]
+    with mutex.acquire_all(keys) as guard:
+        first = getattr(guard, name)
+        expected = dict(first)
+        first.clear()
+        monkeypatch.setattr(f"redismutex.Guard.{of_one_key}", property(lambda _: pytest.fail("it was read again")))
+        assert getattr(guard, name) == expected and list(expected) == keys
