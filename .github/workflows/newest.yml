@@ -1,4 +1,4 @@
-# The names that the Python package borrows, against the newest releases of their libraries.
+# All tests of Python, with the newest Python, libraries and Redis.
 name: newest
 
 on:
@@ -10,15 +10,11 @@ permissions:
   contents: read
 
 jobs:
-  borrowed-names:
+  newest:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
       - uses: Swatinem/rust-cache@v2
-      # A library's newest release may need a recent Python, which has borrowed names itself.
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.x"
-          check-latest: true
-      - run: cargo xtask newest
+      # As root, it installs the tools of the tests.
+      - run: sudo -E env "PATH=$PATH" cargo xtask newest

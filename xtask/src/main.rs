@@ -74,7 +74,7 @@ Other platforms and versions:
   released -- PROGRAM...  run a program with the last release and with today's code
     --with PACKAGE          also install that Python package, such as redis==5.3.1; repeatable
   lowest                  an application with our lowest dependencies, and TLS with each provider
-  newest                  the names that Python borrows, with the newest release of each library
+  newest                  all tests of Python, with the newest Python, libraries and Redis
   windows                 check and lint for Windows, then test under Wine against Linux servers
     --only STEP             one step: check, rust, python
 

@@ -20,7 +20,7 @@ const STEPS: &[(&str, Step)] = &[
     ("mac-link", mac::link),
     ("other-unix", crate::test::other_unix::command),
     ("oldest-python", || test_python("python-oldest", "python=3.9")),
-    ("newest-python", || test_python("python-newest", "python=3.15")),
+    ("newest-python", || crate::newest::environment("venv")?.install_and_test()),
     ("free-threaded", || test_python("python-free-threaded", "python=3.14 python-freethreading")),
     ("arm", arm::take_lock),
     ("musl", musl::test),

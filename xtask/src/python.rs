@@ -12,6 +12,7 @@ use crate::check::tree;
 use crate::installs::artifact;
 use crate::lock_order;
 use crate::run::{self, Result, WORKSPACE, cargo, program, root};
+use crate::servers;
 use crate::test::Suite;
 
 /// Linters and type checks, run at the workspace's root with the environment's programs.
@@ -144,6 +145,21 @@ pub(crate) fn scoreboard() -> Result {
     run::run(scoreboard.env("HOLD_RSLOCK", holder))
 }
 
+/// A line of `python/requirements-test.txt`.
+pub(crate) struct Requirement {
+    pub(crate) package: String,
+    pub(crate) line: String,
+}
+
+pub(crate) fn requirements() -> Result<Vec<Requirement>> {
+    let parse = |line: &str| {
+        let (package, _) = line.split_once("==")?;
+        Some(Requirement { package: package.to_owned(), line: line.to_owned() })
+    };
+    let text = run::read_text(&root().join("python/requirements-test.txt"))?;
+    Ok(text.lines().filter_map(parse).collect())
+}
+
 /// A virtual environment. The gate's is `target/venv`.
 pub(crate) struct Venv(PathBuf);
 
@@ -203,6 +219,12 @@ impl Venv {
         pytest(&mut self.suite_command(Suite::Main)?, false)
     }
 
+    /// Runs the tests of both suites on `server`.
+    pub(crate) fn test_everything(&self, server: &Path) -> Result {
+        let mut tests = self.command("pytest -q -rsfE --dist worksteal -n 6 python/tests");
+        pytest(tests.env(servers::VARIABLE, server), false)
+    }
+
     fn suite_command(&self, suite: Suite) -> Result<Command> {
         let mut pytest = self.command("pytest -q -rs --dist worksteal -n");
         // There are more workers than cores, because the tests mostly wait.
@@ -212,11 +234,13 @@ impl Venv {
     }
 
     fn install_requirements(&self, suite: Suite) -> Result {
-        let all = run::read_text(&root().join("python/requirements-test.txt"))?;
-        let is_needed = |line: &&str| {
-            line.split_once("==").is_some_and(|(package, _)| suite.needs_package(package))
-        };
-        let wanted: Vec<_> = all.lines().filter(is_needed).collect();
+        self.install_pinned(|package| suite.needs_package(package))
+    }
+
+    /// Installs the gate's version of each package that `is_needed`.
+    pub(crate) fn install_pinned(&self, is_needed: impl Fn(&str) -> bool) -> Result {
+        let needed = requirements()?.into_iter().filter(|it| is_needed(&it.package));
+        let wanted: Vec<_> = needed.map(|it| it.line).collect();
         let stamp = self.0.join("installed.txt");
         let installed = fs::read_to_string(&stamp).unwrap_or_default();
         if wanted.iter().all(|wanted| installed.lines().any(|line| line == *wanted)) {
@@ -263,7 +287,7 @@ impl Venv {
         })
     }
 
-    fn install_package(&self) -> Result {
+    pub(crate) fn install_package(&self) -> Result {
         self.install_wheel(&self.build_package()?)?;
         lock_order::require_in(&self.package_directory()?)
     }

@@ -43,9 +43,10 @@ pub(crate) fn fetch_postgres() -> Result {
     fetch_tools("postgresql", "postgresql==18.6", None).map(drop)
 }
 
-/// Fetches the servers that the gate uses. One version of Redis or Valkey is enough.
+/// Fetches the gate's servers and its newest Python. One version of Redis or Valkey is enough.
 pub(crate) fn command() -> Result {
     fetch_postgres()?;
+    crate::newest::prepare_modern_program()?;
     let fetched = [Flavor::VALKEY, Flavor::REDIS_6].map(|flavor| report(&flavor));
     match on_path() {
         Some(binary) => println!("  {:<11} {}  {}", "on PATH", binary.display(), version(&binary)?),

@@ -84,7 +84,7 @@ def test_work_that_ends_within_its_lease_is_a_success(quiet_server, outage):
 
 def test_work_whose_key_was_deleted_gets_a_loss(quiet_server, quiet_conn):
     def delete_locks():
-        quiet_conn.delete(*(key for key in quiet_conn.keys() if not key.startswith(b"redismutex")))
+        quiet_conn.delete(*(key for key in quiet_conn.scan_iter() if not key.startswith(b"redismutex")))
 
     def promised(name, form, *rest):
         reads_no_reply = form == "no wait for the release" and "native" in rest

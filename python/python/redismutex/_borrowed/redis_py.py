@@ -6,10 +6,10 @@ at a new object of the library's own class, and never at the user's object.
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Sequence
 from typing import Any, Callable, Optional
 
+from .._signatures import signature_of
 from .base import Borrowed, Library, has_attribute
 from .samples import made_with
 
@@ -39,7 +39,7 @@ def _package_of(kind: type) -> str:
 
 def _sentinel_has(kind: type, name: str) -> bool:
     # valkey-py and the older versions of redis-py have no such setting.
-    return "force_master_ip" not in inspect.signature(kind).parameters or made_with([])(kind, name)
+    return "force_master_ip" not in signature_of(kind).parameters or made_with([])(kind, name)
 
 
 _FOLLOW_RETRIES = "make a Lock retry for as long as its client"

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import inspect
 import re
 from typing import Any
 
+from .._signatures import signature_of
 from .._warn import warn_caller
 
 # The name in a field of `str.format` (`{user}`, `{user.id}`, `{0}`, `{}`), of `%`,
@@ -15,7 +15,7 @@ _FIELD = re.compile(r"\{\s*(\w*)\s*[}.!:\[]|%\((\w+)\)|\$(\w+)|<(?:\w+:)?(\w+)>"
 
 def parameter_names(function: Any) -> list[str]:
     try:
-        return list(inspect.signature(function).parameters)
+        return list(signature_of(function).parameters)
     except (TypeError, ValueError):
         # Some built-in functions have no signature.
         return []

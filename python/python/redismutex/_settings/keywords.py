@@ -6,6 +6,7 @@ import inspect
 from functools import wraps
 from typing import Any, Callable, Optional, TypedDict, TypeVar
 
+from .._signatures import signature_of
 from .attributes import SETTINGS
 from .unknown_keywords import unknown_keyword
 from .values import AfterFailover, AfterRestart, OnLost, OnUnavailable, Seconds, TransportChoice
@@ -71,7 +72,7 @@ def takes(options: type) -> Callable[[C], C]:
 
     def decorate(cls: Any) -> Any:
         init = cls.__init__
-        own = inspect.signature(init)
+        own = signature_of(init)
         added = (SETTINGS[name].replace(kind=inspect.Parameter.KEYWORD_ONLY) for name in options.__annotations__)
         signature = own.replace(parameters=[*list(own.parameters.values())[:-1], *added])
         names = frozenset(signature.parameters)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Collection
 from typing import Any, Callable, TypedDict, TypeVar
+
+from .._signatures import signature_of
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -28,7 +29,7 @@ class NoKeywords(TypedDict):
 def hides_unknown(function: F) -> F:
     """Removes `**unknown` from the signature, so that `help()` and `autospec` do not offer it. A
     wrapper would cost each call a frame."""
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     *parameters, unknown = signature.parameters.values()
     assert unknown.kind is unknown.VAR_KEYWORD
     vars(function)["__signature__"] = signature.replace(parameters=parameters)
@@ -43,7 +44,7 @@ def unknown_keyword(
     from difflib import get_close_matches
 
     name = next(iter(unknown))
-    own = inspect.signature(function).parameters
+    own = signature_of(function).parameters
     remedies = []
     for meant in _SYNONYMS.get(name) or get_close_matches(name, [*own, *of_constructor], 1, 0.8):
         purpose = _PURPOSES.get(meant, "")
