@@ -14,7 +14,11 @@ from support.host import unix_only
 from support.servers import free_port
 from support.waiting import PATIENCE, PATIENT
 
-pytestmark = pytest.mark.filterwarnings("ignore:MultiDBClient is an experimental")
+pytestmark = pytest.mark.filterwarnings(
+    "ignore:MultiDBClient is an experimental",
+    # The health check of redis-py 8.2 passes that to a client of its own.
+    "ignore:A synchronous redis.retry.Retry was passed to an asyncio client",
+)
 
 
 @pytest.fixture
@@ -22,14 +26,16 @@ def without_hiredis(monkeypatch):
     monkeypatch.setattr(redis.connection, "HIREDIS_AVAILABLE", False)
 
 
-@pytest.mark.parametrize(("has_hiredis", "sent_as"), [(False, "latin1"), (True, "utf-8")])
-def test_password_has_the_bytes_that_the_client_sends(own_server, monkeypatch, has_hiredis, sent_as):
+@pytest.mark.parametrize("has_hiredis", [False, True])
+def test_password_has_the_bytes_that_the_client_sends(own_server, monkeypatch, has_hiredis):
+    # Before redis-py 8.2, a client with hiredis ignores its encoding.
+    sent_as = "utf-8" if has_hiredis and redis.VERSION < (8, 2) else "latin1"
     monkeypatch.setattr(redis.connection, "HIREDIS_AVAILABLE", has_hiredis)
     server = own_server()
     server.client().config_set("requirepass", "café".encode(sent_as))
     client = server.client(password="café", encoding="latin1")
     assert client.ping()
-    with RedisMutex(client, transport="native" if has_hiredis else "auto").acquire("job"):
+    with RedisMutex(client, transport="native" if sent_as == "utf-8" else "auto").acquire("job"):
         assert client.exists("job")
 
 

@@ -38,7 +38,8 @@ def lock_with(retry: Retry, server: Server, kind: Any, **settings: Any) -> Any:
 async def test_call_outlasts_an_outage_if_its_client_would(
     quiet_server: Server, kind: Any, call: str, result: bool
 ) -> None:
-    lock = lock_with(Retry(ConstantBackoff(1), PATIENCE), quiet_server, kind, blocking=call != "try")
+    retry = (Retry if kind is Lock else redis.asyncio.retry.Retry)(ConstantBackoff(1), PATIENCE)
+    lock = lock_with(retry, quiet_server, kind, blocking=call != "try")
     quiet_server.kill()
     start = threading.Timer(2.5, quiet_server.start)
     start.start()

@@ -1,6 +1,7 @@
 """Catches our errors in two subinterpreters and in the main one."""
 
 import sys
+import warnings
 
 try:
     import _interpreters
@@ -43,4 +44,6 @@ exec(APPLICATION)
 if sys.argv[2] == "destroyed":
     for application in applications:
         end(application)
+else:
+    warnings.filterwarnings("ignore", "remaining subinterpreters", RuntimeWarning)
 print("ends", flush=True)

@@ -11,6 +11,8 @@ from typing import Any
 from support.waiting import PATIENCE
 
 PROGRAMS = Path(__file__).resolve().parents[1] / "programs"
+# Since 3.12, Python warns of a fork in a process with threads.
+FORK_WARNING = "ignore:This process (pid=:DeprecationWarning"
 
 
 def read_program(name: str) -> str:
@@ -39,7 +41,7 @@ def run_script(
     script: str, *args: str, timeout: float = PATIENCE, **kwargs: Any
 ) -> subprocess.CompletedProcess[str]:
     """Runs Python in a process of its own, with warnings as errors."""
-    return run_program([sys.executable, "-W", "error", "-c", script, *args], timeout, **kwargs)
+    return run_program([sys.executable, "-W", "error", "-W", FORK_WARNING, "-c", script, *args], timeout, **kwargs)
 
 
 def end(process: subprocess.Popen[Any]) -> None:
