@@ -1,13 +1,14 @@
 //! `cargo xtask test --matrix`: tests every topology on every server version, and writes the
 //! results into `docs/internals/testing.md`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
+use std::{fs, thread};
 
 use crate::run::{self, Result, cargo, program, root};
-use crate::servers::{Flavor, VARIABLE, fetch, on_path, version};
+use crate::servers::{Flavor, VARIABLE, fetch, install_advice, on_path, version};
 
-/// A column's heading, test binary, and prefixes of test names.
+/// A column's heading, test binary, and prefixes of test names. Without any, all its tests run.
 type Column = (&'static str, &'static str, &'static [&'static str]);
 
 const COLUMNS: &[Column] = &[
@@ -15,9 +16,8 @@ const COLUMNS: &[Column] = &[
     ("Sentinel", "contract", &["sentinel::"]),
     ("cluster", "contract", &["cluster::"]),
     ("quorum", "contract", &["quorum_of_three::"]),
-    ("failovers", "topologies", &["sentinel::", "cluster::", "quorum::", "votes::"]),
-    ("forgotten grants", "pause", &["sentinel::", "cluster::", "restart::", "acknowledged::"]),
-    ("moving slots", "pause", &["moving::"]),
+    ("topologies", "topologies", &[]),
+    ("failover pause", "pause", &[]),
     ("batches", "safety", &["bursts::"]),
 ];
 
@@ -25,33 +25,82 @@ const COLUMNS: &[Column] = &[
 /// or ACL.
 const KVROCKS_COLUMNS: &[&str] = &["one server", "quorum"];
 
-/// Tests each server in turn, and fails if any test failed. Reports unavailable versions.
+/// The tests mostly wait. So, as in the gate, `JOBS` binaries run at once, each with `THREADS` test
+/// threads.
+const JOBS: usize = 3;
+const THREADS: &str = "5";
+
+/// The words by which a test says that it lacks a feature of the server, or a tool.
+const LEFT_OUT_MARKS: &[&str] = &["left out", ": not run", "skipped:"];
+
+/// The path of each test binary, by its name.
+type Binaries = HashMap<String, PathBuf>;
+
+/// Tests each server. Fails, and writes no table, if a test fails or a server is unavailable.
 pub(crate) fn command() -> Result {
-    let tests = built_tests()?;
-    let mut servers: Vec<_> = on_path().into_iter().map(|it| ("on PATH", Ok(it))).collect();
-    let flavors = Flavor::ALL.iter().chain([&Flavor::KVROCKS]);
-    servers.extend(flavors.map(|flavor| (flavor.name, fetch(flavor))));
-    let mut rows = table_line("tests that pass", COLUMNS.iter().map(|column| column.0));
-    rows += &table_line("---", COLUMNS.iter().map(|_| "---"));
+    let copies = run::built()?.join(format!("matrix-{}", std::process::id()));
+    let table = copied_tests(&copies).and_then(|tests| table(&tests));
+    let _ = fs::remove_dir_all(&copies);
+    run::publish("internals/testing.md", "test --matrix", &table?)
+}
+
+fn table(tests: &Binaries) -> Result<String> {
     let mut failures = Vec::new();
-    for (name, server) in servers {
-        match server.and_then(|server| Ok((version(&server)?, server))) {
-            Ok((version, server)) => {
-                println!("  {version}");
-                rows += &row(&version, &server, &tests, &mut failures)?;
-            }
-            Err(why) => println!("  {name} is not available: {why}"),
+    let servers = available_servers(&mut failures);
+    let mut table = table_line("tests that pass", COLUMNS.iter().map(|column| column.0));
+    table += &table_line("---", COLUMNS.iter().map(|_| "---"));
+    for group in servers.chunks(JOBS) {
+        let rows: Result<Vec<Row>> = thread::scope(|scope| {
+            let jobs: Vec<_> = group
+                .iter()
+                .map(|(version, server)| scope.spawn(|| row(version, server, tests)))
+                .collect();
+            jobs.into_iter().map(|job| job.join().expect("no job panics")).collect()
+        });
+        for row in rows? {
+            table += &row.line;
+            failures.extend(row.failures);
         }
     }
-    print!("\n{rows}");
+    print!("\n{table}");
     if !failures.is_empty() {
         return Err(format!("failed:\n  {}", failures.join("\n  ")));
     }
-    run::publish("internals/testing.md", "test --matrix", &rows)
+    Ok(table)
 }
 
-/// Builds the tests once, so that edits during the run have no effect.
-fn built_tests() -> Result<HashMap<String, PathBuf>> {
+/// The version and the program of each server that runs here. Each other server is a failure.
+fn available_servers(failures: &mut Vec<String>) -> Vec<(String, PathBuf)> {
+    let installed = ("a server on the PATH", on_path().ok_or_else(install_advice));
+    let flavors = Flavor::ALL.iter().chain([&Flavor::KVROCKS]);
+    let fetched = flavors.map(|flavor| (flavor.name, fetch(flavor)));
+    let mut servers = Vec::new();
+    for (name, server) in [installed].into_iter().chain(fetched) {
+        match server.and_then(|server| Ok((version(&server)?, server))) {
+            Ok(server) => servers.push(server),
+            Err(why) => {
+                let failure = format!("{name} is not available: {why}");
+                println!("  {failure}");
+                failures.push(failure);
+            }
+        }
+    }
+    servers
+}
+
+/// Builds the tests and copies them to `directory`, where no build during the run replaces them.
+fn copied_tests(directory: &Path) -> Result<Binaries> {
+    let mut tests = built_tests()?;
+    for (name, path) in &mut tests {
+        let copy = directory.join(name);
+        let copied = fs::create_dir_all(directory).and_then(|()| fs::copy(&path, &copy));
+        copied.map_err(|error| format!("cannot copy {}: {error}", path.display()))?;
+        *path = copy;
+    }
+    Ok(tests)
+}
+
+fn built_tests() -> Result<Binaries> {
     let mut build = cargo();
     build.args(["test", "--no-run"]).args(run::WORKSPACE.split_whitespace());
     for (_, binary, _) in COLUMNS {
@@ -69,13 +118,15 @@ fn built_tests() -> Result<HashMap<String, PathBuf>> {
     }
 }
 
-/// Runs the tests on one server and returns its row of the table.
-fn row(
-    version: &str,
-    server: &Path,
-    tests: &HashMap<String, PathBuf>,
-    failures: &mut Vec<String>,
-) -> Result<String> {
+/// One server's line of the table, and the tests that failed on it.
+struct Row {
+    line: String,
+    failures: Vec<String>,
+}
+
+/// Runs the tests on one server.
+fn row(version: &str, server: &Path, tests: &Binaries) -> Result<Row> {
+    let mut failures = Vec::new();
     let mut cells = Vec::new();
     for (heading, binary, prefixes) in COLUMNS {
         if server.ends_with("kvrocks") && !KVROCKS_COLUMNS.contains(heading) {
@@ -84,6 +135,7 @@ fn row(
         }
         let mut test = program(&tests[*binary]);
         test.current_dir(root().join("crates/redismutex")).args(*prefixes).env(VARIABLE, server);
+        test.arg("--show-output").env("RUST_TEST_THREADS", THREADS);
         let output = run::output(&mut test)?;
         let results = TestResults::read(&output);
         if !output.contains("test result: ok") || results.passed == 0 {
@@ -94,9 +146,11 @@ fn row(
                 failures.push(format!("{version}: {binary} failed"));
             }
         }
+        let notices: String = results.notices.iter().map(|it| format!("\n    {it}")).collect();
+        println!("  {version}, {heading}: {}{notices}", results.cell());
         cells.push(results.cell());
     }
-    Ok(table_line(version, cells.iter().map(String::as_str)))
+    Ok(Row { line: table_line(version, cells.iter().map(String::as_str)), failures })
 }
 
 fn table_line<'a>(first: &str, cells: impl Iterator<Item = &'a str>) -> String {
@@ -110,11 +164,16 @@ struct TestResults {
     passed: usize,
     not_applicable: usize,
     failed: Vec<String>,
+    /// The tests that say that they were left out, wholly or in part. They do not count as passed.
+    left_out: BTreeSet<String>,
+    /// The lines that say why.
+    notices: BTreeSet<String>,
 }
 
 impl TestResults {
     fn read(output: &str) -> Self {
         let mut results = Self::default();
+        results.read_notices(output);
         for line in output.lines() {
             let Some((name, outcome)) =
                 line.strip_prefix("test ").and_then(|it| it.split_once(" ... "))
@@ -122,6 +181,7 @@ impl TestResults {
                 continue;
             };
             match outcome.trim() {
+                "ok" if results.left_out.contains(name) => {}
                 "ok" => results.passed += 1,
                 outcome if outcome.starts_with(run::NOT_APPLICABLE) => results.not_applicable += 1,
                 outcome if outcome.starts_with("ignored") => {}
@@ -131,20 +191,48 @@ impl TestResults {
         results
     }
 
-    fn cell(&self) -> String {
-        match (self.passed, self.failed.len()) {
-            (1.., 0) if self.not_applicable > 0 => {
-                format!("{}; {} do not apply", self.passed, self.not_applicable)
+    /// Reads what `--show-output` prints below each `---- NAME stdout ----`, and standard error.
+    fn read_notices(&mut self, output: &str) {
+        let mut test = None;
+        for line in output.lines() {
+            if let Some(heading) = line.strip_prefix("---- ") {
+                test = heading.strip_suffix(" stdout ----");
+            } else if line.starts_with("test result:") {
+                test = None;
+            } else if LEFT_OUT_MARKS.iter().any(|mark| line.contains(mark)) {
+                self.left_out.extend(test.map(str::to_owned));
+                self.notices.insert(test.map_or(line.to_owned(), |test| format!("{test}: {line}")));
             }
-            (1.., 0) => self.passed.to_string(),
-            (_, failed) => format!("{failed} FAILED"),
         }
+    }
+
+    fn cell(&self) -> String {
+        if self.passed == 0 || !self.failed.is_empty() {
+            return format!("{} FAILED", self.failed.len());
+        }
+        let mut cell = self.passed.to_string();
+        if self.not_applicable > 0 {
+            cell += &format!("; {} do not apply", self.not_applicable);
+        }
+        if !self.left_out.is_empty() {
+            cell += &format!("; {} left out", self.left_out.len());
+        }
+        cell
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::TestResults;
+
+    #[test]
+    fn test_that_is_left_out_says_why_and_does_not_count_as_passed() {
+        let output = "test one ... ok\ntest two ... ok\n---- two stdout ----\nleft out: too old\n\
+                      ---- one stdout ----\nhello\ntest result: ok\na tool is left out\n";
+        let results = TestResults::read(output);
+        assert_eq!(results.cell(), "1; 1 left out");
+        assert!(results.notices.iter().eq(["a tool is left out", "two: left out: too old"]));
+    }
 
     #[test]
     fn results_count_what_did_not_end_well_as_failed() {

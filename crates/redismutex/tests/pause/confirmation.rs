@@ -101,6 +101,9 @@ fn running_client_learns_of_new_sentinels() {
 #[test]
 fn sentinels_that_refuse_their_state_stop_no_lock() {
     let sentinels = start(Sentinels::builder());
+    if sentinels.primary().is_too_old("cannot deny a single subcommand") {
+        return;
+    }
     for sentinel in sentinels.sentinels() {
         sentinel.admin().acl_setuser("default", &["-sentinel|sentinels"]);
     }

@@ -62,6 +62,9 @@ fn holder_of_a_lease_that_nothing_renews_returns_to_each_voter() {
 #[test]
 fn holder_repeats_its_check_without_the_script_while_the_server_lacks_replicas() {
     let primary = Server::builder().arg("min-replicas-to-write", "1").start();
+    if primary.is_too_old("lets scripts write despite min-replicas-to-write") {
+        return;
+    }
     primary.admin().config_set("min-replicas-to-write", "0");
     let sentinel = ManualSentinel::start(primary.address());
     let holder = connect(sentinel.url());

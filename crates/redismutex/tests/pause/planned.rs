@@ -33,6 +33,9 @@ fn cluster_failover_and_back_pauses_no_free_lock() {
 fn cluster_failover_is_proved_after_other_writes_have_overrun_the_backlog() {
     let cluster = Cluster::builder().replicas(1).arg("repl-backlog-size", "1mb").start();
     let mut primary = &cluster.servers()[0];
+    if primary.is_too_old("does not count the bytes of replication, which this proof needs") {
+        return;
+    }
     let [key, data] = std::array::from_fn(|_| cluster.key_at(primary));
     takes_a_free_lock(&crate::connect(cluster.url()), &key);
     // The second former primary has been a replica, so its count does not begin at zero.

@@ -12,6 +12,8 @@ use redismutex_testkit::{BEYOND_PATIENCE, LONG_LEASE, PATIENCE, Proxy, Server, e
 use std::thread;
 use std::time::{Duration, Instant};
 
+const HIDES_SNAPSHOT: &str = "does not report a loaded snapshot, so its pause is full";
+
 /// A mutex without failover settings, whose full pause outlasts every wait of a test.
 fn builder(url: String) -> Builder {
     RedisMutex::builder(url).expiry(LONG_LEASE).block_time(PATIENCE).reply_timeout(PATIENCE)
@@ -109,6 +111,9 @@ fn holder_without_a_guard_reports_a_lost_grant_or_extension_by_itself() {
 fn silence_before_a_restart_makes_the_full_pause_unless_the_host_accepts_connections() {
     for is_host_up in [false, true] {
         let server = Server::start();
+        if server.is_too_old(HIDES_SNAPSHOT) {
+            return;
+        }
         let rival = builder(server.url()).reply_timeout(Duration::from_secs(1)).build().unwrap();
         assert!(rival.try_until_answered("free").unwrap().is_some());
         save(&server);
@@ -147,6 +152,9 @@ fn slow_check_makes_the_pause_full_only_if_an_extension_is_lost() {
     let lease = Duration::from_secs(20);
     for (limit, is_lost) in [(None, false), (None, true), (Some(2), false), (Some(2), true)] {
         let server = Server::start();
+        if server.is_too_old(HIDES_SNAPSHOT) {
+            return;
+        }
         let proxy = Proxy::start(server.address());
         let holder = builder(proxy.url()).connect().unwrap().with_expiry(lease);
         let holder = limit.map_or(holder.clone(), |limit| holder.clone().with_limit(limit));
@@ -195,6 +203,9 @@ fn short_pause_does_not_count_as_waiting() {
 #[test]
 fn lock_that_another_program_has_deleted_is_no_lost_write() {
     let server = Server::start();
+    if server.is_too_old(HIDES_SNAPSHOT) {
+        return;
+    }
     let mutex = connect(&server);
     mutex.acquire("key").unwrap().leak();
     server.admin().del("key");
@@ -207,6 +218,9 @@ fn lock_that_another_program_has_deleted_is_no_lost_write() {
 #[test]
 fn later_grant_vouches_for_a_lock_that_was_released_elsewhere() {
     let server = Server::start();
+    if server.is_too_old(HIDES_SNAPSHOT) {
+        return;
+    }
     let mutex = connect(&server);
     mutex.acquire("given").unwrap().leak();
     let admin = server.admin();
@@ -252,6 +266,9 @@ fn longest_lease_waits_although_the_recorded_pause_is_over() {
 #[test]
 fn longest_lease_makes_a_short_pause_full_for_all() {
     let server = Server::start();
+    if server.is_too_old(HIDES_SNAPSHOT) {
+        return;
+    }
     let (plain, strict) = (connect(&server), crate::connect(server.url()));
     save(&server);
     server.restart();
@@ -263,6 +280,9 @@ fn longest_lease_makes_a_short_pause_full_for_all() {
 #[test]
 fn flush_begins_a_pause_only_while_the_known_one_runs() {
     let server = Server::start();
+    if server.is_too_old(HIDES_SNAPSHOT) {
+        return;
+    }
     let mutex = connect(&server);
     save(&server);
     server.restart();

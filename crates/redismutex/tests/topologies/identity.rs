@@ -184,6 +184,9 @@ fn two_clusters() -> [Cluster; 2] {
 fn foreign_node_at_a_learned_address_is_refused() {
     let [cluster, foreign] = two_clusters();
     let [seed, owner, ..] = cluster.servers() else { unreachable!() };
+    if owner.is_too_old("keeps its old port in its own list of nodes until it restarts") {
+        return;
+    }
     let (key, announced) = (cluster.key_at(owner), Proxy::start(owner.address()));
     let port = announced.address().port().to_string();
     owner.admin().config_set("cluster-announce-port", &port);

@@ -63,6 +63,9 @@ fn silent_server_is_not_awaited_if_the_others_agree_or_show_a_holder() {
 #[test]
 fn forced_release_ends_if_a_minority_keeps_the_lock() {
     let servers = start(3);
+    if servers[0].is_too_old("lets scripts write despite min-replicas-to-write") {
+        return;
+    }
     servers.iter().zip([Token, Paused, Paused]).for_each(|(it, shows)| arrange(it, "key", shows));
     servers[0].admin().config_set("min-replicas-to-write", "1");
     let error = builder(&urls(&servers)).connect().unwrap().release_by_force("key").unwrap_err();

@@ -140,6 +140,11 @@ fn foreign_node_at_the_only_host_that_was_used_is_refused() {
 fn primary_that_refuses_writes_is_not_left_for_the_server_at_its_name() {
     for (setting, remedy) in [("min-replicas-to-write", "stop it"), ("maxmemory", "maxmemory")] {
         let [old, new] = [Server::start(), Server::start()];
+        if setting == "min-replicas-to-write"
+            && old.is_too_old("lets scripts write despite min-replicas-to-write")
+        {
+            continue;
+        }
         let name = Proxy::start(old.address());
         let mutex = builder(&[format!("{}?after_restart=grant_at_once", name.url())]);
         let mutex = mutex.block_time(Duration::from_secs(5)).connect().unwrap();

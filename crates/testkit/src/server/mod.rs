@@ -106,6 +106,17 @@ impl Server {
         field("valkey_version").or_else(|| field("redis_version")).unwrap_or_default()
     }
 
+    /// Whether this is Redis 6. If so, prints that the test is left out because Redis 6 has this
+    /// `limit`. The gate and the matrix show that line.
+    #[must_use]
+    pub fn is_too_old(&self, limit: &str) -> bool {
+        let is_old = self.version().starts_with("6.");
+        if is_old {
+            println!("left out: Redis 6 {limit}");
+        }
+        is_old
+    }
+
     #[must_use]
     pub fn admin(&self) -> Admin {
         self.connect().unwrap_or_else(|error| panic!("cannot reach {self:?}: {error}"))
