@@ -417,3 +417,13 @@ fn slow_recorder_does_not_delay_the_next_holder() {
         }
     }
 }
+
+#[test]
+fn second_question_mark_in_a_url_is_logged_without_its_values() {
+    let _turn = my_turn();
+    let server = Server::start();
+    let url = format!("redis://{}?client_name=private?acknowledged_by=1", server.address());
+    redismutex::blocking::RedisMutex::builder(url).build().unwrap();
+    assert!(was_told(&["WARN", "second ?", "write &"]));
+    assert!(lock(&TOLD).iter().all(|line| !line.contains("private")));
+}

@@ -93,6 +93,23 @@ impl Command {
         warning_of(key)
     }
 
+    /// The server options of a command that a user runs against a server.
+    pub(crate) fn server(&self) -> Option<&ServerArgs> {
+        Some(match self {
+            Self::Hold(args) => &args.server,
+            Self::Inspect(args) => &args.server,
+            Self::Wait(args) => &args.server,
+            Self::Release(args) => &args.server,
+            Self::Pause(args) => &args.server,
+            Self::Ls(args) => &args.server,
+            Self::Doctor(args) => &args.server,
+            Self::Exporter(args) => &args.server,
+            #[cfg(feature = "top")]
+            Self::Top(args) => &args.server,
+            _ => &self.job()?.server,
+        })
+    }
+
     /// Whether `--json` was given to a command that then writes only JSON to standard error.
     pub(crate) fn has_json_errors(&self) -> bool {
         self.job().is_some_and(|job| job.json)

@@ -6,7 +6,7 @@ pub(crate) mod refused_login;
 pub(crate) mod shard;
 mod urls;
 
-pub(crate) use urls::withhold_password;
+pub(crate) use urls::{url_warning, withhold_password};
 
 use crate::args::ServerArgs;
 use crate::exit::Failure;

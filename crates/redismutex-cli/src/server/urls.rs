@@ -95,6 +95,17 @@ impl ServerUrls {
     }
 }
 
+/// The warning for a URL that drops a setting. The command itself reports an invalid URL.
+pub(crate) fn url_warning(args: &ServerArgs) -> Option<String> {
+    // `ServerUrls::of` would start the private server.
+    if args.local && args.url.is_empty() {
+        return None;
+    }
+    let ServerUrls { origin, urls, .. } = ServerUrls::of(args).ok()?;
+    let warning = urls.iter().find_map(|url| redismutex::unstable::url_warning(url))?;
+    Some(format!("{origin}: {warning}"))
+}
+
 /// Warns if a variable names another server, because earlier releases preferred it to `--local`.
 fn warn_of_ignored_variable(local: &ServerUrls) {
     static WARNED: Once = Once::new();

@@ -29,6 +29,24 @@ fn who(login: &Login) -> String {
 }
 
 #[test]
+fn second_question_mark_is_accepted_with_a_warning() {
+    for (url, warns) in [
+        ("redis://h?socket_timeout=5?acknowledged_by=1", true),
+        ("redis://h?db=1&client_name=a?misspelled=1", true),
+        ("redis://h?password=a?b?acknowledged_by=1", true),
+        ("redis+sentinel://h/s?protocol=3?acknowledged_by=1", true),
+        ("sentinel://a;sentinel://b?master_name=m?acknowledged_by=1", true),
+        ("sentinel://a?master_name=m;sentinel://b?master_name=m", false),
+        ("redis://h?socket_timeout=5&acknowledged_by=1", false),
+        ("redis://h?password=a?b=c", false),
+        ("redis://h?client_name=a%3Fdb=1", false),
+    ] {
+        assert!(Topology::parse(url).is_ok(), "{url}");
+        assert_eq!(url_warning(url).is_some(), warns, "{url}");
+    }
+}
+
+#[test]
 fn url_of_one_server_is_read_in_every_shape() {
     for (url, endpoint, login) in [
         ("redis://localhost", "redis://localhost:6379/0", "nobody"),

@@ -1,0 +1,54 @@
+"""A URL with `?` in place of `&` still works, and logs once that it drops a setting."""
+
+import pytest
+
+from support.processes import run_script
+
+PROGRAM = """
+import logging, sys
+import redis
+from redismutex import RedisMutex
+
+logging.basicConfig(stream=sys.stdout)
+url, key = {url!r}, {key!r}
+{setup}
+work()
+work()
+"""
+MUTEX = "work = lambda: RedisMutex({}).acquire(key).release()"
+CELERY = """
+from celery import Celery
+from redismutex.celery import MutexTask
+
+app = Celery()
+app.conf.mutex_conn = url
+
+@app.task(base=MutexTask, mutex_key=key)
+def work():
+    pass
+"""
+DJANGO = """
+from django.conf import settings
+from redismutex.django import with_cache_lock
+
+settings.configure(CACHES=dict(default=dict(BACKEND="django.core.cache.backends.{}", {}=url)))
+work = with_cache_lock(key)(lambda: None)
+"""
+SETUPS = {
+    "url": MUTEX.format("url"),
+    "client": MUTEX.format("redis.from_url(url)"),
+    "Celery": CELERY,
+    "LOCK_SERVER": DJANGO.format("locmem.LocMemCache", "LOCK_SERVER"),
+    "LOCATION": DJANGO.format("redis.RedisCache", "LOCATION"),
+}
+
+
+@pytest.mark.parametrize("way", SETUPS)
+def test_second_question_mark_is_logged_once_without_values(server, key, way):
+    url = f"{server.url}&client_name=private?acknowledged_by=1"
+    done = run_script(PROGRAM.format(url=url, key=key, setup=SETUPS[way]))
+    assert done.returncode == 0, done.stderr
+    (line,) = done.stdout.splitlines()
+    assert line.startswith("WARNING:redismutex:the server URL has a second ?")
+    assert "write &" in line
+    assert "private" not in line
