@@ -1,7 +1,7 @@
 //! `doctor`, on servers and as users that have something wrong with them.
 
 use crate::support::{ERA_RULE, acl_advice, call, json, level, url_of};
-use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server};
+use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server, patient};
 
 #[test]
 fn all_is_well_and_nothing_is_left_behind() {
@@ -310,4 +310,38 @@ fn server_that_refuses_config_gets_the_names_of_its_settings() {
     ] {
         assert!(output.stdout.contains(&format!("set {setting} in your provider's")), "{output:?}");
     }
+}
+
+#[test]
+fn rule_for_hash_tags_is_printed_only_for_a_prefix_that_ends_in_a_separator() {
+    let server = Server::start();
+    let doctor = |pattern: &str| {
+        let url = url_of(&server, "app", &[&format!("~{pattern}"), ERA_RULE, "&*", "+@all"]);
+        call(&url, &["doctor", pattern]).code(0)
+    };
+    for prefix in ["app:", "tasks."] {
+        let output = doctor(&format!("{prefix}*"));
+        let rule = format!("~redismutex:{{*}}:{prefix}*");
+        assert!(acl_advice(&output, "app").concat().contains(&&*rule), "{output:?}");
+        output.stdout_has(&format!("others' keys that contain }}:{prefix}"));
+    }
+    let without_separator = doctor("g*").stdout_has("ends in a separator");
+    let with_own_tag = doctor("{app}:*");
+    for output in [without_separator, with_own_tag] {
+        assert!(!output.stdout.contains("{*}"), "{output:?}");
+    }
+}
+
+#[test]
+fn second_question_mark_gets_one_warning_from_doctor_and_other_commands() {
+    let server = Server::start();
+    let url =
+        patient(format!("redis://{}?client_name=private?acknowledged_by=1", server.address()));
+    for words in [&["doctor"][..], &["ls"], &["run", "key", "true"]] {
+        let output = call(&url, words).code(0);
+        assert_eq!(output.stderr.matches("second ?").count(), 1, "{output:?}");
+        assert!(!output.stderr.contains("private"), "{output:?}");
+    }
+    let output = call(&url, &["run", "--json", "key", "true"]).code(0).stderr_has("second ?");
+    assert!(output.stderr.lines().all(|line| line.starts_with('{')), "{output:?}");
 }

@@ -89,6 +89,9 @@ fn use_every_kind_of_lock(urls: &[String]) {
             guard.release().unwrap();
         });
     }
+    for key in ["shop:{7}", "shop:task:{}", r#"shop:task:{"a": {"b": 1}}"#] {
+        mutex.acquire(key).unwrap().release().unwrap();
+    }
     mutex.acquire("shop:2").unwrap().downgrade().unwrap().release().unwrap();
     mutex.acquire_all(["shop:3", "shop:4"]).unwrap().release().unwrap();
     let token = mutex.acquire("shop:5").unwrap().into_value();
@@ -116,7 +119,14 @@ fn one_round_of_rules_allows_every_kind_of_lock_and_no_other_keys() {
             (0, &["~shop:*", "+@all", "-@dangerous", "-zremrangebyscore", "-subscribe"]),
         ] {
             let (given, urls) = follow_doctor(&[at(database)], &server, rules);
-            let keys = ["~shop:*", "~redismutex:{shop:*", ERA_RULE, LINEAGE_RULE, "&redismutex:*"];
+            let keys = [
+                "~shop:*",
+                "~redismutex:{shop:*",
+                "~redismutex:{*}:shop:*",
+                ERA_RULE,
+                LINEAGE_RULE,
+                "&redismutex:*",
+            ];
             let is_narrow = |it: &String| keys.contains(&&**it) || it.starts_with('+');
             assert!(given.iter().all(|it| is_narrow(it) && !it.contains('@')), "{given:?}");
             let blames_allowed =

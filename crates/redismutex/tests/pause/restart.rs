@@ -357,10 +357,33 @@ fn old_restart_from_a_dump_is_taken_for_a_copy() {
 }
 
 #[test]
+fn key_with_a_hash_tag_keeps_one_holder_under_the_documented_acl() {
+    let page = include_str!("../../../../docs/reference/connection.md");
+    let user = page.lines().find_map(|line| line.strip_prefix("ACL SETUSER ")).unwrap();
+    let server = Server::builder().arg("user", user).start();
+    let connect = |url: String| crate::connect(url.replacen("://", "://app:PASSWORD@", 1));
+    let proxy = Proxy::start(server.address());
+    let holder = connect(proxy.url());
+    let rival = connect(server.url());
+    // The last two are Celery's default keys for a task with and without arguments.
+    let keys = ["app:{7}", r#"app:task:{"id": 7}"#, "app:task:{}"];
+    let guards = keys.map(|key| holder.acquire(key).unwrap());
+    // The holder cannot restore its locks, so only the pause protects them.
+    proxy.refuse();
+    proxy.close_all();
+    server.restart_empty();
+    for key in keys {
+        let error = rival.try_until_answered(key).expect_err("two holders");
+        assert!(error.retry_after().is_some(), "{key}: {error}");
+    }
+    guards.into_iter().for_each(Guard::leak);
+}
+
+#[test]
 fn copy_from_a_backup_pauses_when_the_address_moves_to_it() {
     let (old, copy) = (Server::start(), Server::start());
-    if old.version().starts_with("6.") {
-        return eprintln!("skipped: Redis 6 does not report the replication id of a dump");
+    if old.is_too_old("does not report the replication id of a dump") {
+        return;
     }
     drop(Server::replica_of(&old));
     eventually(|| old.admin().cmd(&["SAVE"]).text().as_deref() == Some("OK"));

@@ -8,7 +8,7 @@ use super::Finding;
 use super::needs::{COMMANDS, KEY, Probe, Sender};
 use super::server::{merged, name_in_cluster};
 use super::url::has_sentinels;
-use super::user::{ASK_FOR_PATTERN, AclUser};
+use super::user::{ASK_FOR_PATTERN, AclUser, TaggedKeys};
 use crate::exit::fault_of;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::UrlSummary;
@@ -16,7 +16,7 @@ use redismutex::{Error, Value};
 use redismutex_core::protocol::failover::ERA;
 use redismutex_core::protocol::{Fault, era_of};
 
-const CHECK: &str = "acl";
+pub(super) const CHECK: &str = "acl";
 /// The remedy that other checks of `doctor` print, so that the ACL rules appear once.
 const SEE_RULES: &str = "apply the rules of the check acl";
 const CHANNELS: &str = "&redismutex:*";
@@ -62,6 +62,8 @@ struct Missing {
     hidden_channels: Vec<String>,
     /// Commands that the server may not know.
     newer_commands: Vec<String>,
+    /// Whether the companions of keys with a hash tag are denied, or cannot be tried.
+    may_lack_tagged_keys: bool,
 }
 
 /// Finds nothing if the user may do all that locks need. `urls` are those of the voters of `mutex`.
@@ -123,6 +125,9 @@ impl Missing {
                 Access::Hidden => missing.hidden_keys.push(rule),
             }
         }
+        if let Some(tagged) = &user.tagged {
+            missing.may_lack_tagged_keys = key_access(server, &tagged.grant)? != Access::Allowed;
+        }
         let mut channels = Access::Hidden;
         for command in COMMANDS.iter().filter(|it| sends(url, it.sender)) {
             let access = match command.probe {
@@ -148,6 +153,7 @@ impl Missing {
         let mut missing = Self {
             hidden_keys: key_rules(url, user).into_iter().map(|it| it.rule).collect(),
             hidden_channels: vec![CHANNELS.into()],
+            may_lack_tagged_keys: true,
             ..Self::default()
         };
         for command in COMMANDS {
@@ -172,7 +178,12 @@ impl Missing {
         let finding = |(rules, why): (&Vec<String>, &str)| {
             Finding::warning(CHECK, format!("{why}: {}", user.setuser(rules)))
         };
-        groups.into_iter().filter(|(rules, _)| !rules.is_empty()).map(finding).collect()
+        let mut findings: Vec<_> =
+            groups.into_iter().filter(|(rules, _)| !rules.is_empty()).map(finding).collect();
+        if self.may_lack_tagged_keys {
+            findings.extend(user.tagged.as_ref().map(without_tagged_keys));
+        }
+        findings
     }
 
     /// Says what denied records of the failover pause cost. The test lock cannot show that,
@@ -194,6 +205,22 @@ impl Missing {
             ),
         })
     }
+}
+
+/// Says what the rule for hash tags is for and what else it allows, or why there is none.
+fn without_tagged_keys(tagged: &TaggedKeys) -> Finding {
+    let remedy = match tagged.rule() {
+        Some(rule) => format!(
+            "the rule {rule} prevents that, but also matches others' keys that contain }}:{}",
+            tagged.prefix
+        ),
+        None => "if you have such keys, give a pattern whose prefix ends in a separator, as in \
+                 `redismutex doctor 'app:*'`, to see their rule"
+            .to_owned(),
+    };
+    let risk = "a key with a hash tag, such as the default key of a Celery task, can have two \
+                holders after a restart or a failover";
+    Finding::warning("tags", format!("{risk}: {remedy}"))
 }
 
 fn add(rules: &mut Vec<String>, rule: String) {
@@ -226,8 +253,13 @@ fn key_rules(url: &UrlSummary, user: &AclUser) -> Vec<KeyRule> {
         // The server would reject any further pattern.
         vec![own]
     } else {
-        [own, companions].into_iter().chain(record_rules(url)).collect()
+        [own, companions].into_iter().chain(tagged_rule(user)).chain(record_rules(url)).collect()
     }
+}
+
+fn tagged_rule(user: &AclUser) -> Option<KeyRule> {
+    let tagged = user.tagged.as_ref()?;
+    Some(KeyRule { rule: tagged.rule()?, example: tagged.grant.clone() })
 }
 
 fn record_rules(url: &UrlSummary) -> Vec<KeyRule> {

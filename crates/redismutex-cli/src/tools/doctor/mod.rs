@@ -117,7 +117,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let mut user = user_of(Some(&mutex))?;
     let skips_pause = url::skips_pause(&deployment(&args.server)?);
     let rules = acl::examine(&mutex, &urls, &user, skips_pause);
-    user.lacks_rules = !rules.is_empty();
+    user.lacks_rules = rules.iter().any(|it| it.check == acl::CHECK);
     findings.extend(rules);
     // A user that may not list locks can still see a pause.
     let listing = LockFinder::new(mutex.clone(), None).locks();

@@ -29,8 +29,26 @@ pub(super) struct AclUser {
     pub(super) keys: String,
     /// The rule for their companion keys.
     pub(super) companions: String,
+    /// `None` if the prefix is a guess, or if `companions` covers keys with a hash tag too.
+    pub(super) tagged: Option<TaggedKeys>,
     /// Whether the check `acl` has printed rules.
     pub(super) lacks_rules: bool,
+}
+
+/// The user's keys that have a hash tag. Their companion keys begin with the tag, not the prefix.
+pub(super) struct TaggedKeys {
+    pub(super) prefix: String,
+    /// The `:grant` key of one such lock.
+    pub(super) grant: Vec<u8>,
+}
+
+impl TaggedKeys {
+    /// The rule for their companion keys. `None` unless the prefix ends in a separator: with the
+    /// prefix `g`, it would match the `:grant` key of every user's locks.
+    pub(super) fn rule(&self) -> Option<String> {
+        let ends_in_separator = self.prefix.ends_with(|it: char| it.is_ascii_punctuation());
+        ends_in_separator.then(|| format!("~redismutex:{{*}}:{}*", self.prefix))
+    }
 }
 
 impl AclUser {
@@ -52,11 +70,18 @@ impl AclUser {
         let last = lock.last().to_vec();
         let companions = String::from_utf8_lossy(&grant);
         let companions = companions.split(MARK).next().unwrap_or_default();
+        let tagged_key = [&key[..], b"{#}"].concat();
+        let tagged = TaggedKeys {
+            prefix: String::from_utf8_lossy(&prefix).into_owned(),
+            grant: LockKeys::of(&tagged_key)?.grant().to_vec(),
+        };
+        let is_covered = tagged.grant.starts_with(companions.as_bytes());
         Ok(Self {
             name,
             is_guess,
             keys: format!("~{}*", String::from_utf8_lossy(&prefix)),
             companions: format!("~{companions}*"),
+            tagged: (!is_guess && !is_covered).then_some(tagged),
             key,
             grant,
             last,
