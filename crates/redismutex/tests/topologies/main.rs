@@ -14,6 +14,7 @@ mod fences;
 mod fills;
 mod identity;
 mod managed;
+mod own_name;
 mod quorum;
 mod quorum_reads;
 mod quorum_tries;

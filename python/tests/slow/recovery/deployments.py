@@ -160,6 +160,10 @@ class Sentinel(Deployment):
         self.replica = self.new_replica(self.primaries[0])
 
 
+def announced_owners(node):
+    return {entry[2][0].decode() for entry in cluster_command(node, "SLOTS")}
+
+
 class Cluster(Deployment):
     OPTIONS = (
         *clusters.NODE_OPTIONS,
@@ -182,10 +186,19 @@ class Cluster(Deployment):
     def format_urls(self, scheme, login, hosts):
         return [f"{scheme}+cluster://{login}@{','.join(hosts)}"]
 
+    def give_name(self, node):
+        name = self.network.new_name()
+        self.network.point(name, node)
+        node.announce(name)
+        return name
+
+    def announce_names(self):
+        self.announced_names = [self.give_name(node) for node in self.primaries]
+        eventually(lambda: all(announced_owners(it) == set(self.announced_names) for it in self.primaries))
+
     def await_agreement(self):
         def agrees(node):
-            owners = {entry[2][0].decode() for entry in cluster_command(node, "SLOTS")}
-            return owners == {it.host for it in self.primaries} and clusters.is_ready(node)
+            return announced_owners(node) == {it.host for it in self.primaries} and clusters.is_ready(node)
 
         eventually(lambda: all(map(agrees, self.primaries)))
         self.refresh_names()

@@ -15,7 +15,7 @@ from typing import Callable
 
 from redis.crc import key_slot
 
-from support.clusters import SLOT_COUNT, cluster_command, form_cluster, slots_of
+from support.clusters import SLOT_COUNT, add_replica, cluster_command, fail_over, form_cluster, slots_of
 
 from . import judge
 from .deployments import Address, Cluster, Cluster3, Quorum, Sentinel
@@ -102,6 +102,24 @@ def rollout(site, how):
 def primary_is_demoted(site):
     old = site.replace_primary(lambda old: None)
     old.ask("REPLICAOF", site.primaries[0].host, PORT)
+
+
+@event(Cluster, before=Cluster.announce_names, keeps_locks=True)
+@event(Cluster, before=Cluster.announce_names, valkey=True, tls=True, keeps_locks=True)
+def successor_takes_the_name(site):
+    """The former primary keeps its connections, and redirects them to the name that it had."""
+    old = site.primaries[0]
+    name = site.announced_names[0]
+    new = site.new_node()
+    new.announce(name)
+    add_replica(new, old, site.primaries)
+    fail_over(new)
+    site.network.point(name, new)
+    site.give_name(old)
+    site.primaries[0] = new
+    site.refresh_names()
+    # A holder that has stayed at the former primary loses its lock in this time.
+    time.sleep(site.lease)
 
 
 @event(Address)

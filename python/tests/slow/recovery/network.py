@@ -128,6 +128,10 @@ class Node(Server):
     def ask(self, *words):
         return self._admin.execute_command(*words)
 
+    def announce(self, name):
+        """Makes a node of a cluster known by `name`, and lets it redirect to names."""
+        self.ask("CONFIG", "SET", "cluster-announce-hostname", name, "cluster-preferred-endpoint-type", "hostname")
+
     def stop(self, how="refusing"):
         """`how` says what its address does from now on.
 

@@ -81,7 +81,9 @@ impl<E: Env> Exchange<E> {
         };
         let heard = match &self.phase {
             Phase::Seeking(seeds) => seeds.attempts().filter_map(last_answer).max(),
-            Phase::Connecting(connecting) => last_answer(connecting),
+            Phase::Connecting(connecting) | Phase::FollowingName(connecting, _) => {
+                last_answer(connecting)
+            }
             _ => self.connection().map(|connection| connection.last_reply()),
         };
         if let Some(heard) = heard {
@@ -198,7 +200,10 @@ impl<E: Env> Exchange<E> {
             Phase::Failover(_, CheckPhase::CheckingEra(..) | CheckPhase::Restoring(_)) => {
                 self.target.sent
             }
-            Phase::Seeking(_) | Phase::Failover(..) | Phase::Refused(_) => return None,
+            Phase::Seeking(_)
+            | Phase::Failover(..)
+            | Phase::Refused(_)
+            | Phase::FollowingName(..) => return None,
         };
         let replacement = timer.replacement.as_ref().and_then(Connecting::last_reply);
         Some(awaited_since.max(timer.heard.max(replacement).unwrap_or(timer.begun)))
