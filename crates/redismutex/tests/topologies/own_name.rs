@@ -17,15 +17,18 @@ struct Scene {
 }
 
 impl Scene {
-    fn start() -> Self {
+    fn start() -> Option<Self> {
         let cluster = Cluster::start();
         let former = &cluster.servers()[0];
+        if former.is_too_old("shows its own announced port only after a restart") {
+            return None;
+        }
         let key = cluster.key_at(former);
         let name = Proxy::start(former.address());
         announce(former, &name);
         let url = format!("redis+cluster://{}?after_failover=grant_at_once", name.address());
         let mutex = builder(&[url]).connect().unwrap();
-        Self { mutex, name, cluster, key }
+        Some(Self { mutex, name, cluster, key })
     }
 
     fn former(&self) -> &Server {
@@ -82,7 +85,7 @@ const FEW_REDIRECTS: u64 = 4;
 
 #[test]
 fn release_reconnects_at_once() {
-    let scene = Scene::start();
+    let Some(scene) = Scene::start() else { return };
     let guard = scene.mutex.acquire(&scene.key).unwrap();
     scene.move_slot();
     scene.move_name();
@@ -93,7 +96,7 @@ fn release_reconnects_at_once() {
 
 #[test]
 fn first_try_reconnects_at_once() {
-    let scene = Scene::start();
+    let Some(scene) = Scene::start() else { return };
     scene.move_slot();
     scene.move_name();
     scene.mutex.try_acquire(&scene.key).unwrap().unwrap().release().unwrap();
@@ -102,10 +105,7 @@ fn first_try_reconnects_at_once() {
 
 #[test]
 fn subscription_reconnects_at_once() {
-    let scene = Scene::start();
-    if scene.former().is_too_old("has no sharded Pub/Sub") {
-        return;
-    }
+    let Some(scene) = Scene::start() else { return };
     scene.former().admin().cmd(&["SET", &scene.key, "another holder"]);
     let subscription = Rule::when(Matcher::command("SSUBSCRIBE")).first(1);
     let held = scene.name.rule(subscription.then(Action::HoldRequest));
@@ -122,7 +122,7 @@ fn subscription_reconnects_at_once() {
 
 #[test]
 fn late_name_costs_few_connections_and_no_advice_of_a_scheme() {
-    let scene = Scene::start();
+    let Some(scene) = Scene::start() else { return };
     let mutex = &scene.mutex;
     eventually(|| mutex.inspect(&scene.key).is_ok());
     scene.move_slot();
@@ -141,7 +141,7 @@ fn late_name_costs_few_connections_and_no_advice_of_a_scheme() {
 
 #[test]
 fn node_at_maxclients_keeps_serving_its_other_slots() {
-    let scene = Scene::start();
+    let Some(scene) = Scene::start() else { return };
     let mutex = &scene.mutex;
     let admin = scene.former().admin();
     let stays = |key: &String| {
