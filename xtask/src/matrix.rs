@@ -7,6 +7,7 @@ use std::{fs, thread};
 
 use crate::run::{self, Result, cargo, program, root};
 use crate::servers::{Flavor, VARIABLE, fetch, install_advice, on_path, version};
+use crate::test::{JOBS, THREADS};
 
 /// A column's heading, test binary, and prefixes of test names. Without any, all its tests run.
 type Column = (&'static str, &'static str, &'static [&'static str]);
@@ -24,11 +25,6 @@ const COLUMNS: &[Column] = &[
 /// The columns that Kvrocks can run. The others need Sentinels, or Redis's cluster bus, replication
 /// or ACL.
 const KVROCKS_COLUMNS: &[&str] = &["one server", "quorum"];
-
-/// The tests mostly wait. So, as in the gate, `JOBS` binaries run at once, each with `THREADS` test
-/// threads.
-const JOBS: usize = 3;
-const THREADS: &str = "5";
 
 /// The words by which a test says that it lacks a feature of the server, or a tool.
 const LEFT_OUT_MARKS: &[&str] = &["left out", ": not run", "skipped:"];

@@ -12,6 +12,7 @@ use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+pub(crate) use binaries::{JOBS, THREADS};
 pub(crate) use partition::Suite;
 pub(crate) use stress::command as stress;
 

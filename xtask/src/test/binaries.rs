@@ -13,8 +13,8 @@ use super::Suite;
 use crate::run::{self, Result, program};
 
 /// `JOBS` test binaries run at once, each with `THREADS` test threads.
-const JOBS: usize = 3;
-const THREADS: &str = "5";
+pub(crate) const JOBS: usize = 3;
+pub(crate) const THREADS: &str = "5";
 
 /// The slowest binaries start first, so that none runs alone at the end.
 const SLOWEST: &[&str] = &[

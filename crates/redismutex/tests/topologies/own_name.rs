@@ -159,3 +159,12 @@ fn node_at_maxclients_keeps_serving_its_other_slots() {
     guard.release().unwrap();
     mutex.acquire(&other_key).unwrap().release().unwrap();
 }
+
+#[test]
+fn raw_command_at_another_node_gets_no_advice_of_a_scheme() {
+    let Some(scene) = Scene::start() else { return };
+    let servers = scene.mutex.servers().unwrap();
+    let error = servers.iter().find_map(|it| it.command(&["GET", &scene.key]).err());
+    let error = error.unwrap().to_string();
+    assert!(error.contains("MOVED") && !error.contains("redis+cluster://"), "{error}");
+}
