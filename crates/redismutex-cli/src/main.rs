@@ -1,6 +1,7 @@
 //! `redismutex`: runs any program under a lock on Redis or Valkey, and inspects locks.
 
 mod args;
+mod container_client;
 mod env;
 mod executable;
 mod exit;
@@ -28,6 +29,7 @@ use redismutex_core::engine::handshake::NO_MASTER_REPLID;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    signals::pid_one::arm();
     // Hidden subcommands run without clap, because building its parser would delay every command.
     let code = run::guardian::step()
         .or_else(hold::holder_step)
@@ -38,6 +40,7 @@ fn main() -> ExitCode {
 }
 
 fn dispatch(command: Command) -> u8 {
+    local::set_warning_style(&command);
     // The background run of `redismutex hold` has the same arguments, and must not warn again.
     if !env::is_background_hold() {
         let job = command.job();
@@ -47,6 +50,7 @@ fn dispatch(command: Command) -> u8 {
             command.server().and_then(server::url_warning),
             job.and_then(|job| executable::crlf_warning(job.command.first()?)),
             job.and_then(|job| shell_line::warning(job.shell_command.as_ref()?)),
+            job.and_then(container_client::warning),
             unstoppable::warning(&command),
         ];
         for warning in warnings.into_iter().flatten() {

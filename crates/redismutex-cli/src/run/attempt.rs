@@ -53,7 +53,7 @@ impl<'a> RunAttempt<'a> {
         };
         let began = Instant::now();
         let (hooks, guardian, mutex) = self.start_up(&program)?;
-        // Up to here the other signals keep their default action, as there is nothing to clean up.
+        // Up to here the other signals end the process at once, as there is nothing to clean up.
         let signals = match caught {
             Some(signals) => signals,
             None => &Rc::new(Signals::catch_all()?),

@@ -1,5 +1,6 @@
 //! Catches signals and queues them by number.
 
+pub(crate) mod pid_one;
 mod uncommon;
 
 pub(crate) use uncommon::block_uncommon;
@@ -47,6 +48,7 @@ pub(crate) fn survive_reloads() -> Result<(), Failure> {
         for number in RELOAD_SIGNALS.into_iter().filter(|number| !was_ignored(*number)) {
             signal_hook::flag::register(number, Arc::default()).map_err(catch_failed)?;
         }
+        pid_one::disarm(&RELOAD_SIGNALS);
     }
     Ok(())
 }
@@ -127,6 +129,7 @@ impl Signals {
             interrupted: Cell::default(),
         };
         caught.handle(signals)?;
+        pid_one::disarm(signals);
         // Unblock all signals, because the mask inherited from the parent may block some.
         let _ = SigSet::all().thread_unblock();
         Ok(caught)

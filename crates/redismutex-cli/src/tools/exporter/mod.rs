@@ -15,6 +15,7 @@ use super::poller::interval_after;
 use crate::args::ExporterArgs;
 use crate::exit::{Failure, OTHER, print_error};
 use crate::server::{inspection_builder, shard};
+use crate::signals::pid_one;
 use grants::GrantProbe;
 use metrics::{Metrics, ScanStatus};
 use redismutex::blocking::RedisMutex;
@@ -34,9 +35,10 @@ pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
     // `build` does not connect, so a server that is down is reported as `up 0`, not as an error.
     let mutex = inspection_builder(&args.server)?.build()?;
     let grants = GrantProbe::new(&args.server, &mutex)?;
-    // As PID 1 of a container, the process would ignore signals without a handler.
+    // A signal is the only way to end the exporter, so that is a success.
     for signal in [SIGINT, SIGTERM] {
         register_conditional_shutdown(signal, 0, Arc::new(AtomicBool::new(true)))?;
+        pid_one::disarm(&[signal]);
     }
     let server = mutex.address();
     let own = listener.local_addr()?;

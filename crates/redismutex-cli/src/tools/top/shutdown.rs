@@ -1,6 +1,7 @@
 //! Exits `top` on a signal or a hang-up, even if the drawing thread is blocked on the terminal.
 
 use crate::exit::{Failure, of_signal};
+use crate::signals::{TERMINATION_SIGNALS, pid_one};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use ratatui::crossterm::terminal::disable_raw_mode;
 use signal_hook::consts::SIGHUP;
@@ -23,7 +24,8 @@ impl ShutdownWatcher {
     /// Starts the threads that watch for signals and for a hang-up.
     pub(super) fn watch() -> Result<Self, Failure> {
         let asked = Arc::new(AtomicI32::new(0));
-        let mut signals = Signals::new(crate::signals::TERMINATION_SIGNALS)?;
+        let mut signals = Signals::new(TERMINATION_SIGNALS)?;
+        pid_one::disarm(&TERMINATION_SIGNALS);
         let noted = asked.clone();
         let obey = move || {
             if let Some(signal) = signals.forever().next() {
