@@ -38,6 +38,10 @@ const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 /// ended, but not after a loss or past --max-hold. `lead` and `once --repeat` wait for its end
 /// before they start the command again.
 ///
+/// Behind `docker run`, `docker compose` or podman, KILL ends only the client, and the container
+/// runs on without the lock. So run redismutex inside the container. With `--on-lost kill`, such a
+/// command causes a warning at the start.
+///
 /// If the server does not answer the release, redismutex waits for 3 s or a signal. Before any exit
 /// it waits up to 2 s more, or until a second signal, for releases that are still on their way, as
 /// to a distant server of a quorum. It then exits with the command's code, and the lock expires.
@@ -122,7 +126,8 @@ pub(crate) struct RunArgs {
     pub(crate) hook_output: bool,
 
     /// Print nothing about waiting, a busy lock or a run that another host took. A server that has
-    /// refused for 30 s is still reported, though not within --wait-for-server.
+    /// refused for 30 s is still reported, though not within --wait-for-server. Do not warn of a
+    /// container's client as the command, or of a private server inside a service.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Also report when the lock was acquired, how long that took, how the command ended, and when
