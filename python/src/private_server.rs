@@ -60,7 +60,7 @@ impl PrivateServer {
     }
 
     #[staticmethod]
-    fn ensure_running(py: Python<'_>) -> PyResult<()> {
+    fn ensure_running(py: Python<'_>) -> PyResult<Option<String>> {
         open(py)?.ensure_running().map_err(|error| to_exception(py, error))
     }
 

@@ -2,7 +2,7 @@
 
 use crate::runtime::token::new_token;
 use crate::sys::process::OwnerProcess;
-use crate::unstable::local::{self, OPTIONS, SOCKET_FILE, program_on_path};
+use crate::unstable::local::{self, SOCKET_FILE, program_on_path};
 use nix::unistd::{AccessFlags, access};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _, Write as _};
@@ -131,7 +131,8 @@ fn spawn(program: &Path, directory: &Path) -> io::Result<(Child, File)> {
     let path = directory.join(local::LOG_FILE);
     let (output, log) = (File::create(&path)?, File::open(&path)?);
     let mut shell = Command::new("/bin/sh");
-    shell.args(["-c", SUPERVISOR]).args([directory, program]).args(OPTIONS).current_dir(directory);
+    shell.args(["-c", SUPERVISOR]).args([directory, program]);
+    shell.args(local::arguments(directory)).current_dir(directory);
     shell.stdin(Stdio::piped()).stdout(output.try_clone()?).stderr(output);
     // In the test's process group, Ctrl-C would end the shell before it has cleaned up.
     Ok((shell.process_group(0).spawn().map_err(local::with_path(Path::new("/bin/sh")))?, log))

@@ -40,7 +40,9 @@ def local_server() -> str:
     for warning in set(_server().legacy_warnings()) - _logged_warnings:
         _logged_warnings.add(warning)
         logger.warning(warning)
-    _server().ensure_running()
+    start_warning = _server().ensure_running()
+    if start_warning is not None:
+        logger.warning(start_warning)
     return f"redis+unix://{quote(_server().socket())}"
 
 

@@ -36,6 +36,9 @@ use std::time::Duration;
 /// socket or to another user's file. Killing a background process of `hold` counts as a loss within
 /// 2 s. If signal 9 hits all of them at once, the script runs on and the lock expires.
 ///
+/// By default, `systemctl stop` sends TERM to those background processes too, which counts as a
+/// loss and cuts the script's cleanup short. Give the unit `KillMode=mixed`, or use `run`.
+///
 /// PID 1 of a container ignores TERM and KILL. So for a script there without a trap for TERM, the
 /// output sets a trap for VTALRM, by which a loss ends the script with 79. That does not work
 /// in fish, after `exec`, or with `-c` in any shell but dash: use `redismutex run`, or start the
@@ -67,7 +70,8 @@ pub(crate) struct HoldArgs {
     /// 0, hold the lock until it is released.
     #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(0..))]
     pub(crate) pid: Option<i32>,
-    /// Print nothing about waiting or a busy lock.
+    /// Print nothing about waiting or a busy lock. Do not warn of a private server inside a
+    /// service.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Also report when the lock was acquired, and how long that took.

@@ -115,6 +115,15 @@ impl Command {
         self.job().is_some_and(|job| job.json)
     }
 
+    /// Whether `--quiet` was given.
+    pub(crate) fn is_quiet(&self) -> bool {
+        match self {
+            Self::Hold(args) => args.quiet,
+            Self::Wait(args) => args.quiet,
+            _ => self.job().is_some_and(|job| job.quiet),
+        }
+    }
+
     /// Whether `--verbose` was given to a command that takes a lock.
     pub(crate) fn is_verbose(&self) -> bool {
         match self {
@@ -193,7 +202,8 @@ pub(crate) struct WaitArgs {
     /// Exit with this code if the lock is still held after the timeout.
     #[arg(short = 'E', long, value_name = "N", default_value_t = exit::BUSY)]
     pub(crate) conflict_exit_code: u8,
-    /// Show nothing while waiting, unless the server has refused for 30 s.
+    /// Show nothing while waiting, unless the server has refused for 30 s. Do not warn of a private
+    /// server inside a service.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     #[command(flatten)]

@@ -4,15 +4,24 @@ mod start;
 
 pub(crate) use start::{close_inherited, step};
 
-use crate::args::{LocalAction, LocalArgs};
+use crate::args::{Command, LocalAction, LocalArgs};
 use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE};
 use crate::report::warn;
 use crate::text;
 use redismutex::unstable::local::{Error, Frontend, Launch, LocalServer, StopOutcome};
 use std::io::{self, IsTerminal as _, Write as _};
-use std::sync::Once;
+use std::sync::{Once, OnceLock};
 
 const MAX_LISTED_LOCKS: usize = 3;
+
+/// Set once for the process, because any use of the server's options may start the server.
+static WARNING_STYLE: OnceLock<WarningStyle> = OnceLock::new();
+
+#[derive(Clone, Copy, Default)]
+struct WarningStyle {
+    is_quiet: bool,
+    is_json: bool,
+}
 
 /// Tells the library how this program launches the private server, and how a user stops it.
 struct CliFrontend;
@@ -38,12 +47,24 @@ impl From<Error> for Failure {
     }
 }
 
+/// Makes [`ensure`] follow the command's `--quiet` and `--json`.
+pub(crate) fn set_warning_style(command: &Command) {
+    let style = WarningStyle { is_quiet: command.is_quiet(), is_json: command.has_json_errors() };
+    let _ = WARNING_STYLE.set(style);
+}
+
 /// Starts the private server unless it is running, and returns its URL.
 pub(crate) fn ensure() -> Result<String, Failure> {
     static WARNED: Once = Once::new();
     let server = LocalServer::open(CliFrontend)?;
     WARNED.call_once(|| server.legacy_warnings().iter().for_each(|warning| warn(warning, false)));
-    server.ensure_running()?;
+    let style = WARNING_STYLE.get().copied().unwrap_or_default();
+    let start_warning = server.ensure_running()?;
+    if let Some(warning) = start_warning
+        && !style.is_quiet
+    {
+        warn(&warning, style.is_json);
+    }
     Ok(server.url())
 }
 

@@ -6,9 +6,10 @@ mod install_hint;
 mod launch;
 mod orphans;
 mod server_log;
+mod service;
 
 #[cfg(feature = "testing")]
-pub(crate) use launch::OPTIONS;
+pub(crate) use launch::arguments;
 pub use launch::{Launch, program_on_path};
 pub use orphans::server_pids;
 
@@ -139,9 +140,10 @@ impl<F: Frontend> LocalServer<F> {
     }
 
     /// Starts the server unless it is running, and waits until it is ready.
-    pub fn ensure_running(&self) -> Result<(), Error> {
-        // Check the length of the socket's absolute path, which clients use. The server would not
-        // notice, because it binds a relative path.
+    ///
+    /// Returns a warning if this call has started a server that may end with the caller's service.
+    pub fn ensure_running(&self) -> Result<Option<String>, Error> {
+        // Check the length of the path that clients use. The server may bind a shorter one.
         if let Err(error) = SocketAddr::from_pathname(self.socket()) {
             return Err(Error::Directory(format!(
                 "{} cannot be a socket: {error}; set {DIRECTORY_VARIABLE} to a shorter name",
@@ -149,19 +151,23 @@ impl<F: Frontend> LocalServer<F> {
             )));
         }
         if self.is_ready() {
-            return Ok(());
+            return Ok(None);
         }
         let _lock = self.lock_directory()?;
-        if !self.is_ready() {
-            orphans::refuse(&self.frontend, &self.directory)?;
-            let log_path = self.directory.join(LOG_FILE);
-            let log = server_log::create(&log_path).map_err(with_path(&log_path))?;
-            launch::start(&self.frontend, &self.directory, &log)?;
-            // Only the server may keep the log's lock, and no child that is forked meanwhile.
-            drop(log);
-            self.wait_until_ready()?;
+        if self.is_ready() {
+            return Ok(None);
         }
-        Ok(())
+        orphans::refuse(&self.frontend, &self.directory)?;
+        let log_path = self.directory.join(LOG_FILE);
+        let log = server_log::create(&log_path).map_err(with_path(&log_path))?;
+        let cgroup = launch::start(&self.frontend, &self.directory, &log)?;
+        // Only the server may keep the log's lock, and no child that is forked meanwhile.
+        drop(log);
+        self.wait_until_ready()?;
+        Ok(match cgroup {
+            launch::Cgroup::Own => None,
+            launch::Cgroup::Inherited => service::warning(),
+        })
     }
 
     /// Waits for a server that has just been started.

@@ -4,13 +4,13 @@ use super::{Error, Frontend, SOCKET_FILE};
 use nix::unistd::{AccessFlags, Uid, User, access};
 use std::ffi::OsString;
 use std::fs::File;
+use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// The server's arguments. Eviction is off because it could give a lock two holders. Persistence is
+/// The fixed arguments. Eviction is off because it could give a lock two holders. Persistence is
 /// off because locks do not need it.
 #[rustfmt::skip]
-pub(crate) const OPTIONS: [&str; 12] = [
-    "--unixsocket", SOCKET_FILE,
+const OPTIONS: [&str; 10] = [
     "--unixsocketperm", "700",
     "--port", "0",
     "--maxmemory-policy", "noeviction",
@@ -36,6 +36,31 @@ pub struct Launch<'a> {
     pub log: &'a File,
 }
 
+/// The cgroup in which a server has been started.
+pub(super) enum Cgroup {
+    Own,
+    Inherited,
+}
+
+/// The arguments of a server whose working directory is `directory`.
+pub(crate) fn arguments(directory: &Path) -> Vec<OsString> {
+    let socket = real_socket_path(directory).unwrap_or_else(|| SOCKET_FILE.into());
+    let mut arguments = vec!["--unixsocket".into(), socket.into()];
+    arguments.extend(OPTIONS.map(OsString::from));
+    arguments
+}
+
+/// The socket's absolute path without links, if the server can bind it. When systemd cleans /tmp,
+/// it spares an old socket only if /proc/net/unix lists that very path.
+fn real_socket_path(directory: &Path) -> Option<PathBuf> {
+    let path = directory.canonicalize().ok()?.join(SOCKET_FILE);
+    // A short link may lead to a path that is too long.
+    let fits = SocketAddr::from_pathname(&path).is_ok();
+    // `systemd-run` may expand variables in the server's arguments.
+    let is_literal = !path.to_string_lossy().contains('$');
+    (fits && is_literal).then_some(path)
+}
+
 /// `valkey-server`, or else `redis-server`.
 #[must_use]
 pub fn program_on_path() -> Option<PathBuf> {
@@ -43,20 +68,24 @@ pub fn program_on_path() -> Option<PathBuf> {
 }
 
 /// Starts the server in its own cgroup if possible, as systemd kills and limits a whole cgroup.
-pub(super) fn start(frontend: &impl Frontend, directory: &Path, log: &File) -> Result<(), Error> {
+pub(super) fn start(
+    frontend: &impl Frontend,
+    directory: &Path,
+    log: &File,
+) -> Result<Cgroup, Error> {
     let program = frontend.program()?.ok_or(Error::NoProgram)?;
-    let command: Vec<_> = [program.into()].into_iter().chain(OPTIONS.map(Into::into)).collect();
+    let command: Vec<_> = [program.into()].into_iter().chain(arguments(directory)).collect();
     let launch = |wrapper, environment| {
         frontend.launch(&Launch { wrapper, command: command.clone(), environment, directory, log })
     };
     if let Some(wrapper) = systemd_scope() {
         let runtime_directory = ("XDG_RUNTIME_DIR", format!("/run/user/{}", Uid::current()));
         if launch(wrapper, vec![runtime_directory])? {
-            return Ok(());
+            return Ok(Cgroup::Own);
         }
     }
     launch(Vec::new(), Vec::new())?;
-    Ok(())
+    Ok(Cgroup::Inherited)
 }
 
 /// The `systemd-run` command for a new cgroup. `None` without systemd, or if systemd would kill the
