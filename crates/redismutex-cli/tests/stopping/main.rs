@@ -6,6 +6,7 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a helper that cannot do its work fails the test")]
 
+mod pid_one;
 mod process_tree;
 mod scene;
 #[path = "../support/mod.rs"]
