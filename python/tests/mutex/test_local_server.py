@@ -6,7 +6,10 @@ import os
 import re
 import shutil
 import signal
+import socket
 import stat
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -21,6 +24,7 @@ from support.waiting import PATIENT
 
 # Elsewhere nobody can tell where a process works.
 linux = pytest.mark.skipif(not Path("/proc/self/cwd").exists(), reason="needs /proc")
+LINGER = "loginctl enable-linger"
 
 
 def server_pids(directory: Path) -> list[int]:
@@ -144,6 +148,41 @@ def test_it_starts_where_systemd_refuses(tmp_path: Path, monkeypatch: pytest.Mon
     assert redismutex.local_server()
 
 
+@pytest.mark.skipif(os.getuid() != 0, reason="only root can mount")
+@linux
+def test_only_the_start_inside_a_service_is_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    run = tmp_path / "systemd-run"
+    run.write_text("#!/bin/sh\nexit 1\n")
+    run.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    cgroup = tmp_path / "cgroup"
+    cgroup.write_text("0::/system.slice/report.service\n")
+    in_service = ["unshare", "--mount", "sh", "-ec", 'mount --bind "$0" /proc/$$/cgroup; exec "$@"', cgroup]
+    script = "import logging, redismutex; logging.basicConfig(); redismutex.local_server()"
+
+    def log() -> list[str]:
+        command = [*in_service, sys.executable, "-c", script]
+        return subprocess.run(command, capture_output=True, text=True, check=True).stderr.splitlines()
+
+    (warning,) = log()
+    assert warning.startswith("WARNING:redismutex:")
+    assert "report.service" in warning
+    assert LINGER in warning
+    assert log() == []
+
+
+def test_servers_bind_the_path_that_the_cleaning_of_tmp_spares() -> None:
+    test_server = redismutex._core.TestServer(local._program())
+    try:
+        for url in (redismutex.local_server(), test_server.url()):
+            path = url.removeprefix("redis+unix://")
+            with socket.socket(socket.AF_UNIX) as connection:
+                connection.connect(path)
+                assert connection.getpeername() == os.path.realpath(path)
+    finally:
+        test_server.stop()
+
+
 def test_the_wait_for_a_start_ends_where_the_clock_is_frozen() -> None:
     with freeze_time("2026-01-01"), pytest.raises(MutexUnavailableError, match="does not start"):
         redismutex._core.TestServer("false")
@@ -163,7 +202,9 @@ def test_it_is_nobody_s_child(key: str, place: Path) -> None:
     """It outlives its first user, which has no child to wait for."""
     script = "import redismutex, sys; print(redismutex.local_server())"
     ended = run_script(script)
-    assert (ended.stderr, ended.returncode) == ("", 0)
+    # The start logs a warning if these tests run inside a service.
+    errors = [line for line in ended.stderr.splitlines() if LINGER not in line]
+    assert (errors, ended.returncode) == ([], 0)
     assert ended.stdout.strip() == redismutex.local_server()
     with RedisMutex(redismutex.local_server(), **PATIENT).acquire_lock(key):
         pass

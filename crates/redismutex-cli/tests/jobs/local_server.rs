@@ -3,10 +3,11 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, CommandOutput, ENDLESS, Logged, binary, eventually, level, output, path_with_server,
-    program, read, start,
+    Bench, CommandOutput, ENDLESS, Logged, binary, eventually, json, level, output,
+    path_with_server, program, read, start,
 };
 use redismutex_testkit::Server;
+use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
@@ -70,6 +71,8 @@ fn local_warns_of_a_server_in_the_former_directory() {
         command.env("XDG_RUNTIME_DIR", former.0.path());
         output(command).code(0)
     };
+    // The start has a warning of its own if these tests run inside a service.
+    output(home.program(&["local", "start"])).code(0);
     run().stderr_is("");
     output(former.program(&["local", "start"])).code(0);
     run().stderr_has(former.dir().to_str().unwrap()).stderr_has("local stop");
@@ -252,6 +255,113 @@ fn local_server_has_its_own_cgroup_where_systemd_gives_one() {
     output(command).code(0);
     assert!(read(&run.with_extension("done")).starts_with("--scope "));
     assert_eq!(servers_in(&home), 1, "another one was started beside it");
+}
+
+const SERVICE: &str = "0::/system.slice/report.service";
+const LINGER: &str = "loginctl enable-linger";
+const SYSTEMD_REFUSES: &str = "exit 1";
+const SYSTEMD_AGREES: &str = r#"while [ "$1" != -- ]; do shift; done; shift; exec "$@""#;
+
+/// What `redismutex ARGUMENTS` prints if /proc shows only `cgroups`, and `systemd-run` is this
+/// script. `None` unless we are root.
+fn messages_in(home: &Home, cgroups: &str, systemd_run: &str, arguments: &str) -> Option<String> {
+    if !nix::unistd::Uid::effective().is_root() {
+        // The harness hides `eprintln!` in passing tests.
+        let _ = std::io::stderr().write_all(b"not root: a test of services is left out\n");
+        return None;
+    }
+    let script = format!(
+        r#"mount -t tmpfs none /proc; mkdir /proc/self; echo "$1" > /proc/self/cgroup
+        ln -s "$0" /proc/self/exe
+        printf '#!/bin/sh\n%s\n' "$2" > systemd-run; chmod +x systemd-run
+        PATH=$PWD:$PATH "$0" {arguments}"#
+    );
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-ec", &script]).arg(binary()).args([cgroups, systemd_run]);
+    command.env_clear().env("PATH", path_with_server()).env("REDISMUTEX_LOCAL_DIR", home.dir());
+    command.current_dir(home.0.path());
+    Some(output(command).code(0).stderr)
+}
+
+#[test]
+fn local_warns_of_its_service_only_when_it_starts_the_server() {
+    let home = Home::new();
+    let run = || messages_in(&home, SERVICE, SYSTEMD_REFUSES, "run --local --json k true");
+    let Some(first) = run() else { return };
+    let warning = first.lines().find(|line| line.contains(LINGER)).expect(&first);
+    assert!(json(warning)["message"].as_str().unwrap().contains("report.service"), "{first}");
+    assert!(!run().unwrap().contains(LINGER));
+}
+
+#[test]
+fn local_warns_of_its_service_in_any_command_unless_quiet() {
+    for (arguments, warnings) in [
+        ("local start", 1),
+        ("ls --local", 1),
+        ("run --local -q k true", 0),
+        ("wait --local -q k", 0),
+        ("hold --local --pid $$ k", 1),
+        ("hold --local --pid $$ -q k", 0),
+    ] {
+        let home = Home::new();
+        let Some(said) = messages_in(&home, SERVICE, SYSTEMD_REFUSES, arguments) else { return };
+        assert_eq!(said.matches(LINGER).count(), warnings, "{arguments}: {said}");
+        // `hold` releases in the background, and needs its server for that.
+        output(home.program(&["wait", "--local", "k"])).code(0);
+    }
+}
+
+#[test]
+fn local_warns_only_of_a_server_that_stays_in_a_service() {
+    for (cgroups, systemd_run, warnings) in [
+        (SERVICE, SYSTEMD_AGREES, 0),
+        ("0::/", SYSTEMD_REFUSES, 0),
+        ("0::/user.slice/user@1000.service/app.slice/terminal.scope", SYSTEMD_REFUSES, 0),
+        ("0::/user.slice/user@1000.service/app.slice/report.service", SYSTEMD_REFUSES, 1),
+        ("0::/system.slice/report.service/workers", SYSTEMD_REFUSES, 1),
+        ("2:cpu:/\n1:name=systemd:/system.slice/report.service\n0::/", SYSTEMD_REFUSES, 1),
+    ] {
+        let home = Home::new();
+        let Some(said) = messages_in(&home, cgroups, systemd_run, "local start") else { return };
+        assert_eq!(said.matches(LINGER).count(), warnings, "{cgroups}: {said}");
+    }
+}
+
+/// systemd's cleaning of /tmp deletes a socket that is bound under any other name.
+#[test]
+fn local_server_binds_the_real_path_of_its_socket_where_it_can() {
+    for (name, can_bind) in [("real", true), (&"long".repeat(40), false), ("${A}", false)] {
+        let home = Home::new();
+        let real = home.0.path().canonicalize().unwrap().join(name);
+        let link = home.0.path().join("link");
+        std::fs::create_dir(&real).unwrap();
+        std::os::unix::fs::symlink(&real, &link).unwrap();
+        let local = |action| {
+            let mut command = program(&["local", action]);
+            command.env("REDISMUTEX_LOCAL_DIR", link.join("server"));
+            output(command).code(0);
+        };
+        local("start");
+        let connection = std::os::unix::net::UnixStream::connect(link.join("server/redis.sock"));
+        let bound = connection.and_then(|it| it.peer_addr());
+        local("stop");
+        let expected = if can_bind { real.join("server/redis.sock") } else { "redis.sock".into() };
+        assert_eq!(bound.unwrap().as_pathname(), Some(&*expected));
+    }
+}
+
+#[test]
+fn local_finds_and_stops_a_server_that_bound_a_relative_path_as_in_2_8() {
+    let home = Home::new();
+    assert!(!home.runs());
+    let mut command = Command::new(redismutex_testkit::Flavor::Any.find().unwrap());
+    command.args(["--unixsocket", "redis.sock", "--port", "0"]).current_dir(home.dir());
+    let mut server = start(command);
+    assert!(eventually(|| home.runs()));
+    home.run("true").code(0);
+    assert_eq!(servers_in(&home), 1);
+    output(home.program(&["local", "stop"])).code(0);
+    server.end().code(0);
 }
 
 #[test]
