@@ -1,4 +1,4 @@
-"""A signal ends `manage.py with_redismutex` alike as PID 1 of a container and as another process."""
+"""A signal ends `with_redismutex` alike as PID 1 of a container and as another process."""
 
 from __future__ import annotations
 
