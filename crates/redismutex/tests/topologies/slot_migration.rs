@@ -251,6 +251,10 @@ fn slot_that_moves_at_once_holds_up_free_locks_no_longer_than_other_keys() {
     });
     // Servers that have just started may have forgotten grants.
     std::thread::sleep(longest * 4);
+    // A debug build computes for long at its first lock in a cluster, which is no part of a move.
+    for mutex in &mutexes {
+        mutex.acquire("{tag}:lock").unwrap().release().unwrap();
+    }
     for _ in 0..3 {
         let from = cluster.owner(slot);
         let (to, is_over) = (other_than(&cluster, from), AtomicBool::new(false));
