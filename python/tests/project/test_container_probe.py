@@ -53,3 +53,13 @@ def test_probe_fails_only_for_a_worker_that_is_unhealthy(tmp_path, health_addres
         assert process.stdout.readline() == b"up\n"
         assert passes(200)
         assert not passes(500)
+
+
+def test_probe_gives_a_worker_the_promised_time_to_start():
+    page = (ROOT / "docs/integrations/containers.md").read_text()
+    period = re.search(r"periodSeconds: (\d+)", page)
+    failures = re.search(r"failureThreshold: (\d+)", page)
+    assert period and failures, "Kubernetes' defaults kill a slow worker at its takeover"
+    # The first probe can come just as the worker starts.
+    seconds = int(period[1]) * (int(failures[1]) - 1)
+    assert f"give it {seconds} s" in " ".join(page.split())

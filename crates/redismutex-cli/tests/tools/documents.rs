@@ -287,6 +287,29 @@ fn commands_of_the_units_succeed() {
     }
 }
 
+#[test]
+fn command_of_the_leader_in_a_container_is_that_of_the_unit() {
+    let blocks = blocks(&root().join("docs/integrations/cron.md"));
+    let recipe = blocks.iter().find(|block| block.text.starts_with("ExecStart=docker")).unwrap();
+    let arguments = recipe.text.lines().nth(1).unwrap();
+    let command = format!("redismutex {}", arguments.trim());
+    let [(_, leader), ..] = units();
+    assert!(leader.contains(command.split_once(" -- ").unwrap().0), "{command}");
+    Reader::new().run(&command).code(0);
+}
+
+/// systemd stops units in the reverse order of `After=`, and a cleanup still needs its lock.
+#[test]
+fn services_stop_before_a_server_on_their_host() {
+    for (name, text) in units().iter().filter(|(name, _)| name.ends_with(".service")) {
+        let lists = text.lines().filter_map(|line| line.strip_prefix("After="));
+        let earlier: Vec<_> = lists.flat_map(str::split_whitespace).collect();
+        for server in ["redis-server", "redis", "valkey-server", "valkey"] {
+            assert!(earlier.contains(&&*format!("{server}.service")), "{name} lacks {server}");
+        }
+    }
+}
+
 /// A host that starts the job after `--min-hold` finds the lock free, and runs the job again.
 #[test]
 fn schedules_start_no_job_late() {
