@@ -11,7 +11,9 @@ pub(super) fn warning() -> Option<String> {
         "make `systemd-run --scope` work there (root needs no `loginctl enable-linger`)".to_owned()
     } else {
         let user = User::from_uid(uid).ok().flatten().map_or(uid.to_string(), |user| user.name);
-        format!("run `loginctl enable-linger {user}`, and let the service use `systemd-run --user`")
+        format!(
+            "run `loginctl enable-linger {user}`, and start the service after user@{uid}.service"
+        )
     };
     Some(format!(
         "the private server has started inside {service} and may be killed when that ends, which \
