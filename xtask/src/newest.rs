@@ -2,7 +2,7 @@
 //! pins its versions, and users upgrade before we do.
 
 use crate::python::{self, Venv};
-use crate::run::{self, Result};
+use crate::run::{self, Result, WORKSPACE, cargo};
 use crate::servers::{self, Flavor};
 
 /// These keep their pin, because no user's program meets them.
@@ -28,6 +28,8 @@ pub(crate) fn command() -> Result {
     install.args(["--upgrade", "--upgrade-strategy=eager", SUPPORTED_APSCHEDULER]);
     run::run(install.args(unpinned))?;
     venv.install_package()?;
+    // `python/tests/project/test_tutorial.py` runs this program.
+    run::run(cargo().args(["build", "--quiet", "--example=tutorial"]).args(WORKSPACE.split(' ')))?;
     run::run(&mut venv.command("pip list --disable-pip-version-check"))?;
     println!("  {}", servers::version(&server)?);
     venv.test_everything(&server)
