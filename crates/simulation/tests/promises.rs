@@ -27,6 +27,16 @@ fn simulated_processes_keep_every_promise() {
 }
 
 #[test]
+fn judge_allows_the_pause_of_a_slot_that_moves_on_from_a_young_server() {
+    assert!(sound(&Plan::of(535)).moves >= 2);
+}
+
+#[test]
+fn judge_allows_a_waiter_to_sleep_through_a_plain_del() {
+    assert!(sound(&Plan::of(1010)).acquisitions > 0);
+}
+
+#[test]
 fn simulated_hosts_that_vanish_get_no_lock_after_their_block_time() {
     let mut all = Tally::default();
     (0..6).for_each(|seed| all.add(&sound(&Plan::of(seed).under(FaultMix::Vanishing))));

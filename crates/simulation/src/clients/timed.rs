@@ -40,7 +40,7 @@ impl Worker {
                 enter(TimedState::Ended);
                 match env.draw(|rng, _| rng.chance(0.5)) {
                     true => drop(self.set_by_token(&lease, None).await),
-                    false => self.delete(&lease),
+                    false => self.delete(key, &lease),
                 }
                 enter(TimedState::Idle);
                 pause(env, lease.remaining(env.now())).await;
@@ -89,8 +89,9 @@ impl Worker {
     }
 
     /// Deletes the key of a mutex wherever it has this holder, as an operator would.
-    fn delete(&self, Lease { keys, token, .. }: &Lease) {
+    fn delete(&self, key: usize, Lease { keys, token, .. }: &Lease) {
         self.env.note(|| format!("deletes {token}"));
+        self.env.judge(|judge, world| judge.on_delete(world, key, token));
         self.env.sim.with(|world| {
             for server in world.servers.iter().filter(|it| it.is_primary()) {
                 let lock = keys.lock.as_bytes();

@@ -23,7 +23,8 @@
 //! - **P10**: while a connected, running process waits, no lock is free for longer than *the
 //!   longest lease + the stagger of the longest queue* (0.2 s for each of the first four places,
 //!   0.5 s for each further one; 60 s at most), 1 % of drift, two messages and 3 s. Calm: eight
-//!   messages. Deadly, for the first live waiter: 1.3 s, 1 % of the lease and eight messages. No
+//!   messages. Deadly, for the first live waiter: 1.3 s, 1 % of the lease and eight messages,
+//!   which count from the end of the lease if a plain DEL has freed the lock. No
 //!   waiter is blocked by its own lock. After a proof, the primary reports no pause but the rest of
 //!   its predecessor's; in a cluster, only a fixed scene checks this. Where the server keeps its
 //!   data, the same bounds hold for a first waiter that fits beside the holders (calm: as deadly),
@@ -86,6 +87,8 @@ struct ObservedLock {
     /// The expiry of the lock record by the server's clock; `None` if the lock is free.
     until_ms: Option<u64>,
     free_since: Nanos,
+    /// If a plain DEL has freed the lock, the time at which its lease would have ended.
+    deleted_lease_end: Option<Nanos>,
     /// The first live waiter, and the time from which it fits beside the holders.
     room: Option<(Vec<u8>, Nanos)>,
 }

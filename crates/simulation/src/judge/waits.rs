@@ -177,13 +177,25 @@ impl Judge {
         }
     }
 
+    /// Precedes a plain DEL of the lock of `token`. That wakes nobody, and P10 promises only that a
+    /// waiter asks "when the holder's lease could have ended".
+    pub(crate) fn on_delete(&mut self, world: &World, key: usize, token: &str) {
+        let server = world.server();
+        if let Some((holder, Some(until_ms))) = server.machine.peek(world.keys[key].lock.as_bytes())
+            && holder == token.as_bytes()
+        {
+            self.records[key].deleted_lease_end = Some(server.when_ms(until_ms + 1));
+        }
+    }
+
     /// In `FaultMix::Deadly`, checks that the first live waiter retried soon after the dead
     /// holder's lease expired. A new waiter retries soon anyway; an older one was told the expiry.
     pub(super) fn check_takeover_time(&mut self, world: &World, key: usize, first: Option<&str>) {
+        let deleted_lease_end = self.records[key].deleted_lease_end.take();
         let of_first = |wait: &&TrackedWait| first == Some(&*wait.token);
         let Some(wait) = self.waits.values().find(of_first) else { return };
         let (Some(ahead), FaultMix::Deadly) = (wait.ahead, world.plan.fault_mix) else { return };
-        let free_since = self.records[key].free_since;
+        let free_since = deleted_lease_end.unwrap_or(self.records[key].free_since);
         let idle = world.now.saturating_sub(free_since.max(wait.begun));
         let bound = longest_takeover(world, ahead);
         if idle > bound {
