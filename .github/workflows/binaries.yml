@@ -22,6 +22,7 @@ jobs:
   # What is published cannot be taken back, so a wrong tag must stop it.
   tag:
     runs-on: ubuntu-24.04
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v6
       - if: startsWith(github.ref, 'refs/tags/v')
@@ -41,6 +42,7 @@ jobs:
           - {target: x86_64-apple-darwin, os: macos-15-intel}
           - {target: aarch64-apple-darwin, os: macos-15}
     runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
@@ -73,6 +75,7 @@ jobs:
     if: startsWith(github.ref, 'refs/tags/v')
     needs: [tag, gate, build]
     runs-on: ubuntu-24.04
+    timeout-minutes: 60
     permissions:
       contents: write
     env:

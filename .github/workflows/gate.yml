@@ -22,6 +22,7 @@ jobs:
       matrix:
         os: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
     runs-on: ${{ matrix.os }}
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
@@ -43,6 +44,7 @@ jobs:
   # Other Pythons, ARM under qemu, and the lint for a Mac. Ubuntu keeps user namespaces for root.
   platforms:
     runs-on: ubuntu-24.04
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
@@ -53,6 +55,7 @@ jobs:
   # The lowest versions that we declare, in an application with a TLS connection of its own.
   lowest-versions:
     runs-on: ubuntu-24.04
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
@@ -63,6 +66,7 @@ jobs:
   # The Windows build with Microsoft's toolchain. No Redis server runs there, so `wine` tests it.
   windows:
     runs-on: windows-2025
+    timeout-minutes: 120
     defaults:
       run:
         shell: bash
@@ -86,6 +90,7 @@ jobs:
   # The Windows build with MinGW-w64, tested under Wine against Linux servers.
   wine:
     runs-on: ubuntu-24.04
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
@@ -98,6 +103,7 @@ jobs:
   # What a release would publish.
   packages:
     runs-on: ubuntu-24.04
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
@@ -107,6 +113,7 @@ jobs:
   # Licenses, sources and advisories of the dependencies.
   dependencies:
     runs-on: ubuntu-24.04
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v6
       - uses: EmbarkStudios/cargo-deny-action@v2
@@ -114,6 +121,7 @@ jobs:
   # Checks the API against the last release.
   api:
     runs-on: ubuntu-24.04
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v6
         with:

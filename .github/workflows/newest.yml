@@ -12,6 +12,7 @@ permissions:
 jobs:
   newest:
     runs-on: ubuntu-24.04
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup

@@ -25,8 +25,14 @@ jobs:
           - failovers --planned
           - failovers --rules
           - failovers --shares
+          - chaos
           - chaos --threads
+          - chaos --busy-host
+          - chaos --topology sentinel
+          - chaos --topology cluster
+          - chaos --topology quorum
     runs-on: ubuntu-24.04
+    timeout-minutes: 180
     env:
       # Each run has a million seeds of its own, and a repeated run has the same ones.
       FIRST_SEED: ${{ github.run_number }}000000
@@ -37,7 +43,7 @@ jobs:
       - if: matrix.command == 'fuzz'
         run: cargo install --locked cargo-fuzz
       - if: startsWith(matrix.command, 'failovers') || startsWith(matrix.command, 'chaos')
-        run: sudo apt-get update && sudo apt-get install -y gdb redis-server && cargo xtask servers
+        run: sudo apt-get update && sudo apt-get install -y faketime gdb redis-server && cargo xtask servers
       - run: set -x; cargo xtask ${{ matrix.command }}
       - if: failure() && matrix.command == 'fuzz'
         uses: actions/upload-artifact@v7
@@ -45,8 +51,14 @@ jobs:
           name: fuzz-inputs
           path: fuzz/artifacts
 
-  habits:
+  # Some of these make namespaces, which Ubuntu keeps for root.
+  real-parts:
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [alerts, frameworks, habits, installs, partitions, recovery, stress, test --matrix]
     runs-on: ubuntu-24.04
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
@@ -54,17 +66,6 @@ jobs:
         with:
           python-version: "3.11"
       - uses: Swatinem/rust-cache@v2
-      - run: cargo xtask habits
-
-  # Ubuntu keeps user namespaces for root.
-  recovery:
-    runs-on: ubuntu-24.04
-    steps:
-      - uses: actions/checkout@v6
-      - uses: ./.github/actions/setup
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
-      - uses: Swatinem/rust-cache@v2
-      - run: sudo apt-get update && sudo apt-get install -y redis-server
-      - run: sudo -E env "PATH=$PATH" cargo xtask recovery
+      - run: sudo apt-get update && sudo apt-get install -y faketime nftables nutcracker redis-server
+      - run: sudo -E env "PATH=$PATH" cargo xtask servers
+      - run: sudo -E env "PATH=$PATH" cargo xtask ${{ matrix.command }}

@@ -22,6 +22,7 @@ jobs:
   # What is published cannot be taken back, so a wrong tag must stop it.
   tag:
     runs-on: ubuntu-24.04
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
       - if: startsWith(github.ref, 'refs/tags/v')
@@ -34,6 +35,7 @@ jobs:
   linux:
     name: ${{ matrix.libc }} ${{ matrix.arch }}
     runs-on: ${{ matrix.arch == 'aarch64' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
@@ -93,6 +95,7 @@ jobs:
   free-threaded:
     needs: linux
     runs-on: ubuntu-24.04
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
@@ -114,6 +117,7 @@ jobs:
   macos:
     name: macOS ${{ matrix.arch }}
     runs-on: ${{ matrix.arch == 'x86_64' && 'macos-15-intel' || 'macos-15' }}
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
@@ -153,6 +157,7 @@ jobs:
   # This wheel has no command line, which is Unix-only.
   windows:
     runs-on: windows-2025
+    timeout-minutes: 90
     defaults:
       run:
         shell: bash
@@ -173,6 +178,7 @@ jobs:
 
   source:
     runs-on: ubuntu-24.04
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
       - uses: PyO3/maturin-action@v1
@@ -189,6 +195,7 @@ jobs:
     if: startsWith(github.ref, 'refs/tags/v')
     needs: [tag, gate, linux, free-threaded, macos, windows, source]
     runs-on: ubuntu-24.04
+    timeout-minutes: 90
     environment: pypi
     permissions:
       # PyPI trusts this workflow: there is no password to keep.

@@ -11,21 +11,22 @@ use crate::test::Suite;
 /// Kills holders and connections at random for `seconds`, and checks for overlapping holds. Then
 /// tests `once`, in the library and the command line, for 200 periods while hosts are killed.
 pub(crate) fn chaos(seconds: u64) -> Result {
-    run::run(for_seconds(&mut test_binary("chaos"), FOR_LONG, seconds))?;
-    run::run(for_seconds(&mut test_binary("once"), "", seconds))?;
-    run::run(test_binary("requests").args(IGNORED))?;
-    run::run(test_binary("safety").args(IGNORED).arg("very_many_keys"))?;
-    run::run(test_binary("jobs").args(IGNORED))
+    run_selected(for_seconds(&mut test_binary("chaos"), FOR_LONG, seconds))?;
+    run_selected(for_seconds(&mut test_binary("once"), "", seconds))?;
+    run_selected(test_binary("requests").args(IGNORED))?;
+    run_selected(test_binary("safety").args(IGNORED).arg("very_many_keys"))?;
+    run_selected(test_binary("pause").args(IGNORED))?;
+    run_selected(test_binary("jobs").args(IGNORED))
 }
 
 /// Checks that the command line ends a job in time on a busy host, and leaves no descendant.
 pub(crate) fn busy_host() -> Result {
-    run::run(test_binary("stopping").args(IGNORED).args(["process_tree::", "--test-threads=1"]))
+    run_selected(test_binary("stopping").args(IGNORED).args(["process_tree::", "--test-threads=1"]))
 }
 
 /// Runs the chaos test for ten seconds, with an already built test `binary`.
 pub(crate) fn short_chaos(binary: &mut Command) -> Result {
-    run::run(for_seconds(binary, FOR_LONG, 10))
+    run_selected(for_seconds(binary, FOR_LONG, 10))
 }
 
 /// Runs the chaos test while servers fail over, crash and stall.
@@ -34,7 +35,7 @@ pub(crate) fn chaos_at(topology: &str, seconds: u64) -> Result {
         return Err(format!("--topology takes sentinel, cluster or quorum, not `{topology}`"));
     }
     let mut test = test_binary("chaos");
-    run::run(for_seconds(&mut test, THROUGH_FAILOVERS, seconds).env("CHAOS_TOPOLOGY", topology))
+    run_selected(for_seconds(&mut test, THROUGH_FAILOVERS, seconds).env("CHAOS_TOPOLOGY", topology))
 }
 
 /// Runs many threads on one mutex through faults, for `seconds` on `topology` or on each.
@@ -48,7 +49,7 @@ pub(crate) fn chaos_of_threads(topology: Option<&str>, seconds: u64, seed: Optio
             let mut test = test_binary("chaos");
             test.env("CHAOS_TOPOLOGY", name)
                 .envs(seed.map(|seed| ("CHAOS_SEED", seed.to_string())));
-            run::run(for_seconds(&mut test, "no_call_hangs_for_long", seconds))
+            run_selected(for_seconds(&mut test, "no_call_hangs_for_long", seconds))
                 .map_err(|error| format!("{name}: {error}"))
         });
     run::all_passed(outcomes.filter_map(Result::err).collect())
@@ -63,6 +64,24 @@ fn test_binary(name: &str) -> Command {
     let mut test = cargo();
     test.arg("test").args(run::WORKSPACE.split_whitespace()).args(["--test", name, "--"]);
     test
+}
+
+fn run_selected(test: &mut Command) -> Result {
+    require_a_test(test)?;
+    run::run(test)
+}
+
+/// libtest succeeds if its filter selects nothing, as after a test was renamed.
+fn require_a_test(test: &Command) -> Result {
+    let mut list = run::program(test.get_program());
+    let (has_listed, tests) = run::capture_stdout(list.args(test.get_args()).arg("--list"))?;
+    if !has_listed {
+        return Err(format!("`{}` failed", run::shown(&list)));
+    }
+    if !tests.lines().any(|line| line.ends_with(": test")) {
+        return Err(format!("`{}` selects no test: correct {}", run::shown(test), file!()));
+    }
+    Ok(())
 }
 
 /// Selects the ignored test `name`, or all if it is empty, and lets it run for `seconds`.
@@ -141,14 +160,14 @@ pub(crate) fn planned_failovers() -> Result {
 
 /// Checks the failover rules on real servers. The tests mostly sleep, so several run at once.
 pub(crate) fn failover_rules() -> Result {
-    run::run(test_binary("failovers").args(IGNORED).args(["rules::", "--test-threads=6"]))
+    run_selected(test_binary("failovers").args(IGNORED).args(["rules::", "--test-threads=6"]))
 }
 
 /// Checks the limits of semaphores and read-write locks under load, through failovers, restarts and
 /// slot moves, for `seconds` each. The runs take turns, because together they starve a small host.
 pub(crate) fn share_failovers(seconds: u64) -> Result {
     println!("Columns: events | grants | limit exceeded | valid holders disowned | leases expired");
-    run::run(
+    run_selected(
         for_seconds(&mut test_binary("failovers"), "shares::", seconds).arg("--test-threads=1"),
     )
 }
@@ -176,13 +195,14 @@ pub(crate) fn alerts() -> Result {
     if run::on_path("prometheus").is_none() {
         crate::servers::unpack("prometheus")?;
     }
-    run::run(test_binary("tools").args(IGNORED).arg("alerts::"))
+    run_selected(test_binary("tools").args(IGNORED).arg("alerts::"))
 }
 
 /// Runs the ignored failover tests whose names contain `name`, and returns the rows they print.
 fn failover_rows(name: &str, count: u64) -> Result<String> {
     let mut test = test_binary("failovers");
     test.args(IGNORED).args([name, "--test-threads=1"]);
+    require_a_test(&test)?;
     let (has_passed, text) = run::capture_stdout(test.env("FAILOVERS", count.to_string()))?;
     print!("{text}");
     if !has_passed {
@@ -226,4 +246,17 @@ pub(crate) fn fuzz(seconds: u64) -> Result {
     fuzz.args(["--target-dir=target/fuzz", "parsers"]).arg(corpus).envs(QUICK_BUILD);
     fuzz.args(["--", "-dict=fuzz/parsers.dict", "-rss_limit_mb=256", "-max_len=8192"]);
     run::run(fuzz.arg(format!("-max_total_time={seconds}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Command, require_a_test};
+
+    #[test]
+    fn filter_that_selects_no_test_fails() {
+        let own_binary = std::env::current_exe().expect("the test has a binary");
+        assert_eq!(require_a_test(Command::new(&own_binary).arg("slow::tests::")), Ok(()));
+        let renamed = require_a_test(Command::new(&own_binary).arg("no_such_test"));
+        assert!(renamed.is_err_and(|why| why.contains("selects no test")));
+    }
 }

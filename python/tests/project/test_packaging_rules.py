@@ -7,6 +7,7 @@ import sys
 import time
 
 import pytest
+import yaml
 
 from support.host import ROOT, unix_only
 from support.waiting import PATIENCE
@@ -31,6 +32,12 @@ def test_publishing_waits_for_every_other_job(workflow):
     jobs = (ROOT / ".github/workflows" / workflow).read_text().partition("\njobs:\n")[2]
     needs = re.search(r"\n  publish:\n.*?needs: \[(.*?)\]", jobs, re.DOTALL)[1].split(", ")
     assert {*needs, "publish"} == set(re.findall(r"^  ([\w-]+):$", jobs, re.MULTILINE))
+
+
+@pytest.mark.parametrize("workflow", sorted((ROOT / ".github/workflows").iterdir()), ids=lambda it: it.name)
+def test_each_job_has_a_time_limit(workflow):
+    jobs = yaml.safe_load(workflow.read_text())["jobs"]
+    assert [name for name, job in jobs.items() if "runs-on" in job and "timeout-minutes" not in job] == []
 
 
 @pytest.mark.parametrize(
