@@ -32,7 +32,7 @@ fn main() -> ExitCode {
     signals::pid_one::arm();
     // Hidden subcommands run without clap, because building its parser would delay every command.
     let code = run::guardian::step()
-        .or_else(hold::holder_step)
+        .or_else(hold::step)
         .or_else(local::step)
         .unwrap_or_else(|| dispatch(parse::command()));
     releases::await_all();

@@ -6,6 +6,7 @@
 
 use super::backup::BackupProcess;
 use super::notice;
+use super::protocol::SOCKET;
 use super::shell::Shell;
 use crate::env::VALUE;
 use crate::exit::{Failure, LOST};
@@ -18,9 +19,6 @@ use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The hidden subcommand that the shell runs.
-pub(super) const ATTACH: &str = "__attach";
-pub(super) const SOCKET: &str = "REDISMUTEX_HOLD_SOCKET";
 /// The reply of the holder. A warning for the user may follow it.
 const ACCEPTED: &str = "ok\n";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

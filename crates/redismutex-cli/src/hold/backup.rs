@@ -3,8 +3,9 @@
 //! If the holder is killed, the guardian keeps the lock until this process has exited too. So the
 //! lock is not released while the shells are still working.
 
-use super::BACKGROUND;
-use super::shell::{Shell, terminate_all};
+use super::protocol::BACKUP;
+use super::shell::Shell;
+use super::terminate::terminate_all;
 use crate::env::HOLD_FOR;
 use crate::exit::Failure;
 use crate::identity::current_exe;
@@ -12,7 +13,8 @@ use crate::signals::Signals;
 use std::io::{self, Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 
-pub(super) const BACKUP: &str = "__backup";
+/// What a message calls the backup or the background run, which are the same to a user.
+pub(super) const BACKGROUND: &str = "a background process of `hold`";
 
 /// A child process that terminates the shells if its parent is killed. Dropping this kills it.
 pub(super) struct BackupProcess(Child);

@@ -1,10 +1,12 @@
 //! The holder: the process that `hold` runs under the lock in the background. It prints the
 //! variables, watches the shell, and terminates the shell if the lock is lost.
 
-use super::attach::{self, ATTACH, SharedShells, WatchedShells};
-use super::backup::{self, BACKUP, BackupProcess};
-use super::shell::{SHELL_POLL_INTERVAL, Shell, is_running, terminate_all};
-use super::{END_MARK, HOLDER, RELEASE_SIGNAL, script};
+use super::attach::{self, SharedShells, WatchedShells};
+use super::backup::BackupProcess;
+use super::protocol::{END_MARK, HOLDER_NAME, HOLDERS, RELEASE_SIGNAL};
+use super::script;
+use super::shell::{SHELL_POLL_INTERVAL, Shell, is_running};
+use super::terminate::terminate_all;
 use crate::env::{self, VALUE};
 use crate::exit::Failure;
 use crate::process::{has_procfs, linux, ps};
@@ -18,32 +20,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const VARIABLES: [&str; 6] = [env::KEY, VALUE, env::FENCE, env::FENCES, env::EXPIRES_AT, env::HELD];
-/// Lists `TOKEN:PID` for each holder, so that `redismutex release` can find it without /proc.
-pub(super) const HOLDERS: &str = "REDISMUTEX_HOLDERS";
 /// If the parent of `hold` exits, the lock is kept this long for a shell to run `__attach`.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs `__holder`, `__backup` or `__attach`. Returns `None` for any other subcommand.
-pub(crate) fn step() -> Option<u8> {
-    let mut args = std::env::args_os().skip(1);
-    let subcommand = args.next()?;
-    let outcome = if subcommand == ATTACH {
-        attach::attach()
-    } else if subcommand == BACKUP {
-        backup::run()
-    } else if subcommand == HOLDER {
-        let shell: i32 = args.next()?.to_str()?.parse().ok()?;
-        linux::set_name(super::HOLDER_NAME);
-        let watched = Arc::default();
-        let outcome = hold(shell, args.next().is_some_and(|arg| arg == ATTACH), &watched);
-        // Drop the backup explicitly, because the accepting thread keeps `watched` alive.
-        let backup = lock(&watched).backup.take();
-        drop(backup);
-        outcome
-    } else {
-        return None;
-    };
-    Some(outcome.map_or_else(|failure| failure.report(), |()| 0))
+/// Runs `__holder`, with the arguments of [`hold`].
+pub(super) fn run(shell: i32, may_attach: bool) -> Result<(), Failure> {
+    linux::set_name(HOLDER_NAME);
+    let watched = Arc::default();
+    let outcome = hold(shell, may_attach, &watched);
+    // Drop the backup explicitly, because the accepting thread keeps `watched` alive.
+    let backup = lock(&watched).backup.take();
+    drop(backup);
+    outcome
 }
 
 /// Runs until the lock is released or the process with PID `shell` (0 for none) exits. With

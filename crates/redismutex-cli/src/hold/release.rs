@@ -1,7 +1,6 @@
 //! `redismutex release KEY [--value TOKEN]`: releases a lock that this user holds.
 
-use super::holder::HOLDERS;
-use super::{HOLDER_NAME, RELEASE_SIGNAL};
+use super::protocol::{HOLDER_NAME, HOLDERS, RELEASE_SIGNAL};
 use crate::env::HELD;
 use crate::exit::{Failure, LOST, UNAVAILABLE};
 use crate::process::procfs;

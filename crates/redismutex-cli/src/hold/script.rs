@@ -1,7 +1,7 @@
 //! The shell code that `hold` prints. Except for the trap, it means the same in sh, bash, zsh and
 //! fish.
 
-use super::attach::{ATTACH, SOCKET};
+use super::protocol::{ATTACH, SOCKET};
 use crate::exit::LOST;
 use crate::report::LOST_PREFIX;
 use nix::sys::signal::Signal;

@@ -1,7 +1,7 @@
 //! Finds the steps of a shell, meaning its foreground commands. A killed shell leaves its current
 //! step running.
 
-use super::HOLDER_NAME;
+use super::protocol::HOLDER_NAME;
 use crate::env::{HOLD_FOR, VALUE};
 use crate::process::procfs::{self, Stat};
 use crate::process::{Kinship, Process, has_procfs, of_session, parent_id, session_id};
