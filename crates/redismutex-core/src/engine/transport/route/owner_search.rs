@@ -4,15 +4,18 @@
 //! caller that gives up does not end it. It takes a step every [`NEXT_NODE_DELAY`], and no step
 //! waits for the one before:
 //!
-//! | the failed routes | the step asks |
-//! |---|---|
-//! | are new | one known node |
-//! | were just confirmed by a node | that node, and now and then a second one |
-//! | the same, but have failed for longer than a failover takes | now and then the seeds too |
-//! | have had no answer | the next known nodes, and after their head start the next seeds too |
+//! | the failed routes | [`Phase`] | the step asks |
+//! |---|---|---|
+//! | are new | `Answered` | one known node |
+//! | were just confirmed by a node | `Answered` | that node, and now and then a second one |
+//! | the same, but have outlasted a failover | `Answered` | now and then the seeds too |
+//! | have had no answer | `HeadStart` | the next known nodes |
+//! | have had none after the head start | `AskingSeeds` | the next known nodes and seeds |
 //!
 //! A seed's name or address may lead to another cluster by now, which a handshake would make ours.
 //! So the known nodes have a head start, and an answer cancels the attempts at the seeds.
+
+mod phase;
 
 use super::failed_routes::{FailedRoute, Finding};
 use super::owner_query::OwnerQuery;
@@ -22,19 +25,13 @@ use crate::engine::Env;
 use crate::engine::shared_reply::SharedReply;
 use crate::protocol::Fault;
 use crate::time_limits::NEXT_NODE_DELAY;
+pub(super) use phase::HEAD_START_STEPS_IF_SLOW;
+use phase::{FIRST_QUERIES_PER_STEP, KnownNodes, Phase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// How many nodes, and how many seeds, one step asks for the first time. It asks only one again.
-const FIRST_QUERIES_PER_STEP: usize = 4;
-/// The head start of the known nodes. It counts steps, so that a stall of this process does not use
-/// it up. It leaves time for an optional call, which gives up after a second.
-const HEAD_START_STEPS: u32 = 2;
-/// The same, while a known node may only be slow. It leaves time for a call with the default
-/// `reply_timeout` that has first waited on a silent connection.
-pub(super) const HEAD_START_STEPS_IF_SLOW: u32 = 6;
 /// A node that confirms the owner may be cut off from its successor.
 const SECOND_OPINION_INTERVAL: Duration = Duration::from_secs(2);
 /// For this long, known nodes that confirm a failed owner keep the client in their cluster. It is
@@ -44,17 +41,14 @@ const LONGEST_FAILOVER: Duration = Duration::from_secs(30);
 /// Finds the new owners of a cluster's failed routes. Sends nothing while there is none.
 pub(crate) struct OwnerSearch<E: Env> {
     cluster: Arc<Cluster<E>>,
+    phase: Phase,
     /// The queries under way, by the node's address.
     queries: BTreeMap<String, OwnerQuery<E>>,
     /// The last query of each node that has ended.
     ended: BTreeMap<String, EndedQuery>,
-    /// The seeds are asked when this has updated them.
+    /// The seeds are asked when this has updated them. A second opinion can begin it in any phase.
     seed_lookup: Option<Arc<SharedReply>>,
     last_step: Instant,
-    /// How many steps in a row have found a route without an answer.
-    unanswered_steps: u32,
-    /// Whether the head start of the known nodes is over.
-    asks_seeds: bool,
     second_opinion_at: Instant,
 }
 
@@ -70,12 +64,11 @@ impl<E: Env> OwnerSearch<E> {
         let Route::Cluster(cluster) = route else { return None };
         Some(Self {
             cluster: cluster.clone(),
+            phase: Phase::Answered,
             queries: BTreeMap::new(),
             ended: BTreeMap::new(),
             seed_lookup: None,
             last_step: Instant(0),
-            unanswered_steps: 0,
-            asks_seeds: false,
             second_opinion_at: Instant(0),
         })
     }
@@ -86,6 +79,7 @@ impl<E: Env> OwnerSearch<E> {
         let mut has_news = self.poll_queries(now, cx);
         if !self.cluster.failed.is_empty() && self.last_step + NEXT_NODE_DELAY <= now {
             self.step(now);
+            // The new queries send nothing until they are polled.
             self.poll_queries(now, cx);
             has_news = true;
         }
@@ -103,7 +97,10 @@ impl<E: Env> OwnerSearch<E> {
     /// Returns whether a query or the lookup has ended.
     fn poll_queries(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
         let mut has_news = false;
-        if self.seed_lookup.take_if(|lookup| lookup.poll(cx).is_ready()).is_some() {
+        if let Some(lookup) = &self.seed_lookup
+            && lookup.poll(cx).is_ready()
+        {
+            self.seed_lookup = None;
             self.cluster.update_seeds();
             self.ask_next(self.cluster.seeds(), FIRST_QUERIES_PER_STEP);
             has_news = true;
@@ -118,25 +115,41 @@ impl<E: Env> OwnerSearch<E> {
         has_news
     }
 
+    /// Begins the queries that the table in the head of this file lists.
     fn step(&mut self, now: Instant) {
         self.cluster.failed.remove_idle(now);
         self.confirm_owners_that_serve(now);
         let routes = self.open_routes();
         let informants: Vec<_> = routes.iter().filter_map(|it| self.informant(it)).collect();
         self.last_step = now;
+        // A node that has just answered is likely to answer again, and will hear of a failover.
         for address in &informants {
             self.ask_next(Vec::from_iter(self.cluster.env_of(address)), 1);
         }
         if informants.len() == routes.len() {
-            return self.ask_for_second_opinion(now);
+            // Each owner is confirmed, so the cluster is in reach and has yet to fail over.
+            self.ask_for_second_opinion(now);
+        } else {
+            // Other nodes are asked anyway, so a second opinion can wait.
+            self.second_opinion_at = now + SECOND_OPINION_INTERVAL;
+            self.widen();
         }
-        self.second_opinion_at = now + SECOND_OPINION_INTERVAL;
-        self.asks_seeds |= self.unanswered_steps >= self.head_start_steps();
-        let most = if self.unanswered_steps == 0 { 1 } else { FIRST_QUERIES_PER_STEP };
-        self.asks_seeds |=
-            !self.ask_next(self.cluster.known_nodes(), most) && self.queries.is_empty();
-        self.unanswered_steps = self.unanswered_steps.saturating_add(1);
-        if self.asks_seeds {
+    }
+
+    /// Asks more nodes, because a route has no answer.
+    fn widen(&mut self) {
+        // Read this first: a new query has yet to try its node, and so would count as slow.
+        let may_be_slow = self.queries.values().any(OwnerQuery::may_be_slow);
+        self.ask_next(self.cluster.known_nodes(), self.phase.most_first_queries());
+        let known_nodes = if self.queries.is_empty() {
+            KnownNodes::NoneToAsk
+        } else if may_be_slow {
+            KnownNodes::MayBeSlow
+        } else {
+            KnownNodes::Unresponsive
+        };
+        self.phase = self.phase.after_unanswered_step(known_nodes);
+        if self.phase == Phase::AskingSeeds {
             self.ask_seeds();
         }
     }
@@ -157,25 +170,23 @@ impl<E: Env> OwnerSearch<E> {
         (self.last_step < *at + self.cluster.env.limits().next_node()).then(|| by.clone())
     }
 
-    fn head_start_steps(&self) -> u32 {
-        match self.queries.values().any(OwnerQuery::may_be_slow) {
-            true => HEAD_START_STEPS_IF_SLOW,
-            false => HEAD_START_STEPS,
-        }
-    }
-
     /// Gives the known nodes their head start again, now that each route has an answer.
     fn on_all_answered(&mut self) {
-        self.unanswered_steps = 0;
-        if std::mem::take(&mut self.asks_seeds) {
-            let known: BTreeSet<_> = self.cluster.known_nodes().iter().map(E::address).collect();
-            self.seed_lookup = None;
-            for (address, query) in std::mem::take(&mut self.queries) {
-                if known.contains(&address) {
-                    self.queries.insert(address, query);
-                } else {
-                    query.cancel();
-                }
+        if self.phase == Phase::AskingSeeds {
+            // Our cluster is in reach, so no handshake with a seed may make another one ours.
+            self.cancel_seed_queries();
+        }
+        self.phase = Phase::Answered;
+    }
+
+    fn cancel_seed_queries(&mut self) {
+        let known: BTreeSet<_> = self.cluster.known_nodes().iter().map(E::address).collect();
+        self.seed_lookup = None;
+        for (address, query) in std::mem::take(&mut self.queries) {
+            if known.contains(&address) {
+                self.queries.insert(address, query);
+            } else {
+                query.cancel();
             }
         }
     }
@@ -183,19 +194,22 @@ impl<E: Env> OwnerSearch<E> {
     fn ask_seeds(&mut self) {
         let is_lookup_late = self.seed_lookup.is_some();
         self.seed_lookup = self.cluster.look_up_seeds();
+        // A lookup may hang, so it holds up the seeds that we already have for only one step.
         if self.seed_lookup.is_none() || is_lookup_late {
             self.ask_next(self.cluster.seeds(), FIRST_QUERIES_PER_STEP);
         }
     }
 
     fn ask_for_second_opinion(&mut self, now: Instant) {
-        if self.second_opinion_at <= now {
-            self.second_opinion_at = now + SECOND_OPINION_INTERVAL;
-            self.ask_next(self.cluster.known_nodes(), 1);
-            let routes = self.cluster.failed.all();
-            if routes.iter().any(|route| self.failing_since(route) + LONGEST_FAILOVER <= now) {
-                self.ask_seeds();
-            }
+        if now < self.second_opinion_at {
+            return;
+        }
+        self.second_opinion_at = now + SECOND_OPINION_INTERVAL;
+        self.ask_next(self.cluster.known_nodes(), 1);
+        let routes = self.cluster.failed.all();
+        if routes.iter().any(|route| self.failing_since(route) + LONGEST_FAILOVER <= now) {
+            // No failover has come, so the known nodes may be the remains of a replaced cluster.
+            self.ask_seeds();
         }
     }
 
@@ -206,8 +220,8 @@ impl<E: Env> OwnerSearch<E> {
     }
 
     /// Asks up to `most` of the `nodes` that were never asked, or else the one that has waited
-    /// longest. Returns whether there was any.
-    fn ask_next(&mut self, nodes: Vec<E>, most: usize) -> bool {
+    /// longest.
+    fn ask_next(&mut self, nodes: Vec<E>, most: usize) {
         let routes = self.cluster.failed.all();
         let mut nodes: Vec<_> = nodes.into_iter().map(|env| (env.address(), env)).collect();
         nodes.retain(|(address, _)| !self.queries.contains_key(address));
@@ -217,11 +231,9 @@ impl<E: Env> OwnerSearch<E> {
         nodes.sort_by_key(|(address, _)| last_asked(address));
         let never_asked = nodes.iter().filter(|(address, _)| last_asked(address).is_none()).count();
         nodes.truncate(never_asked.clamp(1, most));
-        let has_any = !nodes.is_empty();
         for (address, env) in nodes {
             self.queries.insert(address, OwnerQuery::new(self.cluster.node_at(env)));
         }
-        has_any
     }
 
     /// Removes the routes whose slot has a new owner, and returns the others.
@@ -239,6 +251,7 @@ impl<E: Env> OwnerSearch<E> {
             self.on_all_answered();
         }
         if routes.is_empty() && self.queries.is_empty() {
+            // The search is over, and the next one may ask every node afresh.
             self.ended.clear();
             self.seed_lookup = None;
             return self.cluster.drop_unused_nodes();
@@ -263,13 +276,21 @@ impl<E: Env> OwnerSearch<E> {
             Some(fault) if fault.is_from_stranger() => {
                 route.since + limits.for_leases().one_address() <= now
             }
+            // A query that ended before the route failed says nothing about it.
             _ => route.since <= query.at,
         };
         match route.finding {
+            // Only an answer changes this finding.
             Finding::NoAnswer { .. } => true,
+            // Each step asks the informant again, so an old confirmation means that it is silent.
             Finding::Confirmed { at, .. } => at + limits.for_leases().late_reply() <= now,
+            // Silent nodes must not keep the requests waiting.
             Finding::Searching if route.since + limits.slow_call() <= now => true,
-            Finding::Searching if !self.asks_seeds || self.seed_lookup.is_some() => false,
+            // The seeds have yet to be asked.
+            Finding::Searching if self.phase != Phase::AskingSeeds => false,
+            // The lookup may bring other seeds.
+            Finding::Searching if self.seed_lookup.is_some() => false,
+            // Once all have failed, there is nothing left to wait for.
             Finding::Searching => addresses
                 .iter()
                 .filter(|it| **it != route.owner)

@@ -23,22 +23,52 @@ pub(crate) enum Reached<E: Env> {
 pub(crate) struct OwnerWatch<E: Env> {
     /// Ends when the attempt to connect has been silent for too long.
     silence: Option<E::Sleep>,
-    /// Why the last attempt has failed.
-    fault: Option<Fault>,
-    /// Whether this attempt has begun after the search had a finding.
-    is_last_attempt: bool,
+    attempt: Attempt,
+}
+
+/// The attempt to connect that is under way, with the fault of the one before.
+enum Attempt {
+    First,
+    Repeated(Fault),
+    /// It has begun after the search had a finding, so its fault ends the wait.
+    Last(Fault),
+}
+
+/// Whether a request keeps trying an owner that has failed and has no successor.
+enum Retry {
+    Never,
+    WhileSearching,
+    OnceMore,
+}
+
+impl Retry {
+    fn after(fault: &Fault, finding: &Finding) -> Self {
+        match finding {
+            // Waiting does not mend a wrong login or setting.
+            _ if !fault.may_pass() => Self::Never,
+            // The search may still name a successor.
+            Finding::Searching => Self::WhileSearching,
+            // The search may have shown that the node belongs to the cluster after all.
+            _ if fault.is_from_stranger() => Self::OnceMore,
+            // There is no other node to go to, so the owner's fault is the answer.
+            Finding::Confirmed { .. } | Finding::NoAnswer { .. } => Self::Never,
+        }
+    }
 }
 
 impl<E: Env> Default for OwnerWatch<E> {
     fn default() -> Self {
-        Self { silence: None, fault: None, is_last_attempt: false }
+        Self { silence: None, attempt: Attempt::First }
     }
 }
 
 impl<E: Env> OwnerWatch<E> {
-    /// Why the last attempt has failed.
+    /// Why the previous attempt has failed.
     pub(crate) fn fault(&self) -> Option<Fault> {
-        self.fault.clone()
+        match &self.attempt {
+            Attempt::First => None,
+            Attempt::Repeated(fault) | Attempt::Last(fault) => Some(fault.clone()),
+        }
     }
 
     /// Polls `connecting`, and begins it again after a failure while the search has no finding.
@@ -50,40 +80,44 @@ impl<E: Env> OwnerWatch<E> {
         cx: &mut Context<'_>,
     ) -> Poll<Result<Reached<E>, Fault>> {
         loop {
-            let has_just_failed = match Pin::new(&mut *connecting).poll(cx) {
-                Poll::Ready(Ok(connection)) => return Poll::Ready(Ok(Reached::Owner(connection))),
-                Poll::Ready(Err(fault)) if self.is_last_attempt => return Poll::Ready(Err(fault)),
-                Poll::Ready(Err(fault)) => {
-                    self.fault = Some(fault);
-                    true
+            let polled = Pin::new(&mut *connecting).poll(cx);
+            let is_under_way = polled.is_pending();
+            match (polled, &self.attempt) {
+                (Poll::Ready(Ok(connection)), _) => {
+                    return Poll::Ready(Ok(Reached::Owner(connection)));
                 }
-                Poll::Pending if self.fault.is_some() => false,
-                Poll::Pending => {
-                    ready!(self.poll_silence(connecting, cx));
-                    false
-                }
-            };
+                (Poll::Ready(Err(fault)), Attempt::Last(_)) => return Poll::Ready(Err(fault)),
+                (Poll::Ready(Err(fault)), _) => self.attempt = Attempt::Repeated(fault),
+                // An ordinary attempt to connect must not start a search.
+                (Poll::Pending, Attempt::First) => ready!(self.poll_silence(connecting, cx)),
+                // The route has failed before, and is forgotten unless it is reported again.
+                (Poll::Pending, Attempt::Repeated(_) | Attempt::Last(_)) => {}
+            }
+
+            // Register before reading, so that no news of the search is missed.
             cluster.failed.wake_later(cx.waker());
             if let Some(successor) = cluster.successor(keys, connecting.node()) {
                 return Poll::Ready(Ok(Reached::Successor(successor)));
             }
             let finding = cluster.route_failed(keys, connecting.node());
-            match (&self.fault, finding) {
-                (Some(fault), _) if !fault.may_pass() => return Poll::Ready(Err(fault.clone())),
-                (None, _) | (_, Finding::Searching) => {}
-                // The search may have shown that the node belongs to the cluster after all.
-                (Some(fault), _) if fault.is_from_stranger() => {
-                    self.is_last_attempt |= has_just_failed;
-                }
-                (Some(fault), _) => return Poll::Ready(Err(fault.clone())),
-            }
-            if !has_just_failed {
+
+            let Some(fault) = self.fault() else {
+                // The owner is only silent, and may still answer whatever the search has found.
+                debug_assert!(is_under_way, "an attempt that has ended leaves its fault");
                 return Poll::Pending;
+            };
+            match Retry::after(&fault, &finding) {
+                Retry::Never => return Poll::Ready(Err(fault)),
+                // This attempt may be older than the finding, so it does not become the last.
+                _ if is_under_way => return Poll::Pending,
+                Retry::WhileSearching => {}
+                Retry::OnceMore => self.attempt = Attempt::Last(fault),
             }
             *connecting = connecting.again();
         }
     }
 
+    /// Ready once the attempt has been silent for so long that other nodes should be asked.
     fn poll_silence(&mut self, connecting: &Connecting<E>, cx: &mut Context<'_>) -> Poll<()> {
         let env = connecting.node().env();
         loop {
