@@ -15,7 +15,7 @@ use crate::protocol::{
     failover,
 };
 use crate::{Instant, TimeLimits};
-use reading::Reading;
+use reading::{Reading, ReplyIndex};
 use std::time::Duration;
 
 /// If a majority has answered and its votes are split, the other servers get twice the time that
@@ -296,9 +296,9 @@ impl Ballot {
     }
 
     /// The reply that the [`Reading`] has decided on, or the reason why there is none.
-    fn inspection(&self, decision: Option<usize>) -> Response {
-        let responses = || self.votes.iter().map(|(_, it)| it);
-        match decision.and_then(|at| responses().filter(|it| it.reply.is_ok()).nth(at)) {
+    fn inspection(&self, decision: Option<ReplyIndex>) -> Response {
+        let mut replies = self.votes.iter().map(|(_, it)| it).filter(|it| it.reply.is_ok());
+        match decision.and_then(|ReplyIndex(index)| replies.nth(index)) {
             Some(response) => response.clone(),
             None if self.reading.has_majority() => {
                 self.answered(self.begun, Err(Fault::unknown(self.disagreement())))

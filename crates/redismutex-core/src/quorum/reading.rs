@@ -18,7 +18,11 @@ pub enum Question {
     UndisputedOwner(Arc<str>),
 }
 
-/// The replies to one inspect. A decision is the index of the reply that stands for the quorum.
+/// One reply, by its position in [`Reading::replies`]. Faults have no position.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReplyIndex(pub(super) usize);
+
+/// The replies to one inspect. A decision names the reply that stands for the quorum.
 #[derive(Debug)]
 pub(super) struct Reading {
     pub(super) question: Question,
@@ -32,24 +36,24 @@ impl Reading {
     }
 
     /// The decision, if no further reply can change it.
-    pub(super) fn certain(&self) -> Option<usize> {
-        let held = self.commonest().filter(|at| self.votes_of(*at) >= self.majority());
-        match &self.question {
-            Question::Holder | Question::Agreement => {
-                held.or_else(|| self.free().filter(|at| self.replies[*at].pause_left.is_none()))
-            }
+    pub(super) fn certain(&self) -> Option<ReplyIndex> {
+        // Only one owner token can have a majority, so that answers every question.
+        self.held_by_majority().or_else(|| match &self.question {
+            Question::Holder | Question::Agreement => self.grantable_by_majority(),
             Question::Owner(token) | Question::UndisputedOwner(token) => {
-                held.or_else(|| self.denials(token).nth(self.voters - self.majority()))
+                self.decisive_denial(token)
             }
-        }
+        })
     }
 
     /// The decision if none is certain and no further reply is awaited.
-    pub(super) fn without_agreement(&self) -> Option<usize> {
+    pub(super) fn without_agreement(&self) -> Option<ReplyIndex> {
         match &self.question {
             // A paused server may have forgotten the lock, so any token outweighs its "free".
             Question::Holder if self.has_majority() => self.commonest().or_else(|| self.free()),
+            // No majority shows the token, so one denial is enough to dispute it.
             Question::UndisputedOwner(token) => self.denials(token).next(),
+            // Any answer would be a guess, so the read fails.
             Question::Holder | Question::Agreement | Question::Owner(_) => None,
         }
     }
@@ -57,8 +61,11 @@ impl Reading {
     /// Whether the read may end without the slow servers. That must never make a lock look free.
     pub(super) fn may_close(&self) -> bool {
         match self.question {
+            // While no reply shows a token, a slow server may be the one that knows the holder.
             Question::Holder => self.has_majority() && self.commonest().is_some(),
+            // Closing fails this read, which claims nothing about the lock.
             Question::Agreement => self.has_majority(),
+            // The slow servers may complete the owner's majority.
             Question::Owner(_) | Question::UndisputedOwner(_) => false,
         }
     }
@@ -71,28 +78,53 @@ impl Reading {
         super::majority(self.voters)
     }
 
-    fn matching(&self, test: impl Fn(Option<&[u8]>) -> bool) -> impl Iterator<Item = usize> {
-        (0..self.replies.len()).filter(move |at| test(self.replies[*at].token.as_deref()))
+    fn reply(&self, index: ReplyIndex) -> &Inspection {
+        &self.replies[index.0]
     }
 
-    fn denials(&self, token: &str) -> impl Iterator<Item = usize> {
+    /// The replies whose owner token passes `test`, in the order of their arrival.
+    fn matching(&self, test: impl Fn(Option<&[u8]>) -> bool) -> impl Iterator<Item = ReplyIndex> {
+        let all = (0..self.replies.len()).map(ReplyIndex);
+        all.filter(move |index| test(self.reply(*index).token.as_deref()))
+    }
+
+    /// The replies that show another owner token, or none.
+    fn denials(&self, token: &str) -> impl Iterator<Item = ReplyIndex> {
         self.matching(move |shown| shown != Some(token.as_bytes()))
     }
 
-    fn votes_of(&self, at: usize) -> usize {
-        self.matching(|shown| shown == self.replies[at].token.as_deref()).count()
+    /// The denial after which too few servers are left to give `token` a majority.
+    fn decisive_denial(&self, token: &str) -> Option<ReplyIndex> {
+        let tolerated_denials = self.voters - self.majority();
+        // `nth` counts from zero, so this is the first denial beyond those.
+        self.denials(token).nth(tolerated_denials)
+    }
+
+    /// How many replies show the owner token of this one.
+    fn votes_of(&self, index: ReplyIndex) -> usize {
+        self.matching(|shown| shown == self.reply(index).token.as_deref()).count()
     }
 
     /// A reply with the commonest owner token, if possible from a server that is not paused.
-    fn commonest(&self) -> Option<usize> {
+    fn commonest(&self) -> Option<ReplyIndex> {
         let held = self.matching(|shown| shown.is_some());
-        held.max_by_key(|at| (self.votes_of(*at), Reverse(self.replies[*at].pause_left)))
+        held.max_by_key(|index| (self.votes_of(*index), Reverse(self.reply(*index).pause_left)))
+    }
+
+    fn held_by_majority(&self) -> Option<ReplyIndex> {
+        self.commonest().filter(|index| self.votes_of(*index) >= self.majority())
     }
 
     /// If a majority shows no token, the reply whose pause lasts until a majority can grant.
-    fn free(&self) -> Option<usize> {
+    fn free(&self) -> Option<ReplyIndex> {
         let mut free: Vec<_> = self.matching(|shown| shown.is_none()).collect();
-        free.sort_by_key(|at| self.replies[*at].pause_left);
-        free.get(self.majority() - 1).copied()
+        free.sort_by_key(|index| self.reply(*index).pause_left);
+        let earliest_majority = free.get(..self.majority())?;
+        earliest_majority.last().copied()
+    }
+
+    /// As [`free`](Self::free), without the paused servers, which may have forgotten the lock.
+    fn grantable_by_majority(&self) -> Option<ReplyIndex> {
+        self.free().filter(|index| self.reply(*index).pause_left.is_none())
     }
 }
