@@ -1,0 +1,56 @@
+//! The advice that is added to a server's error.
+
+use super::server_error::NO_CLUSTER;
+
+/// The remedy for a redirect, if the client follows none.
+const REMEDY_OF_SCHEME: &str =
+    "this server belongs to a cluster: write redis+cluster:// in the URL";
+/// The remedy for a redirect, if the client follows them.
+const REMEDY_IN_CLUSTER: &str =
+    "if this lasts, check that each announced address leads to its own node";
+/// What an ACL may allow instead of scripts.
+const OR_PLAIN_COMMANDS: &str = ", or +set +get with DELIFEQ or DELEX,";
+/// The keys that an ACL has to allow. A server's error does not show the user's prefix, so the rule
+/// for hash tags has an example.
+const KEYS_OF_LOCK: &str = "the lock's key and the keys that begin with redismutex:{<that key>. If \
+    that key contains braces, add ~redismutex:{*}:app:* with your prefix for app:. The prefix must \
+    end in a separator, and the rule also matches others' keys that contain }:app:";
+
+/// A remedy for the user, if the server's error names none.
+pub(super) fn of(code: &str, detail: &str) -> Option<String> {
+    let remedy = match code {
+        "NOPERM" if detail.contains("permissions to access") && detail.contains(" key") => {
+            &format!("allow this user {KEYS_OF_LOCK}")
+        }
+        "NOPERM" => &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} on {KEYS_OF_LOCK}"),
+        "NOAUTH" | "WRONGPASS" => {
+            "check the password file, or the login in the URL: USER:PASSWORD@ or :PASSWORD@"
+        }
+        "OOM" => "raise the server's maxmemory: without room it can grant no lock",
+        "MISCONF" => "the server cannot save to disk and refuses writes: fix its persistence",
+        "NOREPLICAS" => {
+            "the server has too few replicas for min-replicas-to-write; if it was replaced, stop it \
+             or make it a replica"
+        }
+        "READONLY" | "MASTERDOWN" => "this is a replica: connect to the primary",
+        "BUSY" => "a script of another client runs on the server and does not end: SCRIPT KILL",
+        "LOADING" => "the server is still loading its data",
+        "CLUSTERDOWN" => "a part of the cluster is down",
+        "ERR" if detail.contains(NO_CLUSTER) => {
+            "this is a single server: write redis:// in the URL, or rediss:// for TLS"
+        }
+        "MOVED" | "ASK" => REMEDY_OF_SCHEME,
+        _ => return None,
+    };
+    Some(remedy.to_owned())
+}
+
+/// `message` without the advice to allow plain commands.
+pub(super) fn without_plain_commands(message: &str) -> String {
+    message.replace(OR_PLAIN_COMMANDS, "")
+}
+
+/// `message` with the remedy for a client whose URL already has a cluster's scheme.
+pub(super) fn for_cluster_client(message: &str) -> String {
+    message.replace(REMEDY_OF_SCHEME, REMEDY_IN_CLUSTER)
+}

@@ -1,0 +1,109 @@
+//! Classifies a server's error by its code. The text counts only where the code is unknown or
+//! `ERR`, which covers both a refused command and an outage behind a proxy.
+
+use super::{FaultKind, PAUSE_CODE};
+
+/// The codes with which a server refuses a request for now.
+pub(super) const REFUSING_CODES: [&str; 13] = [
+    "OOM",
+    "MISCONF",
+    "NOREPLICAS",
+    "READONLY",
+    "BUSY",
+    "LOADING",
+    "CLUSTERDOWN",
+    "TRYAGAIN",
+    "MASTERDOWN",
+    "MOVED",
+    "ASK",
+    "UNBLOCKED",
+    PAUSE_CODE,
+];
+/// Words with which servers and proxies refuse a command, its arguments or its keys.
+pub(super) const REFUSALS: [&str; 17] = [
+    "command",
+    "script",
+    "slot",
+    "acl ",
+    "permission",
+    "denied",
+    "forbidden",
+    "restricted",
+    "disabled",
+    "not allowed",
+    "not permitted",
+    "not supported",
+    "not implemented",
+    "unsupported",
+    "unknown option",
+    "invalid",
+    "syntax",
+];
+/// Words of other permanent errors, which no fallback avoids.
+const MISTAKES: [&str; 7] = [
+    "password",
+    "auth",
+    "out of range",
+    "noproto",
+    "err protocol error",
+    "no such master",
+    "wrong number",
+];
+/// Words that mark a failure as transient, whatever else the error says.
+const TRANSIENT: [&str; 7] =
+    ["timeout", "timed out", "killed", "try again", "too many", "exceeded", "max number"];
+/// What a single server answers to a CLUSTER command.
+pub(super) const NO_CLUSTER: &str = "cluster support disabled";
+
+/// An error reply without its wrappers. Its text is not yet escaped or cut.
+pub(super) struct ServerError<'a> {
+    pub(super) kind: FaultKind,
+    /// The first word.
+    pub(super) code: &'a str,
+    /// The words after the code.
+    pub(super) detail: &'a str,
+}
+
+impl<'a> ServerError<'a> {
+    pub(super) fn parse(error: &'a str) -> Self {
+        // Kvrocks wraps WRONGTYPE in "Invalid argument". That would count as a refused script, and
+        // the fallback to SET NX would overwrite the key, so the error is unwrapped.
+        let wrapped = error.trim_start_matches("ERR ").strip_prefix("Invalid argument: ");
+        let error = wrapped.filter(|inner| inner.starts_with("WRONGTYPE ")).unwrap_or(error);
+        // Cut off the arguments that a server echoes for an unknown command: one is an owner token.
+        let error = error.split(", with args beginning with").next().unwrap_or_default();
+        let (code, detail) = error_inside_script(error)
+            .unwrap_or_else(|| error.split_once(' ').unwrap_or((error, "")));
+        let kind = match code {
+            "NOSCRIPT" => FaultKind::NoScript,
+            "WRONGTYPE" => FaultKind::WrongType,
+            "NOPERM" | "NOAUTH" | "WRONGPASS" | "DENIED" => FaultKind::Denied,
+            _ if REFUSING_CODES.contains(&code) => FaultKind::Refusing,
+            // twemproxy's text for EINVAL, after its server has sent a broken reply.
+            "ERR" if detail == "Invalid argument" => FaultKind::Unknown,
+            _ if mentions(error, &TRANSIENT) => FaultKind::Unknown,
+            _ if mentions(error, &REFUSALS) || mentions(error, &MISTAKES) => FaultKind::Nonsense,
+            _ => FaultKind::Unknown,
+        };
+        Self { kind, code, detail }
+    }
+}
+
+/// The code and detail of an error that a command raised inside a script. Before version 7, Redis
+/// puts the location first, as in `@user_script: 24: -OOM command not allowed`, and sometimes `ERR
+/// Error running script` before that.
+fn error_inside_script(error: &str) -> Option<(&str, &str)> {
+    if !error.starts_with("@user_script:") && !error.starts_with("ERR Error running script") {
+        return None;
+    }
+    let (_, inner) = error.rsplit_once("@user_script: ")?;
+    let (line, error) = inner.split_once(": -")?;
+    line.parse::<u32>().ok()?;
+    error.split_once(' ')
+}
+
+/// Whether `text`, in lower case, contains one of the `words`.
+pub(super) fn mentions(text: &str, words: &[&str]) -> bool {
+    let text = text.to_ascii_lowercase();
+    words.iter().any(|word| text.contains(word))
+}

@@ -1,0 +1,108 @@
+//! What becomes of the errors that servers and proxies send.
+
+use super::*;
+
+#[test]
+fn system_errors_of_twemproxy_are_an_outage() {
+    for error in ["ERR unknown", "ERR Unknown error 512", "ERR Invalid argument"] {
+        assert!(Fault::of_server(error).may_have_run(), "{error}");
+    }
+    assert!(Fault::of_server("ERR unknown command 'EVAL'").is_command_refusal());
+}
+
+#[test]
+fn error_met_in_a_script_is_known_by_its_own_code() {
+    let met = "@user_script: 24: -MISCONF Redis is configured to save";
+    let call =
+        "ERR Error running script (call to f_0): @user_script:9: @user_script: 9: -OOM no room";
+    for (error, code) in [(met, "MISCONF"), (call, "OOM")] {
+        let fault = Fault::of_server(error);
+        assert_eq!((fault.kind, &*fault.code), (FaultKind::Refusing, code));
+    }
+}
+
+#[test]
+fn text_of_a_server_is_escaped_and_cut() {
+    let text = "\x1b[2J\u{9b}\r\n\u{202e}".repeat(10_000);
+    let full = Fault::of_server(&format!("OOM {text}"));
+    assert!(full.message.contains(r"\u{1b}[2J") && full.message.contains("maxmemory"));
+    let faults =
+        [full, Fault::of_server(&text), Fault::unknown(&text), Fault::unknown("").at(&text)];
+    for Fault { code, message, .. } in faults {
+        assert!(code.len() < 40 && message.len() < 2100, "{} bytes", message.len());
+        assert!(!format!("{code}{message}").contains(crate::text::is_terminal_control));
+    }
+}
+
+#[test]
+fn wrong_type_of_kvrocks_leads_to_no_fallback() {
+    for code in ["ERR ", ""] {
+        let fault = Fault::of_server(&format!("{code}Invalid argument: WRONGTYPE Operation"));
+        assert_eq!(fault.kind, FaultKind::WrongType);
+    }
+}
+
+#[test]
+fn remedy_names_what_the_user_lacks() {
+    let key = Fault::of_server("NOPERM No permissions to access a key");
+    let command =
+        Fault::of_server("NOPERM User app has no permissions to run the 'evalsha' command");
+    assert!(!key.message.contains("+@scripting"), "{key}");
+    assert!(command.message.contains("+@scripting"), "{command}");
+    for fault in [key, command] {
+        assert!(fault.message.contains("~redismutex:{*}:app:*"), "{fault}");
+    }
+}
+
+#[test]
+fn words_in_the_middle_of_an_error_decide_nothing() {
+    for error in
+        ["ERR -OOM", "ERR Error running @user_script: 3: -OOM x", "ERR @user_script: x: -OOM x"]
+    {
+        assert_eq!(&*Fault::of_server(error).code, "ERR", "{error}");
+    }
+}
+
+#[test]
+fn unknown_command_is_told_without_its_arguments() {
+    let error =
+        "ERR unknown command 'EVALSHA', with args beginning with: 'f00' '4' 'key' 'owner token'";
+    assert_eq!(Fault::of_server(error).message, "ERR unknown command 'EVALSHA'");
+}
+
+#[test]
+fn refused_login_is_not_about_the_way() {
+    let is_command_refusal = |error| Fault::of_server(error).is_command_refusal();
+    assert!(is_command_refusal("NOPERM no permissions to run the 'evalsha' command"));
+    assert!(!is_command_refusal("WRONGPASS invalid username-password pair or user is disabled."));
+}
+
+#[test]
+fn only_a_permanent_refusal_leads_to_a_fallback() {
+    for (error, is_permanent) in [
+        ("ERR unknown command 'EVAL'", true),
+        ("unsupported command 'eval'", true),
+        ("ERR The user executing the script can't access at least one of the keys", true),
+        ("ERR ACL failure in script: No permissions to access a key", true),
+        ("CROSSSLOT Keys in request don't hash to the same slot", true),
+        ("BUSY Redis is busy running a script", false),
+        ("ERR Script killed by user with SCRIPT KILL...", false),
+        ("ERR Connection refused", false),
+        ("ERR command timed out", false),
+        ("no upstream host", false),
+    ] {
+        assert_eq!(Fault::of_server(error).is_command_refusal(), is_permanent, "{error}");
+    }
+}
+
+#[test]
+fn protected_mode_is_no_refused_login() {
+    let fault = Fault::of_server("DENIED Redis is running in protected mode");
+    assert!(fault.is_auth_failure() && !fault.is_refused_login());
+}
+
+#[test]
+fn words_in_front_leave_the_code_alone() {
+    let fault = Fault::of_server("READONLY You can't write").at("redis://a:1/0");
+    assert!(fault.is_from_replica() && fault.message.starts_with("redis://a:1/0: READONLY"));
+}
