@@ -59,8 +59,11 @@ impl WaitCommands {
         let replies = connection.queue(&WaitReply::ask(replicas, timeout)).into_iter();
         let replies = replies.map(|reply| SharedReply::new(reply, now)).collect();
         let check = ReplicaCheck { number, connection: connection.id(), sent: now, replies };
-        let check = last.insert(Arc::new(check)).clone();
+        let check = Arc::new(check);
+        let former = last.replace(check.clone());
+        // The former replies may still have wakers.
         drop(lanes);
+        drop(former);
         connection.send_queued();
         check
     }
