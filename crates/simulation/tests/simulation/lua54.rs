@@ -1,7 +1,5 @@
 //! The scripts in Lua 5.4, where no number may reach a command.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
-
 use redismutex_core::protocol::{Command, DuePeriod, LockKeys, Request, Script, Share};
 use redismutex_simulation::{Plan, traced, wrong_steps};
 use redismutex_testkit::{SimulatedServer, is_installed, with_lua54};

@@ -212,7 +212,7 @@ fn each_row_of_the_table_holds() {
         let decided = [3, 4].map(|at| reply.parts()[at].text().unwrap());
         assert_eq!(decided, [ago(age), pause.into()], "row {row}: {state:#?}");
     }
-    let page = include_str!("../../../../docs/internals/protocol.md");
+    let page = include_str!("../../../../../docs/internals/protocol.md");
     let number = |line: &str| line.strip_prefix("| ")?.split(' ').next()?.parse().ok();
     let listed: BTreeSet<u32> = page.lines().filter_map(number).collect();
     let tested = rows().into_iter().map(|row| row.0);

@@ -1,8 +1,6 @@
 //! What the scripts do, step by step: the test sets the server's time and sees everything that is
 //! published.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
-
 mod decision;
 mod fences;
 mod long_queues;

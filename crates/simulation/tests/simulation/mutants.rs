@@ -26,8 +26,8 @@ fn every_mutant_of_the_source_compiles() {
 
 #[test]
 fn every_promise_names_a_mutant_that_exists() {
-    let page = include_str!("../../../docs/reference/guarantees.md");
-    let table = include_str!("../../../docs/internals/promises.md");
+    let page = include_str!("../../../../docs/reference/guarantees.md");
+    let table = include_str!("../../../../docs/internals/promises.md");
     let promises: Vec<_> = page.split("\n**P").skip(1).collect();
     assert!(promises.len() >= 16);
     for promise in promises {

@@ -1,7 +1,7 @@
 //! The rows of the table that decide whether a single server's pause is short.
 
 use super::{BEGUN, ERA, State, THIS, UNRELATED, ago, current_source};
-use crate::{SECOND, START};
+use crate::scripts::{SECOND, START};
 use redismutex_testkit::SimulatedServer;
 
 pub(super) const LOADED_KEYS: &str = "rdb_last_load_keys_loaded:5\r\n";

@@ -1,7 +1,5 @@
 //! luacheck reads each Lua file with only its own includes.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
-
 use redismutex_core::protocol::{Gate, assemble};
 use redismutex_testkit::is_installed;
 use std::io::Write as _;

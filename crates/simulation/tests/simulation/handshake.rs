@@ -1,7 +1,5 @@
 //! The handshake with replies that the simulated world never gives.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
-
 use redismutex_core::engine::handshake::{ExpectedRole, ServerIdentity, ServerQuery, User};
 use redismutex_core::engine::{CallMode, ConnectOptions, Connection, Lane, Reply};
 use redismutex_core::protocol::plain::RawCommand;

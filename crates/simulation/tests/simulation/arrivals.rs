@@ -1,7 +1,5 @@
 //! The table of arrivals with single events. `cargo xtask simulate --arrivals` adds the rest.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
-
 use redismutex_simulation::{Cell, Holders, LongRecord, Ruling, play_cells};
 use std::collections::BTreeSet;
 use std::fs;
@@ -53,7 +51,7 @@ fn holder_of_a_quorum_begins_a_spare_attempt_at_the_one_silent_voter() {
 
 #[test]
 fn no_cell_that_is_recorded_with_two_holders_is_promised_one() {
-    let text = include_str!("arrivals_long.txt");
+    let text = include_str!("../arrivals_long.txt");
     let record = LongRecord::parse(text);
     assert_eq!(record.to_string(), text);
     let cells = [Cell::singles(), Cell::pairs()].concat();

@@ -1,0 +1,17 @@
+//! The tests of the simulation. They share one binary, because each binary is optimized and linked
+//! separately.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+mod arrivals;
+mod external;
+mod failover;
+mod flights;
+mod handshake;
+mod lua54;
+mod luacheck;
+mod mutants;
+mod promises;
+mod recovery;
+mod scripts;
+mod transcripts;
