@@ -21,6 +21,7 @@ jobs:
           - simulate --arrivals
           - mutants --from "$FIRST_SEED"
           - fuzz
+          - features
           - failovers
           - failovers --planned
           - failovers --rules
@@ -56,7 +57,15 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [alerts, frameworks, habits, installs, partitions, recovery, stress, test --matrix]
+        command:
+          - alerts
+          - frameworks
+          - habits
+          - installs
+          - partitions
+          - recovery
+          - stress
+          - test --matrix
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:

@@ -8,15 +8,20 @@ use std::fs;
 use std::path::Path;
 
 use crate::run::{self, Result, WORKSPACE, cargo, root};
-use crate::{lock_order, notices, site};
+use crate::{lock_order, notices, python, site};
 
-/// Runs all checks, the quickest first.
-pub(crate) fn command() -> Result {
+/// The checks that take seconds and compile nothing.
+pub(crate) fn lint() -> Result {
+    run_cargo("fmt --all --check")?;
     check_files()?;
     println!("  links between the documents");
     site::check_links()?;
+    python::lint()
+}
+
+/// The other checks, the quickest first.
+pub(crate) fn analyze() -> Result {
     lint_hook()?;
-    run_cargo("fmt --all --check")?;
     println!("  files in the packages");
     packages::check()?;
     println!("  features of the library in the wheel");
@@ -24,6 +29,7 @@ pub(crate) fn command() -> Result {
     println!("  third-party notices");
     notices::check()?;
     lock_order::check_users_builds()?;
+    python::check_types()?;
     let lints = [
         format!("{WORKSPACE} --features redismutex-cli/pictures,xtask/servers --all-targets"),
         "-p redismutex-python".to_owned(),

@@ -22,58 +22,65 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, thread};
 
-pub(crate) use failover::Topology;
 pub(crate) use server::{Server, keep};
 
 use crate::run::{Result, root};
 use crate::servers::FileLock;
-use failover::FailoverServers;
+use failover::{FailoverServers, Topology};
 use history::History;
 use style::{OutputStyle, processes};
 
 /// The worker's path below the directory of a Cargo profile.
 pub(crate) const WORKER: &str = "examples/demo_worker";
 
-/// The options of `cargo xtask demo`.
+#[derive(clap::Parser)]
 pub(crate) struct Options {
-    /// The URL of the user's server. With `None`, the demo starts a private server.
-    pub(crate) url: Option<String>,
-    /// If set, the demo starts a Sentinel service or a cluster, which fails over during the run.
-    pub(crate) topology: Option<Topology>,
-    pub(crate) workers: usize,
-    /// If set, the workers share a semaphore with this many permits instead of a mutex.
-    pub(crate) limit: Option<usize>,
-    pub(crate) seconds: f64,
-    /// Where to write the timeline as SVG.
-    pub(crate) picture: Option<PathBuf>,
+    /// Use your own server instead of a private one
+    #[arg(long, group = "servers")]
+    url: Option<String>,
+    /// Use a private service with Sentinels, with a failover in the middle
+    #[arg(long, group = "servers")]
+    sentinel: bool,
+    /// Use a private cluster, with a failover in the middle
+    #[arg(long, group = "servers")]
+    cluster: bool,
+    /// The number of processes
+    #[arg(long, default_value_t = 8)]
+    workers: usize,
+    /// Use a semaphore with this many permits
+    #[arg(long)]
+    limit: Option<usize>,
+    /// How long to run
+    #[arg(long, default_value_t = 5.0)]
+    seconds: f64,
+    /// Also write the timeline as SVG
+    #[arg(long, value_name = "FILE")]
+    picture: Option<PathBuf>,
     /// The path of the worker program. With `None`, the demo builds it in release mode.
-    pub(crate) worker: Option<PathBuf>,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            url: None,
-            topology: None,
-            workers: 8,
-            limit: None,
-            seconds: 5.0,
-            picture: None,
-            worker: None,
-        }
-    }
+    #[arg(skip)]
+    worker: Option<PathBuf>,
 }
 
 impl Options {
+    /// The gate's demo, with a `worker` that is already built.
+    pub(crate) fn short(worker: PathBuf) -> Self {
+        Self { worker: Some(worker), ..clap::Parser::parse_from(["demo", "--seconds=1"]) }
+    }
+
+    fn topology(&self) -> Option<Topology> {
+        match self {
+            Self { sentinel: true, .. } => Some(Topology::Sentinel),
+            Self { cluster: true, .. } => Some(Topology::Cluster),
+            _ => None,
+        }
+    }
+
     fn check(&self) -> Result {
         match self {
             Self { workers: 0 | 65.., .. } => Err("--workers takes 1 to 64".to_owned()),
             Self { limit: Some(0 | 65..), .. } => Err("--limit takes 1 to 64".to_owned()),
             Self { seconds, .. } if !(0.1..=600.0).contains(seconds) => {
                 Err("--seconds takes 0.1 to 600".to_owned())
-            }
-            Self { url: Some(_), topology: Some(_), .. } => {
-                Err("--url cannot be combined with --sentinel or --cluster".to_owned())
             }
             _ => Ok(()),
         }
@@ -93,7 +100,7 @@ pub(crate) fn command(options: &Options) -> Result {
         None => workers::build(WORKER, &["--example", "demo_worker"]),
     };
     // The server comes first, so that a missing one is reported before a minute of compiling.
-    let history = match options.topology {
+    let history = match options.topology() {
         None => {
             let server = Server::of(options.url.as_deref())?;
             contend(options, &server.url, &server.about, &worker()?, &dir)?

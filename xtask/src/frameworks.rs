@@ -8,7 +8,7 @@ use crate::test::Suite;
 
 type Step = fn(&Venv) -> Result;
 
-const STEPS: &[(&str, Step)] = &[
+pub(crate) const STEPS: &[(&str, Step)] = &[
     ("queues", job_queues),
     ("packages", packages),
     ("clients", clients),
@@ -70,7 +70,7 @@ const OLDER_SQLALCHEMY: &str = "sqlalchemy==2.0.59";
 const OLDEST_ASGIREF: &[&str] = &["django==4.2.30", "asgiref==3.6.0"];
 
 pub(crate) fn command(only: Option<&str>) -> Result {
-    let steps = run::select(STEPS, only)?;
+    let steps = run::select(STEPS, only);
     let venv = Venv::with_package(Suite::Rest)?;
     steps.iter().try_for_each(|step| step(&venv))
 }

@@ -2,7 +2,7 @@
 //! pins its versions, and users upgrade before we do.
 
 use crate::python::{self, Venv};
-use crate::run::{self, Result, WORKSPACE, cargo};
+use crate::run::{self, Result};
 use crate::servers::{self, Flavor};
 
 /// These keep their pin, because no user's program meets them.
@@ -13,6 +13,7 @@ const SUPPORTED_APSCHEDULER: &str = "apscheduler<4";
 const MODERN_PROGRAM_NEEDS: &[&str] = &["celery", "django", "redis"];
 
 pub(crate) fn command() -> Result {
+    crate::test::reset_signals_for_children()?;
     servers::install_tools()?;
     servers::command()?;
     let server = servers::fetch(&Flavor::REDIS_8)?;
@@ -28,8 +29,7 @@ pub(crate) fn command() -> Result {
     install.args(["--upgrade", "--upgrade-strategy=eager", SUPPORTED_APSCHEDULER]);
     run::run(install.args(unpinned))?;
     venv.install_package()?;
-    // `python/tests/project/test_tutorial.py` runs this program.
-    run::run(cargo().args(["build", "--quiet", "--example=tutorial"]).args(WORKSPACE.split(' ')))?;
+    python::build_tutorial()?;
     run::run(&mut venv.command("pip list --disable-pip-version-check"))?;
     println!("  {}", servers::version(&server)?);
     venv.test_everything(&server)

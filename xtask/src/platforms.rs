@@ -14,7 +14,7 @@ use crate::servers;
 
 type Step = fn() -> Result;
 
-const STEPS: &[(&str, Step)] = &[
+pub(crate) const STEPS: &[(&str, Step)] = &[
     ("workflows", workflows),
     ("mac", mac::lint),
     ("mac-link", mac::link),
@@ -30,7 +30,7 @@ const STEPS: &[(&str, Step)] = &[
 /// Runs every step, even after a failure, or only the one that `only` names.
 pub(crate) fn command(only: Option<&str>) -> Result {
     let named: Vec<_> = STEPS.iter().map(|step| (step.0, *step)).collect();
-    let failures = run::select(&named, only)?.into_iter().filter_map(|(name, step)| {
+    let failures = run::select(&named, only).into_iter().filter_map(|(name, step)| {
         println!("{name}:");
         let start = Instant::now();
         run::report_step(name, start, step()).err()

@@ -15,16 +15,17 @@ use crate::run::{self, Result, WORKSPACE, cargo, program, root};
 use crate::servers;
 use crate::test::Suite;
 
-/// Linters and type checks, run at the workspace's root with the environment's programs.
-const CHECKS: &[&str] = &[
+const LINTS: &[&str] = &[
     "ruff check python",
     "ruff format --check python",
     "ruff check --config python/pyproject.toml xtask",
     "ruff format --check --config python/pyproject.toml xtask",
+];
+
+const TYPE_CHECKS: &[&str] = &[
     "mypy --strict --ignore-missing-imports xtask",
     "mypy --strict --config-file python/pyproject.toml python/python/redismutex python/backend \
      python/examples python/tests/support/typed_program.py",
-    "python -m mypy.stubtest redismutex._core",
 ];
 
 /// Builds the wheel in the dev profile, which reuses some dependencies that were compiled for the
@@ -64,7 +65,12 @@ pub(crate) fn prepare(suite: Suite) -> Result {
 }
 
 pub(crate) fn install() -> Result {
-    Venv::with_package(Suite::Rest).map(drop)
+    Venv::with_package(Suite::Rest)?.run("python -m mypy.stubtest redismutex._core")
+}
+
+/// Builds the Rust programs that `test_tutorial.py` runs.
+pub(crate) fn build_tutorial() -> Result {
+    run::run(cargo().args(["build", "--quiet", "--example=tutorial"]).args(WORKSPACE.split(' ')))
 }
 
 /// Builds the extension together with the main tests of Rust. Only that gives the library the
@@ -124,9 +130,16 @@ pub(crate) fn test_release_wheel(wheel: &Path) -> Result {
     pytest(&mut tests, false)
 }
 
-pub(crate) fn check() -> Result {
-    let venv = Venv::with_package(Suite::Rest)?;
-    CHECKS.iter().try_for_each(|line| venv.run(line))
+pub(crate) fn lint() -> Result {
+    check_interpreter(Suite::Main)?;
+    let venv = Venv::with_pinned(|package| package == "ruff")?;
+    LINTS.iter().try_for_each(|line| venv.run(line))
+}
+
+/// mypy reads the types of the frameworks, but needs no extension.
+pub(crate) fn check_types() -> Result {
+    let venv = Venv::with_requirements(Suite::Rest)?;
+    TYPE_CHECKS.iter().try_for_each(|line| venv.run(line))
 }
 
 /// Writes its part of `docs/reference/comparison.md`. This downloads the other lock libraries.
@@ -187,11 +200,15 @@ impl Venv {
     }
 
     pub(crate) fn with_requirements(suite: Suite) -> Result<Self> {
+        check_interpreter(suite)?;
+        Self::with_pinned(|package| suite.needs_package(package))
+    }
+
+    fn with_pinned(is_needed: impl Fn(&str) -> bool) -> Result<Self> {
         static INSTALLING: Mutex<()> = Mutex::new(());
         let _turn = INSTALLING.lock().expect("no step panics");
-        check_interpreter(suite)?;
         let venv = Self::create(Path::new("python3"), root().join("target/venv"))?;
-        venv.install_requirements(suite)?;
+        venv.install_pinned(is_needed)?;
         Ok(venv)
     }
 
@@ -209,7 +226,7 @@ impl Venv {
 
     /// Builds the package for this environment's Python, and installs it with what `suite` needs.
     pub(crate) fn install(&self, suite: Suite) -> Result {
-        self.install_requirements(suite)?;
+        self.install_pinned(|package| suite.needs_package(package))?;
         self.install_package()
     }
 
@@ -226,15 +243,11 @@ impl Venv {
     }
 
     fn suite_command(&self, suite: Suite) -> Result<Command> {
-        let mut pytest = self.command("pytest -q -rs --dist worksteal -n");
+        let mut pytest = self.command("pytest -q -rs --durations=10 --dist worksteal -n");
         // There are more workers than cores, because the tests mostly wait.
         pytest.arg(if suite == Suite::Main { "3" } else { "6" }).args(suite.pytest_files());
         suite.choose_server(&mut pytest)?;
         Ok(pytest)
-    }
-
-    fn install_requirements(&self, suite: Suite) -> Result {
-        self.install_pinned(|package| suite.needs_package(package))
     }
 
     /// Installs the gate's version of each package that `is_needed`.

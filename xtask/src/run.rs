@@ -34,14 +34,9 @@ pub(crate) fn all_passed(failures: Vec<String>) -> Result {
 }
 
 /// The step that `--only` names, or all of them.
-pub(crate) fn select<T: Copy>(steps: &[(&str, T)], only: Option<&str>) -> Result<Vec<T>> {
+pub(crate) fn select<T: Copy>(steps: &[(&str, T)], only: Option<&str>) -> Vec<T> {
     let named = steps.iter().filter(|(name, _)| only.is_none_or(|it| it == *name));
-    let selected: Vec<_> = named.map(|(_, step)| *step).collect();
-    if selected.is_empty() {
-        let names: Vec<_> = steps.iter().map(|(name, _)| *name).collect();
-        return Err(format!("--only takes one of: {}", names.join(", ")));
-    }
-    Ok(selected)
+    named.map(|(_, step)| *step).collect()
 }
 
 /// Prints how the step `name` ended, so that a failure shows while other steps still run.

@@ -102,22 +102,8 @@ pub(crate) fn habits(only: Option<&str>, shows_programs: bool) -> Result {
 }
 
 /// Runs seeds of the simulation, or replays one seed with a trace.
-pub(crate) fn simulate(
-    options: &[(&str, Option<u64>)],
-    texts: &[(&str, Option<String>)],
-    kinds: &[&str],
-) -> Result {
-    let mut simulation = simulation();
-    for (name, text) in texts {
-        simulation.args(text.iter().flat_map(|text| [format!("--{name}"), text.clone()]));
-    }
-    simulation.args(kinds);
-    for (name, value) in options {
-        if let Some(value) = value {
-            simulation.args([format!("--{name}"), value.to_string()]);
-        }
-    }
-    run::run(&mut simulation)
+pub(crate) fn simulate(options: &[String]) -> Result {
+    run::run(simulation().args(options))
 }
 
 /// Simulates each mutant (a deliberate bug) with the seeds from `first` on, and writes the results

@@ -4,134 +4,127 @@ mod binaries;
 pub(crate) mod other_unix;
 mod partition;
 mod signals;
+mod steps;
 mod stress;
 
 use std::process::Command;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Mutex, OnceLock};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::sync::OnceLock;
+use std::time::Instant;
+
+use clap::builder::{PossibleValue, PossibleValuesParser};
 
 pub(crate) use binaries::{JOBS, THREADS};
 pub(crate) use partition::Suite;
+pub(crate) use signals::reset_for_children as reset_signals_for_children;
 pub(crate) use stress::command as stress;
 
 use crate::run::{self, Result, WORKSPACE, cargo};
 use crate::{check, demo, generics, python, recovery, servers, site, slow, toolchain};
 use binaries::{Batch, TestBinary};
+use steps::Lane::{self, Background, Foreground};
+use steps::{Step, run_lanes};
 
-struct Step {
-    name: &'static str,
-    about: &'static str,
-    run: fn() -> Result,
-}
+/// Lanes that run at the same time. The next stage begins when all of them have passed.
+type Stage = &'static [Lane<'static>];
 
-/// Two lists of steps that run side by side.
-type Lanes = [&'static [Step]; 2];
+static PREPARE_TEST: Stage = &[Foreground(&[&MAIN_BUILD]), Foreground(&[&MAIN_VENV])];
+static TEST: [Stage; 2] = [PREPARE_TEST, &[Foreground(&[&MAIN_RUST]), Foreground(&[&MAIN_PYTHON])]];
 
-const PREPARE_TEST: Lanes = [
-    &[Step {
-        name: "build",
-        about: "compile the Python extension and the main tests",
-        run: || python::build_extension().and_then(|()| build(Suite::Main)),
-    }],
-    &[Step { name: "venv", about: "install pytest", run: || python::prepare(Suite::Main) }],
-];
-
-const TEST: Lanes = [
-    &[Step {
-        name: "rust",
-        about: "unit tests, contract, compat, command line",
-        run: || binaries::run_all(&batches(Suite::Main)?),
-    }],
-    &[Step { name: "python", about: "the main tests of Python", run: python::main_tests }],
-];
-
-const PREPARE_CI: Lanes = [
-    &[Step { name: "build", about: "compile all tests", run: || build(Suite::Rest) }],
+/// The tests on real servers mostly wait, and the background uses that time to compile. Python's
+/// tests come first, because they need the least compiling.
+static CI: [Stage; 2] = [
+    &[Foreground(&[&LINT, &WHEEL, &TUTORIAL]), Foreground(&[&TOOLS, &SERVERS])],
     &[
-        Step { name: "tools", about: "install Debian's tools", run: servers::install_tools },
-        Step { name: "servers", about: "fetch the servers", run: servers::command },
-        Step { name: "venv", about: "install frameworks", run: || python::prepare(Suite::Rest) },
+        Foreground(&[&PYTHON, &RUST, &CHAOS, &DEMO, &RECOVERY]),
+        Background(&[&BUILD, &CHECK, &GENERICS, &DOC]),
+        Background(&[&SIMULATION, &OLDEST_RUST]),
     ],
 ];
 
-/// The first lane mostly waits for leases and servers, and the second mostly compiles.
-const CI: Lanes = [
-    &[
-        Step {
-            name: "rust",
-            about: "simulation, other topologies and servers, faults, the rest of the command line",
-            run: || binaries::run_all(&batches(Suite::Rest)?),
-        },
-        Step { name: "chaos", about: "holders killed at random, short", run: short_chaos },
-        Step { name: "demo", about: "eight processes, one key, for a second", run: short_demo },
-        Step {
-            name: "python",
-            about: "frameworks, older clients and the other tests of Python",
-            run: python::other_tests,
-        },
-        Step {
-            name: "recovery",
-            about: "old clients lock again after a fault, a few rows",
-            run: recovery::gate_rows,
-        },
-    ],
-    &[
-        Step { name: "wheel", about: "build the Python package", run: python::install },
-        Step { name: "lint", about: "ruff and mypy", run: python::check },
-        Step {
-            name: "check",
-            about: "format, clippy, docs, import direction",
-            run: check::command,
-        },
-        Step {
-            name: "generics",
-            about: "a user's crate does not compile the engine again",
-            run: generics::check,
-        },
-        Step { name: "doc", about: "examples in the documentation, and its site", run: documents },
-        Step {
-            name: "oldest-rust",
-            about: "compile everything with the oldest Rust",
-            run: toolchain::check_oldest,
-        },
-    ],
-];
+static MAIN_BUILD: Step =
+    Step::new("build", "compile the Python extension and the main tests", &[], || {
+        python::build_extension().and_then(|()| build(Suite::Main))
+    });
+static MAIN_VENV: Step = Step::new("venv", "install pytest", &[], || python::prepare(Suite::Main));
+static MAIN_RUST: Step =
+    Step::new("rust", "unit tests, contract, compat, command line", &[], || {
+        binaries::run_all(&batches(Suite::Main)?)
+    });
+static MAIN_PYTHON: Step =
+    Step::new("python", "the main tests of Python", &[&MAIN_BUILD], python::main_tests);
 
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
+static LINT: Step = Step::new("lint", "format, ruff, links, import direction", &[], check::lint);
+static WHEEL: Step =
+    Step::new("wheel", "build the Python package, and check its stubs", &[], python::install);
+static TUTORIAL: Step =
+    Step::new("tutorial", "compile the tutorial's programs", &[], python::build_tutorial);
+static TOOLS: Step = Step::new("tools", "install Debian's tools", &[], servers::install_tools);
+static SERVERS: Step = Step::new("servers", "fetch the servers", &[&TOOLS], servers::command);
+static BUILD: Step = Step::new("build", "compile all tests", &[], || build(Suite::Rest));
+static PYTHON: Step = Step::new(
+    "python",
+    "frameworks, older clients and the other tests of Python",
+    &[&SERVERS, &WHEEL, &TUTORIAL],
+    python::other_tests,
+);
+static RUST: Step = Step::new(
+    "rust",
+    "other topologies and servers, faults, the rest of the command line",
+    &[&SERVERS, &BUILD],
+    || other_rust_tests(|binary| !binary.only_computes()),
+);
+static SIMULATION: Step =
+    Step::new("simulation", "the simulation, and the macro's errors", &[&TOOLS, &BUILD], || {
+        other_rust_tests(TestBinary::only_computes)
+    });
+static CHAOS: Step =
+    Step::new("chaos", "holders killed at random, short", &[&SERVERS, &BUILD], short_chaos);
+static DEMO: Step =
+    Step::new("demo", "eight processes, one key, for a second", &[&BUILD], short_demo);
+static RECOVERY: Step = Step::new(
+    "recovery",
+    "old clients lock again after a fault, a few rows",
+    &[&TOOLS, &WHEEL, &BUILD],
+    recovery::gate_rows,
+);
+static CHECK: Step =
+    Step::new("check", "mypy, clippy, ShellCheck, API docs", &[&TOOLS], check::analyze);
+static GENERICS: Step =
+    Step::new("generics", "a user's crate does not compile the engine again", &[], generics::check);
+static DOC: Step =
+    Step::new("doc", "examples in the documentation, and its site", &[&SERVERS], documents);
+static OLDEST_RUST: Step = Step::new(
+    "oldest-rust",
+    "compile everything with the oldest Rust",
+    &[],
+    toolchain::check_oldest,
+);
 
-/// The names of the steps in progress.
-static RUNNING: Mutex<Vec<&str>> = Mutex::new(Vec::new());
-
-/// Runs the steps of `suite`, or only the one that `only` names.
+/// Runs the steps of `suite`, or only the one that `only` names and those that it needs.
 pub(crate) fn command(suite: Suite, only: Option<&str>) -> Result {
-    let (prepare, mut lanes) = match suite {
-        Suite::Main => (PREPARE_TEST, TEST),
-        Suite::Rest => (PREPARE_CI, CI),
-    };
-    if let Some(name) = only {
-        let step = steps(lanes).find(|step| step.name == name).ok_or_else(|| {
-            let names: Vec<_> = steps(lanes).map(|step| step.name).collect();
-            format!("--only takes one of: {}", names.join(", "))
-        })?;
-        lanes = [std::slice::from_ref(step), &[]];
-    }
     signals::reset_for_children()?;
+    if let Some(name) = only {
+        let step = steps(suite).find(|step| step.name == name).expect("clap checks the name");
+        return run_lanes(&[Foreground(&[step])]);
+    }
     let start = Instant::now();
     // A missing Python or server should not have to wait for minutes of compiling.
     python::check_interpreter(suite)?;
     servers::main_server()?;
-    run_lanes(prepare, false)?;
-    let outcome = run_lanes(lanes, suite == Suite::Rest);
+    let outcome = stages(suite).into_iter().try_for_each(run_lanes);
     if outcome.is_ok() {
         println!("passed in {} s", start.elapsed().as_secs());
     }
     if suite == Suite::Main {
         println!("\nLeft to `cargo xtask ci`:");
-        steps(CI).for_each(|step| println!("  {:<11} {}", step.name, step.about));
+        steps(Suite::Rest).for_each(|step| println!("  {:<11} {}", step.name, step.about));
     }
     outcome.map_err(|failures| format!("{failures}\nTo repeat one step, add --only STEP."))
+}
+
+/// The values of `--only`.
+pub(crate) fn step_names(suite: Suite) -> PossibleValuesParser {
+    steps(suite).map(|step| PossibleValue::new(step.name).help(step.about)).into()
 }
 
 /// Builds and runs the main Rust tests of the packages that the command `cargo_test` selects.
@@ -142,42 +135,21 @@ pub(crate) fn main_tests_of(cargo_test: &mut Command) -> Result {
     binaries::run_all(&batches_of(Suite::Main, binaries.leak())?)
 }
 
-fn steps(lanes: Lanes) -> impl Iterator<Item = &'static Step> {
-    lanes.into_iter().flatten()
-}
-
-/// Runs every step, even after a failure. If `second_yields`, that lane has the lowest priority.
-fn run_lanes([first, second]: Lanes, second_yields: bool) -> Result {
-    let failures = |lane: &[Step]| lane.iter().filter_map(|step| step.run().err()).collect();
-    let failures: [Vec<_>; 2] = thread::scope(|scope| {
-        let (_running, ended) = mpsc::channel::<()>();
-        scope.spawn(move || {
-            while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                println!("  still running: {}", RUNNING.lock().expect("no step panics").join(", "));
-            }
-        });
-        let second = scope.spawn(|| {
-            // On Linux the priority belongs to the thread, and child processes inherit it.
-            if second_yields && cfg!(target_os = "linux") {
-                let _ = rustix::process::nice(19);
-            }
-            failures(second)
-        });
-        [failures(first), second.join().expect("no step panics")]
-    });
-    run::all_passed(failures.concat())
-}
-
-impl Step {
-    fn run(&self) -> Result {
-        let name = self.name;
-        let start = Instant::now();
-        println!("{name}: {}", self.about);
-        RUNNING.lock().expect("no step panics").push(name);
-        let outcome = (self.run)();
-        RUNNING.lock().expect("no step panics").retain(|other| *other != name);
-        run::report_step(name, start, outcome)
+fn stages(suite: Suite) -> [Stage; 2] {
+    match suite {
+        Suite::Main => TEST,
+        Suite::Rest => CI,
     }
+}
+
+fn steps(suite: Suite) -> impl Iterator<Item = &'static Step> {
+    stages(suite).into_iter().flatten().flat_map(|lane| lane.steps()).copied()
+}
+
+fn other_rust_tests(is_selected: fn(&TestBinary) -> bool) -> Result {
+    let mut batches = batches(Suite::Rest)?;
+    batches.retain(|batch| is_selected(batch.binary));
+    binaries::run_all(&batches)
 }
 
 fn build(suite: Suite) -> Result {
@@ -223,6 +195,5 @@ fn short_chaos() -> Result {
 }
 
 fn short_demo() -> Result {
-    let worker = Some(run::built()?.join("debug").join(demo::WORKER));
-    demo::command(&demo::Options { seconds: 1.0, worker, ..demo::Options::default() })
+    demo::command(&demo::Options::short(run::built()?.join("debug").join(demo::WORKER)))
 }

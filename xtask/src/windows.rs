@@ -11,7 +11,8 @@ use crate::servers;
 
 type Step = fn(&Toolchain) -> Result;
 
-const STEPS: &[(&str, Step)] = &[("check", check), ("rust", test), ("python", python::test)];
+pub(crate) const STEPS: &[(&str, Step)] =
+    &[("check", check), ("rust", test), ("python", python::test)];
 
 /// The library with every feature that works on Windows.
 const LIBRARY: &str = "-p redismutex --features cron,metrics,tls-rustls,tokio-util,tracing";
@@ -28,7 +29,7 @@ const SKIPPED: &[(&str, &str)] = &[
 ];
 
 pub(crate) fn command(only: Option<&str>) -> Result {
-    let steps = run::select(STEPS, only)?;
+    let steps = run::select(STEPS, only);
     let toolchain = Toolchain::new()?;
     steps.iter().try_for_each(|step| step(&toolchain))
 }

@@ -18,7 +18,6 @@ pub(crate) const THREADS: &str = "5";
 
 /// The slowest binaries start first, so that none runs alone at the end.
 const SLOWEST: &[&str] = &[
-    "macro_errors",
     "topologies",
     "pause",
     "jobs",
@@ -33,8 +32,6 @@ const SLOWEST: &[&str] = &[
     "failovers",
     "faults",
     "server_states",
-    "mutants",
-    "promises",
 ];
 
 pub(super) struct TestBinary {
@@ -109,6 +106,11 @@ impl TestBinary {
             package: Path::new(field("manifest_path")?).parent()?.to_owned(),
             launcher: None,
         })
+    }
+
+    /// Whether its tests use neither a real server nor the clock, so that no load can fail them.
+    pub(super) fn only_computes(&self) -> bool {
+        ["simulation", "macro_errors"].contains(&self.name.as_str())
     }
 
     /// The binary in the directory and environment that `cargo test` would give it.

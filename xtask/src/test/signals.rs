@@ -15,7 +15,7 @@ const FROM_TERMINAL: [i32; 3] = [SIGHUP, SIGINT, SIGQUIT];
 
 /// Replaces each ignored signal's disposition with a handler that does nothing. This process still
 /// survives the signal, but `exec` resets a handler, whereas it keeps `SIG_IGN`.
-pub(super) fn reset_for_children() -> Result {
+pub(crate) fn reset_for_children() -> Result {
     // Rust ignores SIGPIPE in every program, and resets it for children by itself.
     for signal in ignored().into_iter().filter(|it| *it != SIGPIPE && !FORBIDDEN.contains(it)) {
         signal_hook::flag::register(signal, Arc::default())

@@ -3,7 +3,8 @@
 use std::time::UNIX_EPOCH;
 
 use super::binaries::{self, Batch};
-use super::{Lanes, PREPARE_TEST, Step, Suite, batches, run_lanes, signals};
+use super::steps::{Lane, Step, run_lanes};
+use super::{PREPARE_TEST, Suite, batches, signals};
 use crate::run::{self, Result};
 use crate::{delays, python, stops};
 
@@ -13,16 +14,11 @@ const BUSY_LOOPS: usize = 2;
 /// subject is an expiry or silence. Sentinel and a cluster would take a stop for a failure.
 const EXEMPT_MODULES: &[&str] = &["timed", "sentinel", "cluster"];
 
-const ROUND: Lanes = [
-    &[Step { name: "rust", about: "the main tests, with stops", run: rust_tests }],
-    &[Step { name: "python", about: "the main tests, with stops", run: python::stress }],
-];
-
 /// Runs every round, even after a failure. Each has the seed after that of the last.
 pub(crate) fn command(rounds: u32, first_seed: Option<u64>) -> Result {
     signals::reset_for_children()?;
     run::on_path("ps").ok_or("needs `ps`: install the package procps")?;
-    run_lanes(PREPARE_TEST, false)?;
+    run_lanes(PREPARE_TEST)?;
     if delays::ARE_AVAILABLE {
         delays::build()?;
     } else {
@@ -42,13 +38,19 @@ pub(crate) fn command(rounds: u32, first_seed: Option<u64>) -> Result {
     for (round, seed) in (1..=rounds).zip(first_seed..=u64::MAX) {
         println!("round {round} of {rounds}, with seed {seed}");
         delays::set_seed(seed);
-        let failure = run_lanes(ROUND, false).err();
+        let failure = run_round().err();
         let verdict = if failure.is_some() { "FAILED" } else { "passed" };
         println!("round {round} {verdict}, with {} stops", stops::take_count());
         let again = format!("To repeat it: cargo xtask stress --rounds 1 --seed {seed}");
         failures.extend(failure.map(|error| format!("round {round}: {error}\n{again}")));
     }
     run::all_passed(failures).inspect(|()| println!("all {rounds} rounds passed"))
+}
+
+fn run_round() -> Result {
+    let rust = Step::new("rust", "the main tests, with stops", &[], rust_tests);
+    let python = Step::new("python", "the main tests, with stops", &[], python::stress);
+    run_lanes(&[Lane::Foreground(&[&rust]), Lane::Foreground(&[&python])])
 }
 
 /// A stop hits a whole process, so the exempt tests of each binary get a process of their own.

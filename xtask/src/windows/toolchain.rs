@@ -12,7 +12,7 @@ pub(super) const TARGET: &str = "x86_64-pc-windows-gnu";
 const GCC: &str = "x86_64-w64-mingw32-gcc";
 
 /// The compiler and the runner for [`TARGET`].
-pub(super) struct Toolchain {
+pub(crate) struct Toolchain {
     /// The standard library that was built here, if rustup's is not installed.
     sysroot: Option<PathBuf>,
     /// A private directory, which is the temporary directory of the programs under Wine.
