@@ -5,19 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine, Generator
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Optional, TypeVar
+from typing import Any, Optional, TypeVar
 
-from .._holding.failed_release import handle_release_error
 from .._holding.guard_inner import GuardInner
 from .._keys import Key, is_prefixed, mark_key
-from .._runtime.aio_steps import running_loop
 from .._settings import OnLost, Seconds, seconds
 from .._types import AsyncGrant
 from ..errors import LockLost, MutexError
+from .aio_block import AsyncBlock
 from .base import GUARD_SLOTS, Holding, _BaseLostEvent
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
 T = TypeVar("T")
 
@@ -48,7 +44,7 @@ class Lost(_BaseLostEvent["Guard"]):
         return self.wait().__await__()
 
 
-class Guard(Holding):
+class Guard(Holding, AsyncBlock):
     """A held lock. As an `async with` context manager, it releases the lock on exit.
 
     Attributes:
@@ -126,35 +122,6 @@ class Guard(Holding):
         `redismutex.Guard.leak`."""
         self._end()
         self._guard_inner.grant.leak()
-
-    def _end(self) -> None:
-        self._guard_inner.is_done = True
-        for waiter in self._waiters:
-            waiter.cancel()
-
-    async def __aenter__(self) -> Self:
-        self._enter()
-        return self
-
-    async def __aexit__(
-        self,
-        kind: Optional[type[BaseException]],
-        error: Optional[BaseException],
-        trace: Optional[TracebackType],
-    ) -> None:
-        inner = self._guard_inner
-        if running_loop() is None:
-            # The coroutine is being closed without a running loop, so it cannot await.
-            self._end()
-            inner.grant.give_back()
-        elif not inner.is_done:
-            try:
-                await self._release_after(error)
-            except MutexError as failure:
-                handle_release_error(error, failure, inner.on_lost, lacks_record=inner.lacks_record)
-
-    async def _release_after(self, error: Optional[BaseException]) -> None:
-        await self.release()
 
 
 class Acquisition(Coroutine[Any, Any, T]):

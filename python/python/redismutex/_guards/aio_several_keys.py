@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from types import TracebackType
-from typing import TYPE_CHECKING, Optional, cast
+from typing import cast
 
-from .._holding.failed_release import handle_release_error
 from .._holding.multi_guard_inner import AllGrants
-from .._runtime.aio_steps import running_loop
 from .._settings import OnLost, Seconds
 from .._types import AsyncGrant
-from ..errors import MutexError, MutexUnavailableError, MutexUnlockError
+from ..errors import MutexUnavailableError, MutexUnlockError
+from .aio_block import AsyncBlock
 from .aio_guard import Guard, Lost
 from .release_batch import ReleaseBatch
 from .several_keys import AcquiredKeys, MultiHolding
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
 
 class _AllAsyncGrants(AllGrants[AsyncGrant]):
@@ -33,7 +28,7 @@ class _AllAsyncGrants(AllGrants[AsyncGrant]):
                 waiter.cancel()
 
 
-class MultiGuard(MultiHolding[Guard]):
+class MultiGuard(MultiHolding[Guard], AsyncBlock):
     """The held locks of `acquire_all`. As an `async with` context manager, it releases all of them
     on exit.
 
@@ -78,29 +73,3 @@ class MultiGuard(MultiHolding[Guard]):
         self._end()
         for guard in self._guards:
             guard.leak()
-
-    def _end(self) -> None:
-        self._guard_inner.is_done = True
-        for waiter in self._waiters:
-            waiter.cancel()
-
-    async def __aenter__(self) -> Self:
-        self._enter()
-        return self
-
-    async def __aexit__(
-        self,
-        kind: Optional[type[BaseException]],
-        error: Optional[BaseException],
-        trace: Optional[TracebackType],
-    ) -> None:
-        inner = self._guard_inner
-        if running_loop() is None:
-            # The coroutine is being closed without a running loop, so it cannot await.
-            self._end()
-            inner.give_back()
-        elif not inner.is_done:
-            try:
-                await self.release()
-            except MutexError as failure:
-                handle_release_error(error, failure, inner.on_lost)

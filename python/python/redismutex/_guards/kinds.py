@@ -5,7 +5,7 @@ Nothing here asks for the class, because a program may have a proxy or a `Mock` 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Union
+from typing import TYPE_CHECKING, Union, cast
 
 if TYPE_CHECKING:
     from typing_extensions import TypeAlias
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from .._types import AnyGrant, BaseGrant
     from . import aio_guard, aio_several_keys
     from .guard import Guard
-    from .several_keys import MultiGuard
+    from .several_keys import MultiGuard, MultiHolding
 
     #: The guard of one key, blocking or asyncio. Code that sends no request needs only `Holding`.
     SingleGuard: TypeAlias = Union[Guard, aio_guard.Guard]
@@ -29,7 +29,10 @@ if TYPE_CHECKING:
 
 def single_guards(guard: AnyGuard) -> list[SingleGuard]:
     """The guard of each key of `guard`."""
-    return getattr(guard, "_guards", [guard])
+    try:
+        return cast("MultiHolding[SingleGuard]", guard)._guards
+    except AttributeError:
+        return [cast("SingleGuard", guard)]
 
 
 def inner_of(guard: AnyGuard) -> Union[GuardInner[AnyGrant], MultiGuardInner[BaseGrant]]:

@@ -10,6 +10,9 @@ from .guard_inner import GuardInner, R_co
 
 
 class MultiGuardInner(Generic[R_co]):
+    #: Only a run of `once` has an end to record, and it has one key.
+    lacks_record = False
+
     def __init__(self, guards: list[GuardInner[R_co]], on_lost: OnLost) -> None:
         #: `Lost` watches this attribute, as it does that of a single guard.
         self.grant = AllGrants(guards)
