@@ -1,0 +1,215 @@
+"""One delivery of a `MutexTask`: its lock, its predecessors and its duplicates."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Any, Callable, Optional
+
+from celery.exceptions import Ignore
+
+from .. import _core
+from .._guards.guard import Guard
+from .._log import logger
+from .._settings import WHOLE_LOCK
+from ..errors import BlockTimeExceedError, MutexError, MutexLockError
+from ..guard import Holder
+from ..mutex import RedisMutex
+from .celery_task import (
+    acquire_unless_far_off,
+    is_redelivered,
+    log_name,
+    requeue_later,
+    time_limited_wait,
+)
+from .celery_unique import MARKER_HEADER, marker_of
+
+if TYPE_CHECKING:
+    from ..celery import MutexTask
+
+# How often a task checks the holder while its earlier attempt or its sender holds the lock.
+_POLL_SECONDS = 1.0
+# The header of a requeued task that is to be ignored once a duplicate of it has finished. The value
+# is the suffix of that duplicate's owner token.
+_DUPLICATE_HEADER = "redismutex_duplicate_of"
+
+
+class _TaggedMutex(RedisMutex):
+    """Appends the task's identity to each owner token. The label cannot carry it: users can set the
+    label, and servers without scripts do not store it."""
+
+    _tag = ""
+
+    def generate_unique_id(self) -> str:
+        return super().generate_unique_id() + self._tag
+
+
+class _TaskDelivery:
+    """One call of a task. It acquires the lock, and waits while a predecessor holds the lock: an
+    earlier attempt of the task, or the task that sent it."""
+
+    def __init__(self, task: MutexTask, mutex: _TaggedMutex, key: str) -> None:
+        request = task.request
+        self.mutex = mutex
+        self.name = log_name(task)
+        #: The last holder that was seen, for the log.
+        self.holder: Optional[Holder] = None
+        #: If the task takes only a share, the exclusive mutex that keeps its duplicates out.
+        self.claim: Optional[Guard] = None
+        #: All that this delivery has acquired, including the claim.
+        self.guards: list[Guard] = []
+        self._task = task
+        self._key = key
+        self._options = mutex._mutex_inner.options
+        # Whether a finished marker is that of a duplicate, and not of earlier work under this id.
+        self._heeds_marker = False
+        self._requeues = task.mutex_on_busy == "requeue"
+        # Only a worker's outermost call may wait: a nested call would wait for its own caller.
+        self._from_broker = not (request.called_directly or request.is_eager or request.get("_mutex_called"))
+        if not self._from_broker:
+            return
+        request._mutex_called = True
+        # With "retry", do not wait for the task that sent this one: retrying frees the worker.
+        ids = [request.id] if task.mutex_on_busy == "retry" else [request.id, request.parent_id]
+        self._predecessors = [f":{_digest(one)}:" for one in ids if one is not None]
+        # The mutex of the claim and the marker, to which `min_hold` does not apply.
+        self._own_mutex = task._mutex(min_hold=0, max_hold=None) if self._options.min_hold else mutex
+        self._tag = mutex._tag = self._own_mutex._tag = f":{_digest(request.id)}:{request.retries}"
+        self._marker = f"redismutex-finished{self._tag}"
+        # If a task sends itself under its own id, each delivery is new work, not a duplicate.
+        self._has_duplicates = bool(request.retries) or request.parent_id != request.id
+        # A redelivery may find its own marker, if its worker was killed before storing the result.
+        self._heeds_marker = request.get(_DUPLICATE_HEADER) == self._tag and not is_redelivered(task)
+
+    def acquire(self) -> Guard:
+        """Raises `Ignore` for a duplicate, and the errors of `RedisMutex.acquire`."""
+        if self._from_broker and self._has_duplicates and self._options.share != WHOLE_LOCK:
+            if self._options.min_hold:
+                # The permit of a duplicate that has finished outlasts its claim.
+                self._is_held_by_predecessor(self._key)
+            # A duplicate would get a free permit, and run beside the first delivery.
+            self.claim = self._acquire(self._own_mutex, f"redismutex-running{self._tag}", limit=None)
+        try:
+            guard = self._acquire(self.mutex, self._key)
+            # The header decides, because `mutex_unique_for` may have been removed since the send.
+            if self._from_broker and (queued := marker_of(self._task.request)):
+                try:
+                    self._task._queued_markers.free_before_body(queued)
+                except BaseException:
+                    _release_unused(guard)
+                    raise
+        except BaseException:
+            if self.claim is not None:
+                with contextlib.suppress(MutexError):
+                    self.claim.release()
+            raise
+        self._kept_until = time.monotonic() + self._options.min_hold
+        return guard
+
+    def requeue_if_wanted(self, error: MutexError) -> None:
+        """Raises `Ignore` if the task goes back to the broker."""
+        if self._requeues and self._from_broker:
+            requeue_later(self._task, error, self._requeue_headers())
+
+    def _acquire(self, mutex: RedisMutex, key: str, **options: Any) -> Guard:
+        acquire: Callable[..., Guard] = partial(mutex.acquire, key, **options)
+        if self._requeues and self._from_broker:
+            acquire = partial(acquire_unless_far_off, mutex, acquire)
+        guard = mutex.try_acquire(key, **options)
+        while guard is None:
+            guard = self._wait_for_predecessor(mutex, key, options)
+            try:
+                guard = guard or acquire()
+            except (MutexLockError, BlockTimeExceedError):
+                # A duplicate may have taken the lock since it was seen free.
+                if not (self._from_broker and self._is_held_by_predecessor(key)):
+                    self._ignore_if_finished()
+                    raise
+        try:
+            self.guards.append(guard)
+            self._ignore_if_finished()
+        except BaseException:
+            _release_unused(guard)
+            raise
+        return guard
+
+    def mark_finished(self, guard: Guard) -> None:
+        """Writes a marker key, so that a waiting duplicate can distinguish a finished run from a
+        killed worker.
+
+        The marker lasts for the rest of `min_hold` and a part of the lease. Without `min_hold` it
+        expires first, so if the worker is killed before Celery has stored the result, a duplicate
+        that waits still runs."""
+        expiry = min(guard.remaining(), (self.claim or guard).remaining()) * 0.75
+        expiry += max(self._kept_until - time.monotonic(), 0)
+        if not self._from_broker or expiry < _core.SHORTEST_EXPIRY:
+            return
+        try:
+            marker = self._own_mutex.try_acquire(self._marker, expiry=expiry, limit=None)
+        except MutexError as error:
+            logger.warning("a duplicate of %s would run again: %s", self.name, error)
+            return
+        if marker is not None:
+            marker.leak()
+
+    def _wait_for_predecessor(self, mutex: RedisMutex, key: str, options: dict[str, Any]) -> Optional[Guard]:
+        """Waits while a predecessor holds the lock. Returns the guard if that wait acquired it."""
+        if not self._from_broker:
+            self.holder = self.mutex.holder(key)
+            return None
+        with time_limited_wait(self._task, key, self._requeue_headers) as time_left:
+            while self._is_held_by_predecessor(key):
+                block_time = min(time_left(), _POLL_SECONDS)
+                with contextlib.suppress(BlockTimeExceedError):
+                    return mutex.acquire(key, blocking=True, block_time=block_time, **options)
+        return None
+
+    def _is_held_by_predecessor(self, key: str) -> bool:
+        """Reads the holders, and raises `Ignore` if a duplicate is known to have finished."""
+        self.holder = holder = self.mutex.holder(key)
+        holders = () if holder is None else holder.holders or (holder,)
+        by_duplicate = any(one.value.endswith(self._tag) for one in holders)
+        if self._has_duplicates and not self._heeds_marker:
+            # If there is no marker yet, a later one is that of a duplicate, even of an unseen one.
+            is_late_copy = by_duplicate and not is_redelivered(self._task)
+            self._heeds_marker = is_late_copy or not self.mutex.locked(self._marker)
+        if self._options.min_hold or not by_duplicate:
+            # Check now: the marker may expire while another task runs, and waiting for the end of
+            # `min_hold` would occupy the worker.
+            self._ignore_if_finished()
+        return any(map(self._is_predecessor, holders))
+
+    def _requeue_headers(self) -> dict[str, Any]:
+        headers: dict[str, object] = {_DUPLICATE_HEADER: self._heeds_marker and self._tag}
+        if queued := marker_of(self._task.request):
+            # Celery copies only `request.headers`, which need not have the message's own.
+            headers[MARKER_HEADER] = list(queued)
+        return headers
+
+    def _is_predecessor(self, holder: Holder) -> bool:
+        if ":" not in holder.value:
+            # Older versions of redismutex write no tag, so compare their default label.
+            return holder.label == self.name
+        if self._requeues:
+            return self._has_duplicates and holder.value.endswith(self._tag)
+        return any(tag in holder.value for tag in self._predecessors)
+
+    def _ignore_if_finished(self) -> None:
+        # No duplicate can finish while this delivery holds the claim.
+        if self._heeds_marker and self.claim is None and self.mutex.locked(self._marker):
+            logger.warning("skipped %s: %r was held by a duplicate, which has finished", self.name, self._key)
+            # A return value would replace the first delivery's result, and continue its chain.
+            raise Ignore
+
+
+def _release_unused(guard: Guard) -> None:
+    """The body has not started, so `min_hold` has nothing to count."""
+    with contextlib.suppress(MutexError):
+        guard.refund()
+        guard.release()
+
+
+def _digest(task_id: object) -> str:
+    return hashlib.sha256(str(task_id).encode()).hexdigest()[:32]

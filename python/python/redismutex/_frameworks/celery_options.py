@@ -1,0 +1,73 @@
+"""The options of a `MutexTask`: their checks, and their defaults."""
+
+from __future__ import annotations
+
+import difflib
+import hashlib
+import inspect
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, get_args
+
+from kombu.utils.json import dumps
+
+from .._settings import OnBusy
+from .._signatures import signature_of
+from .._warn import warn_caller
+from ..errors import MutexConfigError
+from .celery_unique import check_options
+from .common import renewing
+from .templates import parameter_names, warn_if_template
+
+if TYPE_CHECKING:
+    from ..celery import MutexTask
+
+OPTIONS = ("mutex_conn", "mutex_key", "mutex_on_busy", "mutex_settings", "mutex_unique_for")
+# Longer arguments are replaced by their digest in the key.
+_LONGEST_TEXT = 200
+
+
+def refuse_wrong_options(kind: type[MutexTask]) -> None:
+    for name in dir(kind):
+        # Celery turns every option into an attribute, including misspelt options.
+        meant = difflib.get_close_matches(name, OPTIONS, 1, 0.9) if name.startswith("mut") else []
+        if meant and name not in OPTIONS:
+            raise MutexConfigError(f"{kind.name} has the option {name}: did you mean {meant[0]}?")
+    if kind.mutex_on_busy not in get_args(OnBusy):
+        raise MutexConfigError(f"mutex_on_busy is one of {', '.join(get_args(OnBusy))}, not {kind.mutex_on_busy!r}")
+    if kind.mutex_unique_for is not None:
+        check_options(kind)
+
+
+def warn_of_doubtful_key(kind: type[MutexTask]) -> None:
+    """Warns if the key probably does not group the calls as its author has meant."""
+    # A subclass may define `mutex_settings` as a property.
+    settings = with_task_defaults(kind.mutex_settings) if isinstance(kind.mutex_settings, Mapping) else {}
+    parameters = parameter_names(kind.run)
+    if not isinstance(inspect.getattr_static(kind, "run"), (staticmethod, classmethod)):
+        # The first parameter is the task itself.
+        del parameters[:1]
+    warn_if_template(kind.mutex_key, kind.name, parameters, "mutex_key")
+    warn_if_template(settings.get("prefix"), kind.name, parameters, "mutex_key, instead of a prefix")
+    if settings.get("limit") is not None and kind.mutex_key is None and parameters:
+        warn_caller(
+            f"the limit of {kind.name} applies to each set of arguments separately, because each has its own "
+            f"key. To limit all calls together, set a key: @app.task(base=MutexTask, mutex_key={kind.name!r}, "
+            f"mutex_settings={{'limit': {settings['limit']}}}, mutex_on_busy='requeue', default_retry_delay=1)"
+        )
+
+
+def with_task_defaults(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """A task renews its lock, and waits for it only if `mutex_settings` says so."""
+    return renewing({"blocking": settings.get("block_time", 0) != 0, **settings})
+
+
+def default_key(task: MutexTask, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+    """The key of a task without `mutex_key`: its name and its arguments."""
+    call = signature_of(task.run).bind(*args, **kwargs)
+    call.apply_defaults()
+    try:
+        # Use the broker's JSON, with sorted keys, so that equal calls get equal keys.
+        text: str = dumps(call.arguments, sort_keys=True)  # type: ignore[no-untyped-call]
+    except TypeError as error:
+        raise MutexConfigError(f"no key can be made of the arguments of {task.name}: set mutex_key") from error
+    return f"{task.name}:{text if len(text) <= _LONGEST_TEXT else hashlib.sha256(text.encode()).hexdigest()}"
