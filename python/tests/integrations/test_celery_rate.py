@@ -22,16 +22,27 @@ KILLED = TASKS // 3
 # These use all their retries. The first has been requeued before.
 FAILING = range(0, TASKS, 50)
 
+# Follows the example in every worker.
+COMMON = """
+from redismutex import RedisMutex
+
+app.conf.update(task_default_queue=queue)
+observer = RedisMutex(app.conf.mutex_conn)
+
+def own_permit():
+    # The newest, because `min_hold` may still keep the permit of an earlier attempt.
+    holders = observer.holder("partner-api").holders
+    return max((one for one in holders if call_partner.request.id in one.label), key=lambda one: one.fence)
+"""
+
 # Follows the example, and stands in for the partner.
 PARTNER = f"""
 import contextlib, json, types
-from redismutex import RedisMutex
 
-app.conf.update(task_default_queue=queue, worker_lost_wait=0.5)
+app.conf.update(worker_lost_wait=0.5)
 # A waiter that polled would make hundreds of requests.
 # With `block_time`, as on a queue of their own.
 call_partner.mutex_settings.update(delay=0.001, block_time=2)
-observer = RedisMutex(app.conf.mutex_conn)
 
 @celery.signals.task_postrun.connect
 def count(state, **_):
@@ -39,10 +50,9 @@ def count(state, **_):
 
 def urlopen(number, timeout):
     now, request = time.time(), call_partner.request
-    holders = observer.holder("partner-api").holders
-    fence, token = max((one.fence, one.value) for one in holders if request.id in one.label)
-    conn.rpush("starts", json.dumps([number, request.retries, fence, now]))
-    if number == {KILLED} and conn.setnx("victim", "%d %s:%s" % (os.getpid(), *token.split(":")[-2:])):
+    permit = own_permit()
+    conn.rpush("starts", json.dumps([number, request.retries, permit.fence, now]))
+    if number == {KILLED} and conn.setnx("victim", "%d %s:%s" % (os.getpid(), *permit.value.split(":")[-2:])):
         time.sleep(3600)
     if number in {FAILING} and request.retries < 3:
         raise OSError
@@ -59,7 +69,7 @@ def smallest_gap(times):
 
 def recipe(heading, server):
     page = "integrations/celery.md" if heading == "One at a time" else "integrations/celery-recipes.md"
-    tasks = "queue = app.conf.task_default_queue\n" + example(page, heading)
+    tasks = "queue = app.conf.task_default_queue\n" + example(page, heading) + COMMON
     return tasks.replace("localhost:6379/0", "localhost:6379/1").replace(
         "localhost:6379", f"127.0.0.1:{server.port}"
     )
@@ -109,14 +119,10 @@ def test_five_tasks_a_second_with_a_kill(own_server, tmp_path):
 # Follows an example, and replaces only the functions that its body calls.
 BACKLOG = """
 import contextlib, types
-from redismutex import RedisMutex
-
-app.conf.update(task_default_queue=queue)
-observer = RedisMutex(app.conf.mutex_conn)
 
 def urlopen(*_, **__):
-    now, holders = time.time(), observer.holder("partner-api").holders
-    conn.rpush("fences", max(one.fence for one in holders if call_partner.request.id in one.label))
+    now = time.time()
+    conn.rpush("fences", own_permit().fence)
     conn.rpush("starts", now)
     return contextlib.nullcontext(types.SimpleNamespace(status=200))
 
@@ -135,8 +141,8 @@ def count(**_):
 
 
 @pytest.mark.parametrize(("heading", "name"), [("N a second", "call_partner"), ("One at a time", "import_feed")])
-def test_backlog_does_not_starve_an_unrelated_task(own_server, tmp_path, heading, name):
-    """The gate asserts only the order. The times are asserted at full size."""
+def test_backlog_does_not_starve_an_unrelated_task(own_server, tmp_path, record_property, heading, name):
+    """The rate is asserted only at full size. `python/bench/frameworks.py` reports the waits."""
     server, backlog = own_server(), min(TASKS, 150)
     conn = server.client()
     with Worker(tmp_path, recipe(heading, server) + BACKLOG, server.port, server.url, processes=4) as worker:
@@ -163,16 +169,22 @@ def test_backlog_does_not_starve_an_unrelated_task(own_server, tmp_path, heading
         send_backlog()
         waits = []
         for started in range(0, backlog, 10):
+            before = conn.llen("starts")
             waits.append(wait_of_unrelated())
+            assert conn.llen("starts") - before < backlog / 2, "the unrelated task has not overtaken the backlog"
             eventually(lambda n=started: conn.llen("starts") >= n + 10)
     starts = sorted(map(float, conn.lrange("starts", 0, -1)))
     rate, gap = (backlog - 1) / (starts[-1] - starts[0]), smallest_gap(starts)
     print(
         f"Celery, {heading}: {backlog} tasks in {int(conn.get('deliveries'))} deliveries, {rate:.2f} a second; "
-        f"six starts took at least {gap:.4f} s; an unrelated task waited at most {max(waits):.2f} s; "
-        f"load {os.getloadavg()[0]:.1f}"
+        f"six starts took at least {gap:.4f} s"
     )
-    assert len(starts) == backlog and max(waits) < 5
+    share = max(waits) / (starts[-1] - starts[0])
+    record_property(
+        f"Celery, {heading}: longest wait of an unrelated task",
+        f"{max(waits):.2f} s, or {share:.2f} of the backlog's time",
+    )
+    assert len(starts) == backlog
     if name == "call_partner":
         # `min_hold` spaces the grants. A body that begins late after its grant shortens `gap`.
         by_server = smallest_gap(map(int, conn.lrange("fences", 0, -1))) / 1e6

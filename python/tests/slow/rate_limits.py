@@ -1,6 +1,7 @@
 """The examples of a rate limit for FastAPI and for axum go through outages of their server.
 
-It takes two minutes, so it is not in the gate. `pytest -s` prints the figures.
+It takes two minutes, so it is not in the gate. `python/bench/frameworks.py` reports how long the
+requests take.
 """
 
 import os
@@ -44,7 +45,7 @@ def fetch(port):
 
 
 @pytest.mark.parametrize("service", SERVICES)
-def test_every_request_is_answered_and_the_limit_returns(own_server, service):
+def test_every_request_is_answered_and_the_limit_returns(own_server, record_property, service):
     server, port, is_over = own_server(), free_port(), threading.Event()
 
     def send(pool):
@@ -83,5 +84,9 @@ def test_every_request_is_answered_and_the_limit_returns(own_server, service):
         slowest = max(took for began, took, _ in replies if down - 0.1 < began < back + 4)
         later = max(took for began, took, _ in replies if down + 1.5 < began < back + 4)
         limited = min(began for began, _, status in replies if began > down + 1.5 and status == 429) - back
-        print(f"\n{service}, {name}: slowest {slowest:.2f} s, later {later:.2f} s, limited after {limited:.2f} s")
-        assert slowest < 1.7 and later < 0.5 and limited < 3
+        record_property(f"{service}, {name}: slowest request", f"{slowest:.2f} s; after 1.5 s, {later:.2f} s")
+        record_property(f"{service}, {name}: return of the limit", f"{limited:.2f} s")
+        # A request that waited for the server, or for the pause, would end after `back`.
+        halfway = (down + back) / 2
+        assert max(began + took for began, took, _ in replies if began < halfway) < back, name
+        assert limited < 3, name
