@@ -1,8 +1,7 @@
 """Reports how long the recipes for rate limits delay other work.
 
 The workloads are two tests of `cargo xtask frameworks`, which assert order and limits, and record
-their delays. Run this on a quiet machine, with the packages of those tests and the built example
-`rate_limit`. Arguments go to pytest: `python python/bench/frameworks.py -k FastAPI`.
+their delays. Run it on a quiet machine, with `cargo xtask bench --frameworks`.
 """
 
 from __future__ import annotations

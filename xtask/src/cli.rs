@@ -124,6 +124,9 @@ pub(crate) enum Task {
         /// Only write the page again from the last results
         #[arg(long)]
         page: bool,
+        /// Instead, print how long the recipes for rate limits delay other work
+        #[arg(long, exclusive = true)]
+        frameworks: bool,
     },
     /// Try other lock libraries under faults, and write docs/reference/comparison.md
     Scoreboard,

@@ -158,11 +158,19 @@ fn faults(venv: &Venv) -> Result {
 
 /// Runs the examples of a rate limit for axum and FastAPI through outages of their server.
 fn rates(venv: &Venv) -> Result {
+    run_with_axum_service(venv, "pytest -q -n 2 -rP python/tests/slow/rate_limits.py")
+}
+
+/// `cargo xtask bench --frameworks`: prints how long the recipes for rate limits delay other work.
+pub(crate) fn benchmark() -> Result {
+    run_with_axum_service(&Venv::with_package(Suite::Rest)?, "python python/bench/frameworks.py")
+}
+
+fn run_with_axum_service(venv: &Venv, line: &str) -> Result {
     let example = ["build", "--quiet", "-p", "redismutex-tower", "--example", "rate_limit"];
     run::run(run::cargo().args(example))?;
     let service = run::built()?.join("debug/examples/rate_limit");
-    let mut pytest = venv.command("pytest -q -n 2 -rP python/tests/slow/rate_limits.py");
-    run::run(pytest.env("REDISMUTEX_TEST_RATE_LIMIT", service))
+    run::run(venv.command(line).env("REDISMUTEX_TEST_RATE_LIMIT", service))
 }
 
 /// Runs the recipes for web requests through outages, and those for streams behind a middleware.

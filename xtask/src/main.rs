@@ -90,7 +90,8 @@ fn perform(task: Task) -> Result {
         Task::Mutants { from } => slow::mutants(from),
         Task::Fuzz { seconds } => slow::fuzz(seconds),
 
-        Task::Bench { quick, page } => bench::command(quick, page),
+        Task::Bench { frameworks: true, .. } => frameworks::benchmark(),
+        Task::Bench { quick, page, .. } => bench::command(quick, page),
         Task::Scoreboard => python::scoreboard(),
         Task::Pictures { check } => pictures::command(check),
         Task::Site => site::command(),
