@@ -33,6 +33,7 @@ import redis_lock
 # This is our package or version 1.0.0, whichever is first on PYTHONPATH.
 import redismutex
 
+IS_OURS = hasattr(redismutex, "Lock")
 #: The lease and the longest wait, in seconds. No workload reaches it.
 EXPIRY = 60
 #: The relay is plain TCP, which a user would tell the library.
@@ -349,12 +350,25 @@ WORKLOADS: dict[str, Callable[..., Coroutine[Any, Any, list[int]]]] = {
 }
 
 
+async def wait_once(library: Library, url: str) -> None:
+    """A mutex that has waited stays subscribed, as a service's does, so each lock costs more."""
+    key = str(uuid.uuid4())
+    await library.turn(key)  # Connecting must not use up the time for which the key is busy.
+    with connect(url) as client:
+        client.set(key, "busy", px=200)
+    await library.turn(key)
+
+
 async def serve(kind: type[Library], read: Callable[[], Coroutine[Any, Any, bytes]]) -> None:
     library_for = functools.cache(kind)
+    waited_at = set()
     print(flush=True)
     while line := await read():
         verb, url, key, *numbers = line.decode().split()
         library = library_for(url)
+        if IS_OURS and verb in ("pairs", "many") and url not in waited_at:
+            waited_at.add(url)
+            await wait_once(library, url)
         if verb == "hold":
             held = await library.acquire(key)
             print(flush=True)

@@ -14,8 +14,8 @@ mod shares;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use redismutex_bench::results::{Measurement, Results, Row};
 use redismutex_bench::rounds::PairedTimes;
-use redismutex_bench::{page, worker};
-use redismutex_testkit::Server;
+use redismutex_bench::{floor, page, worker};
+use redismutex_testkit::{Server, random_key};
 use std::cell::RefCell;
 use std::error::Error;
 use std::fs;
@@ -168,6 +168,15 @@ fn work_as(role: &str, words: &[String]) {
         "scale" => scale::worker(words),
         other => panic!("no such role: {other}"),
     }
+}
+
+/// A key that is busy for a moment. A mutex that waits for it stays subscribed, as a service's
+/// does, which makes each later lock cost more.
+fn briefly_busy_key(url: &str) -> String {
+    let key = random_key();
+    let mut set = redis::cmd("SET");
+    set.arg(&key).arg("busy").arg("PX").arg(200).exec(&mut floor::connect(url)).expect("a reply");
+    key
 }
 
 fn runtime() -> tokio::runtime::Runtime {

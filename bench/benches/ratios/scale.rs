@@ -121,6 +121,7 @@ fn processes(run: &BenchRun, count: usize) {
     let memory = workers.iter_mut().map(|worker| worker.number().expect("its memory")).sum();
     let grown = used(&server).saturating_sub(before);
     let mutex = blocking::RedisMutex::connect(server.url()).expect("a mutex");
+    drop(mutex.acquire(crate::briefly_busy_key(&server.url())).expect("the lock"));
     let started = Instant::now();
     for _ in 0..PAIRS {
         mutex.acquire("probe").and_then(|guard| guard.release()).expect("a free lock");
@@ -160,6 +161,7 @@ fn guards(url: &str, count: usize) {
     let runtime = crate::runtime();
     let mutex = RedisMutex::builder(url).expiry(TIMEOUT);
     let mutex = runtime.block_on(mutex.connect()).expect("a mutex");
+    drop(runtime.block_on(mutex.acquire(crate::briefly_busy_key(url))).expect("the lock"));
     let keys: Vec<_> = (0..count).map(|number| format!("guards:{count}:{number}")).collect();
     let (before, started) = (resident(), Instant::now());
     let guards = runtime.block_on(acquire_each(&mutex, &keys));

@@ -72,6 +72,10 @@ impl Library {
         }
     }
 
+    pub(super) fn is_ours(&self) -> bool {
+        matches!(self, Self::Async { .. } | Self::Blocking(_))
+    }
+
     pub(super) fn is_async(&self) -> bool {
         matches!(self, Self::Async { .. } | Self::Rslock(_))
     }

@@ -17,7 +17,7 @@
 use super::contender::THREADED;
 use super::library::{Library, finish, is_async};
 use redismutex_bench::worker::{now, tell};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +42,7 @@ pub(crate) fn serve(name: &str) {
 
 async fn obey(name: &str, mut read: impl AsyncFnMut() -> Option<String>) {
     let mut libraries = HashMap::new();
+    let mut waited_at = HashSet::new();
     tell([]);
     while let Some(line) = read().await {
         let words: Vec<_> = line.split(' ').collect();
@@ -51,6 +52,10 @@ async fn obey(name: &str, mut read: impl AsyncFnMut() -> Option<String>) {
             libraries.insert(url.to_owned(), Arc::new(Library::connect(name, url).await));
         }
         let library = &libraries[url];
+        let takes_free_locks = matches!(verb, "pairs" | "apart" | "many");
+        if takes_free_locks && library.is_ours() && waited_at.insert(url.to_owned()) {
+            library.release(library.acquire(&crate::briefly_busy_key(url)).await).await;
+        }
         tell(match (verb, &numbers[..]) {
             ("pairs", &[length]) => vec![pairs(library, key, length).await],
             ("apart", &[clients, length]) => vec![apart(library, key, clients, length).await],
