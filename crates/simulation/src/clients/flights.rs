@@ -50,7 +50,7 @@ impl Worker {
         // A caller that is cancelled drops its lock.
         match env.draw(|rng, _| rng.chance(0.2)) {
             true => drop(held),
-            false => drop(release(held).await),
+            false => drop(release(Box::new(held)).await),
         }
         env.ends_attempt(key, &lease.token, false);
     }

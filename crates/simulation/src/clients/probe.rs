@@ -74,7 +74,7 @@ impl Client {
         match acquire(servers, settings, keys, token).await {
             Ok(held) => {
                 report(Ok(()));
-                release(held).await;
+                release(Box::new(held)).await;
             }
             Err(error) => report(Err(format!("{error:?}"))),
         }

@@ -134,7 +134,7 @@ impl Worker {
         for (key, lock) in held {
             let lease = lock.lease().clone();
             self.env.begin_release(&Guard::Engine(lease.clone()));
-            release(lock).await;
+            release(Box::new(lock)).await;
             self.env.ends_attempt(key, &lease.token, false);
         }
     }

@@ -112,7 +112,7 @@ impl Worker {
             }
             7..9 => drop(held),
             9 | 10 => held.release_later(),
-            11 | 12 => drop(with_timeout(env, brief, release(held)).await),
+            11 | 12 => drop(with_timeout(env, brief, release(Box::new(held))).await),
             _ => self.release(held).await,
         }
         choice < leaks || is_given
@@ -120,7 +120,7 @@ impl Worker {
 
     pub(super) async fn release(&self, held: HeldLock<SimEnv>) {
         let (env, lease) = (&self.env, held.lease().clone());
-        let outcome = release(held).await;
+        let outcome = release(Box::new(held)).await;
         let in_lease = env.now() < lease.deadline() && lease.loss().is_none();
         env.judge(|judge, world| {
             judge.on_released(world, env.process, &lease.token, in_lease, &outcome);

@@ -14,6 +14,7 @@ pub struct HeldLock<E: Env> {
     pub(crate) renewal: Renewal<E>,
     pub(crate) claim: Claim<E>,
     /// Kept open, because a repeated grant message that finds no mailbox would release the lock.
+    /// `None` if the caller has never queued.
     _mailbox: Option<MailboxGuard>,
 }
 
@@ -135,7 +136,7 @@ impl<E: Env> Renewal<E> {
         self.scheduled = Some((job_id, self.env.watch(&self.lease)));
     }
 
-    fn cancel(&mut self) {
+    pub(crate) fn cancel(&mut self) {
         self.cancel_renewal();
         self.fill_job.take().into_iter().for_each(|job_id| self.background.cancel(job_id));
     }

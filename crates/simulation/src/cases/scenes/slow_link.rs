@@ -51,6 +51,6 @@ async fn holds(holder: &Worker, expiry: Duration, time: Duration) -> Option<Slow
     let is_kept = held.lease().is_valid(holder.env.now());
     let connections = holder.with(|world| world.wires.len());
     holder.env.begin_release(&Guard::Engine(held.lease().clone()));
-    let is_released = release(held).await == ReleaseOutcome::Released;
+    let is_released = release(Box::new(held)).await == ReleaseOutcome::Released;
     Some(SlowHold { is_kept, is_released, connections })
 }
