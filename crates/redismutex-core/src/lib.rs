@@ -26,6 +26,7 @@ pub mod protocol;
 pub mod quorum;
 mod retention;
 mod settings;
+pub mod sort;
 pub mod text;
 mod time_limits;
 

@@ -12,6 +12,7 @@ use crate::engine::{JobSchedule, Lease};
 use crate::protocol::failover::EraReport;
 use crate::protocol::failover::short_pause::PastWrite;
 use crate::protocol::{Effect, LockKeys, Request, Verdict};
+use crate::sort;
 use std::sync::Arc;
 
 /// The leases of one mutex, on all its servers.
@@ -142,7 +143,7 @@ impl LeaseWatch {
         let mut leases = lock(&self.state).writes.held_after(now + report.left);
         leases.retain(|lease| is_here(&lease.keys) && lease.is_idle_through(since_us));
         // The first stands for all, so it must be one that has an observer.
-        leases.sort_by_key(|lease| !lease.is_observed());
+        sort::by_key(&mut leases, |lease| !lease.is_observed());
         leases
     }
 

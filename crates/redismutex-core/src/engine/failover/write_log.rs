@@ -5,6 +5,7 @@ use crate::engine::Lease;
 use crate::protocol::failover::short_pause::PastWrite;
 use crate::protocol::{Effect, Key, LockKeys, Request};
 use crate::retention::SHORT_RETENTION;
+use crate::sort;
 use crate::{Fence, Instant, lease};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -189,7 +190,7 @@ impl WriteLog {
     /// The leases that have a holder in this process and end after `time`, the oldest first.
     pub(super) fn held_after(&self, time: Instant) -> Vec<Arc<Lease>> {
         let mut running: Vec<_> = self.leases.values().filter(|it| time < it.end).collect();
-        running.sort_by_key(|it| it.number);
+        sort::by_key(&mut running, |it| it.number);
         running.into_iter().filter_map(|it| it.holder.lease()).collect()
     }
 
@@ -200,7 +201,7 @@ impl WriteLog {
         if running.is_empty() && self.dropped.as_ref().is_some_and(|it| now < it.end) {
             return None;
         }
-        running.sort_by_key(|(_, it)| Reverse(it.number));
+        sort::by_key(&mut running, |(_, it)| Reverse(it.number));
         running.truncate(REPORTED_LEASES);
         let last_grant = self.last_grant.iter().map(|(id, lease)| (id, lease));
         let write = |((_, token), it): (&HolderId, &LoggedLease)| PastWrite {

@@ -7,6 +7,7 @@ use super::{EraReport, Lineage, script};
 use crate::protocol::arg::{RawCommand, millis, words};
 use crate::protocol::era_of;
 use crate::protocol::lua::{Gate, LuaFile};
+use crate::sort;
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -189,7 +190,7 @@ fn single_server_args(request: &ShortPauseRequest) -> RawCommand {
     let only_if_recorded = if request.only_if_recorded { "recorded" } else { "" };
     let mut args: RawCommand = ["server", accepted, only_if_recorded].map(Vec::from).into();
     let mut writes: Vec<_> = request.writes.iter().collect();
-    writes.sort_by_key(|write| Reverse(write.fence));
+    sort::by_key(&mut writes, |write| Reverse(write.fence));
     args.extend(writes.into_iter().flat_map(write_args));
     args
 }

@@ -21,6 +21,7 @@ use redismutex_core::engine::Reply;
 use redismutex_core::engine::handshake::replies::{sent, text, unless_refused};
 use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::protocol::Fault;
+use redismutex_core::sort;
 
 const NO_NODE_IDS: &str = "the server refuses CLUSTER NODES: a node of another cluster at an \
                            announced address is not noticed and may grant a lock twice";
@@ -111,7 +112,7 @@ impl ClusterMembers {
         known.seeds.iter_mut().for_each(|seed| seed.is_dropped = !hosts.contains(&seed.host));
         known.seeds.retain(|seed| seed.is_in_url || !seed.is_dropped);
         hosts.into_iter().for_each(|host| known.add(Seed::new(host, false)));
-        known.seeds.sort_by_key(|seed| (seed.is_in_url, seed.is_dropped));
+        sort::by_key(&mut known.seeds, |seed| (seed.is_in_url, seed.is_dropped));
     }
 
     pub(crate) fn on_failed_attempt(&self, address: &ServerAddress, fault: &Fault) {
