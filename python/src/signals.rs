@@ -17,15 +17,15 @@ thread_local! {
 
 /// Whether this thread is the one that Python runs signal handlers on.
 fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
-    let process = std::process::id();
     let (known_for, is_main) = IS_MAIN.get();
-    if known_for == process {
+    // The thread that forks is the main one of the child, so only a "no" can become outdated.
+    if is_main || known_for == std::process::id() {
         return Ok(is_main);
     }
     let threading = py.import("threading")?;
     let current = call_method(&threading, "current_thread", ())?;
     let is_main = current.is(&call_method(&threading, "main_thread", ())?);
-    IS_MAIN.set((process, is_main));
+    IS_MAIN.set((std::process::id(), is_main));
     Ok(is_main)
 }
 
