@@ -11,7 +11,6 @@ mod hold;
 mod identity;
 mod local;
 mod login_hint;
-mod message;
 mod parse;
 mod process;
 mod relay;

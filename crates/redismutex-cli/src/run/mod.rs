@@ -2,7 +2,6 @@
 
 mod acquire;
 mod attempt;
-mod cause;
 mod connect;
 mod fault_watch;
 pub(crate) mod guardian;
@@ -84,7 +83,7 @@ fn run_once(
     signals: Option<&Rc<Signals>>,
     kept: Option<&KeptMutex>,
 ) -> RunOutcome {
-    let report = match Reporter::for_run(args) {
+    let report = match Reporter::open(args.json, args.status_fd, args.verbose) {
         Ok(report) => report,
         Err(failure) => return RunOutcome::Exit(failure.report()),
     };

@@ -172,14 +172,11 @@ impl Supervisor<'_> {
         };
         // Only a subreaper knows that no orphan is left.
         let outcome = match runs_on || !linux::is_subreaper() {
-            true => "and the command might keep running",
+            true => "and the command may run on",
             false if was_refused => "and the command has ended",
             false => "so the command was terminated",
         };
-        let keys = self.report.locks().keys();
-        let message =
-            format!("the process that watches the command of {keys} was killed, {outcome}");
-        Failure::new(OTHER, message)
+        Failure::new(OTHER, format!("the process that watches the command was killed, {outcome}"))
     }
 
     fn report_refusal(&self, refusal: &Refusal) {

@@ -4,11 +4,10 @@ use super::confirm::confirm;
 use super::output::Stdout;
 use super::table::key_text;
 use crate::args::ReleaseArgs;
-use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE, print_error};
+use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE};
 use crate::hold::release::{adopt_and_release, signal_holder};
 use crate::report::holders::held_by;
 use crate::server::{connect, summaries, voters};
-use crate::text::quoted;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::is_quorum;
 use redismutex::unstable::pause::ignore_pauses;
@@ -49,7 +48,7 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
         if refused.as_ref() == Some(&holder.value) {
             return Err(Failure::new(
                 UNAVAILABLE,
-                format!("could not release lock {}: {}", quoted(key), ForcedRelease::STILL_HELD),
+                format!("{name}: {}", ForcedRelease::STILL_HELD),
             ));
         }
         if refused.is_some() {
@@ -66,14 +65,6 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
                 remove_votes_for(args, &holder.value)?;
             }
             writeln!(out, "released {name}, held by {owner}")?;
-            // Without --yes, the prompt has said so. Scripts may parse standard output.
-            if args.yes {
-                out.flush()?;
-                let key = quoted(key);
-                print_error(&format!(
-                    "the holder of lock {key} was not stopped, and might still be working"
-                ));
-            }
             return Ok(0);
         }
         refused = Some(holder.value);
@@ -89,11 +80,8 @@ fn release_token(mutex: &RedisMutex, key: &[u8], token: &str) -> Result<bool, Fa
     let is_released = !token.is_empty() && adopt_and_release(mutex, key, token)?;
     // A value that is not UTF-8 was decoded lossily, so it would never match.
     if !is_released && (token.is_empty() || token.contains(char::REPLACEMENT_CHARACTER)) {
-        let message = format!(
-            "could not release lock {}: its value is not an owner token; hint: if it really is a \
-             lock, delete it with DEL",
-            quoted(key)
-        );
+        let name = key_text(key);
+        let message = format!("the value of {name} is not an owner token: delete it with DEL");
         return Err(Failure::new(OTHER, message));
     }
     Ok(is_released)

@@ -107,9 +107,7 @@ impl Release {
     fn reason_now(&self, now: Instant) -> LossReason {
         match now < self.deadline {
             true => LossReason::TakenAway,
-            false => {
-                LossReason::Expired(Some(Fault::unknown("the reply to its release came too late")))
-            }
+            false => LossReason::Expired(Some(Fault::unknown("the release took longer"))),
         }
     }
 }

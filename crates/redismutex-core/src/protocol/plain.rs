@@ -170,8 +170,10 @@ fn compare_and_set(lock: &[u8], before: &str, token: &str, expiry: Duration) -> 
 fn was_set(reply: Result<Value, Fault>) -> Result<bool, Fault> {
     match reply {
         Err(fault) if fault.kind == FaultKind::Nonsense => {
-            let advice = "without scripts, renewal needs a server that knows SET with IFEQ";
-            Err(Fault { kind: FaultKind::Denied, ..fault }.with_hint(advice))
+            let message = format!(
+                "{fault} (without scripts, renewal needs a server that knows SET with IFEQ)"
+            );
+            Err(Fault { kind: FaultKind::Denied, message, ..fault })
         }
         reply => Ok(reply? != Value::Nil),
     }

@@ -10,7 +10,6 @@ use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex, Server};
 use redismutex::unstable::pause::Primary;
 use redismutex_core::protocol::Fault;
-use redismutex_core::text::joined;
 
 /// Why a voter is not known to grant locks.
 enum Obstacle {
@@ -61,7 +60,7 @@ impl GrantProbe {
         }
         let majority = self.voters.len() / 2 + 1;
         if self.voters.len() - refusals.len() < majority {
-            return Some(Err(joined(refusals.iter().map(String::as_str))));
+            return Some(Err(refusals.join("; ")));
         }
         (granting >= majority).then_some(Ok(()))
     }

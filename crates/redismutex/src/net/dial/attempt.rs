@@ -43,8 +43,7 @@ impl ConnectAttempt {
         let task = reactor.spawn(async move {
             let server = target.to_string();
             if options.is_repeated {
-                let step = "earlier attempts failed, and the next was not yet due";
-                connector.set_stage(DialStage::Delayed, step);
+                connector.set_stage(DialStage::Delayed, "the pause after attempts that failed");
                 connector.pacing.turn(&server, &connector.timer).await;
                 connector.set_step("");
             }

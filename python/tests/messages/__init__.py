@@ -1,1 +1,0 @@
-"""The messages of ordinary incidents, which `snapshot.txt` shows."""
