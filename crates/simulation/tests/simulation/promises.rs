@@ -81,3 +81,11 @@ fn short_lease_is_kept_over_a_long_way() {
     let hold = hold_over_slow_link(one_way, expiry, time).unwrap();
     assert!(hold.is_kept && hold.is_released && hold.connections <= 3, "{hold:?}");
 }
+
+/// In these runs, a first grant arrives after its lease, and its caller then queues and gives up.
+#[test]
+fn caller_whose_first_grant_comes_too_late_counts_as_a_waiter() {
+    for seed in [10823, 11049] {
+        assert_eq!(run(&Plan::of(seed)).verdict, None, "cargo xtask simulate --seed {seed}");
+    }
+}
