@@ -13,7 +13,7 @@ use crate::signals::Signals;
 use std::io::{self, Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 
-/// What a message calls the backup or the background run, which are the same to a user.
+/// The name in messages of both the backup and the background run, which a user cannot tell apart.
 pub(super) const BACKGROUND: &str = "a background process of `hold`";
 
 /// A child process that terminates the shells if its parent is killed. Dropping this kills it.

@@ -22,7 +22,7 @@ class AsyncBlock:
 
     __slots__ = ()
 
-    # What the guard supplies.
+    # The guard class that inherits this one defines these attributes.
     if TYPE_CHECKING:
         #: The tasks of `Lost.wait`, which end with the guard.
         _waiters: set[asyncio.Future[None]]

@@ -8,7 +8,7 @@ const REMEDY_OF_SCHEME: &str =
 /// The remedy for a redirect, if the client follows them.
 const REMEDY_IN_CLUSTER: &str =
     "if this lasts, check that each announced address leads to its own node";
-/// What an ACL may allow instead of scripts.
+/// The commands that an ACL may allow instead of `EVAL`.
 const OR_PLAIN_COMMANDS: &str = ", or +set +get with DELIFEQ or DELEX,";
 /// The keys that an ACL has to allow. A server's error does not show the user's prefix, so the rule
 /// for hash tags has an example.

@@ -52,7 +52,7 @@ const MISTAKES: [&str; 7] = [
 /// Words that mark a failure as transient, whatever else the error says.
 const TRANSIENT: [&str; 7] =
     ["timeout", "timed out", "killed", "try again", "too many", "exceeded", "max number"];
-/// What a single server answers to a CLUSTER command.
+/// Part of a single server's error reply to `CLUSTER`.
 pub(super) const NO_CLUSTER: &str = "cluster support disabled";
 
 /// An error reply without its wrappers. Its text is not yet escaped or cut.

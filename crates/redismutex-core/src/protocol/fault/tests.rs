@@ -1,4 +1,4 @@
-//! What becomes of the errors that servers and proxies send.
+//! Tests that each error reply of a server or proxy becomes the right `Fault`.
 
 use super::*;
 

@@ -20,7 +20,7 @@ pub(super) enum Phase {
     AskingSeeds,
 }
 
-/// What a step can still expect of the known nodes.
+/// Whether the known nodes of the cluster can still name the slot's owner.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum KnownNodes {
     /// An earlier query has reached its node's host, or has yet to try.
