@@ -89,3 +89,9 @@ fn caller_whose_first_grant_comes_too_late_counts_as_a_waiter() {
         assert_eq!(run(&Plan::of(seed)).verdict, None, "cargo xtask simulate --seed {seed}");
     }
 }
+
+/// A restarted primary gets its first replica between a holder's era check and its restore.
+#[test]
+fn release_survives_a_second_change_of_the_replication_id() {
+    assert_eq!(run(&Plan::of(10664)).verdict, None, "cargo xtask simulate --seed 10664");
+}
