@@ -2,7 +2,7 @@
 
 use crate::convert::Seconds;
 use pyo3::prelude::*;
-use redismutex::Key;
+use redismutex::{Key, Loss};
 use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::engine::{EventKind, Observer};
 use redismutex_core::machine::LossReason;
@@ -17,6 +17,8 @@ struct EventRecord {
     kind: &'static str,
     /// For `failing` and `lost`: the error of the last renewal, if it failed.
     fault: String,
+    /// For `lost`: why, in the words of `LockLost`.
+    cause: String,
     /// For `failing`: the seconds until the lock is lost.
     left: f64,
     /// For `doubted`: the key, its server, and the number of further locks that may be lost.
@@ -69,8 +71,12 @@ impl EventQueue {
                 }
                 _ => return,
             };
+            let cause = match event {
+                EventKind::Lost { reason, .. } => Loss::of(reason.clone()).to_string(),
+                _ => String::new(),
+            };
             // The receiver is never dropped.
-            let _ = sender.send(EventRecord { lease, kind, fault, left, doubt });
+            let _ = sender.send(EventRecord { lease, kind, fault, cause, left, doubt });
         })
     }
 }

@@ -168,5 +168,5 @@ impl From<io::Error> for Failure {
 
 /// Unlike `eprintln!`, does not panic if standard error is closed.
 pub(crate) fn print_error(sentence: &str) {
-    let _ = writeln!(io::stderr(), "redismutex: {sentence}");
+    let _ = io::stderr().write_all(crate::message::line(sentence).as_bytes());
 }

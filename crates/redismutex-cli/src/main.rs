@@ -11,6 +11,7 @@ mod hold;
 mod identity;
 mod local;
 mod login_hint;
+mod message;
 mod parse;
 mod process;
 mod relay;

@@ -47,6 +47,11 @@ pub(crate) fn clean_key(key: &[u8]) -> String {
     if let Some(text) = str::from_utf8(key).ok().filter(is_unambiguous) {
         return fit(text, LONGEST_SHOWN_COLUMNS);
     }
+    quoted(key)
+}
+
+/// A key or a label as messages show it: in double quotes, escaped and truncated.
+pub(crate) fn quoted(key: &[u8]) -> String {
     let mut text = String::new();
     for chunk in key.utf8_chunks() {
         for character in chunk.valid().chars() {

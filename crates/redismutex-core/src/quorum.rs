@@ -15,6 +15,7 @@ use crate::protocol::{
     failover,
 };
 use crate::sort;
+use crate::text::joined;
 use crate::{Instant, TimeLimits};
 use reading::{Reading, ReplyIndex};
 use std::time::Duration;
@@ -311,8 +312,7 @@ impl Ballot {
     /// The message for a majority that has answered, but not alike.
     fn disagreement(&self) -> String {
         let why = "the servers that answered disagree about the lock's holder";
-        let says: Vec<_> = [why].into_iter().chain(self.faults().map(|it| &*it.message)).collect();
-        says.join("; ")
+        joined([why].into_iter().chain(self.faults().map(|it| &*it.message)))
     }
 
     fn faults(&self) -> impl Iterator<Item = &Fault> {
@@ -347,7 +347,7 @@ pub(crate) fn too_few<'a>(
     // Sorted, so that the message does not depend on the order of the failures.
     says.sort_unstable();
     let needed = majority(voters);
-    let says = says.join("; ");
+    let says = joined(says);
     format!("{count} of {voters} servers {did}, {needed} are needed: {says}")
 }
 
@@ -493,7 +493,7 @@ mod tests {
         let pause_left = Response { reply: Ok(pause_left), ..answer(Vote::Refused, 1) };
         assert_eq!(ballot.count(pause_left.clone()), None);
         let fault = ballot.count(pause_left).expect("one is left").reply.unwrap_err();
-        assert!(fault.may_pass() && fault.message.contains("paused for 4.2 s"), "{fault}");
+        assert!(fault.may_pass() && fault.message.contains("paused for 4.2s"), "{fault}");
     }
 
     #[test]

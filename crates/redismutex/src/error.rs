@@ -3,13 +3,14 @@
 use crate::inspect::at;
 use crate::{Inspection, Key};
 use redismutex_core::engine::AcquireError;
-use redismutex_core::external;
+use redismutex_core::external::{self, Operation};
 use redismutex_core::machine::{LossReason, ReleaseOutcome};
 use redismutex_core::protocol::{Fault, FaultKind, Share, flight};
+use redismutex_core::text::{printable, rounded};
 use std::fmt;
 use std::time::Duration;
 
-const WAIT_LONGER: &str = ". It is slow, or keeps failing: raise block_time to wait longer";
+const WAIT_LONGER: &str = "; hint: it is slow or keeps failing; raise block_time to wait longer";
 
 /// Why a lock could not be acquired, kept or released.
 ///
@@ -38,7 +39,7 @@ pub enum Error {
     #[error(
         "{key:?} {}{}{}",
         self.describe_wait("someone else")
-            .unwrap_or_else(|| format!("was still busy after a wait of {waited:.1?}")),
+            .unwrap_or_else(|| format!("was still busy after a wait of {}", rounded(*waited))),
         describe_holder(holder.as_deref(), *held_for, *waiting, *never_expires),
         if *is_computing { WAIT_LONGER } else { "" }
     )]
@@ -70,7 +71,7 @@ pub enum Error {
     },
 
     /// The lease expired or the key was removed. Work done since then was not protected.
-    #[error("{key:?} is no longer ours: {loss}")]
+    #[error("lost a lock: {key:?} is no longer ours, and work under it is not protected: {loss}")]
     #[non_exhaustive]
     Lost {
         /// The lock's key.
@@ -81,7 +82,7 @@ pub enum Error {
 
     /// The server could not be reached or did not execute the request. Says nothing about whether
     /// the lock is held.
-    #[error("{}{}{cause}", prefix(key), cause.about())]
+    #[error("{}{}{cause}", prefix(key), operation.prefix())]
     #[non_exhaustive]
     Unavailable {
         /// The lock's key, if the error concerns one lock.
@@ -92,16 +93,22 @@ pub enum Error {
         // `r#` keeps thiserror from returning it in `source()`, so reports print it only once.
         #[deprecated(note = "renamed to `cause`")]
         r#source: Cause,
+        /// What has failed.
+        #[doc(hidden)]
+        operation: Operation,
     },
 
     /// The server refuses this user or this key; trying again does not help.
-    #[error("{}{cause}", prefix(key))]
+    #[error("{}{}{cause}", prefix(key), operation.prefix())]
     #[non_exhaustive]
     Denied {
         /// The lock's key, if the error concerns one lock.
         key: Option<Key>,
         /// The server's error, with a remedy.
         cause: Cause,
+        /// What has failed.
+        #[doc(hidden)]
+        operation: Operation,
     },
 
     /// The mutex was made before a fork, and this is the child. Connect again here.
@@ -114,7 +121,7 @@ pub enum Error {
     Interrupted,
 
     /// Settings, the URL or the key are invalid.
-    #[error("{}{message}", prefix(key))]
+    #[error("{}{}", prefix(key), printable(message, usize::MAX))]
     #[non_exhaustive]
     Config {
         /// The lock's key, if the error concerns one lock.
@@ -164,10 +171,6 @@ impl fmt::Debug for Error {
 pub struct Cause(pub(crate) Fault);
 
 impl Cause {
-    fn about(&self) -> &'static str {
-        if self.0.is_pause() { "not granted yet: " } else { "" }
-    }
-
     /// The first word of the server's error, such as `OOM`; `None` if no server answered.
     pub fn code(&self) -> Option<&str> {
         Some(&*self.0.code).filter(|code| !code.is_empty())
@@ -225,7 +228,9 @@ pub enum Loss {
 }
 
 impl Loss {
-    pub(crate) fn of(reason: LossReason) -> Self {
+    /// For the Python package.
+    #[doc(hidden)]
+    pub fn of(reason: LossReason) -> Self {
         match reason {
             LossReason::Expired(fault) => Self::Expired(fault.map(|fault| fault.message)),
             LossReason::MaxHold => Self::MaxHold,
@@ -238,14 +243,19 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Expired(None) => f.write_str(
-                "its lease ended: without `renew` it lasts for `expiry` only; with `renew`, the \
-                 process was stalled for too long",
+                "its lease ended (the TTL ran out) because renewal was off or the process was \
+                 stalled; hint: if renew is off, turn it on or raise expiry",
             ),
             Self::Expired(Some(fault)) => {
                 write!(f, "its lease ended and could not be renewed: {fault}")
             }
-            Self::TakenAway => f.write_str("the key was deleted or another client holds it"),
-            Self::MaxHold => f.write_str("it was held for max_hold"),
+            Self::TakenAway => f.write_str(
+                "the key was deleted or another client holds it; hint: look for an eviction, a \
+                 flush, a restart, a failover or a release by force",
+            ),
+            Self::MaxHold => f.write_str(
+                "it was held for max_hold; hint: check whether the work hung, or raise max_hold",
+            ),
         }
     }
 }
@@ -261,9 +271,9 @@ fn describe_holder(
     never_expires: bool,
 ) -> String {
     let Some(waiting) = waiting else { return String::new() };
-    let holder = match (label, held_for) {
-        (Some(label), Some(time)) => format!("{label:?} has held it for {time:.1?}"),
-        (None, Some(time)) => format!("a client without a label has held it for {time:.1?}"),
+    let holder = match (label, held_for.map(rounded)) {
+        (Some(label), Some(time)) => format!("{label:?} has held it for {time}"),
+        (None, Some(time)) => format!("a client without a label has held it for {time}"),
         _ if never_expires => "the key was not granted by redismutex and has no expiry".to_owned(),
         // The key may still be ours, because a grant without scripts leaves no record either.
         _ => "redismutex has no record of its holder".to_owned(),
@@ -280,7 +290,9 @@ impl From<external::Error> for Error {
         match error {
             external::Error::Busy { key, waited } => Self::of_busy(key.as_bytes(), waited),
             external::Error::Lost { key, reason } => Self::lost(&key, reason),
-            external::Error::Fault { key, fault } => Self::of_fault(Some(&key), fault),
+            external::Error::Fault { key, fault, operation } => {
+                Self::of_fault(Some(&key), fault).during(operation)
+            }
             external::Error::Invalid { message } => Self::config(message),
         }
     }
@@ -417,7 +429,7 @@ impl Error {
         let Self::BlockTimeExceeded { waited, is_computing, grant_age_ms, .. } = self else {
             return None;
         };
-        let wait = format!("wait of {waited:.1?}");
+        let wait = format!("wait of {}", rounded(*waited));
         if *is_computing {
             return Some(format!("has no result: a computation was running for the whole {wait}"));
         }
@@ -469,30 +481,46 @@ impl Error {
 
     pub(crate) fn of_fault(key: Option<&Key>, fault: Fault) -> Self {
         let key = key.cloned();
+        let operation = Operation::Other;
         match fault.kind {
             FaultKind::Misconfigured => Self::Config { key, message: fault.message },
             FaultKind::WrongType => Self::Config {
                 key,
                 message:
-                    "the key or one of its companion keys holds something that is not a lock: \
-                          choose another key, or delete it"
+                    "the key, or one of redismutex's own keys for it, holds something that is \
+                          not a lock; hint: choose another key or a prefix"
                         .into(),
             },
             FaultKind::Denied | FaultKind::Nonsense | FaultKind::NoScript => {
-                Self::Denied { key, cause: Cause(fault) }
+                Self::Denied { key, cause: Cause(fault), operation }
             }
             FaultKind::NotSent | FaultKind::Unknown | FaultKind::Refusing =>
             {
                 #[allow(deprecated, reason = "programs still read the field")]
-                Self::Unavailable { key, source: Cause(fault.clone()), cause: Cause(fault) }
+                Self::Unavailable {
+                    key,
+                    source: Cause(fault.clone()),
+                    cause: Cause(fault),
+                    operation,
+                }
             }
         }
+    }
+
+    /// Names the operation in the message of a fault.
+    pub(crate) fn during(mut self, failed: Operation) -> Self {
+        if let Self::Unavailable { operation, .. } | Self::Denied { operation, .. } = &mut self {
+            *operation = failed;
+        }
+        self
     }
 
     pub(crate) fn of_acquire(key: &Key, failure: AcquireError) -> Self {
         match failure {
             AcquireError::Busy { waited } => Self::of_busy(key.as_bytes(), waited),
-            AcquireError::Fault(fault) => Self::of_fault(Some(key), fault),
+            AcquireError::Fault(fault) => {
+                Self::of_fault(Some(key), fault).during(Operation::Acquire)
+            }
         }
     }
 
@@ -501,8 +529,11 @@ impl Error {
             ReleaseOutcome::Released => Ok(()),
             ReleaseOutcome::Lost(reason) => Err(Self::lost(key, Some(reason))),
             ReleaseOutcome::Unknown(fault) | ReleaseOutcome::Denied(fault) => {
-                Err(Self::of_fault(Some(key), fault))
+                Err(Self::of_fault(Some(key), fault).during(Operation::Release))
             }
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

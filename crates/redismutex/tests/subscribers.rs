@@ -305,6 +305,19 @@ fn losses_and_failing_renewals_are_told_in_one_line_each() {
     assert!(lock(&TOLD).iter().all(|line| !line.contains('\n')), "{:?}", lock(&TOLD));
 }
 
+#[test]
+fn end_of_an_outage_is_told_at_the_level_of_its_start() {
+    let _turn = my_turn();
+    let server = Server::start();
+    let mutex = mutex(Kind::Blocking, &server).block(PATIENCE);
+    server.admin().config_set("maxmemory", "1");
+    let waiting = mutex.acquiring("full");
+    assert!(was_told(&["WARN", "waiting after an error", "OOM"]), "{:?}", lock(&TOLD));
+    server.admin().config_set("maxmemory", "0");
+    waiting.end().0.unwrap().release().unwrap();
+    assert!(was_told(&["WARN", "answers again", "full"]), "{:?}", lock(&TOLD));
+}
+
 /// Nobody waits for the reply to its release, which is told all the same: the numbers of locks
 /// acquired and ended agree.
 #[test]
@@ -319,7 +332,11 @@ fn end_of_a_dropped_guard_is_told() {
         let guard = mutex.acquire(&taken).unwrap();
         server.admin().del(&taken);
         drop(guard);
-        assert!(was_told(&["ERROR", "lost", &taken, "TakenAway"]), "{:?}", lock(&TOLD));
+        assert!(
+            was_told(&["ERROR", "lost", &taken, "TakenAway", "was deleted"]),
+            "{:?}",
+            lock(&TOLD)
+        );
     }
 }
 

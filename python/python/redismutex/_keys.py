@@ -31,11 +31,31 @@ def as_bytes(key: Key) -> bytes:
 
 
 def quoted(key: object) -> str:
-    """The `repr` of a key for a message, cut if the key is long."""
-    if not isinstance(key, (str, bytes)) or len(name := as_bytes(key)) <= _LONGEST_SHOWN_KEY_BYTES:
+    """A key for a message, as the extension shows it: in double quotes, escaped, and cut if long."""
+    if not isinstance(key, (str, bytes)):
         return repr(key)
+    start, omitted = _cut(key)
+    text = start.decode(errors="replace") if isinstance(start, bytes) else start
+    return '"' + "".join(map(_escaped, text)) + '"' + omitted
+
+
+def short_repr(key: object) -> str:
+    """The `repr` of a key, cut if the key is long."""
+    start, omitted = _cut(key) if isinstance(key, (str, bytes)) else (key, "")
+    return repr(start) + omitted
+
+
+def _cut(key: Name) -> tuple[Name, str]:
+    """The part of `key` to show, and the text that stands for the rest."""
+    name = as_bytes(key)
+    if len(name) <= _LONGEST_SHOWN_KEY_BYTES:
+        return key, ""
     start = name[:_LONGEST_SHOWN_KEY_BYTES]
-    return f"{start if isinstance(key, bytes) else start.decode(errors='ignore')!r}… ({len(name)} bytes)"
+    return start if isinstance(key, bytes) else start.decode(errors="ignore"), f"… ({len(name)} bytes)"
+
+
+def _escaped(character: str) -> str:
+    return '\\"' if character == '"' else repr(character)[1:-1]
 
 
 def key_name(key: object) -> Name:

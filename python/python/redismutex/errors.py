@@ -35,6 +35,8 @@ class MutexError(Exception):
     """
 
     key: Optional[Key]
+    # The message without the key and the operation, for a loss or a fault of the server.
+    _cause: Optional[str] = None
 
     def __init__(self, message: str = "", key: Optional[Key] = None) -> None:
         super().__init__(message)

@@ -4,12 +4,12 @@ use super::Machine;
 use super::request_runner::ClientReply;
 use super::step::{Request, map, step_error, step_object};
 use crate::convert::{HolderRecord, KeyBytes, RunPeriod, Seconds, holder_and_pause};
-use crate::errors::to_exception;
+use crate::errors::{LOSS_BY_FORK, to_exception};
 use crate::events::EventQueue;
 use crate::settings::Settings;
 use crate::signals::OwnerProcess;
 use pyo3::prelude::*;
-use redismutex::{Error, Inspection, clock};
+use redismutex::{Error, Inspection, Loss, clock};
 use redismutex_core::engine::sync::lock;
 use redismutex_core::external;
 use redismutex_core::machine::Subscription;
@@ -175,6 +175,14 @@ impl Grant {
 
     fn is_lost(&self) -> bool {
         !self.process.is_this() || self.grant.loss(clock::now()).is_some()
+    }
+
+    /// Why the lock is lost, for a message.
+    fn loss(&self) -> Option<String> {
+        if !self.process.is_this() {
+            return Some(LOSS_BY_FORK.to_owned());
+        }
+        self.grant.loss(clock::now()).map(|reason| Loss::of(reason).to_string())
     }
 
     fn renewal_due(&self) -> f64 {

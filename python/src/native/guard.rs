@@ -120,6 +120,16 @@ macro_rules! guard_class {
             fn is_lost(&self) -> bool {
                 self.ownership.is_abandoned() || self.lease().is_lost()
             }
+
+            /// Why the lock is lost, for a message.
+            fn loss(&self) -> Option<String> {
+                if !self.context.owner.is_in_this_process() {
+                    return Some($crate::errors::LOSS_BY_FORK.to_owned());
+                }
+                let loss = self.lease().loss().map(|loss| loss.to_string());
+                let is_abandoned = self.ownership.is_abandoned();
+                loss.or_else(|| is_abandoned.then(|| "its downgrade did not finish".to_owned()))
+            }
         }
     };
 }

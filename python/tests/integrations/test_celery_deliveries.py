@@ -65,7 +65,7 @@ def test_duplicate_of_a_running_delivery_is_skipped_and_keeps_its_result(worker,
     eventually(lambda: conn.exists(f"redismutex:{{{key}}}:queue"))
     conn.rpush(f"{key}:go", 1, 1)
     assert result.get(timeout=PATIENCE) == "done"
-    eventually(lambda: f"skipped tasks.waits[{task_id}]: {key!r} was held by a duplicate" in worker.log())
+    eventually(lambda: f'skipped tasks.waits[{task_id}]: lock "{key}" was held by a duplicate' in worker.log())
     assert conn.llen(f"{key}:runs") == 1
     # Once it has ended, the id may be used again.
     eventually(lambda: not conn.exists(key))
@@ -98,7 +98,7 @@ def test_requeued_duplicate_is_still_ignored(worker, conn, key, task):
     eventually(lambda: worker.log().count(f"requeued {name}") > 1 or conn.llen(f"{key}:runs") > 1)
     conn.rpush(f"{key}:go", 1, 1)
     assert conn.llen(f"{key}:runs") == 1
-    eventually(lambda: f"skipped {name}: {key!r} was held by a duplicate" in worker.log())
+    eventually(lambda: f'skipped {name}: lock "{key}" was held by a duplicate' in worker.log())
     assert conn.llen(f"{key}:runs") == 1
 
 
@@ -109,14 +109,14 @@ def test_new_work_under_a_used_id_is_no_duplicate(worker, conn, key):
     with RedisMutex(conn, label="web-3", renew=True, **PATIENT).acquire(key):
         worker.send("waits", key, task_id=result.id)
         eventually(lambda: f"skipped tasks.waits[{result.id}]" in worker.log())
-    assert f"skipped tasks.waits[{result.id}]: {key!r} is held by 'web-3'" in worker.log()
+    assert f'skipped tasks.waits[{result.id}]: lock "{key}" is held by "web-3"' in worker.log()
 
 
 def test_skip_logs_one_line_with_key_and_holder(worker, conn, key):
     with RedisMutex(conn, label="web-3", renew=True, **PATIENT).acquire(key):
         result = worker.send("waits", key)
         assert result.get(timeout=PATIENCE) is None
-    assert worker.log().count(f"skipped tasks.waits[{result.id}]: {key!r} is held by 'web-3'") == 1
+    assert worker.log().count(f'skipped tasks.waits[{result.id}]: lock "{key}" is held by "web-3"') == 1
 
 
 def body():

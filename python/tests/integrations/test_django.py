@@ -184,9 +184,9 @@ def test_waiting_command_names_the_full_key_and_each_holder(project, conn, key):
     guard = RedisMutex(conn, label="pod-1 migrate", **PATIENT).acquire(name)
     with project.begin("with_redismutex", key, "job", "0") as process:
         try:
-            assert process.stderr.readline().startswith(f"waiting for {name!r}: held by 'pod-1 migrate' since ")
+            assert process.stderr.readline().startswith(f'waiting for "{name}": held by "pod-1 migrate" since ')
             conn.set(name, "token of another library")
-            assert process.stderr.readline() == f"waiting for {name!r}: held by another client\n"
+            assert process.stderr.readline() == f'waiting for "{name}": held by another client\n'
             conn.set(name, guard.value, ex=LONG_LEASE)
             guard.release()
             assert process.communicate(timeout=PATIENCE)[0] == "works\n"
@@ -343,7 +343,7 @@ for client in (cache_client(), cache_client(), cache_client("other", raw_keys=Tr
     assert with_redismutex(client, {key!r})(lambda: client.exists({key!r}))()
 """
     (line,) = project.script(script).splitlines()
-    assert "does not exclude cache_lock('report'), whose key is 'app:1:report'" in line
+    assert 'does not exclude cache_lock("report"), whose key is "app:1:report"' in line
 
 
 @pytest.mark.parametrize(

@@ -90,7 +90,7 @@ except redismutex.MutexPausedError as error:
     assert rival.stdout, "two holders"
     assert float(rival.stdout) > 10
     (doubt,) = eventually(lambda: doubts(caplog))
-    assert doubt.startswith("'{a}long' may be lost")
+    assert doubt.startswith('lock "{a}long" may be lost')
 
 
 @both_classes
@@ -110,7 +110,7 @@ async def test_holder_warns_once_without_another_call(quiet_server, caplog, kind
         quiet_server.client().client_kill_filter(_type="normal")
         await asyncio.sleep(0.5)
     (doubt,) = doubts(caplog)
-    assert doubt.startswith("'b' may be lost, like 1 more of this process's locks: ")
+    assert doubt.startswith('lock "b" may be lost, like 1 more of this process\'s locks: ')
     assert f":{quiet_server.port}" in doubt and "with block" in doubt and "extend" in doubt
 
 

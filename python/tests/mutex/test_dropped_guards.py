@@ -3,7 +3,9 @@
 import asyncio
 import gc
 import logging
+import re
 import sys
+import threading
 
 import pytest
 
@@ -32,8 +34,18 @@ def test_dropped_guard_is_released_and_logged_once(mutex, key, logged):
     guards.clear()
     [record] = logged()
     assert record.levelno == logging.WARNING
-    assert all(words in record.getMessage() for words in (repr(key), "with guard:", record.name))
+    assert all(words in record.getMessage() for words in (f'"{key}"', "with result:", record.name))
     eventually(lambda: not mutex.locked(key))
+
+
+def test_hint_fits_the_result_of_acquire_lock(mutex, key, logged):
+    thread = threading.Thread(target=mutex.acquire_lock, args=(key,))
+    thread.start()
+    thread.join()
+    [record] = eventually(logged)
+    methods = re.findall(r"(\w+)\(\)", record.getMessage())
+    with mutex.acquire_lock(key) as held:
+        assert methods and all(hasattr(held, name) for name in methods)
 
 
 def test_downgraded_guard_is_logged(mutex, key, logged):

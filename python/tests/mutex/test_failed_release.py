@@ -20,9 +20,9 @@ def test_failed_release_is_logged_once_and_retried(own_server, key, transport, c
     mutex = RedisMutex(conn, transport=transport, **PATIENT)
     with mutex.acquire(key):
         server.kill()
-    [record] = [it for it in caplog.records if "could not be released" in it.getMessage()]
+    [record] = [it for it in caplog.records if "could not release lock" in it.getMessage()]
     assert record.levelname == "WARNING"
-    assert repr(key) in record.getMessage() and "need not be repeated" in record.getMessage()
+    assert f'"{key}"' in record.getMessage() and "need not be repeated" in record.getMessage()
     server.start()
     eventually(lambda: not conn.info("persistence")["loading"] and not conn.exists(key))
 
@@ -99,4 +99,4 @@ def test_once_succeeds_if_only_its_release_fails(quiet_server, key, monkeypatch,
     monkeypatch.setattr(type(turn), "release", lambda self: quiet_server.kill() or release(self))
     with turn:
         pass
-    assert "could not be released" in caplog.text
+    assert "could not release lock" in caplog.text

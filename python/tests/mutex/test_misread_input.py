@@ -70,7 +70,7 @@ async def test_decorator_locks_several_keys(server, conn, key, caplog):
     assert [transfer(1, 2), await audit(), await audit()] == [2, 2, 2]
     with RedisMutex(conn, label="auditor", expiry=LONG_LEASE).acquire(b):
         assert [transfer(1, 2), await audit()] == [None, None]
-    assert caplog.text.count(f"{b!r} is held by 'auditor'") == 2
+    assert caplog.text.count(f'"{b}" is held by "auditor"') == 2
 
 
 def test_decorator_refuses_one_key_as_keys(conn):

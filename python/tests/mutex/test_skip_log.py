@@ -22,7 +22,7 @@ async def test_skip_logs_key_and_holder(server, key, caplog):
         assert skipping(work)() is None
         assert await skipping(async_work)() is None
     messages = [it for it in caplog.messages if key in it]
-    assert messages == [f"skipped {name}: {key!r} is held by 'web-3'" for name in ("work", "async_work")]
+    assert messages == [f'skipped {name}: lock "{key}" is held by "web-3"' for name in ("work", "async_work")]
 
 
 def test_once_logs_one_line_for_a_missed_run(conn, key, caplog):
@@ -37,4 +37,4 @@ def test_once_logs_who_had_the_run(conn, key, caplog, transport):
     assert report() == "done"
     with caplog.at_level(logging.INFO, "redismutex"):
         assert report() is None
-    assert f"skipped work: {key!r} had its run of this period, by 'web-3'" in caplog.messages
+    assert f'skipped work: this period\'s run of "{key}" already succeeded on "web-3"' in caplog.messages

@@ -70,7 +70,11 @@ def test_one_leader_works_or_the_service_says_why_not(own_server, tmp_path, requ
 
     server.kill()
     old, port = deploy()
-    eventually(lambda: health(port).count("refused") == 2 and logged("WARNING waiting for .*refused"))
+    eventually(
+        lambda: (
+            health(port).count("refused") == 2 and logged("WARNING still waiting for .*, and retrying: .*refused")
+        )
+    )
     server.start()
     works_again()
 
@@ -87,7 +91,9 @@ def test_one_leader_works_or_the_service_says_why_not(own_server, tmp_path, requ
 
     admin.config_set("requirepass", "changed")
     admin.client_kill_filter(user="default", skipme=True)
-    eventually(lambda: health(port).count("NOAUTH") == 2 and logged("WARNING waiting for .*NOAUTH"))
+    eventually(
+        lambda: health(port).count("NOAUTH") == 2 and logged("WARNING still waiting for .*, and retrying: .*NOAUTH")
+    )
     end(new)
 
     fences, periods = logged(r"publishing with fence (\d+)"), logged("cleaning up for (.*)")

@@ -58,7 +58,7 @@ def test_outage_of_a_long_wait_is_logged_and_shown(quiet_server, key, transport,
         quiet_server.start()
         waiting.result(PATIENCE)
     assert mutex.wait_trouble(key) is None
-    eventually(lambda: logged(caplog, f"{key}' works again"))
+    eventually(lambda: logged(caplog, f'outage that delayed lock "p:{key}"'))
 
 
 def test_signal_at_the_start_of_a_wait_does_not_silence_later_waits(key, caplog):
@@ -71,6 +71,25 @@ def test_signal_at_the_start_of_a_wait_does_not_silence_later_waits(key, caplog)
     log.clear_fault(log)
     log.end(key)
     log.failed([(None, key.encode())])
+
+
+def test_outage_is_logged_for_each_server_while_waits_come_and_go(key, caplog):
+    log = WaitLog()
+    one, other = f"{key}-one", f"{key}-other"
+    for number in range(3):
+        log._log_changes({(place, b"%d" % number): f"{place} is down" for place in (one, other)})
+    assert len(logged(caplog, one)) == len(logged(caplog, other)) == 1
+    log._log_changes({(other, b"2"): f"{other} is down"})
+    assert len(logged(caplog, f"available again on {one}")) == len(logged(caplog, other)) == 1
+
+
+def test_end_of_computing_without_the_lock_is_logged(quiet_conn, key, transport, caplog):
+    mutex = RedisMutex(quiet_conn, transport=transport, on_unavailable="compute")
+    quiet_conn.config_set("maxmemory", 1)
+    mutex.get_or_compute(key, bytes)
+    assert logged(caplog, "without the lock") and not logged(caplog, "with its lock")
+    quiet_conn.config_set("maxmemory", 0)
+    eventually(lambda: mutex.get_or_compute(key, bytes) or logged(caplog, "with its lock"))
 
 
 def test_untrusted_certificate_is_logged(encrypted, key, caplog):
@@ -237,12 +256,12 @@ def test_job_that_is_stopped_in_an_outage_has_not_recovered(quiet_server, quiet_
     turns = mutex.repeat(key, YEARS, stop=stop)
     with background(lambda _: list(turns)):
         try:
-            eventually(lambda: logged(caplog, f"{key}': asking again"))
+            eventually(lambda: logged(caplog, f'{key}", and asking again'))
         finally:
             stop.set()
     assert mutex.wait_trouble(key) is None
     wait_log()._poll()
-    assert not logged(caplog, f"{key}' works again")
+    assert not logged(caplog, f'outage that delayed lock "{key}"')
 
 
 def test_full_server_is_not_called_silent(quiet_conn, key, transport, caplog):
@@ -267,7 +286,7 @@ async def test_short_wait_that_fails_has_not_recovered(quiet_server, key, transp
         await (asyncio.to_thread(mutex.acquire, key) if ending == "timeout" else mutex.acquire(key))
 
     # The wait is short, so it starts again if a stall has hidden its fault.
-    while not logged(caplog, f"{key}' fails"):
+    while not logged(caplog, f'{key}", and retrying'):
         waiting = asyncio.ensure_future(wait())
         await eventually_async(lambda waiting=waiting: mutex.wait_trouble(key) or waiting.done())
         # Another, long wait keeps the log polling like this.
@@ -278,7 +297,7 @@ async def test_short_wait_that_fails_has_not_recovered(quiet_server, key, transp
             await waiting
     await eventually_async(lambda: mutex.wait_trouble(key) is None)
     wait_log()._poll()
-    assert not logged(caplog, f"{key}' works again")
+    assert not logged(caplog, f'outage that delayed lock "{key}"')
     await end_other_tasks()
 
 

@@ -31,7 +31,19 @@ def test_late_run_is_missed_and_logged(conn, key, transport, caplog):
         assert key in caplog.text and "max_late" in caplog.text
         mutex.once(key, cron=YEARLY, max_late=timedelta(days=367)).finish()
         assert not mutex.once(key, cron=YEARLY, max_late=1).missed
-        assert "had the turn" in caplog.text
+        assert "already succeeded" in caplog.text
+
+
+def test_skip_tells_of_a_failed_run_and_its_retry(conn, key, caplog):
+    caplog.set_level(logging.INFO, "redismutex")
+    mutex = RedisMutex(conn, label="web-3", **PATIENT)
+    turn = mutex.once(key, cron=YEARLY)
+    assert not mutex.once(key, cron=YEARLY)
+    assert 'is still running on "web-3"' in caplog.text
+    turn.finish(3)
+    assert not mutex.once(key, cron=YEARLY)
+    assert 'failed with exit code 3 on "web-3"; hint: another attempt needs retries=1' in caplog.text
+    mutex.once(key, cron=YEARLY, retries=1).finish()
 
 
 async def test_asyncio_and_the_decorator_take_both_settings(conn, key):

@@ -103,7 +103,7 @@ def test_outage_is_waited_out(own_server, key, transport, caplog):
     with ThreadPoolExecutor() as pool:
         try:
             turn = pool.submit(next, turns)
-            eventually(lambda: "asking again in 1 s" in caplog.text)
+            eventually(lambda: "asking again in 1s" in caplog.text)
             server.start()
             assert turn.result(PATIENCE).fence
         finally:

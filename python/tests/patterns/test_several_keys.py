@@ -287,7 +287,7 @@ async def test_release_reports_a_loss_that_only_the_server_knows(mutex, awaited,
         await second.release()
     for error, name in (blocking.value, "b"), (awaiting.value, "e"):
         assert error.key == f"{key}:{name}" and mutex.locked(error.key)
-        assert caplog.text.count(f"lost '{key}:{name}'") == 1
+        assert caplog.text.count(f'lost lock "{key}:{name}"') == 1
     assert conn.exists(*first.keys, *second.keys) == 2
 
 

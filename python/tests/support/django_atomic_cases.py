@@ -270,7 +270,7 @@ def test_loss_after_a_joined_block_is_logged(caplog):
             write()
         client.delete("a")
     assert committed()
-    assert "'a' was lost, but its transaction has committed" in caplog.text
+    assert '"a" was lost, but its transaction has committed' in caplog.text
 
 
 def test_local_lease_decides_in_an_outage():
@@ -315,7 +315,7 @@ def test_lease_runs_out_if_commit_gets_no_answer(outer, cause, caplog):
         assert not committed()
     eventually(committed)
     assert client.get("a").decode() == guard.value
-    assert "'a' stays locked until its lease ends" in caplog.text
+    assert '"a" stays held until it expires' in caplog.text
 
 
 def test_only_joining_reads_an_old_snapshot_and_warns_once(caplog):

@@ -11,9 +11,9 @@ use std::ffi::OsString;
 /// and after you change the servers.
 ///
 /// It reads every server's settings, and tries the user's permissions on a test lock. It leaves
-/// nothing behind, and begins no failover pause. Each line of its report says `ok`, `warning` or
+/// nothing behind, and begins no failover pause. Each row of its report says `ok`, `warning` or
 /// `remedy`, and it exits with 1 if anything needs a remedy. A check that the user may not run is a
-/// warning.
+/// warning. Notes follow the rows, and the last line says whether locks work.
 ///
 /// The test lock needs a name that the user may write, which `doctor` takes from the user's ACL. If
 /// the ACL is unreadable, give the pattern of your keys. `acl` prints the rules that the user lacks

@@ -255,6 +255,9 @@ pub(crate) struct ReleaseArgs {
 /// If a server does not answer, `top` keeps running, and shows how old its data is. With
 /// `TERM=dumb`, it prints a list every 2 s. What `ls --help` says of keys, labels and a quorum
 /// applies here too.
+///
+/// `HELD` is how long a lock has been held, or `-` if that is unknown, as for another library's
+/// lock.
 #[cfg(feature = "top")]
 #[derive(Args)]
 pub(crate) struct TopArgs {

@@ -47,7 +47,7 @@ pub(crate) struct OnceArgs {
     /// If the command fails or its host dies, let this many more hosts try in the same period.
     /// These hosts wait for the current run to end.
     #[arg(long, value_name = "N", default_value_t = 0)]
-    retry: u32,
+    pub(crate) retry: u32,
     /// With --repeat, how long all hosts wait after a failed run. It is shortened so that the tries
     /// fit into the period [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires_all = ["repeat", "retry"])]

@@ -6,7 +6,7 @@
 
 use super::backup::BackupProcess;
 use super::notice;
-use super::protocol::SOCKET;
+use super::protocol::{ACCEPTED, SOCKET};
 use super::shell::Shell;
 use crate::env::VALUE;
 use crate::exit::{Failure, LOST};
@@ -19,8 +19,6 @@ use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The reply of the holder. A warning for the user may follow it.
-const ACCEPTED: &str = "ok\n";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const LONGEST_REQUEST: u64 = 256;
 

@@ -1,7 +1,9 @@
 //! Tells a script on its standard error why the lock was lost, and what could not be stopped.
 
+use crate::env;
+use crate::message::{self, LOST_PREFIX, PROGRAM_PREFIX};
 use crate::process::{Process, has_procfs};
-use crate::report::REMOTE_JOB_NOTE;
+use crate::report::{LockNames, REMOTE_JOB_NOTE};
 use nix::libc::O_NONBLOCK;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::{File, OpenOptions};
@@ -12,8 +14,8 @@ use std::time::{Duration, Instant};
 
 /// How long to wait for the background run to report why the lock was lost.
 const REASON_TIMEOUT: Duration = Duration::from_secs(2);
-const NO_REASON: &str = "redismutex: the lock was lost: a background process of `hold` was killed \
-                         or stopped, or the server does not answer";
+const NO_REASON: &str =
+    "a background process of `hold` was killed or stopped, or the server does not answer";
 
 /// Needs no thread and never blocks, so that it cannot delay a signal.
 pub(super) struct LossNotice {
@@ -39,14 +41,17 @@ impl LossNotice {
     pub(super) fn write(&mut self) -> bool {
         if let Some(until) = self.reason_until {
             let is_late = Instant::now() >= until;
-            let Some(line) = read_reason().or(is_late.then(|| NO_REASON.to_owned())) else {
+            let Some(line) = read_reason().or(is_late.then(no_reason)) else {
                 return false;
             };
             self.reason_until = None;
-            self.print(&format!("{line}{REMOTE_JOB_NOTE}\n"));
+            let lock = lock_name();
+            let outcome =
+                format!("stopping the shell's work under {lock} with SIGTERM{REMOTE_JOB_NOTE}");
+            self.print(&format!("{line}\n{}", message::line(&outcome)));
         }
         for sentence in std::mem::take(&mut self.sentences) {
-            self.print(&format!("redismutex: {sentence}\n"));
+            self.print(&message::line(&sentence));
         }
         true
     }
@@ -65,6 +70,15 @@ pub(super) fn reopen_errors(shell: Process) -> Option<File> {
     OpenOptions::new().append(true).custom_flags(O_NONBLOCK).open(path).ok()
 }
 
+fn lock_name() -> LockNames {
+    LockNames::of(std::env::var_os(env::KEY))
+}
+
+/// Stands in for the line of the background run.
+fn no_reason() -> String {
+    format!("{PROGRAM_PREFIX}{LOST_PREFIX} ({}): {NO_REASON}", lock_name().keys())
+}
+
 fn is_ready(fd: &impl AsFd, flags: PollFlags) -> bool {
     poll(&mut [PollFd::new(fd, flags)], Some(&Timespec::default())) == Ok(1)
 }
@@ -75,6 +89,6 @@ fn read_reason() -> Option<String> {
     let input = io::stdin();
     is_ready(&input, PollFlags::IN).then(|| match input.lines().next() {
         Some(Ok(line)) => line,
-        _ => NO_REASON.to_owned(),
+        _ => no_reason(),
     })
 }

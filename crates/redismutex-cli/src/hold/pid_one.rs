@@ -16,8 +16,8 @@ const LOSS_SIGNAL: Signal = Signal::SIGVTALRM;
 /// The programs that have the `trap` of POSIX.
 const SHELLS: [&str; 8] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "mksh", "zsh"];
 
-pub(super) const RUNS_ON: &str = "PID 1 ignores SIGTERM, so it runs on without the lock: start \
-                                  the job with `redismutex run`, or the container with --init";
+pub(super) const RUNS_ON: &str = "PID 1 ignores SIGTERM, so it keeps running without the lock; \
+    hint: start the job with `redismutex run`, or the container with --init";
 
 /// Whether the shell is a script at PID 1 without a SIGTERM handler: the kernel drops the signal.
 pub(super) fn is_immune_to_sigterm(shell: Process) -> bool {

@@ -1,4 +1,7 @@
 //! The names, marks and signals by which the processes of `hold` find and talk to each other.
+//!
+//! After an upgrade these processes may be different versions, so no value may change. The same
+//! holds for the prefixes in [`crate::message`].
 
 use nix::sys::signal::Signal;
 use std::ffi::CStr;
@@ -21,3 +24,23 @@ pub(super) const HOLDER_NAME: &CStr = c"lock-holder";
 pub(super) const RELEASE_SIGNAL: Signal = Signal::SIGUSR1;
 /// Ends the holder's output. It is unambiguous, because a key from `argv` cannot contain NUL.
 pub(super) const END_MARK: u8 = 0;
+/// Begins the holder's answer to an `__attach` that it accepts. A warning may follow.
+pub(super) const ACCEPTED: &str = "ok\n";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env;
+
+    #[test]
+    fn values_are_those_of_released_versions() {
+        assert_eq!([HOLDER, BACKUP, ATTACH], ["__holder", "__backup", "__attach"]);
+        assert_eq!([SOCKET, HOLDERS], ["REDISMUTEX_HOLD_SOCKET", "REDISMUTEX_HOLDERS"]);
+        assert_eq!([env::HELD, env::HOLD_FOR], ["REDISMUTEX_HELD", "REDISMUTEX_HOLD_FOR"]);
+        assert_eq!([env::KEY, env::VALUE], ["REDISMUTEX_KEY", "REDISMUTEX_VALUE"]);
+        assert_eq!(HOLDER_NAME, c"lock-holder");
+        assert_eq!(RELEASE_SIGNAL, Signal::SIGUSR1);
+        assert_eq!(END_MARK, 0);
+        assert_eq!(ACCEPTED, "ok\n");
+    }
+}

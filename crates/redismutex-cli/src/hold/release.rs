@@ -1,11 +1,12 @@
 //! `redismutex release KEY [--value TOKEN]`: releases a lock that this user holds.
 
 use super::protocol::{HOLDER_NAME, HOLDERS, RELEASE_SIGNAL};
-use crate::env::HELD;
+use crate::env::{HELD, KEY, VALUE};
 use crate::exit::{Failure, LOST, UNAVAILABLE};
+use crate::message::{LOST_PREFIX, NOT_RELEASED_PREFIX, PROGRAM_PREFIX};
 use crate::process::procfs;
 use crate::report::holders::is_held_by;
-use crate::report::{LOST_PREFIX, NOT_RELEASED_PREFIX};
+use crate::text;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use redismutex::Error;
@@ -21,9 +22,9 @@ use std::time::{Duration, Instant};
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-const NO_ANSWER: &str = "the background process of `hold` did not release the lock in time";
+const NO_ANSWER: &str = "the background process of `hold` did not finish in time";
 const OTHER_TOKEN: &str = "--value: this shell holds the lock, but with another token. Each `hold` \
-                           sets REDISMUTEX_VALUE anew: leave --value out";
+                           sets REDISMUTEX_VALUE anew; hint: leave --value out";
 
 /// Checks that `release` without options can tell which locks this shell holds.
 pub(crate) fn check_held() -> Result<(), Failure> {
@@ -56,22 +57,33 @@ pub(crate) fn signal_holder(key: &[u8], value: Option<&str>) -> Result<bool, Fai
     std::thread::Builder::new().spawn(release).map_err(|error| Failure::no_thread(&error))?;
     let output = receiver.recv_timeout(HOLDER_TIMEOUT);
     // If the pipe cannot be read, the holder has exited. The caller then asks the server.
-    let Ok(output) = output.map_err(|_| Failure::new(UNAVAILABLE, NO_ANSWER))? else {
+    let Ok(output) = output.map_err(|_| not_released(key, UNAVAILABLE, NO_ANSWER))? else {
         return Ok(false);
     };
-    for message in output.lines().filter_map(|line| line.strip_prefix("redismutex: ")) {
+    check_messages(&output)?;
+    Ok(true)
+}
+
+/// Fails if the background run, which may be another version, reports a loss or a failed release.
+fn check_messages(output: &str) -> Result<(), Failure> {
+    for message in output.lines().filter_map(|line| line.strip_prefix(PROGRAM_PREFIX)) {
         for (start, code) in [(LOST_PREFIX, LOST), (NOT_RELEASED_PREFIX, UNAVAILABLE)] {
             if message.starts_with(start) {
                 return Err(Failure::new(code, message));
             }
         }
     }
-    Ok(true)
+    Ok(())
+}
+
+fn not_released(key: &[u8], code: u8, cause: &str) -> Failure {
+    Failure::new(code, format!("could not release lock {}: {cause}", text::quoted(key)))
 }
 
 /// Releases the lock on `key` that `hold` took for this shell.
 pub(crate) fn release_shells_lock(mutex: &RedisMutex, key: &[u8]) -> Result<u8, Failure> {
-    let not_held = Failure::new(LOST, "this shell has no `hold` on the key, or has lost the lock");
+    let not_held =
+        not_released(key, LOST, "this shell has no `hold` on the key, or has lost the lock");
     release_by_token(mutex, key, &own_token(mutex, key)?.ok_or(not_held)?)
 }
 
@@ -100,7 +112,7 @@ pub(crate) fn release_by_token(mutex: &RedisMutex, key: &[u8], value: &str) -> R
     let deadline = Instant::now() + HOLDER_TIMEOUT;
     while is_held()? {
         if Instant::now() >= deadline {
-            return Err(Failure::new(UNAVAILABLE, NO_ANSWER));
+            return Err(not_released(key, UNAVAILABLE, NO_ANSWER));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -115,8 +127,8 @@ fn release_without_holder(mutex: &RedisMutex, key: &[u8], value: &str) -> Result
         return Ok(0);
     }
     match own_token(mutex, key)? {
-        Some(_) => Err(Failure::new(LOST, OTHER_TOKEN)),
-        None => Err(Failure::new(LOST, "--value: the lock is not held with this token")),
+        Some(_) => Err(not_released(key, LOST, OTHER_TOKEN)),
+        None => Err(not_released(key, LOST, "--value: the lock is not held with this token")),
     }
 }
 
@@ -151,7 +163,7 @@ fn holder_from_env(value: &str) -> Option<Pid> {
 /// Searches /proc for the holder of this key and owner token.
 fn find(key: &[u8], value: &str) -> Option<Pid> {
     let wanted =
-        [[b"REDISMUTEX_KEY=", key].concat(), [b"REDISMUTEX_VALUE=", value.as_bytes()].concat()];
+        [[KEY.as_bytes(), b"=", key].concat(), [VALUE.as_bytes(), b"=", value.as_bytes()].concat()];
     let is_it = |pid: &i32| {
         let name = procfs::read(*pid, "comm").unwrap_or_default();
         name.trim_ascii() == HOLDER_NAME.to_bytes()
@@ -161,4 +173,18 @@ fn find(key: &[u8], value: &str) -> Option<Pid> {
             })
     };
     procfs::pids().find(is_it).map(Pid::from_raw)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_of_released_versions_give_their_exit_codes() {
+        let code = |output| check_messages(output).err().map(|failure| failure.code);
+        assert_eq!(code("redismutex: the lock was lost: its key was deleted\n"), Some(79));
+        assert_eq!(code("redismutex: the lock was lost before the command ended: x\n"), Some(79));
+        assert_eq!(code("redismutex: warning: x\nredismutex: not released: x\n"), Some(69));
+        assert_eq!(code("redismutex: warning: the lock was lost\nredismutex: released\n"), None);
+    }
 }

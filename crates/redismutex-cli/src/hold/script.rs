@@ -3,7 +3,7 @@
 
 use super::protocol::{ATTACH, SOCKET};
 use crate::exit::LOST;
-use crate::report::LOST_PREFIX;
+use crate::message::{LOST_PREFIX, PROGRAM_PREFIX};
 use nix::sys::signal::Signal;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
@@ -31,7 +31,7 @@ pub(super) fn attach(program: &Path, socket: &str) -> Vec<u8> {
 /// the reason. The final `;` is for an unquoted `eval $(…)`.
 pub(super) fn exit_on(signal: Signal) -> String {
     let name = signal.as_str().trim_start_matches("SIG");
-    let message = format!("redismutex: {LOST_PREFIX}, so the script ends");
+    let message = format!("{PROGRAM_PREFIX}{LOST_PREFIX}, so the script ends");
     format!("trap 'echo \"{message}\" >&2; exit {LOST}' {name};\n")
 }
 

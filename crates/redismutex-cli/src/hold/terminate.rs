@@ -46,7 +46,10 @@ pub(super) fn terminate_all(shells: &[Shell]) {
     }
     work.terminate();
     notice.add(work.hidden().iter().map(|pid| {
-        format!("/proc hides process {pid}, so its children may run on: use `redismutex run`")
+        format!(
+            "/proc hides process {pid}, so its children might keep running; hint: use \
+              `redismutex run`"
+        )
     }));
     loop {
         // SIGTERM cannot end this shell, so terminate each step as the shell starts it.

@@ -1,8 +1,10 @@
 //! The events of a run, as text and as JSON.
 
 use super::json::{KeyJson, millis, unix_ms};
-use super::last_run;
+use super::last_run::{self, Retry};
+use super::lock_names::LockNames;
 use crate::args::OnLost;
+use crate::message::{LOST_PREFIX, NOT_RELEASED_PREFIX};
 use crate::process::Refusal;
 use crate::{env, signals, text};
 use redismutex::LastRun;
@@ -14,12 +16,9 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::{Duration, SystemTime};
 
-/// How the message of each loss begins. `release` takes its exit code from this and from
-/// [`NOT_RELEASED_PREFIX`], in the output of the background process of `hold`.
-pub(crate) const LOST_PREFIX: &str = "the lock was lost";
-pub(crate) const NOT_RELEASED_PREFIX: &str = "not released";
 /// Follows the message of every stop, because a script may hide such a command.
-pub(crate) const REMOTE_JOB_NOTE: &str = " (a job behind `docker exec`, ssh or the like runs on)";
+pub(crate) const REMOTE_JOB_NOTE: &str =
+    " (work started through ssh or `docker exec` keeps running)";
 
 /// Something that happened in a run or a wait, to be reported as a sentence or as JSON.
 pub(crate) enum Event<'a> {
@@ -46,6 +45,7 @@ pub(crate) enum Event<'a> {
     HadTurn {
         key: &'a OsStr,
         last: &'a LastRun,
+        retry: Retry,
         next: SystemTime,
         quiet: bool,
     },
@@ -57,7 +57,6 @@ pub(crate) enum Event<'a> {
         quiet: bool,
     },
     RunFailed {
-        key: &'a OsStr,
         exit_code: u8,
     },
     /// A problem that does not stop the run.
@@ -98,6 +97,7 @@ pub(crate) enum Event<'a> {
     },
     /// The exit code of a scheduled run could not be stored on the server.
     NotRecorded {
+        exit_code: u8,
         message: &'a str,
     },
     /// An error ended the attempt.
@@ -122,64 +122,83 @@ impl Event<'_> {
         )
     }
 
-    /// The message printed by default. Routine events have none.
-    pub(super) fn sentence(&self) -> Option<String> {
+    /// The message printed by default. Routine events have none. A cause comes last, because it may
+    /// end in a hint.
+    pub(super) fn sentence(&self, locks: &LockNames) -> Option<String> {
+        let keys = locks.keys();
+        let is_hold = env::is_background_hold();
         match self {
             Self::Busy { key, holder, obstacle, cause, quiet: false } => {
-                let key = text::clean(&key.to_string_lossy());
                 let holder = holder.as_deref().unwrap_or("someone else");
                 let obstacle = obstacle.as_ref().map(|it| format!("{it}: ")).unwrap_or_default();
                 let cause = cause.as_ref().map(|it| format!(". It {it}")).unwrap_or_default();
-                Some(format!("{key} is busy: {obstacle}held by {holder}{cause}"))
+                let cause = format!("it is busy: {obstacle}held by {holder}{cause}");
+                Some(not_acquired(&LockNames::of([key]), &cause))
             }
             Self::Acquired { quiet: false, .. } | Self::HadTurn { quiet: false, .. } => {
-                self.detail()
+                self.detail(locks)
             }
-            Self::Missed { key, due, next, quiet: false } => Some(format!(
-                "{}: skipped the run due at {}: it is too late to start (see --max-late). The next \
-                 is due at {}",
-                text::clean_key(key.as_bytes()),
+            Self::Missed { due, next, quiet: false, .. } => Some(format!(
+                "skipped {keys}: it is too late to start the run due at {} (see --max-late); the \
+                 next is due at {}",
                 text::time(*due),
                 text::time(*next)
             )),
-            Self::RunFailed { key, exit_code } => {
-                let key = text::clean_key(key.as_bytes());
-                Some(format!("{key}: the run failed with exit code {exit_code}"))
+            Self::RunFailed { exit_code } => {
+                Some(format!("the run of {keys} failed with exit code {exit_code}"))
             }
             Self::Interrupted { number } if !signals::is_deliberate_stop(*number) => {
-                let has_remedy =
-                    signals::RELOAD_SIGNALS.contains(number) && !env::is_background_hold();
-                let remedy =
-                    if has_remedy { ": to keep waiting, pass --signal-command-only" } else { "" };
-                Some(self.detail()? + remedy)
+                let hint = match signals::RELOAD_SIGNALS.contains(number) && !is_hold {
+                    true => "; hint: to keep waiting, pass --signal-command-only",
+                    false => "",
+                };
+                Some(self.detail(locks)? + hint)
             }
-            Self::RunsWithoutLock { message } => {
-                Some(format!("warning: running without the lock: {message}"))
-            }
+            Self::RunsWithoutLock { message } => Some(format!(
+                "warning: could not acquire {locks}, so the command is running without the lock: \
+                 {message}"
+            )),
             Self::Warning { message } => Some(format!("warning: {message}")),
             Self::Lost { on_lost, was_signalled, reason } => {
-                let done = match on_lost {
+                let outcome = match on_lost {
                     // The command is the holder, which reports on the script by itself.
-                    _ if env::is_background_hold() => "",
-                    _ if !was_signalled => ": not every process of the command could be signalled",
-                    OnLost::Term => &format!(": the command was sent SIGTERM{REMOTE_JOB_NOTE}"),
-                    OnLost::Kill => &format!(": the command was killed{REMOTE_JOB_NOTE}"),
-                    OnLost::Warn => ": the command runs on without it",
+                    _ if is_hold => "",
+                    _ if !was_signalled => {
+                        ", and not every process of the command could be signalled"
+                    }
+                    OnLost::Term => &format!(", so the command was sent SIGTERM{REMOTE_JOB_NOTE}"),
+                    OnLost::Kill => &format!(", so the command was killed{REMOTE_JOB_NOTE}"),
+                    OnLost::Warn => ", but the command keeps running without it",
                 };
-                Some(format!("{LOST_PREFIX}: {}{done}", reason.sentence()))
+                Some(format!("{LOST_PREFIX} ({keys}){outcome}: {}", reason.sentence()))
             }
             Self::LostBeforeStart { reason } => {
-                Some(format!("{LOST_PREFIX} before the command began: {}", reason.sentence()))
+                let when = if is_hold { "at once" } else { "before the command began" };
+                Some(format!(
+                    "{LOST_PREFIX} ({keys}) {when}, so {}: {}",
+                    not_run(),
+                    reason.sentence()
+                ))
             }
             Self::LostBeforeExit { reason } => {
-                Some(format!("{LOST_PREFIX} before the command ended: {}", reason.sentence()))
+                let work = if is_hold { "the script" } else { "the command has ended, but" };
+                Some(format!(
+                    "{LOST_PREFIX} ({keys}) before its release; {work} might have run partly \
+                     without it: {}",
+                    reason.sentence()
+                ))
             }
             Self::Refused { refusal } => Some(refusal_sentence(refusal)),
-            Self::NotReleased { message } => Some(format!(
-                "{NOT_RELEASED_PREFIX}: the lock is free when its lease ends: {message}"
-            )),
-            Self::NotRecorded { message } => Some(format!(
-                "the server does not know how the run ended, so others may treat it as failed: {message}"
+            Self::NotReleased { message } => {
+                let outcome = if is_hold { "" } else { "the command has ended, and " };
+                Some(format!(
+                    "{NOT_RELEASED_PREFIX}: {outcome}{locks} will expire without a release: \
+                     {message}"
+                ))
+            }
+            Self::NotRecorded { exit_code, message } => Some(format!(
+                "could not record that the run of {keys} ended with exit code {exit_code}, so \
+                 other hosts might treat it as failed: {message}"
             )),
             Self::Failed { message } => Some((*message).to_owned()),
             _ => None,
@@ -187,28 +206,35 @@ impl Event<'_> {
     }
 
     /// The message printed with `--verbose`.
-    pub(super) fn detail(&self) -> Option<String> {
+    pub(super) fn detail(&self, locks: &LockNames) -> Option<String> {
         match self {
             Self::Acquired { guard, waited, .. } => {
-                let key = text::clean_key(guard.key().as_bytes());
+                let key = text::quoted(guard.key().as_bytes());
                 let fence = guard.fence().map(|fence| format!(", fence {}", fence.0));
                 let waited = text::span(*waited);
-                Some(format!("acquired {key} after {waited}{}", fence.unwrap_or_default()))
+                Some(format!("acquired lock {key} after {waited}{}", fence.unwrap_or_default()))
             }
-            Self::HadTurn { key, last, .. } => {
-                let key = text::clean_key(key.as_bytes());
-                Some(format!("{key} had its turn: {}", last_run::sentence(last)))
+            Self::HadTurn { last, retry, .. } => {
+                Some(format!("skipped {}: {}", locks.keys(), last_run::skip_reason(last, *retry)))
             }
             Self::Interrupted { number } => {
-                Some(format!("{} ended the wait", signals::name(*number)))
+                let signal = signals::name(*number);
+                // `lead` and `once --repeat` may have run the command before this wait.
+                let outcome = if env::is_background_hold() {
+                    not_run()
+                } else {
+                    "the command will not start"
+                };
+                Some(format!("{signal} ended the wait for {locks}, so {outcome}"))
             }
             Self::Exited { status } => Some(match (status.code(), status.signal()) {
                 (None, Some(number)) => format!("{} ended the command", signals::name(number)),
                 (code, _) => format!("the command ended with code {}", code.unwrap_or_default()),
             }),
-            Self::Released { kept: Duration::ZERO } => Some("released".to_owned()),
+            Self::Released { kept: Duration::ZERO } => Some(format!("released {locks}")),
             Self::Released { kept } => {
-                Some(format!("the lock is free after {}, by --min-hold", text::span(*kept)))
+                let kept = text::span(*kept);
+                Some(format!("{locks} will be free after {kept}, because of --min-hold"))
             }
             _ => None,
         }
@@ -272,19 +298,31 @@ impl Event<'_> {
             Self::NotReleased { message } => {
                 json!({"event": "release_failed", "message": message})
             }
-            Self::NotRecorded { message } => json!({"event": "note_failed", "message": message}),
+            Self::NotRecorded { message, .. } => {
+                json!({"event": "note_failed", "message": message})
+            }
             Self::Failed { message } => json!({"event": "failed", "message": message}),
             Self::Done { exit_code } => json!({"event": "done", "exit_code": exit_code}),
         }
     }
 }
 
+/// The message of an acquisition that is given up.
+pub(crate) fn not_acquired(locks: &LockNames, cause: &str) -> String {
+    format!("could not acquire {locks}, so {}: {cause}", not_run())
+}
+
+/// What becomes of the work without the lock. Whether a script goes on is up to the script.
+fn not_run() -> &'static str {
+    if env::is_background_hold() { "`hold` failed" } else { "the command did not run" }
+}
+
 /// Names the process, the error of `kill`, and the remedy.
 pub(crate) fn refusal_sentence(refusal: &Refusal) -> String {
     let remedy = match refusal.error {
         nix::Error::EPERM => {
-            ". It is another user's process, and may run on: to stop such a job, start redismutex \
-             as that user, as in `sudo redismutex run`"
+            ". It is another user's process, and might keep running; hint: to stop such a job, \
+             start redismutex as that user, as in `sudo redismutex run`"
         }
         _ => "",
     };
@@ -330,12 +368,16 @@ impl LossReason {
             }
             Self::Taken { key, holder: Some(holder) } => {
                 format!(
-                    "{} was taken away, and is held by {holder}",
+                    "{} was taken away (deleted, overwritten, evicted or lost by Redis), and is \
+                     held by {holder}",
                     key.as_deref().unwrap_or("it")
                 )
             }
             Self::Taken { key, holder: None } => {
-                format!("{} was deleted, or released by force", key.as_deref().unwrap_or("its key"))
+                format!(
+                    "{} was deleted, or released by force, or Redis evicted or lost it",
+                    key.as_deref().unwrap_or("its key")
+                )
             }
             Self::Stopped => {
                 "redismutex was stopped for longer than the lease, or the machine slept".to_owned()
@@ -344,6 +386,26 @@ impl LossReason {
             Self::NotRenewed(None) => {
                 "it could not be renewed: the server did not answer for the whole lease".to_owned()
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn losses_and_failed_releases_begin_with_the_prefixes_that_release_reads() {
+        let reason = || LossReason::Stopped;
+        let lost = Event::Lost { on_lost: OnLost::Term, was_signalled: true, reason: reason() };
+        for (event, prefix) in [
+            (lost, LOST_PREFIX),
+            (Event::LostBeforeStart { reason: reason() }, LOST_PREFIX),
+            (Event::LostBeforeExit { reason: reason() }, LOST_PREFIX),
+            (Event::NotReleased { message: "no reply" }, NOT_RELEASED_PREFIX),
+        ] {
+            let sentence = event.sentence(&LockNames::of(["k"])).unwrap();
+            assert!(sentence.starts_with(prefix) && sentence.contains("\"k\""), "{sentence}");
         }
     }
 }

@@ -4,7 +4,7 @@ use super::json::unix_ms;
 use crate::text;
 use redismutex::LastRun;
 use serde::Serialize;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// The `last_run` object of the JSON output. Times are Unix times by the server's clock.
 #[derive(Serialize)]
@@ -40,6 +40,47 @@ pub(crate) fn sentence(run: &LastRun) -> String {
     };
     let tries = if run.tries > 1 { format!(", {} tries", run.tries) } else { String::new() };
     format!("{}, {ended}{tries}", host(run))
+}
+
+/// What it takes to repeat a run that `once` has found, if that run has failed.
+#[derive(Clone, Copy)]
+pub(crate) enum Retry {
+    /// `--retry` allows no more attempts.
+    UsedUp,
+    /// An attempt is left, and waits until this end of `--retry-delay`.
+    DueAt(SystemTime),
+    /// The run belongs to a later period, so no `--retry` repeats it.
+    LaterPeriod,
+}
+
+/// Why `once` does not start the command after `run`.
+pub(super) fn skip_reason(run: &LastRun, retry: Retry) -> String {
+    let host = run.label.as_ref().map_or_else(|| host(run), |it| text::quoted(it.as_bytes()));
+    let state = match run.exit_code {
+        Some(0) => format!("already succeeded on {host}"),
+        Some(code) => format!("already failed with exit code {code} on {host}"),
+        None if run.is_running => format!("is still running on {host}"),
+        None => format!("started on {host}, but lost its lock or died without recording a result"),
+    };
+    let has_failed = run.exit_code.map_or(!run.is_running, |code| code != 0);
+    match retry {
+        Retry::LaterPeriod => format!(
+            "a later run, due at {}, {state}; hint: check the server's clock, and that all hosts \
+             use the same schedule",
+            text::time(run.due)
+        ),
+        _ if !has_failed => format!("this period's run {state}"),
+        Retry::DueAt(time) => {
+            format!("this period's run {state}; the next attempt is due at {}", text::time(time))
+        }
+        Retry::UsedUp => {
+            // A run without a result may have finished its work.
+            let check = if run.exit_code.is_none() { "check what it did; " } else { "" };
+            // `--retry N` allows N + 1 attempts.
+            let count = run.tries;
+            format!("this period's run {state}; hint: {check}to run it again, pass --retry {count}")
+        }
+    }
 }
 
 pub(crate) fn host(run: &LastRun) -> String {

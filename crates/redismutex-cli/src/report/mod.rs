@@ -8,17 +8,19 @@ mod event;
 pub(crate) mod holders;
 pub(crate) mod json;
 pub(crate) mod last_run;
+mod lock_names;
 pub(crate) mod pause;
 pub(crate) mod wait_status;
 mod writer;
 
 pub(crate) use event::{
-    Event, LOST_PREFIX, LossReason, NOT_RELEASED_PREFIX, REMOTE_JOB_NOTE, refusal_sentence,
-    refusal_target,
+    Event, LossReason, REMOTE_JOB_NOTE, not_acquired, refusal_sentence, refusal_target,
 };
+pub(crate) use lock_names::LockNames;
 
+use crate::args::RunArgs;
 use crate::exit::Failure;
-use crate::text;
+use crate::{message, text};
 use json::escape_controls;
 use redismutex_core::engine::sync::{Mutex, lock};
 use serde_json::{Value, json};
@@ -26,7 +28,7 @@ use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use wait_status::WaitStatus;
+use wait_status::{ServerHealth, WaitStatus};
 use writer::BackgroundWriter;
 
 /// Without a terminal, an unchanged status is logged again at this interval.
@@ -35,9 +37,17 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const WRITE_TIMEOUT_AT_START: Duration = Duration::from_millis(100);
 /// How long a slow reader may delay the exit.
 pub(crate) const WRITE_TIMEOUT_AT_END: Duration = Duration::from_secs(1);
+const AVAILABLE_AGAIN: &str = "the server is available again for";
 
 /// Belongs to the process, because each attempt of `lead` has a new [`Reporter`] but the same log.
 static HAS_LOGGED_SETBACK: AtomicBool = AtomicBool::new(false);
+/// Whether the log has the start of an outage, but not yet its end.
+static HAS_LOGGED_OUTAGE: AtomicBool = AtomicBool::new(false);
+
+/// Notes that an outage is being logged. Its end is then logged too, even with `--quiet`.
+pub(crate) fn note_logged_outage() {
+    HAS_LOGGED_OUTAGE.store(true, Ordering::Relaxed);
+}
 
 /// Whether a wait, a loss or a failure was logged since the last call. An acquisition is then
 /// logged too, or the log would still say that this process has no lock.
@@ -59,7 +69,7 @@ fn warning_line(message: &str, json: bool) -> String {
     let event = Event::Warning { message };
     match json {
         true => escape_controls(&event.json().to_string()) + "\n",
-        false => format!("redismutex: {}\n", event.sentence().unwrap_or_default()),
+        false => message::line(&event.sentence(&LockNames::default()).unwrap_or_default()),
     }
 }
 
@@ -82,7 +92,10 @@ struct ReporterState {
 
 /// A shared handle to standard error and the status descriptor.
 #[derive(Clone)]
-pub(crate) struct Reporter(Arc<Mutex<ReporterState>>);
+pub(crate) struct Reporter {
+    state: Arc<Mutex<ReporterState>>,
+    locks: LockNames,
+}
 
 impl Reporter {
     pub(crate) fn open(json: bool, status_fd: Option<u32>, verbose: bool) -> Result<Self, Failure> {
@@ -102,15 +115,36 @@ impl Reporter {
             last_status,
             is_waiting,
         };
-        Ok(Self(Arc::new(Mutex::new(state))))
+        Ok(Self { state: Arc::new(Mutex::new(state)), locks: LockNames::default() })
+    }
+
+    /// A reporter whose messages name the locks of this run.
+    pub(crate) fn for_run(args: &RunArgs) -> Result<Self, Failure> {
+        let report = Self::open(args.json, args.status_fd, args.verbose)?;
+        Ok(Self { locks: LockNames::of(args.keys()), ..report })
+    }
+
+    pub(crate) fn locks(&self) -> &LockNames {
+        &self.locks
+    }
+
+    /// Logs the end of an outage, if its start was logged.
+    pub(crate) fn end_outage(&self) {
+        lock(&self.state).end_outage(&format!("{AVAILABLE_AGAIN} {}", self.locks));
+    }
+
+    /// Like [`Self::end_outage`], when only the connection is known to work.
+    pub(crate) fn end_connection_outage(&self) {
+        let sentence = format!("connected to the server, and asking for {} again", self.locks);
+        lock(&self.state).end_outage(&sentence);
     }
 
     pub(crate) fn emit(&self, event: &Event<'_>) {
         // An event may read its lease, which has a mutex of its own.
         let object = event.json();
-        let sentence = event.sentence();
-        let detail = event.detail();
-        let mut state = lock(&self.0);
+        let sentence = event.sentence(&self.locks);
+        let detail = event.detail(&self.locks);
+        let mut state = lock(&self.state);
         state.erase();
         state.emit_json(&object);
         if state.json {
@@ -127,12 +161,12 @@ impl Reporter {
 
     /// Waits until all output is written, or the write times out.
     pub(crate) fn finish(&self) {
-        lock(&self.0).finish();
+        lock(&self.state).finish();
     }
 
     /// Shows the status line. Returns `false` once the wait is over.
     pub(crate) fn waiting(&self, line: &WaitStatus) -> bool {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         if state.is_waiting {
             state.show(line);
         }
@@ -141,13 +175,13 @@ impl Reporter {
 
     /// Whether the wait goes on, and neither a terminal nor a reader of JSON follows it.
     pub(crate) fn only_logs_the_wait(&self) -> bool {
-        let state = lock(&self.0);
+        let state = lock(&self.state);
         state.is_waiting && !state.is_interactive && !state.json && state.status.is_none()
     }
 
     /// Erases the status line, and keeps it from being drawn again.
     pub(crate) fn end_waiting(&self) {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         state.is_waiting = false;
         if state.erase() {
             state.errors.wait(WRITE_TIMEOUT_AT_START);
@@ -168,7 +202,17 @@ impl ReporterState {
         }
     }
 
+    fn end_outage(&mut self, sentence: &str) {
+        if HAS_LOGGED_OUTAGE.swap(false, Ordering::Relaxed) && !self.json {
+            self.erase();
+            self.print_error(sentence);
+        }
+    }
+
     fn show(&mut self, line: &WaitStatus) {
+        if line.server == ServerHealth::Available {
+            self.end_outage(&format!("{AVAILABLE_AGAIN} lock {}", line.key));
+        }
         let fresh = |(without_times, when): &(String, Instant)| {
             *without_times == line.without_times && when.elapsed() < REPEAT_INTERVAL
         };
@@ -184,6 +228,9 @@ impl ReporterState {
             self.errors.emit(format!("\r\x1b[?7l\x1b[2m{text}\x1b[0m\x1b[K\x1b[?7h"));
         } else if is_new && !self.json {
             HAS_LOGGED_SETBACK.store(true, Ordering::Relaxed);
+            if line.server == ServerHealth::Unavailable {
+                note_logged_outage();
+            }
             self.print_error(&line.text(usize::MAX));
         }
     }
@@ -225,7 +272,7 @@ impl ReporterState {
     }
 
     fn print_error(&mut self, sentence: &str) {
-        self.errors.emit(format!("redismutex: {sentence}\n"));
+        self.errors.emit(message::line(sentence));
     }
 }
 

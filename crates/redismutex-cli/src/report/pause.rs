@@ -32,6 +32,15 @@ impl Pause {
             None => settles.map(Self::ordinary),
         }
     }
+
+    /// The words for a message. `Display` is for standard output, which scripts may parse.
+    pub(crate) fn sentence(&self) -> String {
+        let paused = format!("new locks are paused for {}", span(self.left));
+        match self.is_young {
+            true => format!("{paused}: {JUST_STARTED}"),
+            false => format!("{paused}, in case Redis lost locks that are still in use"),
+        }
+    }
 }
 
 impl fmt::Display for Pause {

@@ -26,7 +26,7 @@ pub(crate) fn updater(
     let report = report.clone();
     let update = move || {
         while let Some((key, lock)) = awaited(&mutex, &keys, token.as_deref()) {
-            let name = text::clean(&String::from_utf8_lossy(key));
+            let name = text::quoted(key);
             let line = WaitStatus::of(&name, token.as_deref(), &lock);
             let line = mutex.wait_trouble(key).iter().fold(line, WaitStatus::with_cause);
             if !report.waiting(&line) {
@@ -67,8 +67,9 @@ fn is_ours(inspection: &Inspection, token: Option<&str>) -> bool {
 /// One update about a wait for a lock: the parts of the status line and of the `waiting` event.
 #[derive(Default)]
 pub(crate) struct WaitStatus {
-    key: String,
-    /// The queue position as text, such as `, we are next`.
+    /// The key, in quotes.
+    pub(super) key: String,
+    /// The queue position as text, such as `, next in line`.
     turn: String,
     /// The holder, or the reason for the delay.
     state: String,
@@ -81,6 +82,18 @@ pub(crate) struct WaitStatus {
     pub(crate) waiting: u64,
     /// Why a free lock is not granted, or why the lock could not be inspected.
     pub(crate) error_text: Option<String>,
+    pub(super) server: ServerHealth,
+}
+
+/// What a status shows about the server.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum ServerHealth {
+    /// It has named another holder, and the wait has no fault.
+    Available,
+    /// The status shows a fault that is no pause.
+    Unavailable,
+    #[default]
+    Unknown,
 }
 
 impl WaitStatus {
@@ -102,25 +115,37 @@ impl WaitStatus {
         let other = if is_ours(inspection, token) { None } else { held_by(inspection) };
         let mut line = Self::held(name, turn, other, held);
         if let (None, Some(pause)) = (holder, pause) {
-            line.state = pause.to_string();
+            line.state = pause.sentence();
             line.without_times = if pause.is_young { "young" } else { "paused" }.to_owned();
             line.error_text = Some(line.state.clone());
+        }
+        if line.holder.is_some() {
+            line.server = ServerHealth::Available;
         }
         Self { place, waiting: inspection.waiting, ..line }
     }
 
     /// Shows `why` as the reason for the wait, unless a holder or another reason is known.
     fn with(self, why: String, without_times: String) -> Self {
-        match self.holder.is_none() && self.error_text.is_none() {
-            true => Self { state: why.clone(), without_times, error_text: Some(why), ..self },
-            false => self,
+        if self.has_reason() {
+            return self;
         }
+        Self { state: text::escaped(&why), without_times, error_text: Some(why), ..self }
+    }
+
+    fn has_reason(&self) -> bool {
+        self.holder.is_some() || self.error_text.is_some()
     }
 
     /// A server that cannot be reached fails in changing words, which are one outage in the log.
     fn with_cause(self, cause: &Cause) -> Self {
         let without_times = cause.code().map_or("unreachable".to_owned(), |_| cause.to_string());
-        self.with(cause.to_string(), without_times)
+        let shows_outage = !self.has_reason() && !cause.fault().is_pause();
+        let server = match shows_outage || self.server == ServerHealth::Unavailable {
+            true => ServerHealth::Unavailable,
+            false => ServerHealth::Unknown,
+        };
+        Self { server, ..self.with(cause.to_string(), without_times) }
     }
 
     /// The status when the lock could not be inspected.
@@ -157,17 +182,17 @@ impl WaitStatus {
     pub(crate) fn example() -> Self {
         let holder = Some("ci-runner-4:5127 deploy.sh".to_owned());
         let held = Some(Duration::from_secs(102));
-        Self::held("deploy/production", turn(Some(2), None, 3), holder, held)
+        Self::held(&text::quoted(b"deploy/production"), turn(Some(2), None, 3), holder, held)
     }
 
     /// Fits the line into `columns`. The key and the holder are truncated, as the position and the
     /// time held matter most.
     pub(crate) fn text(&self, columns: usize) -> String {
         let Self { key, turn, state, held_for, .. } = self;
-        let start = |name: &str| format!("waiting for {name}{turn}: {state}");
+        let start = |name: &str| format!("waiting for lock {name}{turn}: {state}");
         let room = columns.saturating_sub(held_for.len());
         let over = text::columns(&start(key)).saturating_sub(room);
-        let name = text::fit_start(key, text::columns(key).saturating_sub(over).max(SHORTEST_NAME));
+        let name = text::fit(key, text::columns(key).saturating_sub(over).max(SHORTEST_NAME));
         let keeps_turn = text::columns(&start(&name)) - text::columns(state) <= room;
         match keeps_turn {
             true => text::fit_start(&start(&name), room) + held_for,
@@ -181,11 +206,11 @@ const SHORTEST_NAME: usize = 16;
 
 fn turn(place: Option<usize>, behind: Option<usize>, waiting: u64) -> String {
     match (place, behind, waiting) {
-        (Some(1), _, 0 | 1) => ", we are next".to_owned(),
-        (Some(place), _, of) => format!(", we are {} of {of} in line", text::ordinal(place)),
+        (Some(1), _, 0 | 1) => ", next in line".to_owned(),
+        (Some(place), _, of) => format!(", {} of {of} in line", text::ordinal(place)),
         (None, _, 0) => String::new(),
         (None, Some(first), of) if of > first as u64 => {
-            format!(", we are behind the first {first} of {of} in line")
+            format!(", behind the first {first} of {of} in line")
         }
         (None, _, of) => format!(", {of} in line"),
     }
@@ -212,7 +237,7 @@ mod tests {
         for columns in [60, 80, 100] {
             let text = line.text(columns);
             assert!(
-                text.chars().count() <= columns && text.contains("we are 3rd of 12 in line"),
+                text.chars().count() <= columns && text.contains(", 3rd of 12 in line"),
                 "{text}"
             );
         }
@@ -221,7 +246,7 @@ mod tests {
 
     #[test]
     fn place_past_those_that_the_server_names_is_told() {
-        assert_eq!(turn(None, Some(100), 250), ", we are behind the first 100 of 250 in line");
+        assert_eq!(turn(None, Some(100), 250), ", behind the first 100 of 250 in line");
         assert_eq!(turn(None, None, 250), ", 250 in line");
     }
 }

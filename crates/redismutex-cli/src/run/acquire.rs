@@ -1,5 +1,6 @@
 //! Waits until the lock is acquired, the timeout passes, or a signal arrives.
 
+use super::cause::cause_of;
 use super::connect::may_retry;
 use super::fault_watch::FaultWatch;
 use super::held::HeldLock;
@@ -10,7 +11,9 @@ use super::validate::check_nesting;
 use crate::args::RunArgs;
 use crate::exit::Failure;
 use crate::report::holders::{held_by, obstacle};
+use crate::report::last_run::Retry;
 use crate::report::{Event, Reporter, take_logged_setback, wait_status};
+use crate::server::refused_login::outage_cause;
 use crate::signals::Signals;
 use crate::{identity, text};
 use redismutex::blocking::{RedisMutex, interruptible};
@@ -93,9 +96,12 @@ pub(crate) fn acquire(
     let fails_in_pause = outcome.as_ref().is_err_and(|error| error.retry_after().is_some());
     warn_of_pauses(args.quiet || fails_in_pause, report);
     report.end_waiting();
+    if outcome.is_ok() {
+        report.end_outage();
+    }
     match (outcome, wait.interrupted.get()) {
         (Ok(Err((last, next, server_time))), _) => {
-            report_last_run(args, periods, &last, next, report);
+            report_last_run(args, periods, &last, next, server_time, report);
             Ok(AcquireOutcome::HadTurn {
                 left: next.duration_since(server_time).unwrap_or_default(),
                 last,
@@ -128,13 +134,17 @@ pub(crate) fn acquire(
             Err(wait.failure.take().unwrap_or_else(|| Error::Interrupted.into()))
         }
         (Err(error), None) if args.is_optional() && allows_running(&error) => {
-            report.emit(&Event::RunsWithoutLock { message: &Failure::from(error).message });
+            report.emit(&Event::RunsWithoutLock { message: &cause_of(&error, args) });
             Ok(AcquireOutcome::Skipped)
         }
         (Err(error), Some(number)) if args.is_optional() && allows_running(&error) => {
             Ok(AcquireOutcome::Interrupted(number))
         }
-        (Err(error), _) => Err(login.failure_at_end(error)),
+        (Err(error), _) => {
+            let is_unavailable = outage_cause(&error).is_some();
+            let failure = Failure { message: cause_of(&error, args), ..error.into() };
+            Err(if is_unavailable { login.judge_outage(failure) } else { failure })
+        }
     }
 }
 
@@ -276,6 +286,7 @@ fn report_last_run(
     periods: Option<&OnceSchedule<'_>>,
     last: &LastRun,
     next: SystemTime,
+    server_time: SystemTime,
     report: &Reporter,
 ) {
     // `once --repeat` may ask several times in one period, but reports each run only once.
@@ -285,7 +296,8 @@ fn report_last_run(
         true => Event::Missed { key, due: last.due, next, quiet: is_known },
         false => {
             let quiet = is_known || args.quiet || args.quiet_busy;
-            Event::HadTurn { key, last, next, quiet }
+            let retry = periods.map_or(Retry::UsedUp, |it| it.retry_of(last, next, server_time));
+            Event::HadTurn { key, last, retry, next, quiet }
         }
     });
 }
@@ -322,8 +334,9 @@ fn record(
     let before = periods.record(due);
     if let Some(first) = before.and_then(|it| periods.after(it)).filter(|first| *first < due) {
         let message = format!(
-            "{}: this host skipped the runs due from {} until before {}: it was busy or waiting",
-            text::clean_key(args.key.as_bytes()),
+            "this host skipped the runs of {} due from {}, and resumes with {}: a run was still \
+             going, locks were unavailable, or this process was stalled",
+            text::quoted(args.key.as_bytes()),
             text::time(first),
             text::time(due)
         );

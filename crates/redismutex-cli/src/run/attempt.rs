@@ -17,14 +17,11 @@ use super::validate::check_options;
 use crate::args::{OnLost, RunArgs};
 use crate::env::is_background_hold;
 use crate::exit::{self, Failure};
-use crate::report::{Event, Reporter};
+use crate::report::{Event, Reporter, not_acquired, note_logged_outage};
 use crate::signals::{Signals, block_uncommon, survive_reloads};
 use redismutex::blocking::RedisMutex;
 use std::rc::Rc;
 use std::time::Instant;
-
-const IN_BACKGROUND: &str = "the command has exited, and the processes that it left run on \
-    without the lock: start the service in the foreground";
 
 /// One attempt to take the lock and run the command. `lead` and `once --repeat` make many.
 pub(super) struct RunAttempt<'a> {
@@ -63,7 +60,8 @@ impl<'a> RunAttempt<'a> {
             report.emit(&Event::Interrupted { number });
             Ok(RunOutcome::Exit(exit::of_signal(number)))
         };
-        let lock = match acquire(args, periods, &mutex, signals, report, began, caught.is_some())? {
+        let outcome = acquire(args, periods, &mutex, signals, report, began, caught.is_some());
+        let lock = match outcome.map_err(|failure| self.not_acquired(failure))? {
             AcquireOutcome::Held(lock) => lock,
             AcquireOutcome::Skipped => {
                 hooks.set_without_lock();
@@ -106,7 +104,12 @@ impl<'a> RunAttempt<'a> {
         report.emit(&Event::Exited { status });
         let is_leader = caught.is_some() && periods.is_none();
         if is_leader && left_orphans {
-            report.emit(&Event::Warning { message: IN_BACKGROUND });
+            let message = &format!(
+                "the command has exited, and the processes that it left keep running without {}; \
+                 hint: start the service in the foreground",
+                report.locks()
+            );
+            report.emit(&Event::Warning { message });
         }
         let code = exit::of_status(status);
         let lost = match lock {
@@ -158,7 +161,29 @@ impl<'a> RunAttempt<'a> {
             (guardian, connecting.map(|thread| thread.join()))
         });
         let mutex = mutex.map_err(|error| Failure::no_thread(&error))?;
-        Ok((hooks, guardian?, mutex.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?))
+        let guardian = guardian?;
+        let mutex = mutex.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        Ok((hooks, guardian, mutex.map_err(|failure| self.not_acquired(failure))?))
+    }
+
+    /// Puts the lock, and what becomes of the command, before the cause of a failed acquisition.
+    fn not_acquired(&self, failure: Failure) -> Failure {
+        if failure.code == exit::USAGE {
+            return failure;
+        }
+        if failure.is_outage {
+            note_logged_outage();
+        }
+        let locks = self.report.locks();
+        let cause = &failure.message;
+        let is_retried = self.caught.is_some() && (failure.is_outage || failure.code == exit::LOST);
+        let message = match is_retried {
+            true => format!(
+                "could not acquire {locks}, so the command is not running here; retrying: {cause}"
+            ),
+            false => not_acquired(locks, cause),
+        };
+        Failure { message, ..failure }
     }
 
     /// Records the exit code of a scheduled run, then releases the lock or applies `--min-hold`.
@@ -172,7 +197,7 @@ impl<'a> RunAttempt<'a> {
         // This is read first, because `record_exit` may wait for the server until the lease ends.
         let was_valid = lock.lease().is_valid();
         if let HeldLock::Turn(turn) = &lock {
-            record_exit(turn, code, signals, self.report);
+            record_exit(turn, code, self.args, signals, self.report);
         }
         let rest = self.args.min_hold.unwrap_or_default().saturating_sub(loss.held_for());
         release(lock, was_valid, rest, signals, loss, self.report)
@@ -184,7 +209,7 @@ impl<'a> RunAttempt<'a> {
         // `once --repeat` does not exit after a failed run, so an event reports the failure.
         let has_failed = self.periods.is_some_and(|periods| periods.args.repeat && exit_code != 0);
         if has_failed && !signals.got_termination_signal() {
-            self.report.emit(&Event::RunFailed { key: &self.args.key, exit_code });
+            self.report.emit(&Event::RunFailed { exit_code });
         }
         hooks
             .at_end(exit_code, signals)

@@ -9,6 +9,7 @@ use crate::{identity, server, text};
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
 use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
 pub(super) const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
@@ -43,7 +44,13 @@ pub(super) fn connect(
     }
     match kept {
         // `lead` and `once --repeat` retry by themselves, with a backoff.
-        Some(kept) => kept.judge(redismutex::unstable::connect(&mutex), builder)?,
+        Some(kept) => {
+            let outcome = redismutex::unstable::connect(&mutex);
+            if kept.has_reconnected(outcome.is_ok()) {
+                report.end_connection_outage();
+            }
+            kept.judge(outcome, builder)?;
+        }
         None => connect_with_retries(args, &mutex, began, report)?,
     }
     let left = args.busy.timeout().saturating_sub(began.elapsed());
@@ -63,7 +70,7 @@ fn connect_with_retries(
             return Err(error);
         }
         if !args.quiet && began.elapsed() >= MESSAGE_AFTER {
-            let key = text::clean(&args.key.to_string_lossy());
+            let key = text::quoted(args.key.as_bytes());
             report.waiting(&WaitStatus::unknown(&key, &error));
         }
         std::thread::sleep(RECONNECT_BACKOFF);

@@ -3,7 +3,7 @@
 use super::periods::OnceSchedule;
 use crate::args::RunArgs;
 use crate::exit::{self, Failure};
-use crate::report::{Event, Reporter};
+use crate::report::{Event, Reporter, note_logged_outage};
 use crate::server::lasting_refusal::LastingRefusal;
 use crate::server::refused_login::RefusedLogin;
 use crate::text;
@@ -24,6 +24,8 @@ pub(super) struct FaultWatch {
     period_end: Option<SystemTime>,
     pub(super) login: Rc<RefusedLogin>,
     refusal: LastingRefusal,
+    /// Whether a refusal was logged whose end was not.
+    has_warned: bool,
 }
 
 impl FaultWatch {
@@ -36,7 +38,7 @@ impl FaultWatch {
             _ => None,
         };
         Self {
-            key: text::clean_key(args.key.as_bytes()),
+            key: text::quoted(args.key.as_bytes()),
             is_quiet: args.quiet,
             began,
             has_time_limit: args.busy.wait.is_some(),
@@ -44,6 +46,7 @@ impl FaultWatch {
             period_end,
             login: Rc::new(RefusedLogin::new(&args.server)),
             refusal: LastingRefusal::default(),
+            has_warned: false,
         }
     }
 
@@ -56,12 +59,17 @@ impl FaultWatch {
         {
             return Some(Failure::new(exit::OTHER, message));
         }
-        let refusal = self.refusal.update(faults)?;
+        let refusal = self.refusal.update(faults);
+        if self.has_warned && faults.is_empty() && self.refusal.is_over() {
+            self.has_warned = false;
+            report.end_outage();
+        }
+        let refusal = refusal?;
         if waits_for_server {
             return None;
         }
         if self.period_end.is_some_and(|end| end <= SystemTime::now()) {
-            let message = format!("{}: the period has ended, and {refusal}", self.key);
+            let message = format!("the period has ended, and {refusal}");
             return Some(Failure::new(exit::UNAVAILABLE, message));
         }
         // Without `--quiet`, the status line has shown the fault.
@@ -69,6 +77,8 @@ impl FaultWatch {
             && let Some(message) = &self.refusal.take_warning(&self.key, &refusal)
         {
             report.emit(&Event::Warning { message });
+            note_logged_outage();
+            self.has_warned = true;
         }
         None
     }

@@ -7,6 +7,7 @@ use crate::server::refused_login::{self, RefusedLogin};
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A new mutex would know neither the server nor its outage, and so could take a restarted server
 /// for a new one, which has no pause. New connections would follow a name that has moved, but each
@@ -14,11 +15,22 @@ use std::sync::OnceLock;
 pub(super) struct KeptMutex {
     mutex: OnceLock<RedisMutex>,
     pub(super) login: RefusedLogin,
+    has_failed_to_connect: AtomicBool,
 }
 
 impl KeptMutex {
     pub(super) fn new(args: &ServerArgs) -> Self {
-        Self { mutex: OnceLock::new(), login: RefusedLogin::new(args) }
+        Self {
+            mutex: OnceLock::new(),
+            login: RefusedLogin::new(args),
+            has_failed_to_connect: AtomicBool::new(false),
+        }
+    }
+
+    /// Takes the outcome of an attempt to connect. Returns whether it is a success after a failure.
+    pub(super) fn has_reconnected(&self, is_connected: bool) -> bool {
+        let had_failed = self.has_failed_to_connect.swap(!is_connected, Ordering::Relaxed);
+        had_failed && is_connected
     }
 
     /// The mutex for the next attempt.

@@ -1,5 +1,6 @@
 //! Decides how early to terminate the command, and diagnoses why a lock was lost.
 
+use super::cause::cause_of;
 use super::guardian::BootInstant;
 use crate::args::RunArgs;
 use crate::report::LossReason;
@@ -72,7 +73,7 @@ impl<'a> LossContext<'a> {
         let key = key.map_or(self.args.key.as_bytes(), Key::as_bytes);
         match self.query_holder(key) {
             Some(Ok(holder)) if is_early => {
-                LossReason::Taken { key: has_several.then(|| text::clean_key(key)), holder }
+                LossReason::Taken { key: has_several.then(|| text::quoted(key)), holder }
             }
             Some(Err(why)) => LossReason::NotRenewed(Some(why)),
             // The lease expired unrenewed, whether or not the server answers now.
@@ -86,7 +87,7 @@ impl<'a> LossContext<'a> {
         match interruptible(move || Instant::now() >= until, || self.mutex.inspect(key)) {
             Ok(inspection) => Some(Ok(held_by(&inspection))),
             Err(Error::Interrupted) => None,
-            Err(error) => Some(Err(error.to_string())),
+            Err(error) => Some(Err(cause_of(&error, self.args))),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod acquire;
 mod attempt;
+mod cause;
 mod connect;
 mod fault_watch;
 pub(crate) mod guardian;
@@ -83,7 +84,7 @@ fn run_once(
     signals: Option<&Rc<Signals>>,
     kept: Option<&KeptMutex>,
 ) -> RunOutcome {
-    let report = match Reporter::open(args.json, args.status_fd, args.verbose) {
+    let report = match Reporter::for_run(args) {
         Ok(report) => report,
         Err(failure) => return RunOutcome::Exit(failure.report()),
     };

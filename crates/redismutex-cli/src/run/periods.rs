@@ -2,7 +2,8 @@
 
 use crate::args::OnceArgs;
 use crate::report::json::unix_ms;
-use redismutex::{Schedule, clock};
+use crate::report::last_run::Retry;
+use redismutex::{LastRun, Schedule, clock};
 use redismutex_core::machine::Repeat;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -39,6 +40,18 @@ impl<'a> OnceSchedule<'a> {
     /// Remembers `due` as the latest run, and returns the previous one.
     pub(super) fn record(&self, due: SystemTime) -> Option<SystemTime> {
         self.latest.replace(Some(due))
+    }
+
+    /// How `last` could be repeated. At its time `now`, the server has said to ask again at `next`.
+    pub(super) fn retry_of(&self, last: &LastRun, next: SystemTime, now: SystemTime) -> Retry {
+        let period = self.schedule.due_at(unix_ms(now));
+        if period.is_ok_and(|period| period.since_ms < unix_ms(last.due)) {
+            Retry::LaterPeriod
+        } else if last.tries <= self.args.retry {
+            Retry::DueAt(next)
+        } else {
+            Retry::UsedUp
+        }
     }
 
     /// The next due time after `due`.

@@ -1,9 +1,11 @@
 //! Releases the lock after the command has exited, at once or when `--min-hold` ends.
 
+use super::cause::cause_of;
 use super::guardian::BootInstant;
 use super::held::HeldLock;
 use super::interrupt::interrupting_signal;
 use super::loss::LossContext;
+use crate::args::RunArgs;
 use crate::releases::SIGNAL_GRACE;
 use crate::report::{Event, Reporter};
 use crate::signals::{self, Signals};
@@ -50,7 +52,7 @@ pub(super) fn release(
             return ReleaseOutcome::Lost;
         }
         Err(Error::Lost { .. } | Error::Interrupted) => wait.why(),
-        Err(error) => error.to_string(),
+        Err(error) => cause_of(&error, loss.args),
     };
     // The work was done under the lock. A failed release only delays the next waiter until the
     // lease ends.
@@ -59,14 +61,20 @@ pub(super) fn release(
 }
 
 /// Stores the exit code of a scheduled run. Without it, the run counts as one whose host died.
-pub(super) fn record_exit(turn: &Turn, exit_code: u8, signals: &Rc<Signals>, report: &Reporter) {
+pub(super) fn record_exit(
+    turn: &Turn,
+    exit_code: u8,
+    args: &RunArgs,
+    signals: &Rc<Signals>,
+    report: &Reporter,
+) {
     let wait = InterruptibleWait::new(signals);
     let message = match wait.during(|| turn.guard().note_end(exit_code)) {
         Ok(()) => return,
         Err(Error::Interrupted) => wait.why(),
-        Err(error) => error.to_string(),
+        Err(error) => cause_of(&error, args),
     };
-    report.emit(&Event::NotRecorded { message: &message });
+    report.emit(&Event::NotRecorded { exit_code, message: &message });
 }
 
 /// Limits the wait for the server's responses by signals.

@@ -67,7 +67,7 @@ fn run_repeatedly(
         if let Some(number) = sleep(&signals, delay) {
             let exit_code = exit::of_signal(number);
             if !is_deliberate_stop(number)
-                && let Ok(report) = Reporter::open(args.json, args.status_fd, args.verbose)
+                && let Ok(report) = Reporter::for_run(args)
             {
                 report.emit(&Event::Interrupted { number });
                 report.emit(&Event::Done { exit_code });

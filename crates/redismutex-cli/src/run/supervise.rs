@@ -172,11 +172,14 @@ impl Supervisor<'_> {
         };
         // Only a subreaper knows that no orphan is left.
         let outcome = match runs_on || !linux::is_subreaper() {
-            true => "and the command may run on",
+            true => "and the command might keep running",
             false if was_refused => "and the command has ended",
             false => "so the command was terminated",
         };
-        Failure::new(OTHER, format!("the process that watches the command was killed, {outcome}"))
+        let keys = self.report.locks().keys();
+        let message =
+            format!("the process that watches the command of {keys} was killed, {outcome}");
+        Failure::new(OTHER, message)
     }
 
     fn report_refusal(&self, refusal: &Refusal) {

@@ -75,10 +75,10 @@ pub(crate) fn check_nesting(key: &OsStr, mutex: &RedisMutex) -> Result<(), Failu
     if !outer.split(' ').any(|value| is_held_by(&inspection, value)) {
         return Ok(());
     }
-    let key = text::clean(&key.to_string_lossy());
+    let key = text::quoted(key.as_bytes());
     let would = if inspection.shares.is_some() { "could" } else { "would" };
     Err(Failure::usage(format!(
-        "{key} is held by the `redismutex run` or `hold` that this was started under: it {would} \
-         wait for itself. Leave one of them out, or choose another key"
+        "lock {key} is held by the `redismutex run` or `hold` that this was started under: it \
+         {would} wait for itself; hint: leave one of them out, or choose another key"
     )))
 }

@@ -1,5 +1,6 @@
 //! Notices a server that keeps refusing a waiting command, which even `--quiet` must not hide.
 
+use crate::text::span;
 use redismutex::Cause;
 use std::time::{Duration, Instant};
 
@@ -30,12 +31,16 @@ impl LastingRefusal {
         streak.latest = now;
         let lasted = now - streak.first;
         (lasted >= LASTING_AFTER)
-            .then(|| format!("the server has refused for {} s: {cause}", lasted.as_secs()))
+            .then(|| format!("requests have failed for {}: {cause}", span(lasted)))
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.0.is_none()
     }
 
     /// The warning with the `description` from [`update`](Self::update), once for each refusal.
     pub(crate) fn take_warning(&mut self, key: &str, description: &str) -> Option<String> {
         let was_reported = std::mem::replace(&mut self.0.as_mut()?.is_reported, true);
-        (!was_reported).then(|| format!("still waiting for {key}: {description}"))
+        (!was_reported).then(|| format!("still waiting for lock {key}: {description}"))
     }
 }

@@ -49,10 +49,14 @@ impl RefusedLogin {
     pub(crate) fn failure_at_end(&self, error: Error) -> Failure {
         let is_unavailable = outage_cause(&error).is_some();
         let failure = Failure::from(error);
-        if is_unavailable && self.time_left() == Some(Duration::ZERO) {
-            // The last try may have had no time to hear the refusal again.
-            let message = format!("{}, and the login fails", failure.message);
-            return Failure::new(exit::OTHER, with_remedy(&message));
+        if is_unavailable { self.judge_outage(failure) } else { failure }
+    }
+
+    /// Blames the outage that has ended a wait on the login, if that has been refused for too long.
+    pub(crate) fn judge_outage(&self, failure: Failure) -> Failure {
+        // The last try may have had no time to hear the refusal again.
+        if self.time_left() == Some(Duration::ZERO) {
+            return Failure::new(exit::OTHER, with_remedy(&failure.message));
         }
         failure
     }
@@ -73,8 +77,8 @@ pub(crate) fn outage_cause(error: &Error) -> Option<&Cause> {
 
 pub(crate) fn with_remedy(refusal: &str) -> String {
     format!(
-        "{refusal} (refused for {} s; a new password needs a restart, or a --password-file that \
-         can be read again)",
+        "the login has failed for {}s (a new password needs a restart, or a --password-file that \
+         can be read again): {refusal}",
         RETRIED_FOR.as_secs()
     )
 }

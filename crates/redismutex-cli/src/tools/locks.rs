@@ -20,6 +20,8 @@ const PROBE_KEY: &[u8] = b"redismutex:unused";
 const STEP_INTERVAL: Duration = Duration::from_millis(80);
 /// The notice for a snapshot that [is paced](Snapshot::is_paced).
 pub(super) const PACED_NOTICE: &str = "large database: new locks may appear late";
+/// The line that ends an outage in a log.
+pub(super) const RECOVERY_NOTICE: &str = "locks can be listed again";
 
 /// A held lock, as `ls`, `top` and the exporter show it.
 #[derive(Clone, Debug)]

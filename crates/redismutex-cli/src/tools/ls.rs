@@ -1,7 +1,7 @@
 //! `redismutex ls`: lists the held locks and the last runs of `once`.
 
 use super::json::JsonRecord;
-use super::locks::{LockFinder, LockRow, PACED_NOTICE, RunRecord, Snapshot};
+use super::locks::{LockFinder, LockRow, PACED_NOTICE, RECOVERY_NOTICE, RunRecord, Snapshot};
 use super::output::Stdout;
 use super::poller::Poller;
 use super::progress::with_progress;
@@ -119,7 +119,9 @@ impl ListPrinter {
     }
 
     fn again(&mut self, snapshot: &Snapshot) -> io::Result<()> {
-        self.last_warning = None;
+        if self.last_warning.take().is_some() {
+            print_error(RECOVERY_NOTICE);
+        }
         if !self.in_place && !self.json {
             writeln!(self.out)?;
         }

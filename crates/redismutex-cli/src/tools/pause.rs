@@ -72,6 +72,18 @@ impl<'a> Survey<'a> {
         self.answers.iter().any(|(_, status)| status.is_young)
     }
 
+    /// The last line of the report on `count` primaries.
+    fn verdict(&self, count: usize) -> String {
+        let paused = self.answers.iter().filter(|(_, status)| status.pauses()).count();
+        let paused = if paused == 0 { "none".to_owned() } else { paused.to_string() };
+        let read = self.answers.len();
+        let verdict = format!("new locks are paused on {paused} of {read} servers");
+        match count - read {
+            0 => verdict,
+            unread => format!("{verdict}; {unread} more could not be read"),
+        }
+    }
+
     fn write(&self, out: &mut dyn Write, as_json: bool) -> io::Result<()> {
         self.answers.iter().try_for_each(|(primary, status)| match as_json {
             true => JsonRecord::pause(primary.address(), status).write(out),
@@ -124,6 +136,10 @@ pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
     // The exit code is the answer, so it must not depend on whether the output is read.
     let mut text = Vec::new();
     survey.write(&mut text, args.json)?;
+    let has_action = args.prove || args.end || args.set_length.is_some();
+    if !has_action && !args.json && survey.answers.len() > 1 {
+        writeln!(text, "{}", survey.verdict(primaries.len()))?;
+    }
     match &outcome {
         Ok(note) if !note.is_empty() && code == 0 && !args.json => writeln!(text, "{note}")?,
         _ => {}
@@ -148,16 +164,15 @@ fn proved(survey: &Survey<'_>) -> Outcome {
     }
     Err(match survey.answers.iter().any(|(_, status)| status.is_provable) {
         true => {
-            "no proof. After a crash or a plain SENTINEL FAILOVER there is usually none, because \
-             the former primary is gone or writes may have been lost: wait until the pause is \
-             over. After a planned failover, do not restart the former primary yet, and try \
-             again: it must follow the new one without a full resync, and answer this user (see \
-             `redismutex doctor`). With acknowledged_by, that many replicas must do so"
+            "no proof that the failover lost no writes, so new locks stay paused; hint: after a \
+             crash or a plain SENTINEL FAILOVER, wait. After a planned failover, do not restart \
+             the former primary yet, and try again: it must follow the new one without a full \
+             resync, and answer this user. With acknowledged_by, that many replicas must do so"
         }
         false if survey.has_young_server() => {
-            "no proof can end the wait for a server that has just started: wait until it is over"
+            "no proof can end the wait for a server that has just started; hint: wait"
         }
-        false => "no proof can end this pause: wait until it is over, or see `pause --end`",
+        false => "no proof can end this pause; hint: wait until it is over",
     }
     .into())
 }
@@ -204,8 +219,8 @@ fn set_length(
         return Ok(Err(why.into()));
     }
     if survey.pauses() {
-        let why = "nothing was changed, because a new length would change the present pause: wait \
-                   until it is over, or end it with --end";
+        let why = "nothing was changed, because a new length would change the present pause; \
+                   hint: repeat the command when it is over";
         return Ok(Err(why.into()));
     }
     let mut answers = survey.answers.iter();
@@ -221,14 +236,14 @@ fn set_length(
 fn store_length(survey: &mut Survey<'_>, length: Duration) -> Outcome {
     if !survey.change(|primary, seen| primary.set_length(seen, length)) {
         return Err(
-            "a pause prevented the change for a server or a slot: wait until it is over, or \
-                    end it with --end, and repeat the command"
+            "a pause prevented the change for a server or a slot; hint: repeat the command when \
+             it is over"
                 .into(),
         );
     }
     Ok(format!(
-        "a pause now lasts {}, and protects no longer lease. Clients that declare more raise it \
-         again: set longest_lease in all of them",
+        "a pause now lasts {}, so it does not protect locks with a longer expiry. Clients that \
+         declare more raise it again; hint: set longest_lease in all of them",
         span(length)
     ))
 }
@@ -243,9 +258,11 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
             format!("the next acquire meets a pause of up to {left}")
         }
         PauseStatus { is_pending: true, .. } => {
-            format!("the next acquire meets a pause of up to {left}: the replication id is new")
+            format!(
+                "the next acquire meets a pause of up to {left}: the replication id has changed"
+            )
         }
-        _ => format!("pauses for {left} more"),
+        _ => format!("new locks are paused for {left} more"),
     };
     writeln!(out, "{address}: {state}")?;
     if !status.left.is_zero() {
@@ -272,7 +289,9 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
     }
     let setter = status.setter.as_deref().map_or("unknown".into(), clean);
     match status.length {
-        Some(length) => writeln!(out, "  length  {}, set by {setter}", span(length))?,
+        Some(length) => {
+            writeln!(out, "  length  {} for a full pause, set by {setter}", span(length))?;
+        }
         None => writeln!(out, "  length  not stored yet")?,
     }
     for text in mixed_settings(primary, status) {
@@ -281,19 +300,23 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
     for (slot, left) in status.slots.iter().take(LISTED_SLOTS) {
         writeln!(out, "  slot    {slot} has a pause of its own, for {} more", span(*left))?;
     }
-    match status.slots.len().saturating_sub(LISTED_SLOTS) {
-        0 => Ok(()),
-        more => writeln!(out, "  slot    {more} more do: --json lists all"),
+    let more = status.slots.len().saturating_sub(LISTED_SLOTS);
+    if more > 0 {
+        writeln!(out, "  slot    {more} more do: --json lists all")?;
     }
+    let is_running = !status.left.is_zero() && !status.is_pending && !status.waits_for_replicas;
+    // A server whose clock was set back stays young for each new process.
+    if is_running && !status.is_young {
+        writeln!(out, "  hint    wait: the pause ends by itself")?;
+    }
+    Ok(())
 }
 
 /// Which of its two pauses a single server makes, if this URL accepts the short one.
 fn pause_kind(primary: &Primary, status: &PauseStatus) -> Option<&'static str> {
     (primary.has_short_pause() && !status.left.is_zero()).then_some(match status.is_short {
         true => "short: the server has its data, and no client has reported a lost write",
-        false => {
-            "full: the server may have lost data, or a client has longest_lease or an older version"
-        }
+        false => "full: Redis might have lost locks, or a client requires the full pause",
     })
 }
 
@@ -311,15 +334,10 @@ pub(super) fn mixed_settings(primary: &Primary, status: &PauseStatus) -> Vec<Str
              planned failover"
         )
     });
-    let length = status.length.filter(|length| *length > primary.declared()).map(|length| {
+    // Without longest_lease in this URL, the stored length may be just another client's expiry.
+    let length = status.length.filter(|_| !primary.has_short_pause());
+    let length = length.filter(|length| *length > primary.declared()).map(|length| {
         let setter = status.setter.as_deref().map_or("another client".into(), clean);
-        // Without longest_lease in this URL, the stored length may be just another client's expiry.
-        if primary.has_short_pause() {
-            return format!(
-                "a full pause lasts for {}, the longest lease of {setter}",
-                span(length)
-            );
-        }
         format!(
             "{setter} has declared a longest_lease of {}, more than this URL's {}, and every \
              client pauses that long: give that client this setting, then run `redismutex pause \

@@ -4,10 +4,11 @@ use super::confirm::confirm;
 use super::output::Stdout;
 use super::table::key_text;
 use crate::args::ReleaseArgs;
-use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE};
+use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE, print_error};
 use crate::hold::release::{adopt_and_release, signal_holder};
 use crate::report::holders::held_by;
 use crate::server::{connect, summaries, voters};
+use crate::text::quoted;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::is_quorum;
 use redismutex::unstable::pause::ignore_pauses;
@@ -48,7 +49,7 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
         if refused.as_ref() == Some(&holder.value) {
             return Err(Failure::new(
                 UNAVAILABLE,
-                format!("{name}: {}", ForcedRelease::STILL_HELD),
+                format!("could not release lock {}: {}", quoted(key), ForcedRelease::STILL_HELD),
             ));
         }
         if refused.is_some() {
@@ -65,6 +66,14 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
                 remove_votes_for(args, &holder.value)?;
             }
             writeln!(out, "released {name}, held by {owner}")?;
+            // Without --yes, the prompt has said so. Scripts may parse standard output.
+            if args.yes {
+                out.flush()?;
+                let key = quoted(key);
+                print_error(&format!(
+                    "the holder of lock {key} was not stopped, and might still be working"
+                ));
+            }
             return Ok(0);
         }
         refused = Some(holder.value);
@@ -80,8 +89,11 @@ fn release_token(mutex: &RedisMutex, key: &[u8], token: &str) -> Result<bool, Fa
     let is_released = !token.is_empty() && adopt_and_release(mutex, key, token)?;
     // A value that is not UTF-8 was decoded lossily, so it would never match.
     if !is_released && (token.is_empty() || token.contains(char::REPLACEMENT_CHARACTER)) {
-        let name = key_text(key);
-        let message = format!("the value of {name} is not an owner token: delete it with DEL");
+        let message = format!(
+            "could not release lock {}: its value is not an owner token; hint: if it really is a \
+             lock, delete it with DEL",
+            quoted(key)
+        );
         return Err(Failure::new(OTHER, message));
     }
     Ok(is_released)

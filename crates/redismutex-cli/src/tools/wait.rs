@@ -2,7 +2,6 @@
 
 use super::forgotten_holder::HolderMemory;
 use super::poller::Poller;
-use super::table::key_text;
 use crate::args::WaitArgs;
 use crate::exit::{self, Failure};
 use crate::report::pause::LockState;
@@ -13,6 +12,7 @@ use crate::server::lasting_refusal::LastingRefusal;
 use crate::server::refused_login::{RefusedLogin, outage_cause};
 use crate::server::{connect, deployment};
 use crate::signals::Signals;
+use crate::text::quoted;
 use redismutex::Error;
 use redismutex_core::DEFAULT_LONGEST_LEASE;
 use std::os::unix::ffi::OsStrExt as _;
@@ -50,12 +50,13 @@ fn until_free(
     signals: &Signals,
     report: &Reporter,
 ) -> Result<u8, Failure> {
-    let name = key_text(args.key.as_bytes());
+    let name = quoted(args.key.as_bytes());
     let began = Instant::now();
     let mut last = None::<InspectResult>;
     let mut shown = None::<Instant>;
     let login = RefusedLogin::new(&args.server);
     let mut lasting = LastingRefusal::default();
+    let mut has_warned = false;
     loop {
         if let Some(number) = signals.first_pending() {
             return Ok(exit::of_signal(number));
@@ -69,6 +70,13 @@ fn until_free(
             left.unwrap_or(SIGNAL_POLL_INTERVAL)
                 .clamp(Duration::from_millis(1), SIGNAL_POLL_INTERVAL),
         );
+        if has_warned && matches!(sample, Some(Ok(_))) {
+            has_warned = false;
+            lasting = LastingRefusal::default();
+            report.emit(&Event::Warning {
+                message: &format!("the server is available again for lock {name}"),
+            });
+        }
         match sample {
             Some(Ok(lock)) if lock.is_free() => return Ok(0),
             // An unreachable server may be restarting, so the wait continues, as in `run`.
@@ -82,6 +90,7 @@ fn until_free(
                     && let Some(message) = &lasting.take_warning(&name, &refusal)
                 {
                     report.emit(&Event::Warning { message });
+                    has_warned = true;
                 }
                 if let Some(refusal) = login.ends_wait(fault)
                     && args.wait.is_none()

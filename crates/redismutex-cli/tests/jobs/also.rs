@@ -34,7 +34,7 @@ fn the_command_gets_each_fence_in_the_order_of_the_options() {
     output(bench.run(&["--also", "z", "--min-hold", "10m"], &["true"])).code(0);
     assert!(!is_free(&bench, "m") && !is_free(&bench, "z"));
     let nested = "redismutex run b --also c -- redismutex run d --also c -- true";
-    output(script(&bench, "sh", nested)).code(2).stderr_has("c is held by");
+    output(script(&bench, "sh", nested)).code(2).stderr_has("lock \"c\" is held by");
 }
 
 #[test]
@@ -42,14 +42,14 @@ fn a_busy_key_is_named_and_no_other_is_kept() {
     let bench = bench();
     let holder = bench.hold(&["--label", "rival"]);
     let refused = output(bench.program(&["run", "-n", "a", "--also", "m", "--also", "z", "true"]));
-    refused.code(1).stderr_has("m is busy: held by rival");
+    refused.code(1).stderr_has("lock \"m\", so the command did not run: it is busy: held by rival");
     assert!(is_free(&bench, "a") && is_free(&bench, "z"));
 
     let log = bench.file("log");
     let text = format!("exec redismutex run a --also m -- echo in 2> {}", log.display());
     let mut waiter = start(script(&bench, "sh", &text));
     let logged = || std::fs::read_to_string(&log).unwrap_or_default();
-    assert!(eventually(|| logged().contains("waiting for m")), "{}", logged());
+    assert!(eventually(|| logged().contains("waiting for lock \"m\"")), "{}", logged());
     holder.process.signal(Signal::SIGTERM);
     waiter.end().code(0).stdout_is("in\n");
 }
@@ -60,7 +60,7 @@ fn the_loss_of_any_key_stops_the_command_and_frees_the_others() {
     let hook = format!("{} wait -w 0 m && echo free", binary().display());
     let mut held = bench.hold(&["--expiry", SHORT_LEASE, "--also", "z", "--on-failure", &hook]);
     assert!(bench.server.admin().del("z"));
-    held.process.end().code(79).stderr_has("z was deleted").stdout_is("free\n");
+    held.process.end().code(79).stderr_has("\"z\" was deleted").stdout_is("free\n");
     assert!(!is_alive(held.command));
 }
 

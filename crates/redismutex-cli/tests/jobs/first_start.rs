@@ -41,8 +41,8 @@ fn status_line_names_the_young_server_until_an_operator_ends_the_wait() {
     let server = Server::start();
     let url = always_pausing(&server);
     let mut run = Logged::start(program_at(&url, &["run", "job", "echo", "ran"]));
-    run.says("waiting for job: paused for");
-    run.says("more: the server has just started, and the URL has after_restart=always_pause");
+    run.says("waiting for lock \"job\": new locks are paused for");
+    run.says(": the server has just started, and the URL has after_restart=always_pause");
     call(&url, &["pause", "--end", "--yes"]).code(0);
     run.end().code(0).stdout_is("ran\n");
 }

@@ -102,7 +102,8 @@ fn a_status_pipe_that_nobody_reads_holds_nothing_up() {
 fn verbose_tells_of_the_lock_and_of_the_end() {
     let bench = Bench::new("verbose");
     let said = output(bench.run(&["-v", "--min-hold", "1m"], &["sh", "-c", "exit 3"])).code(3);
-    let said = said.stderr_has(&format!("acquired {} after", bench.key)).stderr_has("code 3");
+    let said =
+        said.stderr_has(&format!("acquired lock {:?} after", bench.key)).stderr_has("code 3");
     said.stderr_has("free after");
     let said = output(bench.program(&["run", "--verbose", "other", "true"])).code(0);
     said.stderr_has("fence").stderr_has("released");

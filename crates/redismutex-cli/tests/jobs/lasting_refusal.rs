@@ -8,7 +8,7 @@ use redismutex_testkit::{Proxy, Server, patient};
 use std::time::{Duration, Instant};
 
 const LASTING: Duration = Duration::from_secs(30);
-const REFUSED: &str = "the server has refused for";
+const REFUSED: &str = "requests have failed for";
 
 fn quiet(url: &str, words: &str) -> Logged {
     let words = Vec::from_iter(words.split(' ').chain(["-q", words, "true"]));
@@ -65,5 +65,6 @@ fn refusal_is_reported_and_ends_only_a_single_once_whose_period_is_over() {
     for mut job in waiting {
         let said = job.end().code(0);
         assert_eq!(said.stderr.matches(REFUSED).count(), 1, "{said:?}");
+        assert_eq!(said.stderr.matches("is available again").count(), 1, "{said:?}");
     }
 }

@@ -136,7 +136,10 @@ fn log_of_a_wait_ends_with_the_takeover() {
         bench.server.admin().del(&bench.key);
         let said = standby.end().code(0);
         let last = said.stderr.lines().last().unwrap();
-        assert!(last.starts_with(&format!("redismutex: acquired {}", bench.key)), "{said:?}");
+        assert!(
+            last.starts_with(&format!("redismutex: acquired lock {:?}", bench.key)),
+            "{said:?}"
+        );
     }
 }
 

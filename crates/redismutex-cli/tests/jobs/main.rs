@@ -38,6 +38,7 @@ mod local_server;
 mod long_password;
 mod lost;
 mod lost_exit_code;
+mod messages;
 mod mistakes;
 mod once;
 mod password_rotation;

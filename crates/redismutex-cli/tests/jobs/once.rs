@@ -26,7 +26,7 @@ fn one_of_many_hosts_runs_the_command() {
     let script = format!("echo ran >> {}", log.display());
     let mut hosts: Vec<_> = (0..6).map(|_| start(once(&bench, &[], &script))).collect();
     let said = hosts.iter_mut().map(|host| host.end().code(0).stderr);
-    assert_eq!(said.filter(|said| said.contains("had its turn")).count(), 5);
+    assert_eq!(said.filter(|said| said.contains("this period's run")).count(), 5);
     assert_eq!(read(&log), "ran\n");
 }
 

@@ -15,7 +15,7 @@ fn every_stop_says_that_such_a_job_runs_on() {
         let mut job = Logged::start(script(&bench, "sh", text));
         until("the job runs", || bench.file("up").exists());
         bench.server.admin().del(&bench.key);
-        job.says("a job behind `docker exec`, ssh or the like runs on");
+        job.says("work started through ssh or `docker exec` keeps running");
         job.end();
     }
 }

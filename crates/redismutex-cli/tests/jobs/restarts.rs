@@ -31,7 +31,7 @@ fn run_that_found_the_server_down_begins_the_pause_and_names_a_first_start() {
     std::thread::sleep(EXCUSED_OUTAGE);
     bench.server.restart_empty();
     run.says("cannot tell a first start from a restart");
-    run.says("Start a new server before its clients");
+    run.says("start a new server before its clients");
     call(&bench.url(), &["pause"]).code(1).stdout_has("kind    full");
     run.terminate().stdout_is("");
 }

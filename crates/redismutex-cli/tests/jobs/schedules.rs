@@ -76,7 +76,7 @@ fn repeat_runs_the_times_after_its_start() {
     let bench = Bench::new("seconds");
     let _host = repeat(&bench, &["--cron", "* * * * * *"], "echo ran >&2");
     assert!(eventually(|| logged(&bench, "ran\n") >= 2));
-    assert_eq!(logged(&bench, "had its turn"), 0);
+    assert_eq!(logged(&bench, "this period's run"), 0);
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn repeat_logs_a_failed_run_and_pauses_before_it_retries() {
     assert!(eventually(|| logged(&bench, "try\n") > 0));
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(logged(&bench, "try\n"), 1);
-    let line = format!("{}: the run failed with exit code 7", bench.key);
+    let line = format!("the run of {:?} failed with exit code 7", bench.key);
     assert!(eventually(|| logged(&bench, &line) == 1));
     host.signal(Signal::SIGTERM);
     host.end().code(143);

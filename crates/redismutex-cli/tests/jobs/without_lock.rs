@@ -101,6 +101,9 @@ mod timed {
         optional(&url, &["-n", "key", "true"]).code(1);
         guard.release().unwrap();
         let outlives = ["--max-hold", "1s", "key", "-c", "sleep 1.5; echo done"];
-        optional(&url, &outlives).code(0).stdout_is("done\n").stderr_has("runs on without it");
+        optional(&url, &outlives)
+            .code(0)
+            .stdout_is("done\n")
+            .stderr_has("keeps running without it");
     }
 }

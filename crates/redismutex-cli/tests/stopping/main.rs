@@ -179,7 +179,9 @@ fn case(server: &Server, host: Host, outcome: Outcome, form: &str, ending: Endin
             // `sudo` is the command, and accepts the signal before its orphan is found.
             assert!(is_true || host.launcher.contains("setsid"), "{log}");
         }
-        Outcome::Hidden if is_loss && form == "hold" => scene.says("its children may run on"),
+        Outcome::Hidden if is_loss && form == "hold" => {
+            scene.says("its children might keep running")
+        }
         Outcome::Killed if ending == Ending::Loss => {
             scene.says("SIGTERM is ignored here");
             eventually(|| step.has_its_signal());

@@ -14,6 +14,10 @@ fn all_is_well_and_nothing_is_left_behind() {
     }
     // The server of a test saves nothing.
     assert_eq!(level(&output, "persistence"), "warning");
+    assert!(
+        output.stdout.ends_with("\nLocks work. 2 warnings: persistence, cache.\n"),
+        "{output:?}"
+    );
     assert_eq!(server.admin().keys_matching("*doctor*"), [""; 0]);
 
     let lines = call(&server.url(), &["doctor", "--json"]).code(0).stdout;
@@ -32,6 +36,7 @@ fn eviction_under_a_memory_limit_needs_a_remedy() {
     let output = call(&server.url(), &["doctor"]);
     assert_eq!((output.code, &*level(&output, "eviction")), (1, "remedy"), "{output:?}");
     assert!(output.stdout.contains("maxmemory-policy noeviction"), "{output:?}");
+    output.stdout_has("\nLocks cannot be relied on. 1 error to remedy: eviction.");
 }
 
 #[test]
@@ -66,7 +71,7 @@ fn a_server_that_is_set_up_as_a_cache_gets_the_cost_and_the_choices() {
     let output = doctor("?longest_lease=15");
     assert_eq!((output.code, &*level(&output, "cache")), (0, "warning"), "{output:?}");
     let words = output.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(words.contains("acquired for 15s") && words.contains("after_failover=grant_at_once"));
+    assert!(words.contains("new locks for 15s") && words.contains("after_failover=grant_at_once"));
     assert_eq!(level(&doctor("?after_failover=grant_at_once"), "cache"), "ok");
 
     server.admin().config_set("save", "3600 1");
@@ -290,7 +295,7 @@ fn longest_lease_alone_sets_the_pause_of_a_cache() {
     let server = Server::start();
     let output = call(&format!("{}?longest_lease=4", server.url()), &["doctor"]);
     let output =
-        output.stdout_has("can be acquired for 4.0s. ").stdout_has("new locks wait for 4.0s\n");
+        output.stdout_has("pause new locks for 4.0s; ").stdout_has("new locks wait for 4.0s\n");
     assert!(!output.stdout.contains("or longer"), "{output:?}");
     call(&server.url(), &["doctor"]).stdout_has("or for the longest expiry or timeout");
 }

@@ -13,6 +13,11 @@ fn row<'a>(output: &'a CommandOutput, check: &str) -> &'a str {
     found.unwrap_or_else(|| panic!("no {check}: {output:?}"))
 }
 
+fn note<'a>(output: &'a CommandOutput, check: &str) -> &'a str {
+    let found = output.stdout.lines().find(|line| line.starts_with(&format!("Note on {check}: ")));
+    found.unwrap_or_else(|| panic!("no note on {check}: {output:?}"))
+}
+
 fn recommended_for(url: &str) -> String {
     row(&call(url, &["doctor"]), "url").split_whitespace().nth(2).unwrap().to_owned()
 }
@@ -23,7 +28,7 @@ fn assert_recommends_the_documented_url(output: &CommandOutput, topology: &str) 
     let documented = page.lines().find(|line| line.starts_with(&format!("| {topology}"))).unwrap();
     let query = |text: &str| text.split_once('?')?.1.split([' ', '`']).next().map(str::to_owned);
     assert_eq!(query(row(output, "url")), query(documented), "{output:?}");
-    assert!(row(output, "url").contains("need redismutex 2.8"), "{output:?}");
+    assert!(note(output, "url").contains("need redismutex 2.8"), "{output:?}");
 }
 
 #[test]
@@ -37,10 +42,10 @@ fn doctor_recommends_the_settings_to_copy() {
 
     let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.url());
     let output = call(&own, &["doctor"]);
-    let advice = format!("{} for all clients of your keys", own.replace('?', "?expiry=8&"));
-    assert!(row(&output, "url").contains(&advice), "{output:?}");
+    assert!(row(&output, "url").ends_with(&own.replace('?', "?expiry=8&")), "{output:?}");
+    assert!(note(&output, "url").contains("for all clients of your keys"), "{output:?}");
     let output = call(&(own + "&expiry=15"), &["doctor"]);
-    assert!(row(&output, "margin").contains("raise longest_lease to 27 s"), "{output:?}");
+    assert!(row(&output, "margin").contains("raise longest_lease to 27s"), "{output:?}");
 }
 
 #[test]
@@ -63,9 +68,9 @@ fn always_pause_is_recommended_with_its_price_unless_another_setting_decides() {
         ("?after_failover=grant_at_once", false),
     ] {
         let output = call(&(server.url() + query), &["doctor"]);
-        for words in ["&after_restart=always_pause ", "first locks wait"] {
-            assert_eq!(row(&output, "url").contains(words), is_recommended, "{query}: {output:?}");
-        }
+        let has_setting = row(&output, "url").ends_with("&after_restart=always_pause");
+        let has_price = note(&output, "url").contains("each start of Redis pauses new locks");
+        assert_eq!([has_setting, has_price], [is_recommended; 2], "{query}: {output:?}");
     }
 }
 
@@ -128,12 +133,12 @@ fn doctor_leaves_no_key_in_a_cluster_or_a_quorum() {
     let output = doctor_without_a_trace(&cluster.url(), cluster.servers());
     assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
     assert!(
-        row(&output, "url").contains("?expiry=15&longest_lease=15&after_restart=always_pause "),
+        row(&output, "url").ends_with("?expiry=15&longest_lease=15&after_restart=always_pause"),
         "{output:?}"
     );
     let servers = [(); 3].map(|()| Server::start());
     let output = doctor_without_a_trace(&servers.each_ref().map(Server::url).join(" "), &servers);
-    assert!(row(&output, "unplanned").contains("no vote for 1m 00s"), "{output:?}");
+    assert!(row(&output, "unplanned").contains("no new locks for 1m 00s"), "{output:?}");
 }
 
 #[test]
@@ -143,9 +148,9 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     assert_eq!(call(&url, &["pause", "--set-length", "5"]).code, 0);
     let output = doctor_without_a_trace(&url, sentinels.servers());
     assert!(row(&output, "planned").starts_with("ok"), "{output:?}");
-    assert!(row(&output, "partition").contains("two of three hosts"), "{output:?}");
+    assert!(row(&output, "partition").starts_with("ok"), "{output:?}");
     assert!(row(&output, "unplanned").contains("1m 00s"), "{output:?}");
-    assert!(row(&output, "unplanned").contains("--set-length"), "{output:?}");
+    assert!(note(&output, "unplanned").contains("--set-length"), "{output:?}");
     let recommended = row(&output, "url").split_whitespace().nth(2).unwrap();
     // With one replica there is no `acknowledged_by`, so the pause needs its margin.
     assert!(
@@ -211,7 +216,7 @@ fn doctor_says_that_a_crash_without_a_spare_replica_waits_for_a_new_one() {
     let url = format!("{}?longest_lease=15&acknowledged_by=1", primary.url());
     let unplanned = || row(&call(&url, &["doctor"]), "unplanned").to_owned();
     let _first = Server::replica_of(&primary);
-    assert!(unplanned().ends_with("wait for a new replica, and then for 15s"), "{}", unplanned());
+    assert!(unplanned().ends_with("wait for a replica, then 15s"), "{}", unplanned());
     let _second = Server::replica_of(&primary);
     assert!(unplanned().ends_with("new locks wait for 15s"), "{}", unplanned());
 }
@@ -235,9 +240,12 @@ fn doctor_and_a_waiting_run_explain_that_two_of_three_hosts_are_down() {
     let output = call(&url, &["doctor"]);
     assert!(row(&output, "partition").starts_with("warning"), "{output:?}");
     assert!(row(&output, "partition").contains("0 of the 2 replicas"), "{output:?}");
+    assert!(row(&output, "partition").contains("two of three hosts"), "{output:?}");
     watcher.cmd(&["SENTINEL", "SET", Sentinels::SERVICE, "down-after-milliseconds", "1000"]);
     until("locks stop", || call(&url, &["run", "-n", "probe", "true"]).stderr.contains("cut off"));
     Logged::start(program_at(&url, &["run", "key", "true"])).says("may be cut off");
+    let output = call(&url, &["doctor"]);
+    assert!(!output.stdout.contains("Locks work"), "{output:?}");
 }
 
 #[test]
@@ -311,9 +319,9 @@ fn doctor_warns_of_each_server_of_a_quorum_that_grants_no_lock() {
         let output = doctor_without_a_trace(&urls, &servers);
         assert!(warns_of(&output, &servers[at], "fails the test lock"), "{output:?}");
         assert!(!warns_of(&output, &servers[1], "fails the test lock"), "{output:?}");
-        output.stdout_has("2 of 3 servers can vote");
+        output.stdout_has("2 of 3 nodes accept new locks");
         fault(&servers[1]);
-        call(&urls, &["doctor"]).code(1).stdout_has("1 of 3 servers can vote");
+        call(&urls, &["doctor"]).code(1).stdout_has("1 of 3 nodes accept new locks");
     }
 }
 
@@ -327,17 +335,20 @@ fn doctor_names_the_pause_that_restarted_servers_of_a_quorum_will_make() {
     let output = doctor_without_a_trace(&urls, &servers);
     assert!(warns_of(&output, &servers[0], "the next acquire"), "{output:?}");
     assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
-    output.stdout_has("2 of 3 servers can vote");
+    output.stdout_has("2 of 3 nodes accept new locks");
 
     servers[1].admin().cmd(&["SAVE"]);
     servers[1].restart();
     let output = doctor_without_a_trace(&urls, &servers);
     assert!(row(&output, "pause").starts_with("warning"), "{output:?}");
-    output.stdout_has("1 of 3 servers can vote");
+    output.stdout_has("1 of 3 nodes accept new locks");
 
     servers[..2].iter().for_each(Server::restart_empty);
     let output = doctor_without_a_trace(&urls, &servers);
-    assert!(servers[..2].iter().all(|it| warns_of(&output, it, "no era record")), "{output:?}");
+    assert!(
+        servers[..2].iter().all(|it| warns_of(&output, it, "lacks redismutex's own keys")),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -357,7 +368,11 @@ fn doctor_finds_the_shard_of_a_cluster_that_grants_no_lock() {
 fn advice_is_the_same_while_a_replica_is_down() {
     let sentinels = Sentinels::builder().replicas(2).start();
     let urls = [sentinels.url(), sentinels.url() + "?acknowledged_by=1"];
-    let advice = || urls.each_ref().map(|url| row(&call(url, &["doctor"]), "url").to_owned());
+    let advice_for = |url: &String| {
+        let output = call(url, &["doctor"]);
+        format!("{} {}", row(&output, "url"), note(&output, "url"))
+    };
+    let advice = || urls.each_ref().map(advice_for);
     let words =
         |rows: [String; 2]| rows.map(|it| it.split_whitespace().collect::<Vec<_>>().join(" "));
     let before = words(advice());
@@ -391,4 +406,18 @@ fn scripts_without_info_are_warned_of_at_first_use_with_longest_lease() {
     proxy.rule(Rule::when(Matcher::test(calls_info)).then(Action::Answer("")));
     let url = proxy.url() + "?longest_lease=15";
     call(&url, &["run", "key", "true"]).code(0).stderr_has("may be granted twice");
+}
+
+/// The test lock ignores the pause, and so finds a majority that no client would.
+#[test]
+fn verdict_counts_both_the_full_and_the_paused_node_of_a_quorum() {
+    let (servers, urls) = quorum();
+    call(&urls, &["pause", "--set-length", "1h", "--yes"]).code(0);
+    servers[1].admin().cmd(&["SAVE"]);
+    servers[1].restart();
+    call(&urls, &["doctor"]).stdout_has("\nLocks work.");
+    call(&urls, &["pause"]).stdout_has("\nnew locks are paused on 1 of 3 servers\n");
+    servers[2].admin().config_set("maxmemory", "1");
+    let output = call(&urls, &["doctor"]).stdout_has("1 of 3 nodes accept new locks");
+    assert!(!output.stdout.contains("Locks work"), "{output:?}");
 }

@@ -1,7 +1,7 @@
 //! `exporter`, asked as Prometheus does.
 
 use crate::support::{
-    behind_plain_key, client, fill, held, make_large, program_at, ran_once, until,
+    Logged, behind_plain_key, client, fill, held, make_large, program_at, ran_once, until,
 };
 use redismutex::Once;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
@@ -273,4 +273,19 @@ fn names(text: &str) -> BTreeSet<&str> {
     let is_name = |character: char| character.is_ascii_lowercase() || character == '_';
     let found = text.match_indices("redismutex_");
     found.map(|(at, _)| text[at..].split(|it| !is_name(it)).next().unwrap()).collect()
+}
+
+#[test]
+fn exporter_and_watch_log_an_outage_and_its_end() {
+    let server = Server::start();
+    let start = |words: &[&str]| Logged::start(program_at(&server.url(), words));
+    let exporter = start(&["exporter", "--listen", "127.0.0.1:0", "--delay", "0.05"]);
+    let watch = start(&["ls", "--watch=0.2"]);
+    watch.says("found no lock");
+    server.kill9();
+    exporter.says("could not list the locks");
+    watch.says("as of ");
+    server.restart();
+    exporter.says("locks can be listed again");
+    watch.says("locks can be listed again");
 }

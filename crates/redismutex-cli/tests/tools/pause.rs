@@ -48,7 +48,7 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
     let before = keyspace(sentinels.servers());
     let output = call(&url, &["pause"]);
     assert!(output.code == 1 && output.stdout.contains("the next acquire"), "{output:?}");
-    assert!(output.stdout.contains("1m 00s, set by unknown"), "{output:?}");
+    assert!(output.stdout.contains("1m 00s for a full pause, set by unknown"), "{output:?}");
     assert_eq!(statuses(&url)[0]["state"], "pending");
     let output = call(&url, &["pause", "--end"]);
     assert!(output.code == 2 && output.stderr.contains("two clients may hold"), "{output:?}");
@@ -107,7 +107,7 @@ fn pause_after_an_eviction_names_it() {
     assert!(error.contains("eviction") && !error.contains("FLUSHALL"), "{error}");
     assert_eq!(statuses(&url)[0]["cause"], "eviction");
     let output = call(&url, &["doctor"]);
-    assert!(output.stdout.contains("has evicted its era record"), "{output:?}");
+    assert!(output.stdout.contains("has evicted redismutex's own keys"), "{output:?}");
 }
 
 #[test]
@@ -148,6 +148,7 @@ fn length_is_set_on_every_voter_and_begins_no_pause() {
     servers[1].kill9();
     let output = call(&url, &["pause"]);
     assert!(output.code == 69 && output.stdout.matches("no pause").count() == 2, "{output:?}");
+    output.stdout_has("paused on none of 2 servers; 1 more could not be read\n");
 }
 
 #[test]

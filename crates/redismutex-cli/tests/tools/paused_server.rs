@@ -41,7 +41,7 @@ fn restart_with_data_delays_a_job_and_the_tools_name_each_pause() {
     server.restart_empty();
     assert!(mutex.try_acquire("free").is_err());
     drop(mutex);
-    assert!(call(&url, &["pause"]).stdout.contains("kind    full"));
+    call(&url, &["pause"]).stdout_has("kind    full").stdout_has("the pause ends by itself");
     assert_eq!(call(&url, &["pause", "--end", "--yes"]).code, 0);
 
     server.admin().cmd(&["SAVE"]);
@@ -55,21 +55,25 @@ fn restart_with_data_delays_a_job_and_the_tools_name_each_pause() {
     assert!(doctor.stdout.contains(" acquire "), "{doctor:?}");
     // Nobody has set longest_lease, and doing so would end the short pauses.
     assert!(!shown.stdout.contains("longest_lease"), "{shown:?}");
-    assert!(doctor.stdout.contains("makes every pause full"), "{doctor:?}");
+    assert!(doctor.stdout.contains("each start of Redis pauses new locks for 15s"), "{doctor:?}");
     let job = call(&url, &["run", "-n", "job", "true"]);
     assert!(job.code == 0 && job.stderr.contains("short pause"), "{job:?}");
 }
 
 #[test]
-fn doctor_says_when_snapshots_alone_make_a_clean_pause_full() {
-    const REMEDY: &str = "`appendonly yes` prevents both";
+fn doctor_names_the_full_pause_and_the_manual_says_when_snapshots_cause_it() {
+    const FULL_PAUSE: &str = "if Redis might have lost data";
+    const REMEDY: &str = "CONFIG SET appendonly yes";
     let doctor = |url: &str| call(url, &["doctor"]).code(0).stdout;
     let server = Server::start();
     let said = doctor(&server.url());
-    let facts = ["redis-cli --rdb", "idle for ten minutes", REMEDY];
-    assert!(facts.iter().all(|fact| said.contains(fact)), "{said}");
+    assert!(said.contains(FULL_PAUSE) && said.contains(REMEDY), "{said}");
+    let page = include_str!("../../../../docs/reference/failover-conditions.md");
+    for fact in ["redis-cli --rdb", "ten idle minutes", "`appendonly yes` prevents"] {
+        assert!(page.contains(fact), "{fact}");
+    }
     // With `longest_lease`, every pause is full anyway.
-    assert!(!doctor(&format!("{}?longest_lease=15", server.url())).contains(REMEDY));
+    assert!(!doctor(&format!("{}?longest_lease=15", server.url())).contains(FULL_PAUSE));
     assert!(!doctor(&Server::builder().persist(true).start().url()).contains(REMEDY));
 }
 
@@ -134,6 +138,6 @@ fn doctor_names_the_server_of_a_quorum_that_pauses() {
     servers[1].restart_empty();
     until("it pauses", has_era);
     let output = call(&first, &["doctor", "--url", &first, "--url", &second, "--url", &third]);
-    let line = output.stdout.lines().find(|line| line.contains("has no vote"));
+    let line = output.stdout.lines().find(|line| line.contains("accepts no new locks: "));
     assert!(line.is_some_and(|it| it.contains(&servers[1].address().to_string())), "{output:?}");
 }

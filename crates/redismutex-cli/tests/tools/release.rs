@@ -32,7 +32,8 @@ fn release_by_force_is_meant_or_does_not_happen() {
     assert!(server.admin().exists("build"));
 
     let done = call(&url, &["release", "--force", "--yes", "build"]);
-    assert!(done.code == 0 && done.stdout.contains("web-1:7 make"), "{done:?}");
+    let done = done.code(0).stdout_is("released build, held by web-1:7 make\n");
+    done.stderr_has(r#"the holder of lock "build" was not stopped"#);
     assert!(!server.admin().exists("build") && lock.release().is_err());
     let nobody = call(&url, &["release", "--force", "--yes", "build"]);
     assert!(nobody.code == 1 && nobody.stdout.contains("nobody"), "{nobody:?}");

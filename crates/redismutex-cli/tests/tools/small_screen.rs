@@ -24,14 +24,19 @@ fn waiting_line_keeps_the_hold_time() {
 }
 
 #[test]
-fn doctor_wraps_between_words() {
+fn doctor_wraps_between_words_and_gives_an_ok_one_line() {
     let bench = Bench::new("narrow");
     // A pseudo-terminal without a window size reports 0 columns.
     for columns in [80, 0] {
         let terminal = Terminal::with_columns(&bench.program(&["doctor"]), columns);
-        terminal.shows("2.8 first");
+        terminal.shows("Locks work.");
         let shown = terminal.shown();
         assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
         assert!(shown.contains(&bench.server.url()), "{shown}");
+        for (line, next) in shown.lines().zip(shown.lines().skip(1)) {
+            let has_url = line.split_whitespace().nth(1) == Some("url");
+            let is_wrapped = next.starts_with(' ');
+            assert!(!line.starts_with("ok ") || has_url || !is_wrapped, "{shown}");
+        }
     }
 }

@@ -5,15 +5,18 @@ use redismutex_testkit::{Server, patient};
 use std::thread;
 use std::time::Duration;
 
+const BUSY: &str = "redismutex: could not acquire lock \"k\", so the command did not run: \
+                    it is busy: held by";
+
 #[test]
 fn run_tells_a_long_queue_from_a_long_hold() {
     let server = Server::start();
     let (url, mutex) = (patient(server.url()), client(&server, "worker"));
     let first = held(&server, "k", "hung");
     let said = call(&url, &["run", "-w", "0.5", "k", "true"]).stderr;
-    assert!(said.contains("k is busy: held by hung. ") && said.contains("whole wait"), "{said}");
+    assert!(said.contains(&format!("{BUSY} hung. ")) && said.contains("whole wait"), "{said}");
     let said = call(&url, &["run", "-n", "k", "true"]).stderr;
-    assert_eq!(said, "redismutex: k is busy: held by hung\n");
+    assert_eq!(said, format!("{BUSY} hung\n"));
     thread::scope(|scope| {
         for _ in 0..11 {
             scope.spawn(|| {
@@ -35,9 +38,9 @@ fn run_says_if_a_plain_key_has_no_expiry() {
     let server = Server::start();
     let run = || call(&patient(server.url()), &["run", "-w", "0.2", "k", "true"]).stderr;
     server.admin().cmd(&["SET", "k", "token"]);
-    assert_eq!(run(), "redismutex: k is busy: held by another program. It has no expiry\n");
+    assert_eq!(run(), format!("{BUSY} another program. It has no expiry\n"));
     server.admin().cmd(&["EXPIRE", "k", "600"]);
-    assert_eq!(run(), "redismutex: k is busy: held by another program\n");
+    assert_eq!(run(), format!("{BUSY} another program\n"));
 }
 
 #[test]

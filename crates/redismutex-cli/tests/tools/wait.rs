@@ -27,7 +27,7 @@ fn wait_through_empty_restart(server: &Server, query: &str) -> (Logged, Instant)
     server.admin().cmd(&["SET", "build", "frozen", "EX", "600"]);
     let url = patient(server.url() + query);
     let waiting = Logged::start(program_at(&url, &["wait", "build"]));
-    waiting.says("waiting for build");
+    waiting.says(r#"waiting for lock "build""#);
     let began = Instant::now();
     server.restart_empty();
     (waiting, began)

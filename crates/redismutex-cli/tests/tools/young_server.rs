@@ -31,6 +31,7 @@ fn every_tool_shows_the_wait(urls: &[String], servers: &[Server], state: &str) {
     let doctor = doctor_without_a_trace(url, servers);
     let levels = ["pause", "acquire", "uptime"].map(|check| level(&doctor, check));
     assert_eq!(levels, ["warning", "ok", "ok"], "{doctor:?}");
+    let doctor = doctor.stdout_has("\nNew locks are paused");
     for said in [
         doctor,
         call(url, &["pause"]).code(1),
@@ -108,7 +109,8 @@ fn wait_lasts_a_minute_without_longest_lease_whatever_is_stored() {
     let url = patient(server.url() + "?after_restart=always_pause");
     call(&server.url(), &["pause", "--set-length", "1"]).code(0);
     let said = call(&url, &["pause"]).code(1);
-    said.stdout_has("until the server is older than 1m 00s").stdout_has("length  1.0s, set by");
+    said.stdout_has("until the server is older than 1m 00s")
+        .stdout_has("length  1.0s for a full pause, set by");
     call(&url, &["doctor"]).code(0).stdout_has("after a restart, new locks wait for 1m 00s");
 
     // The minute that such a client stores is its own, and no other client's.

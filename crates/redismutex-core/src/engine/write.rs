@@ -1,7 +1,7 @@
 //! Drives a write that needs no guard.
 
 use super::{Env, Lane, Servers};
-use crate::external::{Error, RetriedWrite, Step};
+use crate::external::{Error, Operation, RetriedWrite, Step};
 use crate::machine::PendingRelease;
 use std::time::Duration;
 
@@ -37,7 +37,11 @@ pub async fn write<E: Env>(
         && let Some((key, token)) = &reused
     {
         let earlier = servers.outwait_releases(key, token, env.now()).await;
-        earlier.map_err(|fault| Error::Fault { key: key.clone(), fault })?;
+        earlier.map_err(|fault| Error::Fault {
+            key: key.clone(),
+            fault,
+            operation: Operation::Other,
+        })?;
     }
     write.set_fence_retention(fence_retention);
     let fence = servers.carried_fence(write.fence);

@@ -3,7 +3,7 @@
 //! A waiter joins the server's queue with its first request. A lock that is handed to a sleeping
 //! waiter is idle until it wakes, so a waiter without a subscription polls often near the front.
 
-use super::{Cleanup, Error, Grant, Reply, Step, keys_of, response};
+use super::{Cleanup, Error, Grant, Operation, Reply, Step, keys_of, response};
 use crate::engine::Lease;
 use crate::machine::{
     self, AFTER_LEASE, Doubt, Failure, GrantedLease, LeaseState, PendingRelease, Requester,
@@ -307,7 +307,9 @@ impl Acquisition {
             Failure::Busy | Failure::Computed(_) => {
                 Error::Busy { key, waited: self.started.until(now) }
             }
-            Failure::Unavailable(fault) | Failure::Permanent(fault) => Error::Fault { key, fault },
+            Failure::Unavailable(fault) | Failure::Permanent(fault) => {
+                Error::Fault { key, fault, operation: Operation::Acquire }
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::machine::LossReason;
 use crate::protocol::{Fault, Key};
+use crate::text::rounded;
 use std::fmt;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ pub enum Error {
         key: Key,
         /// The error of the server or the client.
         fault: Fault,
+        /// What has failed.
+        operation: Operation,
     },
     /// The settings or the key are invalid.
     Invalid {
@@ -36,12 +39,39 @@ pub enum Error {
     },
 }
 
+/// What a fault has made fail. Only the message depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// An acquisition of any kind of lock.
+    Acquire,
+    /// A renewal or an extension.
+    Extend,
+    /// A holder's release.
+    Release,
+    /// Any other request, such as an inspection.
+    Other,
+}
+
+impl Operation {
+    /// The words between the key and the cause. The key stays first, where programs look for it.
+    pub fn prefix(self) -> &'static str {
+        match self {
+            Self::Acquire => "could not acquire the lock: ",
+            Self::Extend => "could not extend the lock: ",
+            Self::Release => "could not release the lock, so it may stay held until it expires: ",
+            Self::Other => "",
+        }
+    }
+}
+
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Busy { key, waited } => write!(f, "{key:?} was busy for {waited:.1?}"),
+            Self::Busy { key, waited } => write!(f, "{key:?} was busy for {}", rounded(*waited)),
             Self::Lost { key, .. } => write!(f, "{key:?} is no longer ours"),
-            Self::Fault { key, fault } => write!(f, "{key:?}: {fault}"),
+            Self::Fault { key, fault, operation } => {
+                write!(f, "{key:?}: {}{fault}", operation.prefix())
+            }
             Self::Invalid { message } => f.write_str(message),
         }
     }

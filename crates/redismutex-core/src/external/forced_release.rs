@@ -1,6 +1,6 @@
 //! Taking a lock away from its holder.
 
-use super::{Error, Reply, Step, keys_of};
+use super::{Error, Operation, Reply, Step, keys_of};
 use crate::protocol::{Command, Fault, Inspection, LockKeys, OwnerReply, Request};
 use std::sync::Arc;
 
@@ -72,7 +72,11 @@ impl ForcedRelease {
             ReleaseStage::Finished(outcome) => Ok(ReleaseStage::Finished(outcome.clone())),
         });
         let failed = |fault| {
-            ReleaseStage::Finished(Err(Error::Fault { key: self.keys.lock.clone(), fault }))
+            ReleaseStage::Finished(Err(Error::Fault {
+                key: self.keys.lock.clone(),
+                fault,
+                operation: Operation::Other,
+            }))
         };
         self.state = next.unwrap_or_else(failed);
     }

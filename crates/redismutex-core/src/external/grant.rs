@@ -1,6 +1,6 @@
 //! A held lock, its renewals and its release.
 
-use super::{Acquisition, Cleanup, Error, NoteEnd, Reply, Step, response};
+use super::{Acquisition, Cleanup, Error, NoteEnd, Operation, Reply, Step, response};
 use crate::engine::{EventKind, Lease, Observer};
 use crate::machine::ReleaseOutcome::{Denied, Lost, Released, Unknown};
 use crate::machine::{self, AFTER_LEASE, ExtensionResult, LossReason, PendingRelease, ReleaseStep};
@@ -199,9 +199,11 @@ impl Extension {
             ExtensionResult::Extended(next) => Progress::Finished(Ok(Some(now.until(next)))),
             ExtensionResult::Lost => Progress::Finished(Ok(None)),
             ExtensionResult::RetryAt(when) => Progress::SendAt(when),
-            ExtensionResult::Refused(fault) => {
-                Progress::Finished(Err(Error::Fault { key: self.lease.keys.lock.clone(), fault }))
-            }
+            ExtensionResult::Refused(fault) => Progress::Finished(Err(Error::Fault {
+                key: self.lease.keys.lock.clone(),
+                fault,
+                operation: Operation::Extend,
+            })),
         };
     }
 
@@ -247,7 +249,9 @@ impl Release {
             ReleaseStep::Done(outcome) => Progress::Finished(match outcome {
                 Released => Ok(()),
                 Lost(reason) => Err(Error::Lost { key: key(), reason: Some(reason) }),
-                Unknown(fault) | Denied(fault) => Err(Error::Fault { key: key(), fault }),
+                Unknown(fault) | Denied(fault) => {
+                    Err(Error::Fault { key: key(), fault, operation: Operation::Release })
+                }
             }),
         };
     }

@@ -1,6 +1,6 @@
 //! Drives [`machine::Once`] over the driver's client.
 
-use super::{Acquisition, Cleanup, Error, Grant, Release, Reply, Step, keys_of};
+use super::{Acquisition, Cleanup, Error, Grant, Operation, Release, Reply, Step, keys_of};
 use crate::machine::{self, OnceStep};
 use crate::protocol::{BeginReply, DuePeriod, LastRun, LockKeys, Request, ShareSettings};
 use crate::{Instant, Settings};
@@ -207,7 +207,11 @@ impl Once {
                 let is_held = matches!(&self.lock, LockState::Held(grant) if grant.is_valid(now));
                 match self.machine.on_fault(now, is_held && fault.may_pass()) {
                     true => Ok(()),
-                    false => Err(Error::Fault { key: self.keys.lock.clone(), fault }),
+                    false => Err(Error::Fault {
+                        key: self.keys.lock.clone(),
+                        fault,
+                        operation: Operation::Acquire,
+                    }),
                 }
             }
         }

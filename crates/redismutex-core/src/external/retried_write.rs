@@ -1,6 +1,6 @@
 //! The writes that need no guard: to the result of a single flight, and to a lock by its token.
 
-use super::{Cleanup, Error, Reply, Step, keys_of};
+use super::{Cleanup, Error, Operation, Reply, Step, keys_of};
 use crate::machine::{CallTimer, PendingRelease};
 use crate::protocol::flight::{MAX_RESULT_BYTES, check_ttl};
 use crate::protocol::{Command, Effect, Fault, Key, LockKeys, OwnerReply, Request, Value};
@@ -254,7 +254,10 @@ impl RetriedWrite {
             Ok(OwnerReply::NotOurs) => self.outcome = Some(Err(Error::Lost { key, reason: None })),
             Err(fault) => match self.retry_at(now, &fault) {
                 Some(when) => self.send_at = when,
-                None => self.outcome = Some(Err(Error::Fault { key, fault })),
+                None => {
+                    self.outcome =
+                        Some(Err(Error::Fault { key, fault, operation: Operation::Other }))
+                }
             },
         }
     }

@@ -107,7 +107,9 @@ impl Release {
     fn reason_now(&self, now: Instant) -> LossReason {
         match now < self.deadline {
             true => LossReason::TakenAway,
-            false => LossReason::Expired(Some(Fault::unknown("the release took longer"))),
+            false => {
+                LossReason::Expired(Some(Fault::unknown("the reply to its release came too late")))
+            }
         }
     }
 }

@@ -170,10 +170,8 @@ fn compare_and_set(lock: &[u8], before: &str, token: &str, expiry: Duration) -> 
 fn was_set(reply: Result<Value, Fault>) -> Result<bool, Fault> {
     match reply {
         Err(fault) if fault.kind == FaultKind::Nonsense => {
-            let message = format!(
-                "{fault} (without scripts, renewal needs a server that knows SET with IFEQ)"
-            );
-            Err(Fault { kind: FaultKind::Denied, message, ..fault })
+            let advice = "without scripts, renewal needs a server that knows SET with IFEQ";
+            Err(Fault { kind: FaultKind::Denied, ..fault }.with_hint(advice))
         }
         reply => Ok(reply? != Value::Nil),
     }

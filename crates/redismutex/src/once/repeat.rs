@@ -82,6 +82,8 @@ pub(crate) struct TurnsInner {
     ask_at: Instant,
     /// `Some` from a failed attempt until the server answers.
     fault: Option<ShownFault>,
+    /// Whether a fault since the last answer was more than a failover pause.
+    is_outage: bool,
 }
 
 impl TurnsInner {
@@ -90,7 +92,16 @@ impl TurnsInner {
         let key = Key::new(&mutex.prefixed(key));
         let mutex = mutex.clone().persistent();
         let schedule = schedule.with_shared_delay(machine.retry_delay());
-        Self { mutex, key, schedule, machine, last: None, ask_at: Instant(0), fault: None }
+        Self {
+            mutex,
+            key,
+            schedule,
+            machine,
+            last: None,
+            ask_at: Instant(0),
+            fault: None,
+            is_outage: false,
+        }
     }
 
     async fn attempt(&mut self) -> Result<Once<(GuardInner, Period)>, Error> {
@@ -98,7 +109,8 @@ impl TurnsInner {
             // `once` may wait for another host's run, and would show the fault for as long.
             self.mutex.inspect_with(self.key.as_bytes(), 0).await?;
             self.fault = None;
-            self.report(EventKind::WaitRecovered);
+            let was_outage = std::mem::take(&mut self.is_outage);
+            self.report(EventKind::WaitRecovered { was_outage });
         }
         once(&self.mutex, self.key.as_bytes(), &self.schedule, |hold, period| (hold, period)).await
     }
@@ -139,6 +151,7 @@ impl TurnsInner {
                     let Error::Unavailable { cause, .. } = error else { return Err(error) };
                     let client = &self.mutex.client;
                     self.fault = Some(ShownFault::new(client, self.key.clone(), cause.0.clone()));
+                    self.is_outage |= cause.retry_after().is_none();
                     self.report(EventKind::Unavailable(cause.0));
                 }
             }

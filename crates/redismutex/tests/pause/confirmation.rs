@@ -51,7 +51,7 @@ fn isolated_primary_grants_renews_and_hands_on_nothing() {
     eventually(|| mutex.try_acquire("free").is_err_and(|error| is_unconfirmed(&error)));
     thread::sleep(CONFIRMATION);
     let error = mutex.clone().with_block_time(CONFIRMATION).acquire("free").unwrap_err();
-    assert!(error.to_string().contains("two of three hosts are down"), "{error}");
+    assert!(error.to_string().contains("bring back the hosts that are down"), "{error}");
     eventually(|| !admin.exists("free"));
     let extension = thread::spawn(move || (kept.extend(LONG_LEASE).unwrap(), Instant::now()));
     at_once.acquire("saves work").unwrap().release().unwrap();

@@ -78,7 +78,10 @@ fn emptied_server_makes_the_full_pause_even_with_an_append_only_file() {
         save(&server);
         server.restart_empty();
         let error = mutex.try_until_answered("free").unwrap_err();
-        assert!(error.to_string().contains("the full pause"), "{flavor:?}: {error}");
+        assert!(
+            error.to_string().contains("after a restart, the server may have forgotten"),
+            "{flavor:?}: {error}"
+        );
     }
 }
 

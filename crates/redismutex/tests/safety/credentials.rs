@@ -119,3 +119,15 @@ fn failing_and_panicking_credentials_are_named() {
         assert!(begun.elapsed() < PATIENCE / 2);
     }
 }
+
+#[test]
+fn silent_server_is_suspected_before_tls() {
+    let server = Server::start();
+    let silent = Proxy::start(server.address());
+    silent.accept_and_hang();
+    let builder = redismutex::blocking::RedisMutex::builder(silent.url()).reply_timeout(ms(300));
+    let message = builder.connect().unwrap_err().to_string();
+    let (facts, hint) = message.split_once("; hint: ").expect(&message);
+    assert!(facts.contains("accepted the connection") && !facts.contains("TLS"), "{message}");
+    assert!(hint.starts_with("Redis might be blocked") && !hint.contains("hint:"), "{message}");
+}

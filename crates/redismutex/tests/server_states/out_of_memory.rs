@@ -42,10 +42,10 @@ fn run_of_a_period_ends_on_a_full_server() {
 }
 
 #[test]
-fn error_of_a_full_server_begins_with_the_cause() {
+fn error_of_a_full_server_begins_with_the_operation_and_the_cause() {
     let server = Server::start();
     let mutex = crate::builder(server.url()).connect().unwrap();
     server.admin().config_set("maxmemory", "1");
     let message = mutex.try_acquire("k").unwrap_err().to_string();
-    assert!(message.starts_with("\"k\": OOM "), "{message}");
+    assert!(message.starts_with("\"k\": could not acquire the lock: OOM "), "{message}");
 }

@@ -76,7 +76,11 @@ fn quorum_in_its_pause_says_so() {
     });
     servers.iter().for_each(Server::restart_empty);
     let message = assert_waits(&mutex);
-    assert!(message.contains("not granted yet") && !message.contains("answered"), "{message}");
+    assert!(
+        message.contains("could not acquire the lock: new locks are paused")
+            && !message.contains("answered"),
+        "{message}"
+    );
     let named = |message: &str| {
         servers.iter().filter(|it| message.contains(&it.address().to_string())).count()
     };

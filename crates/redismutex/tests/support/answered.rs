@@ -23,5 +23,5 @@ impl TryUntilAnswered for RedisMutex {
 fn is_timeout(message: &str) -> bool {
     message.contains("no reply from")
         || message.ends_with("in time")
-        || message.contains("took too long")
+        || message.contains(" in time: ")
 }

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Generic, NoReturn, Optional, TypeVar
 
 from .. import _core
 from .._guards.guard import Guard, Lost
-from .._keys import Key, quoted
+from .._keys import Key, quoted, short_repr
 from .._settings import Seconds
 from ..errors import MutexUnlockError
 from .stack import HeldLock
@@ -143,7 +143,7 @@ class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
     def __repr__(self) -> str:
         guard = self._hold.guard
         state = "released" if self._hold.inner.is_done else f"fence={guard.fence} remaining={guard.remaining():.3f}"
-        return f"<{type(self).__module__}.{type(self).__qualname__} {quoted(guard.key)} {state}>"
+        return f"<{type(self).__module__}.{type(self).__qualname__} {short_repr(guard.key)} {state}>"
 
 
 class BlockingLockMixin(CurrentLockMixin[Guard]):

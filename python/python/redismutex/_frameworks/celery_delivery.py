@@ -199,7 +199,7 @@ class _TaskDelivery:
     def _ignore_if_finished(self) -> None:
         # No duplicate can finish while this delivery holds the claim.
         if self._heeds_marker and self.claim is None and self.mutex.locked(self._marker):
-            logger.warning("skipped %s: %r was held by a duplicate, which has finished", self.name, self._key)
+            logger.warning("skipped %s: lock %r was held by a duplicate, which has finished", self.name, self._key)
             # A return value would replace the first delivery's result, and continue its chain.
             raise Ignore
 

@@ -13,7 +13,7 @@ from typing import Any, Callable, NoReturn, Optional, TypeVar
 
 from .._borrowed import celery as celery_internals
 from .._keys import Key
-from .._log import logger
+from .._log import logger, rounded
 from .._settings import seconds, waiting
 from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError, MutexUnavailableError
 from ..mutex import RedisMutex
@@ -81,7 +81,7 @@ def requeue_later(task: Any, error: MutexError, headers: dict[str, Any]) -> NoRe
         delay = max(math.ceil(least), int(delay))
     delay = min(delay, max(_LONGEST_DELAY_SECONDS, 1.5 * usual))
     log = logger.warning if isinstance(error, MutexUnavailableError) else logger.info
-    log("requeued %s for %.1f s: %s", log_name(task), delay, str(error))
+    log("requeued %s for %s: %s", log_name(task), rounded(delay), str(error))
     _requeue(task, headers, delay)
 
 
@@ -141,7 +141,7 @@ def time_limited_wait(task: Any, key: Key, headers: Callable[[], dict[str, Any]]
     deadline: float = time.monotonic() + limit * _WAIT_SHARE
 
     def requeue() -> NoReturn:
-        logger.warning("requeued %s: its time limit is too short to wait for %r", log_name(task), key)
+        logger.warning("requeued %s: its time limit is too short to wait for lock %r", log_name(task), key)
         _requeue(task, headers())
 
     def time_left() -> float:

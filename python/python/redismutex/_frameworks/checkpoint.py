@@ -54,10 +54,10 @@ class JobCheckpoint:
             may_have_missed = _log.now() - self._read_at > self.lifetime
             if may_have_missed:
                 _log.logger.warning(
-                    "fire times of %r older than %g s are dropped: another process may have run them while "
+                    "fire times of %r older than %s are dropped: another process may have run them while "
                     "this one had no contact with the server",
                     self._key,
-                    self.lifetime,
+                    _log.rounded(self.lifetime),
                 )
         if may_have_missed:
             self.value = max(self.value, time.time() - self.lifetime)

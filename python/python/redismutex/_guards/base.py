@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Generic, NoReturn, Optional, TypeVar
 from .._holding.blocks import enter_block
 from .._holding.guard_inner import GuardInner
 from .._holding.lease_log import lease_log
-from .._keys import Key, is_prefixed, mark_key, quoted
+from .._keys import Key, is_prefixed, mark_key, quoted, short_repr
 from .._types import BaseGrant
 from ..errors import MutexConfigError, MutexError, MutexUnlockError
 
@@ -84,7 +84,7 @@ class Holding:
         except MutexError as error:
             mark_key(error, is_prefixed(self.key))
             if not inner.is_done and inner.grant.is_lost():
-                inner.log_loss()
+                inner.log_loss(error)
             raise
         self._extended()
         if inner.is_renewed:
@@ -107,7 +107,7 @@ class Holding:
 
     def __repr__(self) -> str:
         name = f"{type(self).__module__}.{type(self).__qualname__}"
-        return f"<{name} {quoted(self.key)} fence={self.fence} remaining={self.remaining():.3f}>"
+        return f"<{name} {short_repr(self.key)} fence={self.fence} remaining={self.remaining():.3f}>"
 
 
 class _BaseLostEvent(Generic[_G]):

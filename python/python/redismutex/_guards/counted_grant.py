@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any, NoReturn, Optional, Union
 from .. import _core
 from .._holding.guard_inner import GuardInner
 from .._keys import Key, quoted
+from .._log import lost_error
 from .._types import BaseGrant
-from ..errors import LockLost, MutexLockError, MutexUnlockError
+from ..errors import MutexLockError, MutexUnlockError
 
 if TYPE_CHECKING:
     from .._types import AnyGrant
@@ -99,7 +100,7 @@ class CountedGrant:
 
     def _raise_if_lost(self) -> Any:
         if self.shared.is_lost():
-            raise LockLost(f"{quoted(self._key)} is no longer ours", self._key)
+            raise lost_error(self._key, self.shared.loss())
 
     def _end(self) -> bool:
         """Ends this acquisition. Returns whether the caller must pass its call on to `shared`."""
@@ -134,11 +135,15 @@ class _EndedGrant:
     def __init__(self, key: Key, grant: BaseGrant) -> None:
         self._key = key
         self._is_lost = grant.is_lost()
+        self._loss = grant.loss() if self._is_lost else None
         self.value = grant.value
         self.fence = grant.fence
 
     def is_lost(self) -> bool:
         return self._is_lost
+
+    def loss(self) -> Optional[str]:
+        return self._loss
 
     def lost_within(self, seconds: float) -> bool:
         return self._is_lost

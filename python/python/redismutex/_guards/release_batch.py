@@ -60,7 +60,7 @@ class ReleaseBatch:
                 self._measured[guard].end(is_lost=isinstance(error, LockLost))
             if isinstance(error, LockLost):
                 mark_key(error, is_prefixed(guard.key))
-                guard.log_loss()
+                guard.log_loss(error)
             if isinstance(error, MutexUnlockError):
                 failures.append(error)
         for error in errors:

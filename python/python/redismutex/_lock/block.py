@@ -73,4 +73,4 @@ def failed_exit(lock: AnyLock, failure: Exception, error: Optional[BaseException
     except errors_of(client_of(lock)).LockError:
         if lock.raise_on_release_error:
             raise
-        _log.logger.warning("%r was not ours at the end of its block: %s", lock.name, failure)
+        _log.logger.warning("lock %r was no longer held at the end of its block: %s", lock.name, failure)

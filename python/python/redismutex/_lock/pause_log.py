@@ -25,10 +25,11 @@ def report(lock: AnyLock, pause: MutexPausedError) -> None:
         return
     ends[:] = [*(known for known in ends if known > now), end]
     _log.logger.warning(
-        "acquire returned False for %s although it may be free: after a restart or a failover, no new lock can be "
-        "acquired for %.0f s more. If a second holder would only repeat work, %s (logged once for each pause)",
+        "acquire returned False for lock %s although it may be free: new locks are paused for %s, in case Redis "
+        "lost locks that are still in use; hint: retry after the pause. Only if two holders at once are harmless, "
+        "%s (logged once for each pause)",
         quoted(pause.key or ""),
-        pause.retry_after,
+        _log.rounded(pause.retry_after),
         _remedy(lock, is_switched),
     )
 

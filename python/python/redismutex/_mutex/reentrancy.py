@@ -14,6 +14,7 @@ from .._guards.counted_grant import AsyncCountedGrant, CountedGrant, ReentrantLo
 from .._guards.guard import Guard
 from .._holding.guard_inner import GuardInner
 from .._keys import Key, key_name, quoted
+from .._log import with_cause, without_hint
 from .._redis_py import proxies
 from .._runtime.flow import lock_owner
 from .._settings import WHOLE_LOCK
@@ -95,11 +96,8 @@ def _identity(mutex: MutexInner, key: Key, is_blocking: bool, owner: object) -> 
 def _check_nested(key: Key, grant: BaseGrant, wanted: ShareOptions) -> None:
     """Raises unless the held `grant` covers an acquisition of the share `wanted`."""
     if not grant.is_valid():
-        raise LockLost(
-            f"{quoted(key)} was lost while this thread or task held it: "
-            "leave or release the outer acquisition first",
-            key,
-        )
+        lost = with_cause(f"{quoted(key)} was lost while this thread or task held it", grant.loss())
+        raise LockLost(f"{without_hint(lost)}; hint: leave or release the outer acquisition first", key)
     # The owner token tells the share of an adopted or downgraded lock too.
     held = ShareOptions(*(_core.share_of(grant.value) or WHOLE_LOCK))
     if wanted != held and not (held == WHOLE_LOCK and wanted.shared):

@@ -8,8 +8,6 @@ from typing import Optional, TypeVar
 
 from .. import _log
 from .._guards.aio_guard import Guard
-from .._keys import quoted
-from ..errors import LockLost
 
 T = TypeVar("T")
 
@@ -59,7 +57,7 @@ async def run_until_lost(guard: Guard, work: Awaitable[T], expiry: float) -> T:
             _log.logger.error("the leader's work for %r has failed at its shutdown", guard.key, exc_info=failure)
         raise cancellation
     if task.cancelled() and guard.lost.is_set():
-        raise LockLost(f"{quoted(guard.key)} is no longer ours", guard.key)
+        raise _log.lost_error(guard.key, guard._guard_inner.loss())
     if task.cancelled():
         # Raised as it is, this would end `lead` as silently as a shutdown.
         raise RuntimeError("the leader's work was cancelled, although `lead` was not")

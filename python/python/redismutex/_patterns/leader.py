@@ -88,7 +88,7 @@ class Candidate(Attempts, Generic[H]):
             then = (
                 "stops leading: see retry_delay"
                 if self.is_over
-                else f"campaigns again in {self.delay_left():.1f} s"
+                else f"campaigns again in {_log.rounded(self.delay_left())}"
             )
             _log.logger.error(
                 "the leader's work for %r has failed, and this process %s", self.key, then, exc_info=failure

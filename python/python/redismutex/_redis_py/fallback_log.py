@@ -7,7 +7,7 @@ import os
 from typing import Any
 
 from .. import _log
-from . import key_mapping, overrides, patches, proxies, topology
+from . import key_mapping, overrides, patches, proxies, reasons, topology
 
 
 def report_lock_settings(names: tuple[str, ...]) -> None:
@@ -28,20 +28,14 @@ def report(connection: Any, reason: str) -> None:
     if key_mapping.is_probe(client):
         return
     # A `MultiDBClient` has a warning of its own.
-    if "a mock" in reason or _is_test_double(client, pool) or topology.switches_databases(client):
+    if isinstance(reason, reasons.Mocked) or _is_test_double(client, pool) or topology.switches_databases(client):
         _log.once(pool or client, message, logging.INFO)
         return
     remedy = "pass the server's URL or a plain client"
     if patches.sockets():
         remedy = "run without that patch"
-    elif "accepts the certificates" in reason:
-        remedy = "replace the certificate"
-    elif "_connect_func" in reason:
-        remedy = "log in with a credential_provider instead of that hook"
-    elif "have to be awaited" in reason:
-        remedy = "give the credential provider a blocking get_credentials"
-    elif "gevent's hub" in reason:
-        remedy = "keep that callback from using the sockets of greenlets, and pass transport='native'"
+    elif isinstance(reason, reasons.Remediable):
+        remedy = reason.remedy
     _log.once(
         _log.logger,
         f"{message}. They get no failover pause and are not restored, so a lock can have two holders after a "

@@ -7,6 +7,7 @@ from typing import Any, Optional, Union
 from urllib.parse import quote, urlencode
 
 from .._borrowed import redis_py
+from . import reasons
 from .address_remap import RemapCallback, remap_of
 from .login import LoginEncoding
 from .patches import qualified_name
@@ -47,7 +48,7 @@ def from_cluster(client: Any) -> Union[Endpoint, str]:
     manager = client.nodes_manager
     hook = f"{type(client).__module__.partition('.')[0]}_connect_func"
     if getattr(client, "user_on_connect_func", None) is not None:
-        return f"it has been given {hook}"
+        return reasons.given([hook])
     settings = dict(getattr(client, "connection_kwargs", None) or manager.connection_kwargs)
     # A user's hook was refused above. The library's own hook only sends `READONLY` to replicas.
     settings.pop(hook, None)
@@ -75,7 +76,7 @@ def from_sentinels(pool: Any, neutral: set[str]) -> Optional[Union[Endpoint, str
         {key for kwargs in asked for key, value in kwargs.items() if value} - neutral - _SENTINEL_SETTINGS
     )
     if unsupported:
-        return f"its Sentinels have been given {', '.join(unsupported)}"
+        return reasons.given(unsupported, "its Sentinels have")
     kinds = {qualified_name(sentinel.connection_pool.connection_class) for sentinel in manager.sentinels}
     has_tls = any("SSL" in kind for kind in kinds)
     if has_tls and not kinds <= TLS_CONNECTIONS:

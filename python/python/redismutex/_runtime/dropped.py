@@ -17,10 +17,11 @@ from .._keys import Name, quoted
 from .threads import after_fork_in_child
 
 _LOGGER = "redismutex.dropped"
+# The hint has to fit both a guard and the result of `acquire_lock`.
 _MESSAGE = (
-    "the lock %s was released because its guard was garbage collected, so later code is not protected: keep the "
-    "guard and do the work in `with guard:` (`async with` in asyncio), or call release() or leak(). This is "
-    f"logged once, by the logger {_LOGGER}"
+    "the lock %s was released because the object that held it was garbage collected, so later code is not "
+    "protected; hint: keep the result of the acquiring call, and do the work in `with result:` (`async with` in "
+    f"asyncio), or call result.release() afterwards. This is logged once, by the logger {_LOGGER}"
 )
 
 #: Later guards are then not watched, because a finalizer swallows a signal handler's exception.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Iterable
+from math import inf
 from typing import Optional, TypeVar
 
 from .. import _core, _log
@@ -29,7 +30,9 @@ class WaitLog:
         self._faults: weakref.WeakKeyDictionary[object, tuple[LockId, str]] = weakref.WeakKeyDictionary()
         self._connections: dict[_core.WaitFaults, object] = {}
         self._waits: set[int] = set()
-        self._warned_at: dict[LockId, float] = {}
+        # When the outage of each server was last logged, and the locks that it has delayed.
+        self._warned_at: dict[object, float] = {}
+        self._delayed: set[LockId] = set()
         # The locks of `reported` faults. Their waiters may end without a word, which is
         # no recovery.
         self._unrecovered: set[LockId] = set()
@@ -52,7 +55,8 @@ class WaitLog:
     def reported(self, waiter: object, lock: LockId, fault: str) -> None:
         """Like `set_fault`, for a waiter that has logged the fault itself."""
         self.set_fault(waiter, lock, fault)
-        self._warned_at[lock] = _log.now()
+        self._warned_at[lock[0]] = _log.now()
+        self._delayed.add(lock)
         self._unrecovered.add(lock)
 
     def recovered(self, waiter: object, lock: LockId) -> None:
@@ -83,24 +87,14 @@ class WaitLog:
     def failed(self, locks: Iterable[LockId]) -> None:
         """Notes that a wait for `locks` has ended without them, so the end of its fault is no
         recovery. Any wait counts, because a poll logs the faults of short ones too."""
-        if self._warned_at:
+        if self._delayed:
             for lock in set(locks) - self.current().keys():
-                self._warned_at.pop(lock, None)
+                self._delayed.discard(lock)
                 self._unrecovered.discard(lock)
 
     def _poll(self) -> Optional[float]:
         faults = self.current()
-        now = _log.now()
-        warned_at = self._warned_at.copy()
-        due = [lock for lock in faults if lock not in warned_at or now > warned_at[lock] + _REMINDER_SECONDS]
-        self._warned_at = {lock: warned_at[lock] for lock in faults.keys() & warned_at} | dict.fromkeys(due, now)
-        for place in {place for place, _ in due}:
-            locks = [lock for lock in due if lock[0] == place]
-            _log.logger.warning("waiting for %s fails, and is tried again: %s", _named(locks), faults[locks[0]])
-        ended = warned_at.keys() - faults.keys()
-        if over := [*ended - self._unrecovered]:
-            _log.logger.warning("waiting for %s works again", _named(over))
-        self._unrecovered -= ended
+        self._log_changes(faults)
         # Cleared first, so that a wait which begins just now starts a poll of its own.
         self._is_polling = False
         if not (self._waits or faults):
@@ -108,10 +102,33 @@ class WaitLog:
         self._is_polling = True
         return _POLL_SECONDS
 
+    def _log_changes(self, faults: dict[LockId, str]) -> None:
+        """Logs the start and the end of each server's outage, however many waits come and go."""
+        now = _log.now()
+        ended = self._delayed.copy() - faults.keys()
+        recovered = ended - self._unrecovered
+        self._delayed = set(faults)
+        self._unrecovered -= ended
+        places = {place for place, _ in faults}
+        for place in places:
+            if now > self._warned_at.get(place, -inf) + _REMINDER_SECONDS:
+                self._warned_at[place] = now
+                locks = [lock for lock in faults if lock[0] == place]
+                _log.logger.warning("still waiting for %s, and retrying: %s", _named(locks), faults[locks[0]])
+        for place in self._warned_at.copy().keys() - places:
+            self._warned_at.pop(place, None)
+            if locks := [lock for lock in recovered if lock[0] == place]:
+                server = f" on {place}" if isinstance(place, str) else ""
+                _log.logger.warning(
+                    "locks are available again%s, after an outage that delayed %s", server, _named(locks)
+                )
+
 
 def _named(locks: list[LockId]) -> str:
-    names = ", ".join(quoted(key.decode(errors="replace")) for _, key in locks[:3])
-    return names if len(locks) <= 3 else f"{names} and {len(locks) - 3} more keys"
+    names = ", ".join(quoted(key) for _, key in locks[:3])
+    if len(locks) == 1:
+        return f"lock {names}"
+    return f"{len(locks)} locks ({names}{', …' if len(locks) > 3 else ''})"
 
 
 wait_log = ProcessLocal(WaitLog)

@@ -191,7 +191,7 @@ impl Missing {
     fn without_records(&self, url: &UrlSummary) -> Option<Finding> {
         const CHECK: &str = "era";
         let first = record_rules(url).iter().position(|it| self.denied.contains(&it.rule))?;
-        let text = |consequence| format!("this user may not {consequence}: {SEE_RULES}");
+        let text = |consequence| format!("this user may not {consequence}; hint: {SEE_RULES}");
         Some(match RECORDS.get(first) {
             Some(&"era") => Finding::remedy(
                 CHECK,
@@ -201,7 +201,7 @@ impl Missing {
             ),
             _ => Finding::warning(
                 CHECK,
-                text("record the origin of a pause, so no proof can end one early"),
+                text("record the origin of a pause, so `pause --prove` cannot end one early"),
             ),
         })
     }
@@ -229,7 +229,7 @@ fn add(rules: &mut Vec<String>, rule: String) {
     }
 }
 
-fn is_cluster(url: &UrlSummary) -> bool {
+pub(super) fn is_cluster(url: &UrlSummary) -> bool {
     url.address.contains("+cluster:")
 }
 

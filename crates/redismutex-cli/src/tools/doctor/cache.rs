@@ -18,19 +18,19 @@ pub(super) fn examine(
 ) -> Option<Finding> {
     let sign = sign_of_cache(server)?;
     let Some(pause) = pause else {
-        let text = format!("this server {sign}, and grant_at_once spares this URL the pause");
-        return Some(Finding::ok(CHECK, text));
+        return Some(Finding::ok(
+            CHECK,
+            "Redis is set up as a cache, and this URL skips the pause",
+        ));
     };
     let or_longer = match settings.longest_lease {
         Some(_) => "",
         None => ", or for the longest expiry or timeout of its locks, up to a minute",
     };
     let text = format!(
-        "this server is set up as a cache: it {sign}. After it has lost its data, as in a restart, \
-         no new lock can be acquired for {}{or_longer}. If a second holder would only repeat work, \
-         add after_failover=grant_at_once \
-         to the URL, or pass it to Python's Lock or patch_redis_py. If it would do harm, put the \
-         locks on a server with appendonly yes and maxmemory-policy noeviction",
+        "Redis {sign}, so a restart can pause new locks for {}{or_longer}; hint: use a server with \
+         appendonly yes and noeviction, or after_failover=grant_at_once if running twice is \
+         harmless",
         span(pause)
     );
     Some(Finding::warning(CHECK, text))

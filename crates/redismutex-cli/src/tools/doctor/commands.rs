@@ -4,6 +4,7 @@
 use super::Finding;
 use redismutex::Error;
 use redismutex::blocking::Server;
+use redismutex_core::text::HINT;
 
 const CHECK: &str = "commands";
 /// Reads the replication id, by which the lock's scripts recognise a restart or a failover.
@@ -25,7 +26,7 @@ const PROBES: [(&str, &[&str], &str); 4] = [
     (
         "INFO inside scripts",
         &["EVAL", REPLID, "0"],
-        "a restart or a failover goes unnoticed, so a lock that the server forgot may be granted \
+        "a restart or a failover goes unnoticed, so a lock that the server lost may be granted \
          twice; acknowledged_by only counts replicas",
     ),
     (
@@ -63,6 +64,6 @@ pub(super) fn examine(server: &Server) -> Vec<Finding> {
 /// The error's text without the script's digest and without the library's advice on ACL rules.
 fn reason(error: &Error) -> String {
     let text = error.to_string();
-    let end = [" script: ", " (allow this user"].iter().filter_map(|tail| text.find(tail)).min();
+    let end = [" script: ", HINT].iter().filter_map(|tail| text.find(tail)).min();
     text[..end.unwrap_or(text.len())].to_owned()
 }

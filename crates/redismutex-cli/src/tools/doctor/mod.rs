@@ -14,6 +14,7 @@ mod shares;
 mod uptime;
 mod url;
 mod user;
+mod verdict;
 mod voters;
 
 use super::json::JsonRecord;
@@ -29,10 +30,11 @@ use redismutex::unstable::pause::ignore_pauses;
 use redismutex::{Error, Value};
 use redismutex_core::protocol::Fault;
 use redismutex_core::text::printable;
-use std::io::IsTerminal as _;
+use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use terminal_size::{Width, terminal_size_of};
 use user::{ASK_FOR_PATTERN, AclUser, prefix_of};
+use verdict::Obstacle;
 
 /// Findings are truncated, because they may quote INFO or CONFIG values of any length.
 const MAX_FINDING_BYTES: usize = 1024;
@@ -51,25 +53,46 @@ pub(super) enum Severity {
 pub(super) struct Finding {
     level: Severity,
     check: &'static str,
+    /// For an `ok`, this should fit one line of a terminal.
     text: String,
+    /// What else the reader of an `ok` has to know. It stands below the table.
+    note: Option<String>,
+    obstacle: Option<Obstacle>,
 }
 
 impl Finding {
+    fn new(level: Severity, check: &'static str, text: String) -> Self {
+        Self { level, check, text, note: None, obstacle: None }
+    }
+
     fn ok(check: &'static str, text: impl Into<String>) -> Self {
-        Self { level: Severity::Ok, check, text: text.into() }
+        Self::new(Severity::Ok, check, text.into())
     }
 
     fn warning(check: &'static str, text: impl Into<String>) -> Self {
-        Self { level: Severity::Warning, check, text: text.into() }
+        Self::new(Severity::Warning, check, text.into())
     }
 
     fn remedy(check: &'static str, text: impl Into<String>) -> Self {
-        Self { level: Severity::Remedy, check, text: text.into() }
+        Self::new(Severity::Remedy, check, text.into())
     }
 
-    /// Prefixes the text with the name of a server.
+    fn with_note(self, note: impl Into<String>) -> Self {
+        let note = match self.note {
+            Some(earlier) => format!("{earlier}; {}", note.into()),
+            None => note.into(),
+        };
+        Self { note: Some(note), ..self }
+    }
+
+    fn with_obstacle(self, obstacle: Obstacle) -> Self {
+        Self { obstacle: Some(obstacle), ..self }
+    }
+
+    /// Prefixes the text and the note with the name of a server.
     fn of(self, name: &str) -> Self {
-        Self { text: format!("{name}: {}", self.text), ..self }
+        let named = |text| format!("{name}: {text}");
+        Self { text: named(self.text), note: self.note.map(named), ..self }
     }
 
     /// The name of the check in the table. JSON keeps the released name of the pause.
@@ -124,8 +147,13 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let inspected = listing.map_or_else(|_| current_pause(&mutex), |seen| seen.pause);
     let pause = failover::pause(&args.server, &mutex, inspected);
     let tries_lock = pause.as_ref().is_none_or(|it| it.allows_test_lock);
-    let pause = pause.map(|it| it.finding);
-    findings.extend(pause.or_else(|| failover::first_pause(&args.server, &mutex)));
+    let pause = pause.map(|it| it.finding).or_else(|| failover::first_pause(&args.server, &mutex));
+    let obstacle = match &urls[..] {
+        _ if skips_pause => Obstacle::SkippablePause,
+        [url] if acl::is_cluster(url) => Obstacle::ShardPause,
+        _ => Obstacle::Pause,
+    };
+    findings.extend(pause.map(|it| it.with_obstacle(obstacle)));
     if tries_lock {
         // An ordinary acquire would store this client's pause length, and might begin a pause.
         let tester = connect_quietly(&args.server)?;
@@ -152,27 +180,46 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
 
 /// Prints the findings, and returns the exit code.
 fn report(args: &DoctorArgs, mut findings: Vec<Finding>) -> Result<u8, Failure> {
-    findings.iter_mut().for_each(|it| it.text = printable(&it.text, MAX_FINDING_BYTES));
+    for finding in &mut findings {
+        finding.text = printable(&finding.text, MAX_FINDING_BYTES);
+        finding.note = finding.note.as_ref().map(|note| printable(note, MAX_FINDING_BYTES));
+    }
     let mut out = Stdout::new();
     if args.json {
         for finding in &findings {
             let check = finding.check;
             let level = finding.level_name();
-            let text = finding.text.clone();
+            let text = match &finding.note {
+                // The space keeps a URL at the end of the text in a word of its own.
+                Some(note) => format!("{} - {note}", finding.text),
+                None => finding.text.clone(),
+            };
             JsonRecord::Checked { check, level, text }.write(&mut out)?;
         }
     } else {
-        let row = |it: &Finding| vec![it.level_name().into(), it.title().into(), it.text.clone()];
-        wrapped_table(&mut out, &findings.iter().map(row).collect::<Vec<_>>(), line_width())?;
+        write_text(&mut out, &findings)?;
     }
     let needs_remedy = findings.iter().any(|finding| finding.level == Severity::Remedy);
     Ok(if needs_remedy { BUSY } else { 0 })
 }
 
+/// Writes the table, its notes, and the verdict.
+fn write_text(out: &mut dyn Write, findings: &[Finding]) -> io::Result<()> {
+    let width = line_width();
+    let row = |it: &Finding| vec![it.level_name().into(), it.title().into(), it.text.clone()];
+    wrapped_table(out, &findings.iter().map(row).collect::<Vec<_>>(), width)?;
+    let note = |it: &Finding| Some(format!("Note on {}: {}.", it.title(), it.note.as_ref()?));
+    for paragraph in findings.iter().filter_map(note).chain([verdict::of(findings)]) {
+        writeln!(out)?;
+        wrapped_table(out, &[vec![paragraph]], width)?;
+    }
+    Ok(())
+}
+
 /// The columns at which findings wrap. In a pipe, each stays on one line, for `grep`.
 fn line_width() -> usize {
     const UNSIZED_TERMINAL_COLUMNS: usize = 80;
-    let stdout = std::io::stdout();
+    let stdout = io::stdout();
     match terminal_size_of(&stdout) {
         Some((Width(columns), _)) => columns.into(),
         None if stdout.is_terminal() => UNSIZED_TERMINAL_COLUMNS,

@@ -31,9 +31,9 @@ pub(super) fn examine(server: &Server) -> Option<Finding> {
         bytes = count * (name.len() + value.len() + OVERHEAD_BYTES);
     }
     let percent = bytes * 100 / limit;
-    let text = format!("about {count} records of grants take {percent} % of maxmemory");
-    let remedy = "a full server grants no lock: lower fence_retention in all clients, to 60 s or \
-                  to their longest_lease";
+    let text = format!("about {count} records of locks take {percent} % of maxmemory");
+    let remedy = "a full server rejects new locks; hint: lower fence_retention in all clients, \
+                  to 60s or to their longest_lease";
     Some(match percent < WARNING_PERCENT {
         true => Finding::ok(CHECK, text),
         false => Finding::warning(CHECK, format!("{text}, and {remedy}")),

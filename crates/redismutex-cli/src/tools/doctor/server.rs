@@ -68,7 +68,8 @@ fn slots(server: &Server) -> Option<Finding> {
             Finding::warning(
                 CHECK,
                 format!(
-                    "while one shard is down, the others serve no locks: CONFIG SET {COVERAGE} no"
+                    "while one shard is down, the others serve no locks; hint: CONFIG SET \
+                     {COVERAGE} no"
                 ),
             )
         }
@@ -76,8 +77,8 @@ fn slots(server: &Server) -> Option<Finding> {
         _ => Finding::remedy(
             CHECK,
             format!(
-                "the cluster serves {served} of {ALL}: other locks cannot be taken; start the \
-                 servers that are down, or see `redis-cli --cluster fix`"
+                "the cluster serves {served} of {ALL} slots, so locks in the others cannot be \
+                 acquired; hint: start the servers that are down, or see `redis-cli --cluster fix`"
             ),
         ),
     })
@@ -94,16 +95,16 @@ fn eviction(server: &Server) -> Finding {
     let limited = memory.field("maxmemory") != Some("0");
     match (policy.as_deref(), limited) {
         (None, _) => Finding::warning(CHECK, "the server does not report its maxmemory-policy"),
-        (Some("noeviction"), _) => Finding::ok(CHECK, "noeviction: no lock is dropped"),
+        (Some("noeviction"), _) => Finding::ok(CHECK, "noeviction: no lock is evicted"),
         (Some(policy), false) => Finding::warning(
             CHECK,
-            format!("{policy}, without a memory limit: once there is one, locks may be dropped"),
+            format!("{policy}, without a memory limit: once there is one, locks may be evicted"),
         ),
         (Some(policy), true) => Finding::remedy(
             CHECK,
             format!(
-                "{policy}: when memory is short the server drops locks that are held; {}, or use \
-                 a server of its own for locks",
+                "{policy}: when memory is short, Redis evicts locks that are held; hint: {}, or \
+                 use a separate server for locks",
                 advice(Some(server), &[("maxmemory-policy", "noeviction")])
             ),
         ),
@@ -145,26 +146,27 @@ fn replication(
         Err(warning) => return warning,
     };
     match (info.field("role"), info.field("connected_slaves")) {
-        (Some("slave"), _) => Finding::remedy(CHECK, "this is a replica: connect to the primary"),
+        (Some("slave"), _) => {
+            Finding::remedy(CHECK, "this is a replica; hint: connect to the primary")
+        }
         (_, Some(count)) if acknowledged_by > 0 => {
             acknowledgement(CHECK, count.parse().unwrap_or(0), acknowledged_by)
         }
-        (_, Some("0")) => Finding::ok(CHECK, "no replicas: there is no failover"),
+        (_, Some("0")) => Finding::ok(CHECK, "no replica is connected, so none can take over"),
         (_, Some(count)) if is_one_address && !skips_pause => Finding::warning(
             CHECK,
             format!(
                 "there are replicas, and if one takes over this address, clients that still reach \
-                 the old primary get the same locks: set acknowledged_by={} in all clients of \
-                 your keys{}",
+                 the old primary get the same locks; hint: set acknowledged_by={} in all clients \
+                 of your keys{}",
                 majority_of(count.parse().unwrap_or(1)),
                 if count == "1" { ", after adding a second replica" } else { "" }
             ),
         ),
         // INFO has this field only if `min-replicas-to-write` is set.
-        (_, Some(_)) if info.field("min_slaves_good_slaves").is_some() => Finding::ok(
-            CHECK,
-            "there are replicas, and a primary that is cut off from them grants no locks",
-        ),
+        (_, Some(_)) if info.field("min_slaves_good_slaves").is_some() => {
+            Finding::ok(CHECK, "a primary that is cut off from its replicas stops locking")
+        }
         (_, Some(count)) => {
             let advice = match count {
                 _ if skips_pause => "grant_at_once accepts that risk",
@@ -187,12 +189,12 @@ fn replication(
 fn read_only(server: &Server) -> Finding {
     const CHECK: &str = "read-only";
     match configured(server, "replica-read-only").as_deref() {
-        Some("yes") => Finding::ok(CHECK, "as a replica, this server refuses writes"),
+        Some("yes") => Finding::ok(CHECK, "replica-read-only is yes"),
         Some(_) => Finding::warning(
             CHECK,
             "replica-read-only is no: after a failover this server still accepts writes, so a \
              client that does not check its role keeps a lock here while the new primary grants \
-             it again; CONFIG SET replica-read-only yes, also on the replicas",
+             it again; hint: CONFIG SET replica-read-only yes, also on the replicas",
         ),
         None => Finding::warning(
             CHECK,
@@ -211,17 +213,18 @@ fn acknowledgement(check: &'static str, replicas: u32, needed: u32) -> Finding {
     let message = |what: &str| format!("acknowledged_by={needed} of {replicas} connected: {what}");
     let majority = majority_of(replicas);
     if replicas < needed {
-        Finding::remedy(check, message("no lock is granted; start more replicas"))
+        Finding::remedy(check, message("no lock is granted; hint: start more replicas"))
     } else if needed < majority {
-        let what = format!("a failover may grant a lock twice; set acknowledged_by={majority}");
+        let what =
+            format!("a failover may grant a lock twice; hint: set acknowledged_by={majority}");
         Finding::remedy(check, message(&what))
     } else if replicas == needed {
         Finding::warning(
             check,
-            message("no lock is granted while any server is down; add a replica"),
+            message("no lock is granted while any server is down; hint: add a replica"),
         )
     } else {
-        Finding::ok(check, message("a majority of the servers has each lease"))
+        Finding::ok(check, message("makes a majority"))
     }
 }
 
@@ -232,14 +235,11 @@ fn persistence(server: &Server) -> Finding {
         Err(warning) => return warning,
     };
     match info.field("aof_enabled") {
-        Some("1") => Finding::ok(
-            CHECK,
-            "append-only file: a restart forgets at most what was not yet synced to disk",
-        ),
+        Some("1") => Finding::ok(CHECK, "appendonly is yes: a restart loses only unsynced writes"),
         Some(_) => Finding::warning(
             CHECK,
             format!(
-                "no append-only file: a restart of the server forgets locks that are held; {}",
+                "no append-only file: a restart can lose locks that are held; hint: {}",
                 advice(Some(server), &[("appendonly", "yes")])
             ),
         ),
@@ -271,8 +271,8 @@ fn clock(server: &Server) -> Finding {
     Finding::warning(
         CHECK,
         format!(
-            "the server's clock is {} {word} this host's: leases do not depend on it, but times shown and \
-             REDISMUTEX_EXPIRES_AT do; run NTP on both",
+            "the server's clock is {} {word} this host's: leases do not depend on it, but times \
+             shown and REDISMUTEX_EXPIRES_AT do; hint: run NTP on both",
             span(off)
         ),
     )

@@ -10,8 +10,8 @@ const CHECK: &str = "shares";
 /// Takes two permits of the test lock. A failure is only a warning, because mutexes work anyway.
 pub(super) fn examine(mutex: &RedisMutex, account: &AclUser, has_queue: bool) -> Finding {
     if !has_queue {
-        let text = "semaphores, read locks and single flight need scripts and the companion keys: \
-                    see scripting";
+        let text = "semaphores, read locks and single flight need scripts and redismutex's own \
+                    keys; hint: see the check scripting";
         return Finding::warning(CHECK, text);
     }
     let (problem, cause) = match labelled_holders(mutex, &account.key) {

@@ -3,6 +3,7 @@
 use super::server::{examine as examine_each, name_in_cluster};
 use super::url::skips_pause;
 use super::user::AclUser;
+use super::verdict::Obstacle;
 use super::{Finding, lock, uptime, url};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
@@ -21,7 +22,7 @@ const QUORUM: &str = "quorum";
 pub(super) fn answering(args: &ServerArgs, mutex: &RedisMutex) -> Result<Finding, Failure> {
     let text = match voters(args)?.len() {
         1 => format!("{} answers", mutex.address()),
-        count => format!("a majority of the {count} servers that vote answers"),
+        count => format!("a majority of the {count} nodes answers"),
     };
     Ok(Finding::ok("server", text))
 }
@@ -75,7 +76,9 @@ pub(super) fn examine(
                 let refusal = tried.err().map(|why| format!("it fails the test lock: {why}"));
                 let reasons: Vec<_> = refusal.into_iter().chain(pause).collect();
                 voting += usize::from(reasons.is_empty());
-                findings.extend(reasons.iter().map(|why| warning(format!("has no vote, {why}"))));
+                findings.extend(
+                    reasons.iter().map(|why| warning(format!("accepts no new locks: {why}"))),
+                );
                 if let Some(length) = length
                     && status.is_some_and(|it| it.length.is_none() && !it.pauses())
                 {
@@ -83,7 +86,7 @@ pub(super) fn examine(
                 }
             }
             Err(Error::Unavailable { cause, .. }) => {
-                let text = format!("one server does not answer: {cause}");
+                let text = format!("one node does not answer: {cause}");
                 findings.push(Finding::warning(QUORUM, text));
             }
             Err(error) => findings.push(warning(error.to_string())),
@@ -102,15 +105,15 @@ fn pause(voter: &RedisMutex, status: Option<&PauseStatus>) -> Option<String> {
             "the next acquire meets a pause of up to {}, as after a restart",
             span(status.left)
         )),
-        None => current_pause(voter).map(|pause| pause.to_string()),
+        None => current_pause(voter).map(|pause| pause.sentence()),
     }
 }
 
 /// Only the clients that knew a server can tell an empty restart from a new server.
 fn unrecorded(length: Duration) -> String {
     format!(
-        "has no era record, unlike another server: if it has restarted without its data, a client \
-         from before will begin a pause of up to {}, in which it has no vote",
+        "lacks redismutex's own keys, unlike another node: if it has restarted without its data, \
+         it will accept no new locks for up to {} once an earlier client returns",
         span(length)
     )
 }
@@ -130,21 +133,22 @@ fn quorum(addresses: &[String], voting: usize) -> Finding {
     let spare = (addresses.len() - 1) / 2;
     if voting < count {
         let needed = count / 2 + 1;
-        let text = format!("{voting} of {count} servers can vote now, and a lock needs {needed}");
-        return Finding::warning(QUORUM, text);
+        let text = format!("{voting} of {count} nodes accept new locks, and a lock needs {needed}");
+        let finding = Finding::warning(QUORUM, text);
+        return if voting < needed { finding.with_obstacle(Obstacle::NoMajority) } else { finding };
     }
     if hosts.len() < count {
-        let text = "some of the servers that vote are on one host, and fail together";
+        let text = "some of the nodes are on one host, and fail together";
         return Finding::warning(QUORUM, text);
     }
     if count.is_multiple_of(2) {
         let text = format!(
-            "{count} servers vote, and {spare} may fail, no more than with {}; use an odd number",
+            "{spare} of {count} nodes may fail, no more than with {}; hint: use an odd number",
             count - 1
         );
         return Finding::warning(QUORUM, text);
     }
-    Finding::ok(QUORUM, format!("{count} servers vote, and {spare} may fail"))
+    Finding::ok(QUORUM, format!("{spare} of {count} nodes may fail"))
 }
 
 /// The host in `redis://HOST:PORT/0`.
@@ -164,7 +168,7 @@ mod tests {
             let addresses: Vec<_> = hosts.iter().map(|it| format!("redis://{it}:6379/0")).collect();
             quorum(&addresses, hosts.len())
         };
-        assert_eq!(of(&["a", "b", "c"]), Finding::ok(QUORUM, "3 servers vote, and 1 may fail"));
+        assert_eq!(of(&["a", "b", "c"]), Finding::ok(QUORUM, "1 of 3 nodes may fail"));
         assert_eq!(of(&["a", "b"]).level_name(), "warning");
         assert_eq!(of(&["a", "b", "a"]).level_name(), "warning");
         assert_eq!(host("redis://[::1]:6379/0"), "[::1]");

@@ -10,6 +10,7 @@ use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex, Server};
 use redismutex::unstable::pause::Primary;
 use redismutex_core::protocol::Fault;
+use redismutex_core::text::joined;
 
 /// Why a voter is not known to grant locks.
 enum Obstacle {
@@ -60,7 +61,7 @@ impl GrantProbe {
         }
         let majority = self.voters.len() / 2 + 1;
         if self.voters.len() - refusals.len() < majority {
-            return Some(Err(refusals.join("; ")));
+            return Some(Err(joined(refusals.iter().map(String::as_str))));
         }
         (granting >= majority).then_some(Ok(()))
     }

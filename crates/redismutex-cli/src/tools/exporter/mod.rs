@@ -10,7 +10,7 @@ mod metrics;
 mod runs;
 
 use super::cursor;
-use super::locks::{LockFinder, PACED_NOTICE};
+use super::locks::{LockFinder, PACED_NOTICE, RECOVERY_NOTICE};
 use super::poller::interval_after;
 use crate::args::ExporterArgs;
 use crate::exit::{Failure, OTHER, print_error};
@@ -79,7 +79,9 @@ fn scan_forever(mut finder: LockFinder, delay: Duration, metrics: &Mutex<Metrics
             Ok(snapshot) => {
                 lock(metrics).update(&snapshot, Instant::now());
                 failed_scans = 0;
-                is_reported = false;
+                if std::mem::take(&mut is_reported) {
+                    print_error(RECOVERY_NOTICE);
+                }
                 if snapshot.is_paced && !std::mem::replace(&mut is_noticed, true) {
                     print_error(PACED_NOTICE);
                 }
@@ -87,7 +89,8 @@ fn scan_forever(mut finder: LockFinder, delay: Duration, metrics: &Mutex<Metrics
             Err(failure) => {
                 lock(metrics).status = ScanStatus::Down;
                 if !std::mem::replace(&mut is_reported, true) {
-                    print_error(&failure.message);
+                    let why = failure.message;
+                    print_error(&format!("could not list the locks, so redismutex_up is 0: {why}"));
                 }
             }
         }

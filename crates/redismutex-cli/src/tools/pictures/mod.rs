@@ -17,6 +17,8 @@ use ratatui::style::{Color, Modifier, Style};
 use std::time::{Duration, Instant, SystemTime};
 
 const WIDTH: u16 = 112;
+/// Wide enough for every column of `top`.
+const TOP_WIDTH: u16 = 120;
 
 pub(crate) fn run(args: &PicturesArgs) -> Result<u8, Failure> {
     for (name, title, buffer) in
@@ -77,7 +79,7 @@ fn top() -> Result<Buffer, Failure> {
         let at = begin + Duration::from_secs(10).mul_f64(sample as f64 / samples as f64);
         state.update(Ok(tracker.list(rows, at)), at);
     }
-    let mut terminal = Terminal::new(TestBackend::new(WIDTH, EXAMPLE_LOCKS.len() as u16 + 5))
+    let mut terminal = Terminal::new(TestBackend::new(TOP_WIDTH, EXAMPLE_LOCKS.len() as u16 + 5))
         .map_err(|error| Failure::new(OTHER, error.to_string()))?;
     terminal
         .draw(|frame| draw(frame, &mut state))

@@ -30,6 +30,8 @@ const HELP: [(&str, &str); 10] = [
 enum Column {
     Key,
     Holder,
+    /// How long the lock has been held, if redismutex has granted it.
+    Held,
     /// The remaining lease as a bar.
     Lease,
     /// The remaining lease as a number.
@@ -42,10 +44,12 @@ enum Column {
 impl Column {
     /// The columns that fit into `width`. The key always comes first.
     fn for_width(width: u16) -> &'static [Self] {
-        use Column::{Fence, HandOffs, Holder, Key, Lease, Left, Waiters};
+        use Column::{Fence, HandOffs, Held, Holder, Key, Lease, Left, Waiters};
         match width {
-            110.. => &[Key, Holder, Lease, Waiters, HandOffs, Fence],
-            92.. => &[Key, Holder, Lease, Waiters],
+            118.. => &[Key, Holder, Held, Lease, Waiters, HandOffs, Fence],
+            110.. => &[Key, Holder, Held, Lease, Waiters, HandOffs],
+            92.. => &[Key, Holder, Held, Lease, Waiters],
+            68.. => &[Key, Holder, Held, Left, Waiters],
             45.. => &[Key, Holder, Left, Waiters],
             _ => &[Key, Left],
         }
@@ -55,6 +59,7 @@ impl Column {
         match self {
             Self::Key => ("KEY", Some(SortOrder::Key)),
             Self::Holder => ("HOLDER", None),
+            Self::Held => ("HELD", None),
             Self::Lease => ("LEASE", Some(SortOrder::Lease)),
             Self::Left => ("LEFT", Some(SortOrder::Lease)),
             Self::Waiters => ("WAITERS", Some(SortOrder::Waiters)),
@@ -68,7 +73,7 @@ impl Column {
         match self {
             Self::Key | Self::Holder => 0,
             Self::Lease => BAR as u16,
-            Self::Left => 7,
+            Self::Held | Self::Left => 7,
             Self::Waiters => 8,
             Self::HandOffs => 12,
             Self::Fence => 17,
@@ -108,12 +113,12 @@ fn summary(state: &TopState) -> Vec<Line<'static>> {
         figure(per_second(rate, state.shown().any(|it| it.is_lower_bound))),
     ];
     if state.is_frozen {
-        first.push("  paused".fg(Color::Yellow));
+        first.push("  display paused".fg(Color::Yellow));
     }
     first.push(format!("  {}", state.address).fg(Color::Cyan));
     let age = state.age().map(|age| format!("as of {} ago", span(age)));
     let error_text = state.error_text.as_deref().map(escaped);
-    let pause = state.pause.map(|pause| pause.to_string());
+    let pause = state.pause.map(|pause| pause.sentence());
     let second = [age, error_text, pause].into_iter().flatten().collect::<Vec<_>>().join(": ");
     let is_noticed = state.is_paced && second.is_empty();
     let second = if is_noticed { PACED_NOTICE.fg(Color::Yellow) } else { second.fg(Color::Red) };
@@ -190,6 +195,7 @@ fn cell(kind: Column, shown: &LockView, key: usize, holder: usize) -> Cell<'stat
     match kind {
         Column::Key => Cell::from(fit(&shown.key(), key)),
         Column::Holder => Cell::from(fit_start(&shown.holder(), holder)),
+        Column::Held => Cell::from(shown.row.holder.age.map_or_else(|| "-".to_owned(), span)),
         Column::Lease => Cell::from(bar(shown)),
         Column::Left => Cell::from(left(shown.row.holder.remaining)),
         Column::Waiters => {

@@ -79,7 +79,9 @@ pub(super) fn on_verified(
 }
 
 fn no_era_record(attempt: &impl RequestAttempt) -> Fault {
-    let why = "the lock's slot is moving, and the server may have forgotten grants: it has no era \
-               record until the move has ended";
-    Fault::new(FaultKind::Refusing, why).at(attempt.address())
+    let why = "the lock's slot is moving, and until the move has ended, the client must assume \
+               that the server may have forgotten grants";
+    Fault::new(FaultKind::Refusing, why)
+        .with_hint("retry when the slot migration has finished")
+        .at(attempt.address())
 }

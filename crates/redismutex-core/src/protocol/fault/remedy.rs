@@ -26,16 +26,18 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         "NOAUTH" | "WRONGPASS" => {
             "check the password file, or the login in the URL: USER:PASSWORD@ or :PASSWORD@"
         }
-        "OOM" => "raise the server's maxmemory: without room it can grant no lock",
+        "OOM" => "raise the server's maxmemory, or free some memory",
         "MISCONF" => "the server cannot save to disk and refuses writes: fix its persistence",
         "NOREPLICAS" => {
             "the server has too few replicas for min-replicas-to-write; if it was replaced, stop it \
              or make it a replica"
         }
         "READONLY" | "MASTERDOWN" => "this is a replica: connect to the primary",
-        "BUSY" => "a script of another client runs on the server and does not end: SCRIPT KILL",
-        "LOADING" => "the server is still loading its data",
-        "CLUSTERDOWN" => "a part of the cluster is down",
+        "BUSY" => "another client's script blocks the server: wait, or stop it with SCRIPT KILL",
+        "LOADING" => "the server is still loading its data, so retry later",
+        "CLUSTERDOWN" => {
+            "a part of the cluster is down: wait for a failover, or check CLUSTER NODES"
+        }
         "ERR" if detail.contains(NO_CLUSTER) => {
             "this is a single server: write redis:// in the URL, or rediss:// for TLS"
         }

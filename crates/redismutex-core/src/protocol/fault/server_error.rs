@@ -20,7 +20,7 @@ pub(super) const REFUSING_CODES: [&str; 13] = [
     PAUSE_CODE,
 ];
 /// Words with which servers and proxies refuse a command, its arguments or its keys.
-pub(super) const REFUSALS: [&str; 17] = [
+const REFUSALS: [&str; 17] = [
     "command",
     "script",
     "slot",
@@ -54,6 +54,46 @@ const TRANSIENT: [&str; 7] =
     ["timeout", "timed out", "killed", "try again", "too many", "exceeded", "max number"];
 /// Part of a single server's error reply to `CLUSTER`.
 pub(super) const NO_CLUSTER: &str = "cluster support disabled";
+/// What `clock.lua` raises if it cannot read the clock.
+pub(super) const NO_TIME: &str = "may not call TIME";
+
+/// What a server's error says in words only, because its code does not tell.
+#[derive(Clone, Copy)]
+pub(super) enum Symptom {
+    NoCluster,
+    ClientLimit,
+    DeniedCommand,
+    DeniedTime,
+    CompileError,
+    Refusal,
+    NonLocalKey,
+    Evalsha,
+}
+
+/// A set of [`Symptom`]s. It has one byte, which is all that is left of the padding of `Fault`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Symptoms(u8);
+
+impl Symptoms {
+    /// `error` must be the server's own text: a hint or a host name may contain the same words.
+    pub(super) fn of(error: &str) -> Self {
+        let checks: [_; u8::BITS as usize] = [
+            (Symptom::NoCluster, error.contains(NO_CLUSTER)),
+            (Symptom::ClientLimit, error.contains("max number of clients")),
+            (Symptom::DeniedCommand, error.contains("to run the")),
+            (Symptom::DeniedTime, error.contains(NO_TIME)),
+            (Symptom::CompileError, error.contains("compiling")),
+            (Symptom::Refusal, mentions(error, &REFUSALS)),
+            (Symptom::NonLocalKey, mentions(error, &["non local key"])),
+            (Symptom::Evalsha, mentions(error, &["evalsha"])),
+        ];
+        Self(checks.into_iter().map(|(symptom, is_met)| u8::from(is_met) << symptom as u8).sum())
+    }
+
+    pub(super) fn has(self, symptom: Symptom) -> bool {
+        self.0 & (1 << symptom as u8) != 0
+    }
+}
 
 /// An error reply without its wrappers. Its text is not yet escaped or cut.
 pub(super) struct ServerError<'a> {

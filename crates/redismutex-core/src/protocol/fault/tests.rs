@@ -106,3 +106,34 @@ fn words_in_front_leave_the_code_alone() {
     let fault = Fault::of_server("READONLY You can't write").at("redis://a:1/0");
     assert!(fault.is_from_replica() && fault.message.starts_with("redis://a:1/0: READONLY"));
 }
+
+#[test]
+fn only_the_words_of_the_server_classify_a_fault() {
+    type Question = fn(&Fault) -> bool;
+    let cases: [(&str, &str, Question); 8] = [
+        ("ERR", "cluster support disabled", Fault::is_outside_cluster),
+        ("ERR", "max number of clients", Fault::is_client_limit),
+        ("NOPERM", "to run the", Fault::is_acl_denial_of_command),
+        ("NOPERM", "may not call TIME", Fault::denies_time),
+        ("ERR", "compiling", Fault::is_compile_error),
+        ("ERR wrong number", "script", Fault::is_command_refusal),
+        ("ERR script", "non local key", Fault::is_misrouted_script),
+        ("NOPERM", "EVALSHA", Fault::refuses_digests),
+    ];
+    for (error, words, question) in cases {
+        assert!(question(&Fault::of_server(&format!("{error} {words}")).at("host")), "{words}");
+        assert!(!question(&Fault::of_server(error).at(words).with_hint(words)), "{words}");
+    }
+}
+
+#[test]
+fn script_of_the_clock_raises_the_expected_words() {
+    assert!(include_str!("../lua/clock.lua").contains(server_error::NO_TIME));
+}
+
+#[test]
+fn hint_is_no_part_of_the_address_of_a_redirect() {
+    let moved = Fault::of_server("MOVED 3999 127.0.0.1:6381");
+    assert_eq!(moved.redirect_address(), Some("127.0.0.1:6381"));
+    assert_eq!(moved.in_cluster().redirect_address(), Some("127.0.0.1:6381"));
+}

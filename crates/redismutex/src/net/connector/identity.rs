@@ -10,6 +10,7 @@ use crate::net::connection::Connection;
 use redismutex_core::engine::handshake::replies::optional_text;
 use redismutex_core::engine::{Connection as _, Reply};
 use redismutex_core::protocol::Fault;
+use redismutex_core::text::{joined, split_hint};
 
 /// Which server a new connection must reach. An announced address may lead to a different one.
 pub(crate) enum ExpectedServer<'a> {
@@ -54,23 +55,27 @@ impl ExpectedServer<'_> {
         }
     }
 
-    /// A hint about the source of an announced address, for error messages. `None` if the URL names
-    /// the address.
-    pub(crate) fn origin(&self, address: &ServerAddress) -> Option<&'static str> {
-        match self {
-            Self::Primary(_) => Some(
-                "the Sentinels announce this address; if that server runs, check `sentinel \
-                 monitor`, replica-announce-ip and replica-announce-port for NAT or port mapping",
-            ),
-            Self::Node(_) if address.access.remap().is_some() => {
-                Some("address_remap returned this address for one that the cluster announces")
+    /// Adds the source of an announced address to the `message` of a failure to connect there.
+    pub(crate) fn with_origin(&self, message: &str, address: &ServerAddress) -> String {
+        let origin = match self {
+            Self::Primary(_) => {
+                "the Sentinels announce this address as the primary; hint: if it is down, wait for \
+                 the failover; otherwise check `sentinel monitor`, replica-announce-ip and \
+                 replica-announce-port for NAT or port mapping"
             }
-            Self::Node(members) if !members.is_seed(address) => Some(
-                "the cluster announces this address; if that server runs, check \
-                 cluster-announce-ip and cluster-announce-port for NAT or port mapping",
-            ),
-            _ => None,
-        }
+            Self::Node(_) if address.access.remap().is_some() => {
+                "address_remap returned this address for one that the cluster announces"
+            }
+            Self::Node(members) if !members.is_seed(address) => {
+                "the cluster announces this address; hint: if that node is down, restart it or \
+                 wait for a failover; otherwise check cluster-announce-ip and \
+                 cluster-announce-port for NAT or port mapping"
+            }
+            _ => return message.to_owned(),
+        };
+        // A hint that the failure already has is more specific.
+        let has_hint = split_hint(message).1.is_some();
+        joined([message, if has_hint { split_hint(origin).0 } else { origin }])
     }
 }
 

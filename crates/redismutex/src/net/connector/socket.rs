@@ -10,6 +10,7 @@ use crate::net::config::ServerAddress;
 use crate::sys::limits::with_remedy;
 use crate::sys::socket::detect_dead_peer;
 use redismutex_core::protocol::Fault;
+use redismutex_core::text::rounded;
 use rustix::fd::OwnedFd;
 use socket2::{Domain, SockAddr};
 use std::time::Duration;
@@ -25,7 +26,8 @@ impl Connector {
     ) -> Result<OwnedFd, Fault> {
         let limit = self.limits().one_address();
         let opened = self.within(limit, self.open_socket(socket_addr)).await;
-        let slow = || unreachable(address, format!("no answer within {limit:?}")).timed_out();
+        let slow =
+            || unreachable(address, format!("no answer within {}", rounded(limit))).timed_out();
         let socket =
             opened.ok_or_else(slow)?.map_err(|error| unreachable(address, with_remedy(&error)))?;
         if socket_addr.domain() != Domain::UNIX {

@@ -43,7 +43,8 @@ impl ConnectAttempt {
         let task = reactor.spawn(async move {
             let server = target.to_string();
             if options.is_repeated {
-                connector.set_stage(DialStage::Delayed, "the pause after attempts that failed");
+                let step = "earlier attempts failed, and the next was not yet due";
+                connector.set_stage(DialStage::Delayed, step);
                 connector.pacing.turn(&server, &connector.timer).await;
                 connector.set_step("");
             }

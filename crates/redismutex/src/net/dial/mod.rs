@@ -13,9 +13,11 @@ use super::sentinel::confirmation::WatchedPrimary;
 use crate::sys::clock;
 use redismutex_core::engine::{ConnectOptions, Connection as _, DialStage};
 use redismutex_core::protocol::{Fault, FaultKind};
+use redismutex_core::text::{rounded, with_hint};
 use socket2::SockAddr;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 const NO_RESP3: &str = "the server does not speak RESP3: waiters poll";
 const NO_INFO_IN_SCRIPTS: &str = "scripts may not call INFO: after a failover or a restart a lock \
@@ -23,6 +25,8 @@ const NO_INFO_IN_SCRIPTS: &str = "scripts may not call INFO: after a failover or
 const UNKNOWN_ENDPOINT: &str = "the cluster announces no endpoint for this node: set \
                                 cluster-announce-hostname on it, or \
                                 cluster-preferred-endpoint-type ip";
+const NO_HANDSHAKE: &str = "the server accepted the connection but did not finish the handshake";
+const MAY_BE_BLOCKED: &str = "Redis might be blocked or overloaded";
 
 /// The server to connect to, or the source of its address.
 #[derive(Clone)]
@@ -83,9 +87,9 @@ async fn open(connector: &Connector, target: &DialTarget, options: &ConnectOptio
     if let (DialTarget::Node(_, members), Err(fault)) = (target, &opened) {
         members.on_failed_attempt(&address, fault);
     }
-    opened.map_err(|fault| match peer.identity.origin(&address) {
-        Some(origin) if fault.kind == FaultKind::NotSent => {
-            Fault { message: format!("{fault} ({origin})"), ..fault }
+    opened.map_err(|fault| match fault.kind {
+        FaultKind::NotSent => {
+            Fault { message: peer.identity.with_origin(&fault.message, &address), ..fault }
         }
         _ => fault,
     })
@@ -128,13 +132,11 @@ async fn open_at(
     let mut attempts = [&[Full][..], &[Bare, Full], &[Bare, WithoutHello], &[Bare]].into_iter();
     let mut levels = attempts.next().unwrap_or_default();
     loop {
-        connector.set_step(&match identity.origin(address) {
-            Some(origin) => format!("connecting ({origin})"),
-            None => "connecting".to_owned(),
-        });
+        connector.set_step(&identity.with_origin("connecting took too long", address));
         let (connection, mut close_on_drop) =
             connector.connect(socket_addr, address, &options.inbox).await?;
-        connector.set_stage(DialStage::Handshake(clock::now()), "the handshake");
+        let step = with_hint(NO_HANDSHAKE, MAY_BE_BLOCKED);
+        connector.set_stage(DialStage::Handshake(clock::now()), &step);
         let mut level = Full;
         let handshake = async {
             let mut shaken = Handshake::default();
@@ -151,16 +153,9 @@ async fn open_at(
             }
             identity.verify(&connection, address, shaken.answer, &connector.warnings).await
         };
-        let hint = address.access.tls.as_ref().map(
-            |_| " (if this port has no TLS, write redis://; on a slow link, raise reply_timeout)",
-        );
         let limit = connector.limits().reply_timeout;
-        let silent = || {
-            Fault::not_sent(format!("no handshake within {limit:?}{}", hint.unwrap_or_default()))
-                .timed_out()
-        };
         let outcome = connector.unless_silent(&connection, limit, handshake).await;
-        let Err(fault) = outcome.unwrap_or_else(|| Err(silent())) else {
+        let Err(fault) = outcome.unwrap_or_else(|| Err(silent(address, limit))) else {
             if !connection.takes_messages() {
                 connector.warnings.once(NO_RESP3, address);
             }
@@ -190,6 +185,18 @@ async fn open_at(
             }
         };
     }
+}
+
+/// The fault for a handshake without a reply. A frozen server is more common than a wrong scheme.
+fn silent(address: &ServerAddress, limit: Duration) -> Fault {
+    let message = format!("{NO_HANDSHAKE} within {}", rounded(limit));
+    let fault = Fault::not_sent(message).timed_out().with_hint(MAY_BE_BLOCKED);
+    if address.access.tls.is_none() {
+        return fault;
+    }
+    fault
+        .with_hint("on a slow link, raise reply_timeout")
+        .with_hint("if this URL has never worked and the port has no TLS, write redis://")
 }
 
 #[cfg(test)]

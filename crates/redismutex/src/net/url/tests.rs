@@ -497,3 +497,10 @@ fn tls_without_its_feature_names_both_features() {
     let why = Topology::parse("rediss://h").err().unwrap();
     assert!(why.contains("tls-rustls,") && why.contains("tls-rustls-no-provider"), "{why}");
 }
+
+#[test]
+fn setting_of_a_lock_is_told_where_it_belongs_and_is_not_quoted() {
+    let why = |word| super::query::parse(&format!("password=a&{word}")).err().unwrap();
+    assert!(why("renew=true").contains("to RedisMutex"));
+    assert_eq!(why("renew=true"), why("label=rest-of-a-password"));
+}

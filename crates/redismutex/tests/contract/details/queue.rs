@@ -42,7 +42,8 @@ fn a_queue_of_another_type_keeps_nobody_from_releasing() {
     assert_eq!(server.admin().get(&key), None);
     let error = mutex.acquire(&key).unwrap_err();
     assert!(
-        matches!(error, Error::Config { .. }) && error.to_string().contains("companion keys"),
+        matches!(error, Error::Config { .. })
+            && error.to_string().contains("redismutex's own keys"),
         "{error}"
     );
 }

@@ -292,3 +292,19 @@ fn a_long_list_scrolls_with_the_selection() {
     shows(&mut state, "", "k002", "k011");
     shows(&mut state, "g", "k000", "k000");
 }
+
+#[test]
+fn hold_time_is_shown_only_where_it_is_known() {
+    let (mut state, now) = view();
+    let mut rows = vec![row("ours", 1, 0, 30), row("plain", 2, 0, 30)];
+    rows[0].holder.age = Some(Duration::from_secs(185));
+    rows[1].holder.age = None;
+    state.update(Ok(rows), now);
+    for width in [68, 80, 92, 110, 118] {
+        let picture = drawn_at(&mut state, width);
+        let lines: Vec<_> = picture.lines().skip(2).collect();
+        let column = lines[0].split_once("HELD").unwrap().0.chars().count();
+        let cell = |line: &str| line.chars().skip(column).take(6).collect::<String>();
+        assert_eq!([cell(lines[1]), cell(lines[2])], ["3m 05s", "-     "], "{picture}");
+    }
+}

@@ -3,8 +3,8 @@
 //! The question is a GET of the lock. Unlike CLUSTER SLOTS it is cheap, every ACL for locks allows
 //! it, and a node that is cut off answers CLUSTERDOWN instead of giving its stale slot map.
 
+use super::Cluster;
 use super::failed_routes::{FailedRoute, Finding};
-use super::{Cluster, redirect_address};
 use crate::Instant;
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::transport::node::Connecting;
@@ -179,7 +179,7 @@ impl<E: Env> Questions<E> {
 /// The owner of the slot according to `node`'s `reply` to a GET, if it knows one.
 fn named_owner<E: Env>(node: &Node<E>, reply: &Result<Value, Fault>) -> Option<E> {
     match reply {
-        Err(fault) if fault.is_moved() => Some(node.env().at(redirect_address(fault)?)),
+        Err(fault) if fault.is_moved() => Some(node.env().at(fault.redirect_address()?)),
         Err(fault) if fault.may_pass() && !fault.is_redirect() => None,
         _ => Some(node.env().clone()),
     }
@@ -187,7 +187,11 @@ fn named_owner<E: Env>(node: &Node<E>, reply: &Result<Value, Fault>) -> Option<E
 
 /// A cluster forgets the address of a node when another server answers there.
 fn lacks_address(reply: &Result<Value, Fault>) -> bool {
-    reply.as_ref().err().and_then(redirect_address).is_some_and(|address| address.ends_with(":0"))
+    reply
+        .as_ref()
+        .err()
+        .and_then(Fault::redirect_address)
+        .is_some_and(|address| address.ends_with(":0"))
 }
 
 fn confirm<E: Env>(cluster: &Cluster<E>, route: &FailedRoute, node: &Node<E>) {

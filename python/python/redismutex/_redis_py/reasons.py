@@ -1,0 +1,29 @@
+"""Reasons for the client transport that change its warning. Any other reason is a plain `str`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+
+class Mocked(str):
+    """A reason that is a test's mock, and so needs no warning."""
+
+
+class Remediable(str):
+    """A reason that a URL or a plain client would not remove."""
+
+    remedy: str
+
+
+def with_remedy(text: str, remedy: str) -> str:
+    reason = Remediable(text)
+    reason.remedy = remedy
+    return reason
+
+
+def given(settings: Sequence[str], subject: str = "it has") -> str:
+    """The reason for `settings` that a native connection cannot reproduce."""
+    text = f"{subject} been given {', '.join(settings)}"
+    if not any(name.endswith("_connect_func") for name in settings):
+        return text
+    return with_remedy(text, "log in with a credential_provider instead of that hook")

@@ -1,0 +1,1 @@
+"""The messages of ordinary incidents, which `snapshot.txt` shows."""
