@@ -2,7 +2,7 @@
 
 use crate::convert::Seconds;
 use pyo3::prelude::*;
-use redismutex::{Key, Loss};
+use redismutex::Key;
 use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::engine::{EventKind, Observer};
 use redismutex_core::machine::LossReason;
@@ -72,7 +72,7 @@ impl EventQueue {
                 _ => return,
             };
             let cause = match event {
-                EventKind::Lost { reason, .. } => Loss::of(reason.clone()).to_string(),
+                EventKind::Lost { reason, .. } => reason.to_string(),
                 _ => String::new(),
             };
             // The receiver is never dropped.

@@ -255,9 +255,14 @@ impl Ballot {
         };
         let is_silence = faults.iter().all(|fault| fault.is_silence());
         let verb = if is_silence { "answered" } else { "accepted the request" };
-        let message = match answered < majority(voters) {
-            true => too_few(answered, voters, verb, faults.iter().copied()),
-            false => self.disagreement(),
+        // A round ends once too many have failed, so a healthy server may not have replied yet.
+        let unfailed = voters - self.faults().count();
+        let message = if answered >= majority(voters) {
+            self.disagreement()
+        } else if (1..majority(voters)).contains(&unfailed) {
+            format!("at most {}", too_few(unfailed, voters, verb, faults.iter().copied()))
+        } else {
+            too_few(answered, voters, verb, faults.iter().copied())
         };
         // The combined fault gets the first of these kinds that any server's fault has.
         let kinds = [FaultKind::Unknown, FaultKind::Refusing, FaultKind::NotSent];

@@ -71,13 +71,16 @@ pub enum Error {
     },
 
     /// The lease expired or the key was removed. Work done since then was not protected.
-    #[error("lost a lock: {key:?} is no longer ours, and work under it is not protected: {loss}")]
+    #[error("lost a lock: {key:?} is no longer ours, and work under it is not protected: {why}")]
     #[non_exhaustive]
     Lost {
         /// The lock's key.
         key: Key,
         /// Why the lock was lost.
         loss: Loss,
+        /// The words for `loss`, which also say whether renewal was off.
+        #[doc(hidden)]
+        why: String,
     },
 
     /// The server could not be reached or did not execute the request. Says nothing about whether
@@ -93,7 +96,7 @@ pub enum Error {
         // `r#` keeps thiserror from returning it in `source()`, so reports print it only once.
         #[deprecated(note = "renamed to `cause`")]
         r#source: Cause,
-        /// What has failed.
+        /// The operation that has failed.
         #[doc(hidden)]
         operation: Operation,
     },
@@ -106,7 +109,7 @@ pub enum Error {
         key: Option<Key>,
         /// The server's error, with a remedy.
         cause: Cause,
-        /// What has failed.
+        /// The operation that has failed.
         #[doc(hidden)]
         operation: Operation,
     },
@@ -228,11 +231,10 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// For the Python package.
-    #[doc(hidden)]
-    pub fn of(reason: LossReason) -> Self {
+    pub(crate) fn of(reason: LossReason) -> Self {
         match reason {
             LossReason::Expired(fault) => Self::Expired(fault.map(|fault| fault.message)),
+            LossReason::RenewalOff => Self::Expired(None),
             LossReason::MaxHold => Self::MaxHold,
             _ => Self::TakenAway,
         }
@@ -246,16 +248,9 @@ impl fmt::Display for Loss {
                 "its lease ended (the TTL ran out) because renewal was off or the process was \
                  stalled; hint: if renew is off, turn it on or raise expiry",
             ),
-            Self::Expired(Some(fault)) => {
-                write!(f, "its lease ended and could not be renewed: {fault}")
-            }
-            Self::TakenAway => f.write_str(
-                "the key was deleted or another client holds it; hint: look for an eviction, a \
-                 flush, a restart, a failover or a release by force",
-            ),
-            Self::MaxHold => f.write_str(
-                "it was held for max_hold; hint: check whether the work hung, or raise max_hold",
-            ),
+            Self::Expired(Some(fault)) => LossReason::Expired(Some(Fault::unknown(fault))).fmt(f),
+            Self::TakenAway => LossReason::TakenAway.fmt(f),
+            Self::MaxHold => LossReason::MaxHold.fmt(f),
         }
     }
 }
@@ -463,7 +458,7 @@ impl Error {
 
     /// Creates [`Error::Lost`].
     pub fn of_loss(key: impl AsRef<[u8]>, loss: Loss) -> Self {
-        Self::Lost { key: Key::new(key.as_ref()), loss }
+        Self::Lost { key: Key::new(key.as_ref()), why: loss.to_string(), loss }
     }
 
     /// Creates the error for a server's error reply, such as `READONLY You can't write`.
@@ -476,7 +471,8 @@ impl Error {
     }
 
     pub(crate) fn lost(key: &Key, reason: Option<LossReason>) -> Self {
-        Self::Lost { key: key.clone(), loss: reason.map_or(Loss::TakenAway, Loss::of) }
+        let reason = reason.unwrap_or(LossReason::TakenAway);
+        Self::Lost { key: key.clone(), why: reason.to_string(), loss: Loss::of(reason) }
     }
 
     pub(crate) fn of_fault(key: Option<&Key>, fault: Fault) -> Self {

@@ -444,3 +444,24 @@ fn second_question_mark_in_a_url_is_logged_without_its_values() {
     assert!(was_told(&["WARN", "second ?", "write &"]));
     assert!(lock(&TOLD).iter().all(|line| !line.contains("private")));
 }
+
+#[test]
+fn outage_of_many_waiters_has_one_warning_for_its_start_and_one_for_its_end() {
+    let _turn = my_turn();
+    set(Behaviour::Quick);
+    let server = Server::start();
+    let mutex = mutex(Kind::Blocking, &server);
+    server.admin().cmd(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    thread::scope(|scope| {
+        for key in ["crowd:a", "crowd:b", "crowd:c"] {
+            let mutex = &mutex;
+            scope.spawn(move || drop(mutex.acquire(key).unwrap()));
+            assert!(was_told(&[key, "NOREPLICAS"]));
+        }
+        server.admin().cmd(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    });
+    let told = lock(&TOLD).clone();
+    let warnings: Vec<_> =
+        told.iter().filter(|line| line.starts_with("WARN") && line.contains("crowd:")).collect();
+    assert!(matches!(warnings[..], [_, end] if end.contains("answers again")), "{warnings:?}");
+}

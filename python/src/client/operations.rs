@@ -9,7 +9,7 @@ use crate::events::EventQueue;
 use crate::settings::Settings;
 use crate::signals::OwnerProcess;
 use pyo3::prelude::*;
-use redismutex::{Error, Inspection, Loss, clock};
+use redismutex::{Error, Inspection, clock};
 use redismutex_core::engine::sync::lock;
 use redismutex_core::external;
 use redismutex_core::machine::Subscription;
@@ -182,7 +182,7 @@ impl Grant {
         if !self.process.is_this() {
             return Some(LOSS_BY_FORK.to_owned());
         }
-        self.grant.loss(clock::now()).map(|reason| Loss::of(reason).to_string())
+        self.grant.loss(clock::now()).map(|reason| reason.to_string())
     }
 
     fn renewal_due(&self) -> f64 {

@@ -126,7 +126,7 @@ macro_rules! guard_class {
                 if !self.context.owner.is_in_this_process() {
                     return Some($crate::errors::LOSS_BY_FORK.to_owned());
                 }
-                let loss = self.lease().loss().map(|loss| loss.to_string());
+                let loss = self.lease().describe_loss();
                 let is_abandoned = self.ownership.is_abandoned();
                 loss.or_else(|| is_abandoned.then(|| "its downgrade did not finish".to_owned()))
             }

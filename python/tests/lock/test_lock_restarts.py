@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import functools
 import gc
-import re
 import threading
 import time
 from collections.abc import Callable
@@ -85,13 +84,13 @@ async def test_new_lock_of_a_url_notices_an_empty_restart(quiet_server: Server, 
 
 
 @both_classes
-async def test_refusal_in_a_pause_is_logged_once_with_a_remedy_that_works(quiet_server, kind, caplog):
+async def test_refusal_in_a_pause_is_logged_once_with_only_the_safe_step(quiet_server, kind, caplog):
     pause(quiet_server)
     for _ in range(3):
         assert not await done(kind(quiet_server.url, "key", HOUR).acquire(blocking=False))
     assert caplog.text.count("acquire returned False") == 1
-    (remedy,) = re.findall(r"lock_class=(.*\)) \(logged", caplog.text)
-    lock_class = eval(remedy, {"functools": functools, "redismutex": redismutex})
+    assert "grant_at_once" not in caplog.text
+    lock_class = functools.partial(kind, after_failover="grant_at_once")
     client = (redis if kind is Lock else redis.asyncio).from_url(quiet_server.url)
     assert await done(client.lock("key", HOUR, lock_class=lock_class).acquire(blocking=False))
 

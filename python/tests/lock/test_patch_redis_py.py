@@ -424,7 +424,7 @@ assert works(conn.lock(KEY))
 """,
         quiet_server.url,
     )
-    assert output.count('"no_pause"} to patch_redis_py') == 1
+    assert output.count("acquire returned False") == 1
 
 
 def test_script_that_a_mocked_client_has_left_in_the_class_does_not_run(run):

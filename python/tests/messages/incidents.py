@@ -6,7 +6,6 @@ closed connection and a refused one, the incident waits for the lasting cause or
 
 from __future__ import annotations
 
-import re
 import signal
 import subprocess
 import time
@@ -215,7 +214,7 @@ def down_and_back(scene: Scene) -> None:
     server = scene.server()
     server.kill()
     scene.urls[0] += "&after_restart=grant_at_once"
-    waiter = scene.python("block_time=600").begin(BLOCK)
+    waiter = scene.python("block_time=600, renew=True").begin(BLOCK)
     leader = scene.command("lead scheduler -- sh job.sh")
     waiter.logs("refused")
     leader.logs("refused")
@@ -390,12 +389,10 @@ def cluster_shard_down(scene: Scene) -> None:
 def quorum_without_majority(scene: Scene) -> None:
     """Two of a quorum's three servers are down. The work does not run."""
     nodes = [scene.server() for _ in range(3)]
+    # The message sorts the servers by their real addresses.
+    nodes.sort(key=lambda node: str(node.port))
+    scene.aliases = {f"127.0.0.1:{node.port}": f"10.0.0.{number}:6379" for number, node in enumerate(nodes, 1)}
     for node in nodes[1:]:
         node.kill()
     scene.urls = [url(node.port) for node in nodes]
-    # Python is left out: its error counts the healthy server only if that replies soon enough.
-    job = scene.command(TRY)
-    job.ends()
-    # The servers are listed in the order in which they have failed.
-    swapped = f"({nodes[2].port})(.*)({nodes[1].port})"
-    job.transcript = [re.sub(swapped, r"\3\2\1", line) for line in job.transcript]
+    try_both(scene)

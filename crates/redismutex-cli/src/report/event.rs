@@ -312,7 +312,7 @@ pub(crate) fn not_acquired(locks: &LockNames, cause: &str) -> String {
     format!("could not acquire {locks}, so {}: {cause}", not_run())
 }
 
-/// What becomes of the work without the lock. Whether a script goes on is up to the script.
+/// The consequence of a failed acquisition. After a failed `hold`, the script may go on.
 fn not_run() -> &'static str {
     if env::is_background_hold() { "`hold` failed" } else { "the command did not run" }
 }

@@ -42,7 +42,7 @@ pub(crate) fn sentence(run: &LastRun) -> String {
     format!("{}, {ended}{tries}", host(run))
 }
 
-/// What it takes to repeat a run that `once` has found, if that run has failed.
+/// Whether and when `once` repeats the `LastRun`, if that has failed.
 #[derive(Clone, Copy)]
 pub(crate) enum Retry {
     /// `--retry` allows no more attempts.

@@ -85,7 +85,7 @@ pub(crate) struct WaitStatus {
     pub(super) server: ServerHealth,
 }
 
-/// What a status shows about the server.
+/// The server's state, as far as a `WaitStatus` shows it.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum ServerHealth {
     /// It has named another holder, and the wait has no fault.

@@ -53,10 +53,7 @@ pub enum EventKind {
     /// An acquisition got a fault and keeps retrying. Reported once for each kind of fault.
     WaitFault(Fault),
     /// The server has answered a waiter again, after a [`WaitFault`](Self::WaitFault).
-    WaitRecovered {
-        /// Whether any of the faults was more than a failover pause.
-        was_outage: bool,
-    },
+    WaitRecovered,
     /// A leader's work has failed with this error, or the leader cannot stand at all.
     LeaderFailed(String),
     /// An acquisition failed because the server was unavailable or refused the request.

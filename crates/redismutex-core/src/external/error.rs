@@ -29,7 +29,7 @@ pub enum Error {
         key: Key,
         /// The error of the server or the client.
         fault: Fault,
-        /// What has failed.
+        /// The operation that has failed.
         operation: Operation,
     },
     /// The settings or the key are invalid.
@@ -39,7 +39,7 @@ pub enum Error {
     },
 }
 
-/// What a fault has made fail. Only the message depends on it.
+/// The operation that a `Fault` has ended. Only the message depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// An acquisition of any kind of lock.

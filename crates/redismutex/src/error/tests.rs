@@ -1,4 +1,4 @@
-//! What the messages of errors say.
+//! Tests the `Display` of `Error`.
 
 use super::*;
 use redismutex_core::text::is_terminal_control;

@@ -8,6 +8,7 @@ use crate::sys::process::OwnerProcess;
 use crate::{Error, Fence, Key, Loss};
 use redismutex_core::Instant;
 use redismutex_core::engine::{Ending, Lease as EngineLease, Lost};
+use redismutex_core::machine::LossReason;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -83,12 +84,12 @@ impl Lease {
     }
 
     /// The first key that is lost, and why.
-    fn first_loss(&self) -> Option<(&Key, Loss)> {
+    fn first_loss(&self) -> Option<(&Key, LossReason)> {
         // A forked child must not lock a `Mutex` that another thread may have held during the fork.
         if !self.origin.is_here() {
-            return Some((&self.lease.keys.lock, Loss::TakenAway));
+            return Some((&self.lease.keys.lock, LossReason::TakenAway));
         }
-        self.all().find_map(|it| Some((&it.keys.lock, Loss::of(it.known_loss(clock::now())?))))
+        self.all().find_map(|it| Some((&it.keys.lock, it.known_loss(clock::now())?)))
     }
 
     /// The fencing token of the grant. `None` if the server does not allow scripts, and for several
@@ -122,7 +123,13 @@ impl Lease {
     /// That shows here, but does not complete [`lost`](Self::lost).
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
-        self.first_loss().map(|(_, loss)| loss)
+        self.first_loss().map(|(_, reason)| Loss::of(reason))
+    }
+
+    /// The cause that [`Error::Lost`] would name. Public for the Python package.
+    #[doc(hidden)]
+    pub fn describe_loss(&self) -> Option<String> {
+        self.first_loss().map(|(_, reason)| reason.to_string())
     }
 
     /// The key that [`loss`](Self::loss) is about.
@@ -302,8 +309,8 @@ impl Lease {
     }
 
     pub(crate) fn error(&self) -> Error {
-        if let Some((key, loss)) = self.first_loss() {
-            return Error::of_loss(key.as_bytes(), loss);
+        if let Some((key, reason)) = self.first_loss() {
+            return Error::lost(key, Some(reason));
         }
         // Pass the deadline as the time, because the timer may not have recorded the loss yet.
         Error::lost(&self.lease.keys.lock, self.lease.loss_at(self.lease.deadline()))

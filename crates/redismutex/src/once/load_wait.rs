@@ -36,7 +36,7 @@ impl<'a> LoadWait<'a> {
     pub(super) fn on_reply(&mut self) {
         if self.fault.take().is_some() {
             self.waited = self.began.until(self.mutex.client.env().now());
-            self.report(EventKind::WaitRecovered { was_outage: true });
+            self.report(EventKind::WaitRecovered);
         }
     }
 

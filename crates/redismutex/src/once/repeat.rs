@@ -82,8 +82,6 @@ pub(crate) struct TurnsInner {
     ask_at: Instant,
     /// `Some` from a failed attempt until the server answers.
     fault: Option<ShownFault>,
-    /// Whether a fault since the last answer was more than a failover pause.
-    is_outage: bool,
 }
 
 impl TurnsInner {
@@ -92,16 +90,7 @@ impl TurnsInner {
         let key = Key::new(&mutex.prefixed(key));
         let mutex = mutex.clone().persistent();
         let schedule = schedule.with_shared_delay(machine.retry_delay());
-        Self {
-            mutex,
-            key,
-            schedule,
-            machine,
-            last: None,
-            ask_at: Instant(0),
-            fault: None,
-            is_outage: false,
-        }
+        Self { mutex, key, schedule, machine, last: None, ask_at: Instant(0), fault: None }
     }
 
     async fn attempt(&mut self) -> Result<Once<(GuardInner, Period)>, Error> {
@@ -109,8 +98,7 @@ impl TurnsInner {
             // `once` may wait for another host's run, and would show the fault for as long.
             self.mutex.inspect_with(self.key.as_bytes(), 0).await?;
             self.fault = None;
-            let was_outage = std::mem::take(&mut self.is_outage);
-            self.report(EventKind::WaitRecovered { was_outage });
+            self.report(EventKind::WaitRecovered);
         }
         once(&self.mutex, self.key.as_bytes(), &self.schedule, |hold, period| (hold, period)).await
     }
@@ -151,7 +139,6 @@ impl TurnsInner {
                     let Error::Unavailable { cause, .. } = error else { return Err(error) };
                     let client = &self.mutex.client;
                     self.fault = Some(ShownFault::new(client, self.key.clone(), cause.0.clone()));
-                    self.is_outage |= cause.retry_after().is_none();
                     self.report(EventKind::Unavailable(cause.0));
                 }
             }

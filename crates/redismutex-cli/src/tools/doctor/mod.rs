@@ -55,7 +55,7 @@ pub(super) struct Finding {
     check: &'static str,
     /// For an `ok`, this should fit one line of a terminal.
     text: String,
-    /// What else the reader of an `ok` has to know. It stands below the table.
+    /// The details of an `ok`, which `doctor` prints below the table.
     note: Option<String>,
     obstacle: Option<Obstacle>,
 }

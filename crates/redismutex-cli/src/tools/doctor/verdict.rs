@@ -5,7 +5,7 @@ use super::{Finding, Severity};
 /// The checks that the test lock passes through.
 const TEST_LOCK_CHECKS: [&str; 4] = ["acquire", "extend", "channels", "release"];
 
-/// What keeps clients from new locks even if the test lock works, because that ignores pauses.
+/// A reason why clients get no new locks although the test lock, which ignores pauses, works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
     Pause,

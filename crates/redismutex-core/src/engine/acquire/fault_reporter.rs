@@ -18,8 +18,6 @@ pub(super) struct FaultReporter<'a, E: Env> {
     label: &'a Arc<str>,
     id: WaiterId,
     is_clear: bool,
-    /// Whether a fault since the last answer was more than a failover pause.
-    is_outage: bool,
     /// Boxed, because every future that acquires contains this reporter.
     last_reported: Option<Box<(Fault, Instant)>>,
 }
@@ -27,7 +25,7 @@ pub(super) struct FaultReporter<'a, E: Env> {
 impl<'a, E: Env> FaultReporter<'a, E> {
     pub(super) fn new(servers: &'a Servers<E>, keys: Arc<LockKeys>, label: &'a Arc<str>) -> Self {
         let id = servers.inbox().mailboxes.new_id();
-        Self { servers, keys, label, id, is_clear: true, is_outage: false, last_reported: None }
+        Self { servers, keys, label, id, is_clear: true, last_reported: None }
     }
 
     /// Stores why the acquisition waits, and reports no event.
@@ -49,7 +47,6 @@ impl<'a, E: Env> FaultReporter<'a, E> {
             (last.kind, &last.code) != (fault.kind, &fault.code) || now >= *at + REMINDER_INTERVAL
         }) {
             self.last_reported = Some(Box::new((fault.clone(), now)));
-            self.is_outage |= fault.pause_left().is_none();
             self.report(EventKind::WaitFault(fault.clone()));
         }
     }
@@ -57,8 +54,7 @@ impl<'a, E: Env> FaultReporter<'a, E> {
     /// Reports the end of a fault that was reported.
     pub(super) fn answered(&mut self) {
         if self.last_reported.take().is_some() {
-            let was_outage = std::mem::take(&mut self.is_outage);
-            self.report(EventKind::WaitRecovered { was_outage });
+            self.report(EventKind::WaitRecovered);
         }
     }
 

@@ -54,10 +54,10 @@ const TRANSIENT: [&str; 7] =
     ["timeout", "timed out", "killed", "try again", "too many", "exceeded", "max number"];
 /// Part of a single server's error reply to `CLUSTER`.
 pub(super) const NO_CLUSTER: &str = "cluster support disabled";
-/// What `clock.lua` raises if it cannot read the clock.
+/// The error that `clock.lua` raises if it cannot read the clock.
 pub(super) const NO_TIME: &str = "may not call TIME";
 
-/// What a server's error says in words only, because its code does not tell.
+/// A cause that only the text of a server's error shows, and not its code.
 #[derive(Clone, Copy)]
 pub(super) enum Symptom {
     NoCluster,

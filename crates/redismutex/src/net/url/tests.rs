@@ -499,8 +499,8 @@ fn tls_without_its_feature_names_both_features() {
 }
 
 #[test]
-fn setting_of_a_lock_is_told_where_it_belongs_and_is_not_quoted() {
+fn setting_of_a_lock_is_told_where_it_belongs_without_its_value() {
     let why = |word| super::query::parse(&format!("password=a&{word}")).err().unwrap();
-    assert!(why("renew=true").contains("to RedisMutex"));
-    assert_eq!(why("renew=true"), why("label=rest-of-a-password"));
+    assert!(why("renew=true").starts_with("renew is a setting of the lock"));
+    assert_eq!(why("renew=true"), why("renew=rest-of-a-password"));
 }
