@@ -85,7 +85,7 @@ def test_mutex_excludes_the_lock_of_a_renaming_client(conn, key, transport, kind
     with client.lock(key, timeout=LONG_LEASE, lock_class=Lock):
         assert conn.exists(f"acme:{key}")
     (warning,) = warned()
-    assert f"'{key}'" in warning and f"'acme:{key}'" in warning
+    assert f'"{key}"' in warning and f'"acme:{key}"' in warning
     assert not conn.exists("acme:redismutex:probe")
 
 

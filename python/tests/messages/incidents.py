@@ -26,6 +26,7 @@ RUN = "run deploy -- sh job.sh"
 TRY = "run -n deploy -- sh job.sh"
 RUN_WITH_SHORT_LEASE = f"run --expiry {SHORT_LEASE} deploy -- sh job.sh"
 RENEWED_SHORT_LEASE = f"expiry={SHORT_LEASE}, renew=True"
+MAIN_LINES_OF_DOCTOR = "^(?!ok |$)|^ok +(unplanned|url) "
 # Sentinel and Cluster then never declare a server dead, which would change the cause.
 HOUR_MS = "3600000"
 
@@ -345,16 +346,16 @@ def once_after_failure(scene: Scene) -> None:
 
 @incident
 def doctor_without_persistence(scene: Scene) -> None:
-    """Redis is healthy, but saves no data. The lines with `ok` are left out."""
+    """Redis is healthy, but saves no data. Most lines with `ok` are left out."""
     scene.server()
-    scene.command("doctor").ends(keep="^(?!ok |$)")
+    scene.command("doctor").ends(keep=MAIN_LINES_OF_DOCTOR)
 
 
 @incident
 def doctor_with_eviction(scene: Scene) -> None:
-    """Redis is set up to evict keys, including locks. The lines with `ok` are left out."""
+    """Redis is set up to evict keys, including locks. Most lines with `ok` are left out."""
     scene.server("--appendonly", "yes", "--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru")
-    scene.command("doctor").ends(keep="^(?!ok |$)")
+    scene.command("doctor").ends(keep=MAIN_LINES_OF_DOCTOR)
 
 
 @incident

@@ -75,7 +75,7 @@ class Scene(contextlib.ExitStack):
         for real, fixed in self.aliases.items():
             text = text.replace(real, fixed)
         for number, client in enumerate(self.clients, 1):
-            label = rf"[\w.-]+:{client.process.pid} (sh|python)[\d.]*"
+            label = rf"[\w.-]+:{client.process.pid} (sh|python)(\d(\.\d+)?)?"
             text = re.sub(label, rf"web-{number}:4711 \1", text)
         # A fencing token.
         text = re.sub(r"\b\d{16}\b", "1798346851204417", text)

@@ -33,6 +33,7 @@ class WaitLog:
         # When the outage of each server was last logged, and the locks that it has delayed.
         self._warned_at: dict[object, float] = {}
         self._delayed: set[LockId] = set()
+        self._logged_by_waiter: set[LockId] = set()
         # The locks of `reported` faults. Their waiters may end without a word, which is
         # no recovery.
         self._unrecovered: set[LockId] = set()
@@ -54,8 +55,8 @@ class WaitLog:
 
     def reported(self, waiter: object, lock: LockId, fault: str) -> None:
         """Like `set_fault`, for a waiter that has logged the fault itself."""
+        self._logged_by_waiter.add(lock)
         self.set_fault(waiter, lock, fault)
-        self._warned_at[lock[0]] = _log.now()
         self._delayed.add(lock)
         self._unrecovered.add(lock)
 
@@ -90,6 +91,7 @@ class WaitLog:
         if self._delayed:
             for lock in set(locks) - self.current().keys():
                 self._delayed.discard(lock)
+                self._logged_by_waiter.discard(lock)
                 self._unrecovered.discard(lock)
 
     def _poll(self) -> Optional[float]:
@@ -109,13 +111,14 @@ class WaitLog:
         recovered = ended - self._unrecovered
         self._delayed = set(faults)
         self._unrecovered -= ended
+        self._logged_by_waiter -= ended
         places = {place for place, _ in faults}
         for place in places:
-            if now > self._warned_at.get(place, -inf) + _REMINDER_SECONDS:
+            locks = [lock for lock in faults if lock[0] == place and lock not in self._logged_by_waiter]
+            if locks and now > self._warned_at.get(place, -inf) + _REMINDER_SECONDS:
                 self._warned_at[place] = now
-                locks = [lock for lock in faults if lock[0] == place]
                 _log.logger.warning("still waiting for %s, and retrying: %s", _named(locks), faults[locks[0]])
-        for place in self._warned_at.copy().keys() - places:
+        for place in {*self._warned_at, *(place for place, _ in recovered)} - places:
             self._warned_at.pop(place, None)
             if locks := [lock for lock in recovered if lock[0] == place]:
                 server = f" on {place}" if isinstance(place, str) else ""

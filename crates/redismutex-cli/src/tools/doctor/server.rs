@@ -103,8 +103,8 @@ fn eviction(server: &Server) -> Finding {
         (Some(policy), true) => Finding::remedy(
             CHECK,
             format!(
-                "{policy}: when memory is short, Redis evicts locks that are held; hint: {}, or \
-                 use a separate server for locks",
+                "{policy}: when memory is short, Redis evicts locks that are held; hint: use a \
+                 separate server for locks, or accept that a full server rejects writes: {}",
                 advice(Some(server), &[("maxmemory-policy", "noeviction")])
             ),
         ),

@@ -12,9 +12,9 @@ const REMEDY_IN_CLUSTER: &str =
 const OR_PLAIN_COMMANDS: &str = ", or +set +get with DELIFEQ or DELEX,";
 /// The keys that an ACL has to allow. A server's error does not show the user's prefix, so the rule
 /// for hash tags has an example.
-const KEYS_OF_LOCK: &str = "the lock's key and the keys that begin with redismutex:{<that key>. If \
-    that key contains braces, add ~redismutex:{*}:app:* with your prefix for app:. The prefix must \
-    end in a separator, and the rule also matches others' keys that contain }:app:";
+const KEYS_OF_LOCK: &str = "the lock's key and redismutex's own keys; `redismutex doctor` prints \
+    the rules; keys with braces under a prefix that ends in a separator, such as app:, need \
+    ~redismutex:{*}:app:*, which also matches others' keys that contain }:app:";
 
 /// A remedy for the user, if the server's error names none.
 pub(super) fn of(code: &str, detail: &str) -> Option<String> {
@@ -29,8 +29,8 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         "OOM" => "raise the server's maxmemory, or free some memory",
         "MISCONF" => "the server cannot save to disk and refuses writes: fix its persistence",
         "NOREPLICAS" => {
-            "the server has too few replicas for min-replicas-to-write; if it was replaced, stop it \
-             or make it a replica"
+            "the server has too few replicas for min-replicas-to-write, so bring them back; only if \
+             another server is now the primary, make this one its replica"
         }
         "READONLY" | "MASTERDOWN" => "this is a replica: connect to the primary",
         "BUSY" => "another client's script blocks the server: wait, or stop it with SCRIPT KILL",
