@@ -6,9 +6,8 @@ use clap::{CommandFactory as _, Parser};
 
 /// Run any program under a lock on Redis or Valkey, and inspect locks.
 ///
-/// The lock is a lease that is renewed while the program runs. Waiters get the lock in order of
-/// arrival. If the lock is lost, the program gets TERM before the server can grant the lock to
-/// another client.
+/// The lock has a TTL, and is renewed while the program runs. Waiters get the lock in order of
+/// arrival. If the lock is lost, the program gets TERM before another client can acquire it.
 #[derive(Parser)]
 #[command(name = "redismutex", version, after_help = exit::table(), max_term_width = 100)]
 pub(crate) struct Cli {

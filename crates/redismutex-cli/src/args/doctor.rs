@@ -16,31 +16,33 @@ use std::ffi::OsString;
 /// warning. Notes follow the rows, and the last line says whether locks work.
 ///
 /// The test lock needs a name that the user may write, which `doctor` takes from the user's ACL. If
-/// the ACL is unreadable, give the pattern of your keys. `acl` prints the rules that the user lacks
-/// for any kind of lock. Apply all its lines, and one round suffices. `era` appears if the user may
-/// not use the keys that record the failover pause.
+/// the ACL is unreadable, give the pattern of your keys. The row `acl` prints the rules that the
+/// user lacks for any kind of lock. Apply all of them together. `era` appears if the user may not
+/// use the keys that record the failover pause.
 ///
 /// The last checks are about failovers. `unplanned` says how long the failover pause lasts after a
-/// crash. `mix` appears if the server's records show clients with other settings. `planned` says
-/// whether clients can prove that a planned failover lost nothing, which spares the failover pause.
+/// crash. `mix` appears if clients with other settings have used the server. `planned` says whether
+/// clients can verify that a planned failover lost no writes, which avoids the failover pause.
 /// `url` prints the recommended URL for your servers.
 ///
-/// With `after_restart=always_pause` in the URL, `pause` warns while a server that has just started
-/// grants no new lock, and `uptime` warns if a server's uptime is missing or stands still.
+/// With `after_restart=always_pause` in the URL, `pause` warns while new locks are paused because
+/// Redis has just started, and `uptime` warns if a server's uptime is missing or stands still.
 ///
 /// With Sentinel, `partition` warns of a listed replica that is missing, and `priority` of a
 /// `replica-priority` of 0 or above 100. `margin` warns if a default `expiry`, or that of the URL,
-/// would use up the margin in `longest_lease`.
+/// is so close to `longest_lease` that a lock renewed by a replaced primary could outlast the
+/// pause.
 ///
 /// In a cluster it takes a test lock at each shard, and a shard that refuses it needs a remedy. A
 /// URL that reaches only one shard fails the check `url`, and `doctor` stops there with exit code
 /// 1.
 ///
-/// On a quorum it takes a test lock at each server. It warns of each server that has no vote
-/// because it is down, refuses the lock, pauses, or will pause at the next acquire, and says how
-/// many can vote. A minority that refuses the lock leaves the exit code at 0. Only the clients that
-/// knew a server can tell that it has restarted without its data. On a quorum, `doctor` therefore
-/// warns of a server that lacks the record of its pauses while another has one.
+/// On a quorum (Redlock) it takes a test lock at each server. It warns of each server that cannot
+/// count toward a majority because it is down, rejects the lock, is paused, or will pause at the
+/// next acquire. It also says how many servers remain. A minority that refuses the lock leaves the
+/// exit code at 0. Only the clients that knew a server can tell that it has restarted without its
+/// data. On a quorum, `doctor` therefore warns of a server that lacks redismutex's key for the
+/// pause while another server has it.
 ///
 /// During a failover pause, `doctor` cannot take its test lock. It reports the check `pause`
 /// instead, which is named `settling` in JSON. It does the same if the next acquire will begin the

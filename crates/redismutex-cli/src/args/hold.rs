@@ -9,8 +9,8 @@ use std::time::Duration;
 ///
 /// The output sets REDISMUTEX_KEY, REDISMUTEX_VALUE, REDISMUTEX_FENCE and REDISMUTEX_EXPIRES_AT.
 /// The lock is renewed in the background, and released by `redismutex release KEY` or when the
-/// shell exits. If the lock is lost, the shell gets TERM before the server can grant the lock to
-/// another client, and KILL after 5 s.
+/// shell exits. If the lock is lost, the shell gets TERM before another client can acquire it, and
+/// KILL after 5 seconds.
 ///
 /// In fish, write `redismutex hold KEY | source; or exit`. If the system has no /proc, as on macOS,
 /// add `--pid $$`, and see docs/reference/platforms.md. If a program reads the output instead of a
@@ -22,19 +22,22 @@ use std::time::Duration;
 /// that can happen, write `lock=$(redismutex hold KEY) || exit; eval "$lock"`.
 ///
 /// With several locks, the variables describe the latest, and `release KEY` finds the right token
-/// and server. The lock belongs to the shell that evaluates the output. Behind `timeout` or a
-/// wrapper, evaluate it within 5 s; the evaluation fails with 79 if the lock is gone.
+/// and server. The lock belongs to the shell that evaluates the output. If you start `hold` through
+/// `timeout` or another wrapper, evaluate its output within 5 seconds. The evaluation fails with 79
+/// if the lock is gone.
 ///
-/// When the shell exits or is killed, its foreground step keeps the lock, and jobs started with `&`
-/// do not. A step with `</dev/null`, an empty environment, its own session or another user is
-/// recognized only if it has run for 250 ms and is last in its pipeline. The release comes shortly
-/// afterwards, so release the lock in the script if the next command must find it free. Do the same
-/// if the shell is PID 1 of a container: its exit kills the process that would release the lock.
+/// When the shell exits or is killed, the lock is kept until its foreground step ends, but not for
+/// jobs started with `&`. A step with `</dev/null`, an empty environment, its own session or
+/// another user is recognized only if it has run for 250 ms and is last in its pipeline. The
+/// automatic release takes a moment, so release the lock in the script if the next command must
+/// find it free. Do the same if the shell is PID 1 of a container: its exit kills the process that
+/// would release the lock.
 ///
-/// On a loss, an interactive shell survives and only its jobs end. A process of another user cannot
-/// be stopped, and is named on the shell's standard error. With --pid, nothing is written to a
-/// socket or to another user's file. Killing a background process of `hold` counts as a loss within
-/// 2 s. If signal 9 hits all of them at once, the script runs on and the lock expires.
+/// If the lock is lost, an interactive shell survives and only its jobs end. A process of another
+/// user cannot be stopped, and is named on the shell's standard error. With --pid, nothing is
+/// written to a socket or to another user's file. Killing a background process of `hold` counts as
+/// a loss within 2 seconds. If signal 9 hits all of them at once, the script keeps running and the
+/// lock expires.
 ///
 /// By default, `systemctl stop` sends TERM to those background processes too, which counts as a
 /// loss and cuts the script's cleanup short. Give the unit `KillMode=mixed`, or use `run`.
@@ -59,8 +62,8 @@ pub(crate) struct HoldArgs {
     pub(crate) share: ShareArgs,
     #[command(flatten)]
     pub(crate) busy: BusyArgs,
-    /// How long the lease lasts unless renewed. In the URL, `expiry` replaces the default, or else
-    /// `longest_lease` caps it.
+    /// How long the lock lasts unless renewed. An `expiry` in the URL replaces the default. Without
+    /// one, the URL's `longest_lease` caps the default.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]
     pub(crate) expiry: Duration,
     /// Treat the lock as lost after this time.
@@ -70,8 +73,8 @@ pub(crate) struct HoldArgs {
     /// 0, hold the lock until it is released.
     #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(0..))]
     pub(crate) pid: Option<i32>,
-    /// Print nothing about waiting or a busy lock. Do not warn of a private server inside a
-    /// service.
+    /// Print nothing about waiting or a busy lock. Do not warn if --local starts its server inside
+    /// a systemd service.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Also report when the lock was acquired, and how long that took.

@@ -40,11 +40,12 @@ pub(crate) enum Command {
     /// lost or the server is unreachable, the command is terminated and the host waits in line
     /// again. `lead` exits when the command exits by itself.
     ///
-    /// Keep the service in the foreground: a daemon that forks runs on without the lock, and `lead`
-    /// can only warn of that. There is a systemd unit for it in docs/integrations/cron.md.
+    /// Keep the service in the foreground: a daemon that forks keeps running without the lock, and
+    /// `lead` can only warn of that. There is a systemd unit for it in docs/integrations/cron.md.
     ///
     /// When `lead` gets the lock after it has logged a wait, a loss or an outage, it logs a line
-    /// such as `acquired leader-scheduler after 2h`. So a standby's log shows when it took over.
+    /// such as `acquired lock "leader-scheduler" after 2h`. So a standby's log shows when it took
+    /// over.
     #[command(
         mut_arg("on_unavailable", |option| option.hide(true)),
         mut_arg("wait_for_server", |option| option.hide(true)),
@@ -142,21 +143,21 @@ impl Command {
     }
 }
 
-/// List the locks: holder, time held, time left on the lease, number of waiters.
+/// List the locks: holder, time held, time until expiry, number of waiters.
 ///
 /// It lists the last runs of `once` too, and changes nothing. docs/operations/slow-requests.md
 /// explains the output. Keys and labels are escaped, and are cut to 120 columns or to fit the
 /// terminal.
 ///
-/// If a server or a shard does not answer, `ls` exits with 69 after 3 to 6 s, but still lists the
-/// locks of the other shards. With --watch it keeps running, and shows how old its data is. A
-/// quorum needs only a majority. It shows no waiters, and one server's fence, which may differ from
-/// the holder's.
+/// If a server or a shard does not answer, `ls` exits with 69 after 3 to 6 seconds, but still lists
+/// the locks of the other shards. With --watch it keeps running, and shows how old its data is. On
+/// a quorum (Redlock), only a majority must answer. `ls` shows no waiters there, and the fencing
+/// token comes from one server, so it may differ from the holder's.
 #[derive(Args)]
 pub(crate) struct LsArgs {
     /// List the keys that match this pattern (`*`, `?`, `[a-z]`). Every matching string key counts
-    /// as a lock, so locks of other programs are included [default: the locks that redismutex
-    /// granted or waits for]
+    /// as a lock, so locks of other programs are included [default: the locks that redismutex's
+    /// clients hold or wait for]
     pub(crate) pattern: Option<OsString>,
     /// One JSON object per line.
     #[arg(long)]
@@ -170,8 +171,8 @@ pub(crate) struct LsArgs {
 
 /// Show one lock: its holders and its waiters, in order.
 ///
-/// It changes nothing. If the server does not answer, it exits with 69 after 3 to 6 s. What `ls
-/// --help` says of keys, labels and a quorum applies here too.
+/// It changes nothing. If the server does not answer, it exits with 69 after 3 to 6 seconds. What
+/// `ls --help` says of keys, labels and a quorum applies here too.
 #[derive(Args)]
 pub(crate) struct InspectArgs {
     /// The name of the lock.
@@ -202,8 +203,8 @@ pub(crate) struct WaitArgs {
     /// Exit with this code if the lock is still held after the timeout.
     #[arg(short = 'E', long, value_name = "N", default_value_t = exit::BUSY)]
     pub(crate) conflict_exit_code: u8,
-    /// Show nothing while waiting, unless the server has refused for 30 s. Do not warn of a private
-    /// server inside a service.
+    /// Show nothing while waiting, unless requests have failed for 30 seconds. Do not warn if
+    /// --local starts its server inside a systemd service.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     #[command(flatten)]
@@ -216,16 +217,16 @@ pub(crate) struct WaitArgs {
 /// add --value with the owner token.
 ///
 /// With --force, the holder keeps working until its next renewal. Prefer to terminate the process
-/// that `inspect` shows, which frees the lock at the latest when its lease ends. On a semaphore or
-/// a read lock, --force releases all holders. The command asks for confirmation. Without a terminal
+/// that `inspect` shows, which frees the lock at the latest when it expires. On a semaphore or a
+/// read lock, --force releases all holders. The command asks for confirmation. Without a terminal
 /// it exits with 2, so add --yes in a script.
 ///
-/// On a quorum, a server that has missed a release keeps a stray vote until that expires. If no
-/// majority agrees on a holder, --force reads each server twice, one `reply_timeout` apart. After
-/// the confirmation, it removes by owner token the votes that both reads show, and exits with 1 if
-/// there are none. Such a vote may belong to a holder whose other servers are out of reach, and
-/// that holder works on. The libraries' `release_by_force` does not look for stray votes: it
-/// returns false as soon as a majority shows the lock as free.
+/// On a quorum, a server that has missed a release keeps its copy of the lock until that expires.
+/// If no majority agrees on a holder, --force reads each server twice, one `reply_timeout` apart.
+/// After the confirmation, it removes by owner token the copies that both reads show, and exits
+/// with 1 if there are none. Such a copy may belong to a holder whose other servers are out of
+/// reach, and that holder keeps working. The libraries' `release_by_force` does not look for such
+/// copies: it returns false as soon as a majority shows the lock as free.
 #[derive(Args)]
 #[command(group = ArgGroup::new("whose").args(["value", "force"]))]
 pub(crate) struct ReleaseArgs {
@@ -253,8 +254,8 @@ pub(crate) struct ReleaseArgs {
 /// waits for a scan.
 ///
 /// If a server does not answer, `top` keeps running, and shows how old its data is. With
-/// `TERM=dumb`, it prints a list every 2 s. What `ls --help` says of keys, labels and a quorum
-/// applies here too.
+/// `TERM=dumb`, it prints a list every 2 seconds. What `ls --help` says of keys, labels and a
+/// quorum applies here too.
 ///
 /// `HELD` is how long a lock has been held, or `-` if that is unknown, as for another library's
 /// lock.

@@ -15,10 +15,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// delays the next. REDISMUTEX_DUE_AT gives the command the Unix time at which its run was due,
 /// which is the same on every host.
 ///
-/// Without --wait or --repeat, it exits with 69 if its period has ended and the server has refused
-/// it for 30 s, as a full one does.
+/// Without --wait or --repeat, it exits with 69 if its period has ended and the server has rejected
+/// its requests for 30 seconds, as when Redis is out of memory.
 ///
-/// The other options are those of `run`, but `once` always takes one whole lock.
+/// The other options are those of `run`, but `once` always takes one exclusive lock.
 #[derive(Args)]
 #[command(
     after_help = exit::table(),
@@ -48,12 +48,12 @@ pub(crate) struct OnceArgs {
     /// These hosts wait for the current run to end.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) retry: u32,
-    /// With --repeat, how long all hosts wait after a failed run. It is shortened so that the tries
-    /// fit into the period [default: 10s]
+    /// With --repeat, how long all hosts wait after a failed run. It is shortened so that the
+    /// attempts fit into the period [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires_all = ["repeat", "retry"])]
     retry_delay: Option<Duration>,
-    /// If this period's run has failed and no try is left, exit with that run's code instead of 0,
-    /// or with 79 if its host has died. A scheduler's retry then does not hide the failure.
+    /// If this period's run has failed and no attempt is left, exit with that run's code instead of
+    /// 0, or with 79 if its host has died. A scheduler's retry then does not hide the failure.
     #[arg(long, conflicts_with = "repeat")]
     inherit_exit_code: bool,
     /// Keep running until a signal arrives, and run the command in each period. For hosts without

@@ -5,7 +5,7 @@ use clap::{ArgGroup, Args};
 use redismutex_core::LONGEST;
 use std::time::Duration;
 
-/// Show or end the pause in which a server grants no new lock after a failover or a restart.
+/// Show or end the pause that blocks new locks after a failover or a restart.
 ///
 /// Without options, shows the pause of each primary and changes nothing. Exits with 1 if a server
 /// or a cluster slot is in a failover pause, or may begin one at the next acquire. Exits with 69 or
@@ -13,26 +13,27 @@ use std::time::Duration;
 ///
 /// The cause is `failover`, `restart`, `flush`, `eviction`, or `acknowledged_by` for the first
 /// client with that setting. It is `unknown` if an older client began the failover pause. At a
-/// single server, `kind` says whether the pause is short or full. With `longest_lease` in the URL,
-/// the command shows the full pause that such a client makes.
+/// single server, `kind` says whether the pause is short (3 seconds, for clients to reconnect) or
+/// full (until lost locks would have expired). With `longest_lease` in the URL, the command shows
+/// the full pause that such a client makes.
 ///
-/// With `after_restart=always_pause` in the URL, the cause is `start` while clients wait for a
-/// server that is younger than `longest_lease`, or than a minute without that setting. That wait
-/// does not depend on the stored length. With Sentinel or a cluster, the first acquire turns it
-/// into an ordinary pause.
+/// With `after_restart=always_pause` in the URL, the cause is `start` while clients wait for Redis
+/// to have been up for `longest_lease`, or for a minute without that setting. That wait does not
+/// depend on the stored length. With Sentinel or a cluster, the first acquire turns it into an
+/// ordinary pause.
 ///
 /// A node of a cluster cannot tell a restart or a failover from a slot that has arrived. There the
 /// line adds "or a slot move", and `cause` in JSON is `restart` or `failover`.
 #[derive(Args)]
 #[command(group = ArgGroup::new("action").args(["prove", "end", "set_length"]))]
 pub(crate) struct PauseArgs {
-    /// After a planned failover, prove that it lost nothing, which ends its pause. Exits with 0 if
-    /// no pause remains: the former primary may then be restarted. It tries for 5 s on each
-    /// primary, and waits up to 15 s for the Sentinels to name the new one.
+    /// After a planned failover, verify that it lost no writes, which ends its pause. Exits with 0
+    /// if no pause remains: the former primary may then be restarted. It tries for 5 seconds on
+    /// each primary, and waits up to 15 seconds for the Sentinels to name the new one.
     #[arg(long)]
     pub(crate) prove: bool,
-    /// End the pause without a proof. A holder whose lock the server has forgotten may still be
-    /// working, and another client can then get the same lock. It asks for confirmation, so add
+    /// End the pause without checking for lost writes. A holder whose lock Redis has lost may still
+    /// be working, and another client can then get the same lock. It asks for confirmation, so add
     /// --yes in a script.
     #[arg(long)]
     pub(crate) end: bool,

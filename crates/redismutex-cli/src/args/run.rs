@@ -14,7 +14,7 @@ const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 /// The command inherits standard input, output and the terminal, and signals are forwarded to it.
 /// Its environment has REDISMUTEX_KEY, REDISMUTEX_VALUE (the owner token), REDISMUTEX_FENCE (the
 /// fencing token: pass it to the store you write to) and REDISMUTEX_EXPIRES_AT (the Unix time at
-/// which the lease ends unless renewed).
+/// which the lock expires unless renewed).
 ///
 /// The lock is held until the command exits. Background processes that outlive the command run
 /// without the lock.
@@ -25,13 +25,14 @@ const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 /// queue. If a signal ends the command or the wait, redismutex dies of it too, so Ctrl-C ends a
 /// shell loop. A signal also ends a hook, and the final hook has one minute.
 ///
-/// After a loss, the command is signalled first and then its descendants. What is forked meanwhile
-/// gets TERM when its parent has exited, and KILL in any case, so a handler for TERM must wait for
-/// the cleanup that it starts. On a Linux kernel without `CONFIG_PROC_CHILDREN`, all of /proc is
-/// read after the command has had its signal. A descendant of a process that /proc hides is found
-/// when its parent has exited. Without a /proc of this PID namespace, as on macOS, /bin/ps lists
-/// the descendants. If that fails too, the signal goes to the command's process group, or on a
-/// terminal only to the command. Linux then finds each other descendant when its parent has exited.
+/// If the lock is lost, the command is signalled first and then its descendants. A process that is
+/// forked meanwhile gets TERM when its parent has exited, and KILL in any case, so a handler for
+/// TERM must wait for the cleanup that it starts. On a Linux kernel without `CONFIG_PROC_CHILDREN`,
+/// all of /proc is read after the command has had its signal. A descendant of a process that /proc
+/// hides is found when its parent has exited. Without a /proc of this PID namespace, as on macOS,
+/// /bin/ps lists the descendants. If that fails too, the signal goes to the command's process
+/// group, or on a terminal only to the command. Linux then finds each other descendant when its
+/// parent has exited.
 ///
 /// A process of another user, such as one behind `sudo`, cannot be signalled, and is named in a
 /// message: write `sudo redismutex run` instead. After TERM the lock is kept until that process has
@@ -39,13 +40,13 @@ const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 /// before they start the command again.
 ///
 /// Behind `docker run`, `docker compose` or podman, KILL ends only the client, and the container
-/// runs on without the lock. So run redismutex inside the container. With `--on-lost kill`, such a
-/// command causes a warning at the start.
+/// keeps running without the lock. So run redismutex inside the container. With `--on-lost kill`,
+/// such a command causes a warning at the start.
 ///
-/// If the server does not answer the release, redismutex waits for 3 s or a signal. Before any exit
-/// it waits up to 2 s more, or until a second signal, for releases that are still on their way, as
-/// to a distant server of a quorum. It then exits with the command's code, and the lock expires.
-/// `once` tries to record its result until the lease ends.
+/// If the server does not answer the release, redismutex waits for 3 seconds or a signal. Before
+/// any exit it waits up to 2 seconds more, or until a second signal, for releases that are still on
+/// their way, as to a distant server of a quorum. It then exits with the command's code, and the
+/// lock expires. `once` tries to record its result until the lock expires.
 #[derive(Args, Default)]
 #[command(
     after_help = exit::table(),
@@ -62,8 +63,9 @@ pub(crate) struct RunArgs {
     #[arg(short = 'c', long = "command", value_name = "STR", conflicts_with = "command")]
     pub(crate) shell_command: Option<OsString>,
 
-    /// Also take this lock; may be repeated. The command runs only with all locks, and the loss of
-    /// any counts. REDISMUTEX_FENCES has the fencing tokens of KEY and of these, in this order.
+    /// Also take this lock; may be repeated. The command runs only once all locks are held, and
+    /// losing any one counts as a lost lock. REDISMUTEX_FENCES has the fencing tokens of KEY and of
+    /// these, in this order.
     #[arg(long, value_name = "KEY", value_parser = key_parser())]
     pub(crate) also: Vec<OsString>,
     #[command(flatten)]
@@ -82,9 +84,9 @@ pub(crate) struct RunArgs {
     #[arg(short = 'o', long, hide = true)]
     pub(crate) close: bool,
 
-    /// How long the lease lasts unless renewed: if this machine dies, the lock is free after this
-    /// time. A longer server outage loses the lock. In the URL, `expiry` replaces the default, or
-    /// else `longest_lease` caps it.
+    /// How long the lock lasts unless renewed: if this machine dies, the lock is free after this
+    /// time. A longer server outage loses the lock. An `expiry` in the URL replaces the default.
+    /// Without one, the URL's `longest_lease` caps the default.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]
     pub(crate) expiry: Duration,
     /// Keep the lock for at least this time, even after a fast command, so that hosts whose clocks
@@ -125,9 +127,10 @@ pub(crate) struct RunArgs {
     #[arg(long, help_heading = "Hooks")]
     pub(crate) hook_output: bool,
 
-    /// Print nothing about waiting, a busy lock or a run that another host took. A server that has
-    /// refused for 30 s is still reported, though not within --wait-for-server. Do not warn of a
-    /// container's client as the command, or of a private server inside a service.
+    /// Print nothing about waiting, a busy lock or a run that another host took. Requests that have
+    /// failed for 30 seconds are still reported, though not within --wait-for-server. Do not warn
+    /// if the command is a client such as `docker run`, or if --local starts its server inside a
+    /// systemd service.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Also report when the lock was acquired, how long that took, how the command ended, and when
@@ -176,16 +179,16 @@ pub(crate) enum OnUnavailable {
     /// Wait for the server as for the lock, and then exit with 69.
     #[default]
     Fail,
-    /// After about a second, run the command without the lock, perhaps beside a holder and on every
-    /// host at once. REDISMUTEX_FENCE and REDISMUTEX_VALUE are unset then. A loss only prints a
-    /// warning. A busy lock is still busy. `once` and `lead` refuse this.
+    /// After about a second, run the command without the lock, perhaps while another client holds
+    /// it, and on every host at once. REDISMUTEX_FENCE and REDISMUTEX_VALUE are unset then. A loss
+    /// only prints a warning. A busy lock is still busy. `once` and `lead` refuse this.
     Run,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnLost {
-    /// TERM up to a second before the server can grant the lock to another; KILL after
-    /// --kill-after. A command that needs longer to end may overlap with the next holder.
+    /// TERM up to a second before another client can acquire the lock; KILL after --kill-after. A
+    /// command that needs longer to end may overlap with the next holder.
     #[default]
     Term,
     /// KILL at once.
@@ -202,8 +205,8 @@ pub(crate) struct BusyArgs {
     /// Give up after this time [default: wait for as long as it takes]
     #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
-    /// With --nonblock or --wait, do not count the time in which the server grants no new lock
-    /// after a failover or a restart. Without this, a wait that ends in that pause exits with 69.
+    /// With --nonblock or --wait, do not count the time in which new locks are paused after a
+    /// failover or a restart. Without this, a wait that ends in that pause exits with 69.
     #[arg(long)]
     pub(crate) wait_out_pause: bool,
     /// Exit with this code if the lock is busy.

@@ -15,8 +15,8 @@ pub(crate) struct ShareArgs {
     /// With --limit, take this many permits [default: 1]
     #[arg(long, value_name = "N")]
     permits: Option<u32>,
-    /// Take a read lock. Any number of readers run together, but never beside an exclusive lock on
-    /// the same key, which is the write lock.
+    /// Take a read lock. Any number of readers run together, but never at the same time as an
+    /// exclusive lock on the same key, which is the write lock.
     #[arg(short, long, overrides_with_all = ["shared", "exclusive"])]
     shared: bool,
     /// Take the whole lock, which is the default. As in flock, the last of -s and -x counts.

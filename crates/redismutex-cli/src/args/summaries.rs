@@ -12,7 +12,7 @@ const SUMMARIES: &[(&str, &str)] = &[
     ("limit", "Let up to N commands run at a time"),
     ("shared", "Take a read lock"),
     ("exclusive", "Take the whole lock, which is the default"),
-    ("expiry", "How long the lease lasts unless renewed"),
+    ("expiry", "How long the lock lasts unless renewed"),
     ("min-hold", "Keep the lock for at least this time"),
     ("max-hold", "Treat the lock as lost after this time"),
     ("pid", "Hold until this process exits, or with 0 until released"),
