@@ -16,8 +16,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The server of the locks does not answer.
-          description: No lock can be taken. Holders lose theirs when their leases end.
+          summary: The lock server does not answer.
+          description: No lock can be taken. Holders lose theirs when they expire.
 
       # A failover and its pause take less time. A server that stays down has the alert above.
       - alert: RedismutexNoLockGranted
@@ -26,7 +26,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The server of the locks grants none.
+          summary: No new lock can be acquired.
           description: "It is full, read-only, short of replicas or paused. The exporter's log and `redismutex doctor` say which."
 
       # The second part is for a target that disappears with its pod, and for another name of the job.
@@ -81,7 +81,7 @@ groups:
           severity: warning
         annotations:
           summary: A lock of {{ $labels.prefix }} has been held for {{ $value | humanizeDuration }}.
-          description: Its holder lives, for it renews the lock, but it may hang. `redismutex run --max-hold` ends such a job.
+          description: Its holder still renews the lock, but may be stuck. `redismutex run --max-hold` ends such a job.
 
       # Only an exporter that sees the locks has redismutex_once_keys_omitted. Without that line, a
       # dead exporter would look like a dead leader.
@@ -125,7 +125,7 @@ groups:
   ## In your application
   - name: redismutex-application
     rules:
-      # A try that does not wait counts as busy too, so the rule also asks for half a second of
+      # A non-blocking acquire counts as busy too, so the rule also asks for half a second of
       # waiting for each such failure.
       # A new series counts in full, because `increase` alone would miss its first value.
       - alert: RedismutexTimeouts
