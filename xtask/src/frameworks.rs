@@ -19,6 +19,7 @@ pub(crate) const STEPS: &[(&str, Step)] = &[
     ("faults", faults),
     ("rates", rates),
     ("web", web),
+    ("production", production),
 ];
 
 /// The job queues of `docs/integrations/job-queues.md`: each one's heading there, and its package.
@@ -180,4 +181,9 @@ fn web(venv: &Venv) -> Result {
     venv.test_with(NEWEST_FASTAPI, line)?;
     // The filter also leaves out the recipes with `scope="function"` or an endpoint that yields.
     venv.test_with(OLDER_FASTAPI, &format!("{line} -k fastapi"))
+}
+
+/// Runs the settings of `docs/operations/production.md` through a restart and an outage.
+fn production(venv: &Venv) -> Result {
+    run::run(&mut venv.command("pytest -q -n 8 python/tests/slow/production_settings.py"))
 }

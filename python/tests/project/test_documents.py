@@ -49,6 +49,7 @@ def test_block(
     for other in ("celery", "fastapi", "flask", "django"):
         if other in text:
             pytest.importorskip(other)
+    monkeypatch.setenv("REDISMUTEX_URL", server.url)
     made = redis.StrictRedis
     monkeypatch.setattr(redis, "StrictRedis", lambda **settings: made(**{**settings, "port": server.port}))
     text = text.replace("localhost:6379", f"localhost:{server.port}")

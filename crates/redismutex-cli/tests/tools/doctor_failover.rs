@@ -22,11 +22,11 @@ fn recommended_for(url: &str) -> String {
     row(&call(url, &["doctor"]), "url").split_whitespace().nth(2).unwrap().to_owned()
 }
 
-/// Checks the recommended parameters against the row of "Settings to copy" for `topology`.
-fn assert_recommends_the_documented_url(output: &CommandOutput, topology: &str) {
+/// Checks the recommended parameters against the first URL of "Before production" with this `start`.
+fn assert_recommends_the_documented_url(output: &CommandOutput, start: &str) {
     let page = include_str!("../../../../docs/operations/production.md");
-    let documented = page.lines().find(|line| line.starts_with(&format!("| {topology}"))).unwrap();
-    let query = |text: &str| text.split_once('?')?.1.split([' ', '`']).next().map(str::to_owned);
+    let documented = page.lines().find(|line| line.starts_with(start)).unwrap();
+    let query = |text: &str| text.split_once('?')?.1.split([' ', '\'']).next().map(str::to_owned);
     assert_eq!(query(row(output, "url")), query(documented), "{output:?}");
     assert!(note(output, "url").contains("need redismutex 2.8"), "{output:?}");
 }
@@ -34,11 +34,14 @@ fn assert_recommends_the_documented_url(output: &CommandOutput, topology: &str) 
 #[test]
 fn doctor_recommends_the_settings_to_copy() {
     let primary = Server::start();
-    assert_recommends_the_documented_url(&call(&primary.url(), &["doctor"]), "single server");
+    assert_recommends_the_documented_url(
+        &call(&primary.url(), &["doctor"]),
+        "export REDISMUTEX_URL",
+    );
     let _replicas = [(); 2].map(|()| Server::replica_of(&primary));
-    assert_recommends_the_documented_url(&call(&primary.url(), &["doctor"]), "managed primary");
+    assert_recommends_the_documented_url(&call(&primary.url(), &["doctor"]), "redis://host");
     let sentinel = ManualSentinel::start(primary.address());
-    assert_recommends_the_documented_url(&call(&sentinel.url(), &["doctor"]), "Sentinel");
+    assert_recommends_the_documented_url(&call(&sentinel.url(), &["doctor"]), "redis+sentinel:");
 
     let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.url());
     let output = call(&own, &["doctor"]);

@@ -15,6 +15,7 @@ use yaml_rust2::{Yaml, YamlLoader};
 
 /// What the documents call besides `redismutex`. Here these programs succeed and do nothing.
 const OTHER_PROGRAMS: &[&str] = &[
+    "backup",
     "cargo",
     "kubectl",
     "pip",
