@@ -12,13 +12,14 @@ use std::ffi::OsString;
 ///
 /// It reads every server's settings, and tries the user's permissions on a test lock. It leaves
 /// nothing behind, and begins no failover pause. Each row of its report says `ok`, `warning` or
-/// `remedy`, and it exits with 1 if anything needs a remedy. A check that the user may not run is a
-/// warning. Notes follow the rows, and the last line says whether locks work.
+/// `remedy`, and it exits with 1 if anything needs a remedy. If the user is not allowed to run a
+/// check, that check gives a warning. Notes follow the rows, and the last line says whether locks
+/// work.
 ///
 /// The test lock needs a name that the user may write, which `doctor` takes from the user's ACL. If
 /// the ACL is unreadable, give the pattern of your keys. The row `acl` prints the rules that the
-/// user lacks for any kind of lock. Apply all of them together. `era` appears if the user may not
-/// use the keys that record the failover pause.
+/// user lacks for any kind of lock. Apply all of them together. The row `era` appears if the user
+/// is not allowed to use the keys that record the failover pause.
 ///
 /// The last checks are about failovers. `unplanned` says how long the failover pause lasts after a
 /// crash. `mix` appears if clients with other settings have used the server. `planned` says whether
@@ -28,7 +29,7 @@ use std::ffi::OsString;
 /// With `after_restart=always_pause` in the URL, `pause` warns while new locks are paused because
 /// Redis has just started, and `uptime` warns if a server's uptime is missing or stands still.
 ///
-/// With Sentinel, `partition` warns of a listed replica that is missing, and `priority` of a
+/// With Sentinel, `partition` warns of a listed replica that is missing, and `priority` warns of a
 /// `replica-priority` of 0 or above 100. `margin` warns if a default `expiry`, or that of the URL,
 /// is so close to `longest_lease` that a lock renewed by a replaced primary could outlast the
 /// pause.
@@ -39,15 +40,15 @@ use std::ffi::OsString;
 ///
 /// On a quorum (Redlock) it takes a test lock at each server. It warns of each server that cannot
 /// count toward a majority because it is down, rejects the lock, is paused, or will pause at the
-/// next acquire. It also says how many servers remain. A minority that refuses the lock leaves the
-/// exit code at 0. Only the clients that knew a server can tell that it has restarted without its
-/// data. On a quorum, `doctor` therefore warns of a server that lacks redismutex's key for the
-/// pause while another server has it.
+/// next acquire. It also says how many servers remain. If only a minority of the servers refuses
+/// the lock, the exit code stays 0. Only the clients that knew a server can tell that it has
+/// restarted without its data. On a quorum, `doctor` therefore warns of a server that lacks
+/// redismutex's key for the pause while another server has it.
 ///
 /// During a failover pause, `doctor` cannot take its test lock. It reports the check `pause`
 /// instead, which is named `settling` in JSON. It does the same if the next acquire will begin the
-/// pause, except for the first lock with `acknowledged_by`. A quorum pauses if no majority of its
-/// servers is outside a pause.
+/// pause, except for the first lock with `acknowledged_by`. A quorum pauses when its unpaused
+/// servers are too few for a majority.
 #[derive(Args)]
 pub(crate) struct DoctorArgs {
     /// The pattern of your keys, like 'app:*' [default: from this user's ACL, if readable]

@@ -13,10 +13,10 @@ use std::time::Duration;
 /// KILL after 5 seconds.
 ///
 /// In fish, write `redismutex hold KEY | source; or exit`. If the system has no /proc, as on macOS,
-/// add `--pid $$`, and see docs/reference/platforms.md. If a program reads the output instead of a
-/// shell, add --pid with that program's process id. If the script has `sudo` steps, write `eval
-/// "$(sudo redismutex hold --pid $$ KEY)"`. If the lock must outlive the shell, as between the
-/// steps of a CI job, add `--pid 0`, and end with `release KEY --value TOKEN`.
+/// add `--pid $$`, and see docs/reference/platforms.md. If the output is read by a program that is
+/// not a shell, add --pid with that program's process id. If the script has `sudo` steps, write
+/// `eval "$(sudo redismutex hold --pid $$ KEY)"`. If the lock must outlive the shell, as between
+/// the steps of a CI job, add `--pid 0`, and end with `release KEY --value TOKEN`.
 ///
 /// If redismutex is missing or killed, it prints nothing, and `eval` succeeds without a lock. Where
 /// that can happen, write `lock=$(redismutex hold KEY) || exit; eval "$lock"`.
@@ -26,10 +26,10 @@ use std::time::Duration;
 /// `timeout` or another wrapper, evaluate its output within 5 seconds. The evaluation fails with 79
 /// if the lock is gone.
 ///
-/// When the shell exits or is killed, the lock is kept until its foreground step ends, but not for
-/// jobs started with `&`. A step with `</dev/null`, an empty environment, its own session or
-/// another user is recognized only if it has run for 250 ms and is last in its pipeline. The
-/// automatic release takes a moment, so release the lock in the script if the next command must
+/// When the shell exits or is killed, the lock is kept until the shell's foreground step ends. It
+/// is not kept for jobs started with `&`. A step with `</dev/null`, an empty environment, its own
+/// session or another user is recognized only if it has run for 250 ms and is last in its pipeline.
+/// The automatic release takes a moment, so release the lock in the script if the next command must
 /// find it free. Do the same if the shell is PID 1 of a container: its exit kills the process that
 /// would release the lock.
 ///
@@ -42,10 +42,10 @@ use std::time::Duration;
 /// By default, `systemctl stop` sends TERM to those background processes too, which counts as a
 /// loss and cuts the script's cleanup short. Give the unit `KillMode=mixed`, or use `run`.
 ///
-/// PID 1 of a container ignores TERM and KILL. So for a script there without a trap for TERM, the
-/// output sets a trap for VTALRM, by which a loss ends the script with 79. That does not work
-/// in fish, after `exec`, or with `-c` in any shell but dash: use `redismutex run`, or start the
-/// container with `--init`.
+/// PID 1 of a container ignores TERM and KILL. So if the script is PID 1 and has no trap for TERM,
+/// the output sets a trap for VTALRM. If the lock is lost, that trap ends the script with 79. That
+/// does not work in fish, after `exec`, or with `-c` in any shell but dash: use `redismutex run`,
+/// or start the container with `--init`.
 ///
 /// `hold` is not the parent of the script, so it has to guess which processes are the script's, and
 /// that guess is never complete. Where it matters that the job stops, use `redismutex run`. A

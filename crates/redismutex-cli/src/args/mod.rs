@@ -223,10 +223,10 @@ pub(crate) struct WaitArgs {
 ///
 /// On a quorum, a server that has missed a release keeps its copy of the lock until that expires.
 /// If no majority agrees on a holder, --force reads each server twice, one `reply_timeout` apart.
-/// After the confirmation, it removes by owner token the copies that both reads show, and exits
-/// with 1 if there are none. Such a copy may belong to a holder whose other servers are out of
-/// reach, and that holder keeps working. The libraries' `release_by_force` does not look for such
-/// copies: it returns false as soon as a majority shows the lock as free.
+/// After you confirm, it removes the copies that appear in both reads, each by its owner token. It
+/// exits with 1 if there are none. Such a copy may belong to a holder whose other servers are out
+/// of reach, and that holder keeps working. The libraries' `release_by_force` does not look for
+/// such copies: it returns false as soon as a majority shows the lock as free.
 #[derive(Args)]
 #[command(group = ArgGroup::new("whose").args(["value", "force"]))]
 pub(crate) struct ReleaseArgs {

@@ -40,7 +40,7 @@ pub(crate) struct OnceArgs {
     /// else the variable CRON_TZ, else UTC]
     #[arg(long, value_name = "ZONE", value_parser = no_url)]
     tz: Option<String>,
-    /// Skip a run that no host has started this long after its time [default: no limit, but
+    /// Skip a run if it is overdue by this long and no host has started it [default: no limit, but
     /// --repeat --cron skips times before its own start]
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
     max_late: Option<Duration>,

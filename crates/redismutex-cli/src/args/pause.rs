@@ -17,13 +17,13 @@ use std::time::Duration;
 /// full (until lost locks would have expired). With `longest_lease` in the URL, the command shows
 /// the full pause that such a client makes.
 ///
-/// With `after_restart=always_pause` in the URL, the cause is `start` while clients wait for Redis
-/// to have been up for `longest_lease`, or for a minute without that setting. That wait does not
-/// depend on the stored length. With Sentinel or a cluster, the first acquire turns it into an
-/// ordinary pause.
+/// With `after_restart=always_pause` in the URL, the cause is `start` while clients wait for
+/// Redis's uptime to reach `longest_lease`, or one minute if `longest_lease` is not set. That wait
+/// does not depend on the stored length. With Sentinel or a cluster, the first acquire turns it
+/// into an ordinary pause.
 ///
-/// A node of a cluster cannot tell a restart or a failover from a slot that has arrived. There the
-/// line adds "or a slot move", and `cause` in JSON is `restart` or `failover`.
+/// A node of a cluster cannot tell the arrival of a slot apart from a restart or a failover. So in
+/// a cluster the line adds "or a slot move", and `cause` in JSON is `restart` or `failover`.
 #[derive(Args)]
 #[command(group = ArgGroup::new("action").args(["prove", "end", "set_length"]))]
 pub(crate) struct PauseArgs {

@@ -26,13 +26,13 @@ const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 /// shell loop. A signal also ends a hook, and the final hook has one minute.
 ///
 /// If the lock is lost, the command is signalled first and then its descendants. A process that is
-/// forked meanwhile gets TERM when its parent has exited, and KILL in any case, so a handler for
-/// TERM must wait for the cleanup that it starts. On a Linux kernel without `CONFIG_PROC_CHILDREN`,
-/// all of /proc is read after the command has had its signal. A descendant of a process that /proc
-/// hides is found when its parent has exited. Without a /proc of this PID namespace, as on macOS,
-/// /bin/ps lists the descendants. If that fails too, the signal goes to the command's process
-/// group, or on a terminal only to the command. Linux then finds each other descendant when its
-/// parent has exited.
+/// forked meanwhile gets TERM when its parent has exited, and gets KILL in any case. So a handler
+/// for TERM must wait for the cleanup that it starts. On a Linux kernel without
+/// `CONFIG_PROC_CHILDREN`, all of /proc is read after the command has had its signal. If /proc
+/// hides a process, each of its descendants is found when that descendant's parent has exited.
+/// Without a /proc of this PID namespace, as on macOS, /bin/ps lists the descendants. If that fails
+/// too, the signal goes to the command's process group, or on a terminal only to the command. On
+/// Linux, each remaining descendant is then found when its parent has exited.
 ///
 /// A process of another user, such as one behind `sudo`, cannot be signalled, and is named in a
 /// message: write `sudo redismutex run` instead. After TERM the lock is kept until that process has
@@ -44,9 +44,10 @@ const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 /// such a command causes a warning at the start.
 ///
 /// If the server does not answer the release, redismutex waits for 3 seconds or a signal. Before
-/// any exit it waits up to 2 seconds more, or until a second signal, for releases that are still on
-/// their way, as to a distant server of a quorum. It then exits with the command's code, and the
-/// lock expires. `once` tries to record its result until the lock expires.
+/// any exit it also waits for releases that are still on their way, for example to a distant server
+/// of a quorum. That wait lasts up to 2 seconds more, or until a second signal. redismutex then
+/// exits with the command's code, and the lock expires. `once` tries to record its result until the
+/// lock expires.
 #[derive(Args, Default)]
 #[command(
     after_help = exit::table(),
@@ -85,8 +86,8 @@ pub(crate) struct RunArgs {
     pub(crate) close: bool,
 
     /// How long the lock lasts unless renewed: if this machine dies, the lock is free after this
-    /// time. A longer server outage loses the lock. An `expiry` in the URL replaces the default.
-    /// Without one, the URL's `longest_lease` caps the default.
+    /// time. The lock is lost if a server outage lasts longer than this. An `expiry` in the URL
+    /// replaces the default. Without one, the URL's `longest_lease` caps the default.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]
     pub(crate) expiry: Duration,
     /// Keep the lock for at least this time, even after a fast command, so that hosts whose clocks
