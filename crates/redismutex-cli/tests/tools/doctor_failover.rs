@@ -22,7 +22,7 @@ fn recommended_for(url: &str) -> String {
     row(&call(url, &["doctor"]), "url").split_whitespace().nth(2).unwrap().to_owned()
 }
 
-/// Checks the recommended parameters against the first URL of "Before production" with this `start`.
+/// Compares the recommended parameters with the line of production.md that has this `start`.
 fn assert_recommends_the_documented_url(output: &CommandOutput, start: &str) {
     let page = include_str!("../../../../docs/operations/production.md");
     let documented = page.lines().find(|line| line.starts_with(start)).unwrap();
