@@ -256,7 +256,7 @@ impl RetriedWrite {
                 Some(when) => self.send_at = when,
                 None => {
                     self.outcome =
-                        Some(Err(Error::Fault { key, fault, operation: Operation::Other }))
+                        Some(Err(Error::Fault { key, fault, operation: Operation::Other }));
                 }
             },
         }

@@ -30,7 +30,7 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         "MISCONF" => "the server cannot save to disk and refuses writes: fix its persistence",
         "NOREPLICAS" => {
             "the server has too few replicas for min-replicas-to-write, so bring them back; only if \
-             another server is now the primary, make this one its replica"
+             another primary has replaced this server, stop it or make it a replica"
         }
         "READONLY" | "MASTERDOWN" => "this is a replica: connect to the primary",
         "BUSY" => "another client's script blocks the server: wait, or stop it with SCRIPT KILL",

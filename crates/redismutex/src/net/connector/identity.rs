@@ -10,7 +10,7 @@ use crate::net::connection::Connection;
 use redismutex_core::engine::handshake::replies::optional_text;
 use redismutex_core::engine::{Connection as _, Reply};
 use redismutex_core::protocol::Fault;
-use redismutex_core::text::{joined, split_hint};
+use redismutex_core::text::joined;
 
 /// Which server a new connection must reach. An announced address may lead to a different one.
 pub(crate) enum ExpectedServer<'a> {
@@ -73,9 +73,7 @@ impl ExpectedServer<'_> {
             }
             _ => return message.to_owned(),
         };
-        // A hint that the failure already has is more specific.
-        let has_hint = split_hint(message).1.is_some();
-        joined([message, if has_hint { split_hint(origin).0 } else { origin }])
+        joined([message, origin])
     }
 }
 
