@@ -1,6 +1,6 @@
 #!/bin/sh
 # Hands a Sentinel service to a replica before its primary stops, so that no write is lost and
-# redismutex makes no failover pause. Run it on each server's host, under `timeout 25`, and stop the
+# redismutex makes no failover pause. Run it alongside each server, under `timeout 25`, and stop the
 # server when it ends. It needs Redis 6.2 or Valkey, and a Sentinel that outlives it.
 #
 #   REDISMUTEX_URL             the clients' URL with logins and the greatest acknowledged_by
