@@ -22,9 +22,9 @@ use std::ffi::OsString;
 /// is not allowed to use the keys that record the failover pause.
 ///
 /// The last checks are about failovers. `unplanned` says how long the failover pause lasts after a
-/// crash. `mix` appears if clients with other settings have used the server. `planned` says whether
-/// clients can verify that a planned failover lost no writes, which avoids the failover pause.
-/// `url` prints the recommended URL for your servers.
+/// crash. `mix` appears if the server's records show clients with other settings. `planned` says
+/// whether clients can verify that a planned failover lost no writes, which avoids the failover
+/// pause. `url` prints the recommended URL for your servers.
 ///
 /// With `after_restart=always_pause` in the URL, `pause` warns while new locks are paused because
 /// Redis has just started, and `uptime` warns if a server's uptime is missing or stands still.

@@ -203,8 +203,8 @@ pub(crate) struct WaitArgs {
     /// Exit with this code if the lock is still held after the timeout.
     #[arg(short = 'E', long, value_name = "N", default_value_t = exit::BUSY)]
     pub(crate) conflict_exit_code: u8,
-    /// Show nothing while waiting, unless requests have failed for 30 seconds. Do not warn if
-    /// --local starts its server inside a systemd service.
+    /// Show nothing while waiting, unless requests have failed for 30 seconds outside a failover
+    /// pause. Do not warn if --local starts its server inside a systemd service.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     #[command(flatten)]
