@@ -180,7 +180,7 @@ fn case(server: &Server, host: Host, outcome: Outcome, form: &str, ending: Endin
             assert!(is_true || host.launcher.contains("setsid"), "{log}");
         }
         Outcome::Hidden if is_loss && form == "hold" => {
-            scene.says("its children might keep running")
+            scene.says("its children might keep running");
         }
         Outcome::Killed if ending == Ending::Loss => {
             scene.says("SIGTERM is ignored here");
