@@ -35,7 +35,7 @@ def quoted(key: object) -> str:
     if not isinstance(key, (str, bytes)):
         return repr(key)
     start, omitted = _cut(key)
-    text = start.decode(errors="replace") if isinstance(start, bytes) else start
+    text = start.decode(errors="surrogateescape") if isinstance(start, bytes) else start
     return '"' + "".join(map(_escaped, text)) + '"' + omitted
 
 
@@ -55,6 +55,9 @@ def _cut(key: Name) -> tuple[Name, str]:
 
 
 def _escaped(character: str) -> str:
+    if "\udc80" <= character <= "\udcff":
+        # `surrogateescape` has kept a byte that is not UTF-8.
+        return f"\\x{ord(character) & 0xFF:02x}"
     return '\\"' if character == '"' else repr(character)[1:-1]
 
 
