@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import gc
 import pickle
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -323,16 +322,29 @@ def test_neither_collection_nor_fork_nor_exit_releases(server, conn, key):
     assert not conn.exists(key + "moved", key + "given")
 
 
-async def test_dropped_and_replaced_guards_leave_nothing(quiet_server, quiet_conn, kind):
-    reused, counts = kind(quiet_server.url, "key", HOUR), []
-    for half in range(2):
-        for number in range(300):
-            reused.name = f"reused:{half}:{number}"
-            await held(reused)
-            await held(kind(quiet_server.url, f"dropped:{half}:{number}", HOUR))
-        gc.collect()
-        counts.append(len(gc.get_objects()))
-    assert counts[1] - counts[0] < 150
+def test_dropped_and_replaced_guards_leave_nothing(quiet_server, quiet_conn, kind):
+    """Runs in a child, because `gc.get_objects` also counts what other tests' threads allocate."""
+    script = f"""
+        import asyncio, gc, inspect, sys
+        from {kind.__module__} import Lock
+
+        async def main():
+            reused = Lock(sys.argv[1], "key", {HOUR})
+            for half in range(2):
+                for number in range(300):
+                    reused.name = f"reused:{{half}}:{{number}}"
+                    for lock in (reused, Lock(sys.argv[1], f"dropped:{{half}}:{{number}}", {HOUR})):
+                        outcome = lock.acquire()
+                        assert await outcome if inspect.isawaitable(outcome) else outcome
+                gc.collect()
+                print(len(gc.get_objects()))
+
+        asyncio.run(main())
+    """
+    ran = run_script(script, quiet_server.url)
+    assert ran.returncode == 0, ran.stderr
+    before, after = map(int, ran.stdout.split())
+    assert after - before < 150
     assert len(quiet_conn.keys("reused:*")) == len(quiet_conn.keys("dropped:*")) == 600
 
 
