@@ -129,9 +129,9 @@ pub(crate) struct RunArgs {
     pub(crate) hook_output: bool,
 
     /// Print nothing about waiting, a busy lock or a run that another host took. Requests that have
-    /// failed for 30 seconds outside a failover pause are still reported, though not within
-    /// --wait-for-server. Do not warn if the command is a client such as `docker run`, or if
-    /// --local starts its server inside a systemd service.
+    /// failed for 30 seconds are still reported, except during --wait-for-server or a failover
+    /// pause. Do not warn if the command is a client such as `docker run`, or if a private server
+    /// starts inside a systemd service.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Also report when the lock was acquired, how long that took, how the command ended, and when
