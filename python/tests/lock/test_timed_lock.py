@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import pickle
+import textwrap
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -341,7 +342,7 @@ def test_dropped_and_replaced_guards_leave_nothing(quiet_server, quiet_conn, kin
 
         asyncio.run(main())
     """
-    ran = run_script(script, quiet_server.url)
+    ran = run_script(textwrap.dedent(script), quiet_server.url)
     assert ran.returncode == 0, ran.stderr
     before, after = map(int, ran.stdout.split())
     assert after - before < 150
