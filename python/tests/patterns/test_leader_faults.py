@@ -18,7 +18,6 @@ import redis.asyncio
 import typer
 
 from redismutex import MutexConfigError, MutexUnavailableError, RedisMutex, aio
-from redismutex._runtime.scheduler import Scheduler
 from redismutex._runtime.wait_log import WaitLog, wait_log
 from support.host import unix_only
 from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE, done, end_other_tasks, eventually, eventually_async
@@ -63,7 +62,7 @@ def test_outage_of_a_long_wait_is_logged_and_shown(quiet_server, key, transport,
 
 def test_signal_at_the_start_of_a_wait_does_not_silence_later_waits(key, caplog):
     log = WaitLog()
-    with mock.patch.object(Scheduler, "add", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+    with mock.patch.object(log._scheduler, "add", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
         log.begin(key)
     log.set_fault(log, (None, key.encode()), "refused")
     log.begin(key)
