@@ -3,6 +3,8 @@ lock."""
 
 from __future__ import annotations
 
+import itertools
+import sys
 import threading
 import time
 import tracemalloc
@@ -13,6 +15,7 @@ import pytest
 import redis
 
 from redismutex import Guard, LockLost, MutexUnavailableError, MutexUnlockError, RedisMutex
+from redismutex._runtime.scheduler import Scheduler
 from support.locks import leftovers, queued, renewed, rests
 from support.servers import Server
 from support.waiting import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually
@@ -190,6 +193,26 @@ def test_no_renewal_waits_for_a_server_that_is_out_of_reach(
     guard.release()
     eventually(lambda: leftovers(client, key) == [])
     client.connection_pool.disconnect()
+
+
+@pytest.mark.parametrize("line", range(3))
+def test_release_during_a_renewal_does_not_stop_other_renewals(line):
+    """On Python 3.9 and without the GIL, another thread can cancel a job between any two lines."""
+    jobs = Scheduler()
+    job = jobs.add(LONG_LEASE, lambda: None)
+    lines = itertools.count()
+
+    def cancel_at_line(_frame, event, _argument):
+        if event == "line" and next(lines) == line:
+            job.cancel()
+        return cancel_at_line
+
+    sys.settrace(cancel_at_line)
+    jobs.reschedule(job, 0.0)
+    sys.settrace(None)
+    done = threading.Event()
+    jobs.add(0.0, done.set)
+    assert done.wait(PATIENCE)
 
 
 def test_nothing_is_kept_of_a_released_lock(conn: redis.StrictRedis, key: str) -> None:

@@ -77,8 +77,9 @@ class Scheduler:
 
     def reschedule(self, job: Job, delay: float) -> None:
         if job.work is not None:
-            job.due = now() + delay
-            self._new.put((job.due, job))
+            # `cancel` on another thread may clear `job.due` at any time.
+            job.due = due = now() + delay
+            self._new.put((due, job))
 
     def cancel(self, job: Job) -> None:
         job.work = job.due = None
