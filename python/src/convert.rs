@@ -6,6 +6,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 use redismutex::{Holder, Inspection, LastRun, Schedule};
 use redismutex_core::protocol::{self, Share};
+use redismutex_core::text;
 use std::time::{Duration, SystemTime};
 
 pub(crate) struct KeyBytes(pub(crate) Vec<u8>);
@@ -39,6 +40,12 @@ impl<'py> FromPyObject<'_, 'py> for Seconds {
             .map(Self)
             .map_err(|error| PyValueError::new_err(format!("{seconds} seconds: {error}")))
     }
+}
+
+/// A duration for a message: `200ms`, `1.5s`, `29s`, `5m 03s`. A time that has passed is `0s`.
+#[pyfunction]
+pub(crate) fn rounded(seconds: f64) -> String {
+    text::rounded(Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX))
 }
 
 /// The schedule of `once`: its period or cron line, its time zone, and `max_late`.

@@ -41,7 +41,7 @@ mod _core {
     #[pymodule_export]
     use super::context_manager::{Block, Finalizer, UnenteredLock};
     #[pymodule_export]
-    use super::convert::share_of;
+    use super::convert::{rounded, share_of};
     #[pymodule_export]
     use super::events::{EventQueue, WaitFaults};
     #[pymodule_export]
