@@ -1,4 +1,4 @@
-"""Reads the signature of a function without evaluating its annotations."""
+"""Reads the signature of a function whose annotations may have undefined names."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from typing import Any, Callable
 
 def signature_of(function: Callable[..., Any]) -> inspect.Signature:
     """Since Python 3.14, `inspect.signature` evaluates annotations. That raises for the class that
-    is being defined and for a type under `TYPE_CHECKING`, and it triggers lazy imports."""
+    is being defined and for a type under `TYPE_CHECKING`."""
     options: dict[str, Any] = {}
     if sys.version_info >= (3, 14):
         from annotationlib import Format
 
-        options["annotation_format"] = Format.STRING
+        # `Format.STRING` would raise for an f-string inside `Annotated`.
+        options["annotation_format"] = Format.FORWARDREF
     return inspect.signature(function, **options)  # noqa: TID251

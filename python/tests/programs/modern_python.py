@@ -6,8 +6,9 @@ import os
 import sys
 import threading
 import uuid
+import warnings
 from contextlib import AsyncExitStack, ExitStack
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
 lazy import celery
 lazy import django.conf
@@ -60,6 +61,15 @@ def decorators():
     check_decorator(lambda key: redismutex.with_redismutex(URL, key, **PATIENT))
     check_decorator(lambda key: redismutex.once(URL, key, every=86400, **PATIENT))
     check_decorator(lambda key: redismutex.single_flight(URL, key, **PATIENT))
+
+
+def computed_annotations():
+    def pay(amount: Annotated[Decimal, f"at {URL}", ", ".join(PATIENT), dict(**PATIENT)]):
+        pass
+
+    with warnings.catch_warnings(record=True) as caught:
+        redismutex.with_redismutex(URL, "pay:{amount}")(pay)
+    assert "is not a template" in str(caught[0].message)
 
 
 def django_decorators():

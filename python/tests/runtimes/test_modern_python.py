@@ -14,6 +14,7 @@ FETCHED = ROOT / "target/tools/python-newest/modern/bin/python"
 PYTHON = Path(sys.executable) if sys.version_info >= (3, 15) else FETCHED
 PARTS = [
     "decorators",
+    "computed_annotations",
     "busy_lock",
     "unavailable_server",
     "dropped_guard",
