@@ -332,3 +332,18 @@ async def test_successful_exit_of_typer_ends_a_leader(server, conn, key, kind, c
         await done(mutex.lead(key, work if kind is RedisMutex else async_work, retry_delay=0.01))
     assert not conn.exists(key)
     assert not logged(caplog, "has failed", logging.ERROR)
+
+
+def test_exit_of_typer_after_a_loss_does_not_end_a_leader(server, conn, key):
+    terms = []
+
+    def work(guard):
+        terms.append(guard)
+        if len(terms) == 1:
+            conn.delete(key)
+            assert guard.lost.wait(PATIENCE)
+        raise typer.Exit()
+
+    with pytest.raises(typer.Exit):
+        RedisMutex(server.url, expiry=SHORT_LEASE).lead(key, work, retry_delay=0.01)
+    assert len(terms) == 2

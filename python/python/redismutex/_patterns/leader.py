@@ -70,9 +70,6 @@ class Candidate(Attempts, Generic[H]):
         try:
             yield
         except Exception as error:
-            if exit_code_of(error) == 0:
-                # `typer.Exit()` is an `Exception`, but means what `sys.exit(0)` does.
-                raise
             failure = error
         assert self.guard is not None
         held = self.guard._guard_inner
@@ -80,6 +77,9 @@ class Candidate(Attempts, Generic[H]):
         if is_lost:
             held.log_loss()
         self.give_back()
+        if failure is not None and not is_lost and exit_code_of(failure) == 0:
+            # `typer.Exit()` is an `Exception`, but says that the work has succeeded.
+            raise failure
         if failure is not None and self._is_refused:
             _log.logger.error("cannot lead %r: %s", self.key, failure)
             raise failure
