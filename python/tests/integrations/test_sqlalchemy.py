@@ -602,3 +602,18 @@ async def test_commit_goes_ahead_when_its_extension_is_refused(
     event.listen(sync_session(session).bind, "commit", lambda _: conn.config_set("min-replicas-to-write", 0))
     await done(session.commit())
     assert balance(database) == 1 and not conn.exists(key)
+
+
+@blocking_only
+async def test_refused_extension_is_retried_beside_the_commit(transport, session, quiet_conn, key):
+    guard = await deposit(session, RedisMutex(quiet_conn, expiry=900, transport=transport), key)
+    guard.extend(400)
+    quiet_conn.config_set("min-replicas-to-write", 1)
+
+    @event.listens_for(session.bind, "commit")
+    def slow_commit(_):
+        quiet_conn.config_set("min-replicas-to-write", 0)
+        eventually(lambda: quiet_conn.ttl(key) > 400)
+
+    session.commit()
+    assert not quiet_conn.exists(key)
