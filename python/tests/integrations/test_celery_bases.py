@@ -56,6 +56,10 @@ class CommonBase(Task):
     mutex_conn = "unused"
 
 
+class BaseWithKey(Task):
+    mutex_key = "inherited"
+
+
 class AnnotateAll:
     def annotate(self, task):
         return SKIP
@@ -70,6 +74,7 @@ SKIP = {"mutex_on_busy": "skip"}
         ({"*": SKIP}, {}, False),
         ([AnnotateAll()], {}, False),
         (None, {"base": CommonBase}, False),
+        (None, {"base": BaseWithKey}, True),
         ({"*": SKIP}, {"mutex_key": "own"}, True),
         ({"*": SKIP, "job": SKIP}, {}, True),
         (None, {"base": CommonBase, "mutex_conn": "own"}, True),

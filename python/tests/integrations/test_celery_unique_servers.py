@@ -179,6 +179,18 @@ def test_calls_are_merged_promptly_while_the_result_backend_is_down(server, own_
     assert caplog.text.count("its result backend") == 1
 
 
+def test_each_outage_of_the_result_backend_is_logged_with_its_end(server, quiet_server, monkeypatch, caplog):
+    monkeypatch.setattr("redismutex._frameworks.celery_results._TIMEOUT_SECONDS", PATIENCE)
+    monkeypatch.setattr("redismutex._frameworks.celery_results._SKIP_SECONDS", 0)
+    task = unique_task(server.url, quiet_server.url, ignore_result=True)
+    first = task.delay()
+    for rule in ["-get", "+get"] * 2:
+        quiet_server.client().execute_command("ACL", "SETUSER", "default", rule)
+        assert task.delay() == task.delay() == first
+    lines = [line for line in caplog.messages if "result backend" in line]
+    assert ["can be read again" in line for line in lines] == [False, True] * 2
+
+
 def test_other_result_backend_is_not_asked(server):
     task = unique_task(server.url, "cache+memory://")
     first = task.delay()

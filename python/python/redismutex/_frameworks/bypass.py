@@ -62,7 +62,8 @@ def _is_own_option(task: Any, name: str) -> bool:
     from celery.app.annotations import resolve_all
 
     if name not in vars(type(task)):
-        return False
+        # A base class that names a key is there to lock, and lacks `MutexTask` by mistake.
+        return name == "mutex_key"
     # Celery writes annotations into the task's class, where they look like its own options.
     annotations = task.app.annotations
     if any(name in one.get(task.name, ()) for one in annotations if isinstance(one, dict)):

@@ -22,6 +22,7 @@ class Results:
         self._task = task
         self._backend: Optional[KeyValueStoreBackend] = None
         self._skipped_until = 0.0
+        self._is_failing = False
 
     def has_ended(self, task_id: str) -> bool:
         """`False` if the backend cannot tell. To send the call instead would not help: Celery
@@ -29,16 +30,23 @@ class Results:
         if _log.now() < self._skipped_until:
             return False
         try:
-            return self._state(task_id) in states.READY_STATES
+            state = self._state(task_id)
         except Exception as error:
             # Besides redis-py, the result's serializer and a subclass of the backend can raise.
             self._skipped_until = _log.now() + _SKIP_SECONDS
-            message = (
-                f"calls of {self._task.name} may be merged into a task that has ended: "
-                f"check that this process can read its result backend ({error})"
-            )
-            _log.once(self._task, message, topic="result backend")
+            if not self._is_failing:
+                self._is_failing = True
+                _log.logger.warning(
+                    "calls of %s may be merged into a task that has ended: "
+                    "check that this process can read its result backend (%s)",
+                    self._task.name,
+                    str(error),
+                )
             return False
+        if self._is_failing:
+            self._is_failing = False
+            _log.logger.warning("the result backend of %s can be read again", self._task.name)
+        return state in states.READY_STATES
 
     def _state(self, task_id: str) -> Optional[str]:
         if self._backend is None:
