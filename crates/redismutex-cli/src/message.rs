@@ -1,7 +1,7 @@
 //! The form of a line on standard error, and the beginnings that other versions read.
 //!
 //! `redismutex release` takes its exit code from the lines of the background process of `hold`.
-//! After an upgrade the two are different versions, so these constants must never change.
+//! After an upgrade the two are different versions, so the prefixes must never change.
 
 use crate::text;
 
@@ -10,9 +10,18 @@ pub(crate) const PROGRAM_PREFIX: &str = "redismutex: ";
 pub(crate) const LOST_PREFIX: &str = "the lock was lost";
 pub(crate) const NOT_RELEASED_PREFIX: &str = "not released";
 
+/// The only message of several lines. No other version reads it.
+pub(crate) const NO_SERVER: &str = "which server? Choose one:
+  --url redis://HOST:6379/0              for this command
+  export REDISMUTEX_URL=redis://HOST/0   for all (REDIS_URL is read, too)
+  --local                                a private server on this machine, started on demand";
+
 /// One whole line. It escapes control characters, which a cause may bring from a server or a path.
 pub(crate) fn line(sentence: &str) -> String {
-    format!("{PROGRAM_PREFIX}{}\n", text::escaped(sentence))
+    match sentence {
+        NO_SERVER => format!("{PROGRAM_PREFIX}{NO_SERVER}\n"),
+        _ => format!("{PROGRAM_PREFIX}{}\n", text::escaped(sentence)),
+    }
 }
 
 #[cfg(test)]

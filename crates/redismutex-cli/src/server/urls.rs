@@ -16,11 +16,6 @@ const VARIABLES: [&str; 2] = [VARIABLE, "REDIS_URL"];
 /// If REDISMUTEX_URL has a password, commands get this variable instead, with only the addresses.
 const WITHHELD: &str = "REDISMUTEX_URL_WITHHELD";
 
-const NO_SERVER: &str = "which server? Choose one:
-  --url redis://HOST:6379/0              for this command
-  export REDISMUTEX_URL=redis://HOST/0   for all (REDIS_URL is read, too)
-  --local                                a private server on this machine, started on demand";
-
 const PASSWORD_SHOWN: &str = "every user could read the password in --url with ps: put the URL into the variable \
                               REDISMUTEX_URL, which ps does not show and which is kept from the command, or the \
                               password into a file: --password-file";
@@ -60,7 +55,7 @@ impl ServerUrls {
         if std::env::var_os(WITHHELD).is_some_and(is_withheld) {
             return Err(Failure::usage(URL_WITHHELD));
         }
-        found.ok_or_else(|| Failure::usage(NO_SERVER))
+        found.ok_or_else(|| Failure::usage(crate::message::NO_SERVER))
     }
 
     /// `None` if the variable is unset or empty.

@@ -13,6 +13,16 @@ fn help_begins_with_usage_and_examples() {
 }
 
 #[test]
+fn missing_server_gives_each_choice_a_line() {
+    for args in [&["ls"][..], &["run", "k", "true"], &["hold", "--pid", "0", "k"]] {
+        let mut command = program(args);
+        let ended = command.env_remove("REDISMUTEX_URL").env_remove("REDIS_URL").output().unwrap();
+        let said = String::from_utf8(ended.stderr).unwrap();
+        assert!(said.starts_with("redismutex: which server? Choose one:\n  --url "), "{said}");
+    }
+}
+
+#[test]
 fn waiting_line_keeps_the_hold_time() {
     let (bench, key) = (Bench::new("narrow"), "deploy/production");
     let _guard = held(&bench.server, key, "build-server-17.internal:31337 deploy.sh");
