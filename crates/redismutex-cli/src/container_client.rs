@@ -5,8 +5,10 @@
 use crate::args::{OnLost, RunArgs};
 use std::mem::take;
 
-const CLIENTS: [&str; 6] =
-    ["docker", "docker-compose", "nerdctl", "podman", "podman-compose", "podman-remote"];
+const CLIENTS: [&str; 7] =
+    ["docker", "docker-compose", "kubectl", "nerdctl", "podman", "podman-compose", "podman-remote"];
+/// These run the job in a container. The others, such as `pull` or `apply`, are the job themselves.
+const CONTAINER_SUBCOMMANDS: [&str; 5] = ["attach", "exec", "run", "start", "up"];
 /// The programs and shell keywords that run the command after their own options.
 const LAUNCHERS: [&str; 19] = [
     "sudo", "doas", "pkexec", "runuser", "env", "nice", "ionice", "nohup", "setsid", "stdbuf",
@@ -45,11 +47,8 @@ fn client_in_command(words: &[String]) -> Option<&'static str> {
         words.find(|it| it.starts_with('-') && !it.starts_with("--") && it.contains('c'))?;
         return client_in_line(words.next()?);
     }
-    if program == "kubectl" {
-        // Its other subcommands, such as `apply`, are the job themselves.
-        return words.any(|word| matches!(word, "exec" | "run")).then_some("kubectl");
-    }
-    CLIENTS.into_iter().find(|client| *client == program)
+    let client = CLIENTS.into_iter().find(|client| *client == program)?;
+    words.any(|word| CONTAINER_SUBCOMMANDS.contains(&word)).then_some(client)
 }
 
 /// Skips launchers and their arguments, and returns the file name of the program behind them.

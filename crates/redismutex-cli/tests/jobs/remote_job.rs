@@ -63,6 +63,8 @@ fn container_client_is_not_warned_of_when_quiet_or_only_mentioned() {
         "--on-lost kill docker -- ./docker-entrypoint.sh",
         "--on-lost kill k -- sudo -u docker du /var/lib/docker",
         "--on-lost kill k -- env CLIENT=/usr/bin/docker job",
+        "--on-lost kill k -- docker system prune -f",
+        "--on-lost kill k -- podman pull app",
         "--on-lost kill k -- kubectl apply -f app.yml",
         "--on-lost kill k -c 'echo \"next; docker run\" # ; docker run'",
     ] {
