@@ -13,8 +13,7 @@ use std::ffi::OsString;
 /// It reads every server's settings, and tries the user's permissions on a test lock. It leaves
 /// nothing behind, and begins no failover pause. Each row of its report says `ok`, `warning` or
 /// `remedy`, and it exits with 1 if anything needs a remedy. If the user is not allowed to run a
-/// check, that check gives a warning. Notes follow the rows, and the last line says whether locks
-/// work.
+/// check, that check gives a warning. On a terminal, the last line says whether locks work.
 ///
 /// The test lock needs a name that the user may write, which `doctor` takes from the user's ACL. If
 /// the ACL is unreadable, give the pattern of your keys. The row `acl` prints the rules that the

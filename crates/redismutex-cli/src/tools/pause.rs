@@ -12,7 +12,7 @@ use redismutex::Error;
 use redismutex::unstable::pause::{PauseStatus, Primary};
 use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::failover::PauseCause;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::time::{Duration, Instant};
 
 /// The exit code if a pause remains, or the requested change was not made.
@@ -75,9 +75,11 @@ impl<'a> Survey<'a> {
     /// The last line of the report on `count` primaries.
     fn verdict(&self, count: usize) -> String {
         let paused = self.answers.iter().filter(|(_, status)| status.pauses()).count();
-        let paused = if paused == 0 { "none".to_owned() } else { paused.to_string() };
         let read = self.answers.len();
-        let verdict = format!("new locks are paused on {paused} of {read} servers");
+        let verdict = match paused {
+            0 => format!("no pause on any of {read} servers"),
+            _ => format!("new locks are paused on {paused} of {read} servers"),
+        };
         match count - read {
             0 => verdict,
             unread => format!("{verdict}; {unread} more could not be read"),
@@ -137,7 +139,9 @@ pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
     let mut text = Vec::new();
     survey.write(&mut text, args.json)?;
     let has_action = args.prove || args.end || args.set_length.is_some();
-    if !has_action && !args.json && survey.answers.len() > 1 {
+    // A script may count the lines of the servers.
+    let is_for_person = !args.json && io::stdout().is_terminal();
+    if !has_action && is_for_person && survey.answers.len() > 1 {
         writeln!(text, "{}", survey.verdict(primaries.len()))?;
     }
     match &outcome {

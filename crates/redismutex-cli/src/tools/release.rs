@@ -15,7 +15,7 @@ use redismutex::unstable::pause::ignore_pauses;
 use redismutex_core::DEFAULT_REPLY_TIMEOUT;
 use redismutex_core::external::ForcedRelease;
 use redismutex_core::quorum::Question;
-use std::io::Write as _;
+use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 
 /// The exit code if the lock was free or the user declined.
@@ -66,8 +66,8 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
                 remove_votes_for(args, &holder.value)?;
             }
             writeln!(out, "released {name}, held by {owner}")?;
-            // Without --yes, the prompt has said so. Scripts may parse standard output.
-            if args.yes {
+            // Without --yes, the prompt has said so. Cron would mail this line.
+            if args.yes && io::stderr().is_terminal() {
                 out.flush()?;
                 let key = quoted(key);
                 print_error(&format!(

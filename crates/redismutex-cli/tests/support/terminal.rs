@@ -35,6 +35,11 @@ impl Terminal {
         Self { child, keys, shown }
     }
 
+    /// Runs the program on a terminal that is too wide to wrap a line.
+    pub(crate) fn call(url: &str, args: &[&str]) -> Self {
+        Self::with_columns(&super::program_at(url, args), 1000)
+    }
+
     pub(crate) fn shown(&self) -> String {
         self.shown.lock().unwrap().clone()
     }

@@ -1,6 +1,6 @@
 //! `doctor`, on servers and as users that have something wrong with them.
 
-use crate::support::{ERA_RULE, acl_advice, call, json, level, url_of};
+use crate::support::{ERA_RULE, Terminal, acl_advice, call, json, level, url_of};
 use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server, patient};
 
 #[test]
@@ -14,14 +14,15 @@ fn all_is_well_and_nothing_is_left_behind() {
     }
     // The server of a test saves nothing.
     assert_eq!(level(&output, "persistence"), "warning");
-    assert!(
-        output.stdout.ends_with("\nLocks work. 2 warnings: persistence, cache.\n"),
-        "{output:?}"
-    );
+    let is_row = |line: &str| line.starts_with("ok ") || line.starts_with("warning ");
+    assert!(output.stdout.lines().all(is_row), "{output:?}");
+    Terminal::call(&server.url(), &["doctor"])
+        .shows("\nLocks work. 2 warnings: persistence, cache.");
     assert_eq!(server.admin().keys_matching("*doctor*"), [""; 0]);
 
     let lines = call(&server.url(), &["doctor", "--json"]).code(0).stdout;
     assert!(lines.lines().all(|line| json(line).is_object()), "{lines}");
+    assert_eq!(lines.lines().count(), output.stdout.lines().count());
     let first: serde_json::Value = serde_json::from_str(lines.lines().next().unwrap()).unwrap();
     assert_eq!((&first["check"], &first["level"]), (&"server".into(), &"ok".into()));
 }
@@ -36,7 +37,8 @@ fn eviction_under_a_memory_limit_needs_a_remedy() {
     let output = call(&server.url(), &["doctor"]);
     assert_eq!((output.code, &*level(&output, "eviction")), (1, "remedy"), "{output:?}");
     assert!(output.stdout.contains("maxmemory-policy noeviction"), "{output:?}");
-    output.stdout_has("\nLocks cannot be relied on. 1 error to remedy: eviction.");
+    Terminal::call(&server.url(), &["doctor"])
+        .shows("\nLocks cannot be relied on. 1 error to remedy: eviction.");
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! What `doctor` says about failovers, and that it leaves the servers as they are.
 
 use crate::support::{
-    CommandOutput, Logged, call, doctor_without_a_trace, plant_foreign_era, program_at, until,
+    CommandOutput, Logged, Terminal, call, doctor_without_a_trace, plant_foreign_era, program_at,
+    until,
 };
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
@@ -13,13 +14,18 @@ fn row<'a>(output: &'a CommandOutput, check: &str) -> &'a str {
     found.unwrap_or_else(|| panic!("no {check}: {output:?}"))
 }
 
-fn note<'a>(output: &'a CommandOutput, check: &str) -> &'a str {
-    let found = output.stdout.lines().find(|line| line.starts_with(&format!("Note on {check}: ")));
-    found.unwrap_or_else(|| panic!("no note on {check}: {output:?}"))
+fn recommended(output: &CommandOutput) -> &str {
+    row(output, "url").split_whitespace().nth(2).unwrap()
 }
 
 fn recommended_for(url: &str) -> String {
-    row(&call(url, &["doctor"]), "url").split_whitespace().nth(2).unwrap().to_owned()
+    recommended(&call(url, &["doctor"])).to_owned()
+}
+
+fn assert_verdict_is_bad(terminal: &Terminal) {
+    let tallies = [" warning: ", " warnings: ", " to remedy: "];
+    until("the verdict is shown", || tallies.iter().any(|it| terminal.shown().contains(it)));
+    assert!(!terminal.shown().contains("Locks work"), "{}", terminal.shown());
 }
 
 /// Compares the recommended parameters with the line of production.md that has this `start`.
@@ -28,7 +34,7 @@ fn assert_recommends_the_documented_url(output: &CommandOutput, start: &str) {
     let documented = page.lines().find(|line| line.starts_with(start)).unwrap();
     let query = |text: &str| text.split_once('?')?.1.split([' ', '\'']).next().map(str::to_owned);
     assert_eq!(query(row(output, "url")), query(documented), "{output:?}");
-    assert!(note(output, "url").contains("need redismutex 2.8"), "{output:?}");
+    assert!(row(output, "url").contains("need redismutex 2.8"), "{output:?}");
 }
 
 #[test]
@@ -45,8 +51,8 @@ fn doctor_recommends_the_settings_to_copy() {
 
     let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.url());
     let output = call(&own, &["doctor"]);
-    assert!(row(&output, "url").ends_with(&own.replace('?', "?expiry=8&")), "{output:?}");
-    assert!(note(&output, "url").contains("for all clients of your keys"), "{output:?}");
+    assert!(recommended(&output).ends_with(&own.replace('?', "?expiry=8&")), "{output:?}");
+    assert!(row(&output, "url").contains("for all clients of your keys"), "{output:?}");
     let output = call(&(own + "&expiry=15"), &["doctor"]);
     assert!(row(&output, "margin").contains("raise longest_lease to 27s"), "{output:?}");
 }
@@ -71,8 +77,8 @@ fn always_pause_is_recommended_with_its_price_unless_another_setting_decides() {
         ("?after_failover=grant_at_once", false),
     ] {
         let output = call(&(server.url() + query), &["doctor"]);
-        let has_setting = row(&output, "url").ends_with("&after_restart=always_pause");
-        let has_price = note(&output, "url").contains("each start of Redis pauses new locks");
+        let has_setting = recommended(&output).ends_with("&after_restart=always_pause");
+        let has_price = row(&output, "url").contains("each start of Redis pauses new locks");
         assert_eq!([has_setting, has_price], [is_recommended; 2], "{query}: {output:?}");
     }
 }
@@ -136,7 +142,7 @@ fn doctor_leaves_no_key_in_a_cluster_or_a_quorum() {
     let output = doctor_without_a_trace(&cluster.url(), cluster.servers());
     assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
     assert!(
-        row(&output, "url").ends_with("?expiry=15&longest_lease=15&after_restart=always_pause"),
+        recommended(&output).ends_with("?expiry=15&longest_lease=15&after_restart=always_pause"),
         "{output:?}"
     );
     let servers = [(); 3].map(|()| Server::start());
@@ -153,7 +159,7 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     assert!(row(&output, "planned").starts_with("ok"), "{output:?}");
     assert!(row(&output, "partition").starts_with("ok"), "{output:?}");
     assert!(row(&output, "unplanned").contains("1m 00s"), "{output:?}");
-    assert!(note(&output, "unplanned").contains("--set-length"), "{output:?}");
+    assert!(row(&output, "unplanned").contains("--set-length"), "{output:?}");
     let recommended = row(&output, "url").split_whitespace().nth(2).unwrap();
     // With one replica there is no `acknowledged_by`, so the pause needs its margin.
     assert!(
@@ -247,8 +253,7 @@ fn doctor_and_a_waiting_run_explain_that_two_of_three_hosts_are_down() {
     watcher.cmd(&["SENTINEL", "SET", Sentinels::SERVICE, "down-after-milliseconds", "1000"]);
     until("locks stop", || call(&url, &["run", "-n", "probe", "true"]).stderr.contains("cut off"));
     Logged::start(program_at(&url, &["run", "key", "true"])).says("may be cut off");
-    let output = call(&url, &["doctor"]);
-    assert!(!output.stdout.contains("Locks work"), "{output:?}");
+    assert_verdict_is_bad(&Terminal::call(&url, &["doctor"]));
 }
 
 #[test]
@@ -371,10 +376,7 @@ fn doctor_finds_the_shard_of_a_cluster_that_grants_no_lock() {
 fn advice_is_the_same_while_a_replica_is_down() {
     let sentinels = Sentinels::builder().replicas(2).start();
     let urls = [sentinels.url(), sentinels.url() + "?acknowledged_by=1"];
-    let advice_for = |url: &String| {
-        let output = call(url, &["doctor"]);
-        format!("{} {}", row(&output, "url"), note(&output, "url"))
-    };
+    let advice_for = |url: &String| row(&call(url, &["doctor"]), "url").to_owned();
     let advice = || urls.each_ref().map(advice_for);
     let words =
         |rows: [String; 2]| rows.map(|it| it.split_whitespace().collect::<Vec<_>>().join(" "));
@@ -418,9 +420,10 @@ fn verdict_counts_both_the_full_and_the_paused_node_of_a_quorum() {
     call(&urls, &["pause", "--set-length", "1h", "--yes"]).code(0);
     servers[1].admin().cmd(&["SAVE"]);
     servers[1].restart();
-    call(&urls, &["doctor"]).stdout_has("\nLocks work.");
-    call(&urls, &["pause"]).stdout_has("\nnew locks are paused on 1 of 3 servers\n");
+    Terminal::call(&urls, &["doctor"]).shows("\nLocks work.");
+    Terminal::call(&urls, &["pause"]).shows("\nnew locks are paused on 1 of 3 servers");
     servers[2].admin().config_set("maxmemory", "1");
-    let output = call(&urls, &["doctor"]).stdout_has("1 of 3 nodes accept new locks");
-    assert!(!output.stdout.contains("Locks work"), "{output:?}");
+    let terminal = Terminal::call(&urls, &["doctor"]);
+    terminal.shows("1 of 3 nodes accept new locks");
+    assert_verdict_is_bad(&terminal);
 }

@@ -1,6 +1,6 @@
 //! `pause` shows, proves, ends and sets the failover pause, on real servers.
 
-use crate::support::{CommandOutput, call, keyspace, plant_foreign_era, told, until};
+use crate::support::{CommandOutput, Terminal, call, keyspace, plant_foreign_era, told, until};
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::era_of;
 use redismutex_testkit::cluster::Failover;
@@ -148,7 +148,8 @@ fn length_is_set_on_every_voter_and_begins_no_pause() {
     servers[1].kill9();
     let output = call(&url, &["pause"]);
     assert!(output.code == 69 && output.stdout.matches("no pause").count() == 2, "{output:?}");
-    output.stdout_has("paused on none of 2 servers; 1 more could not be read\n");
+    Terminal::call(&url, &["pause"])
+        .shows("\nno pause on any of 2 servers; 1 more could not be read");
 }
 
 #[test]

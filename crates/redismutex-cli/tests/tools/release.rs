@@ -1,6 +1,6 @@
 //! `release --force` needs a confirmation, and names the holder that it removed.
 
-use crate::support::{call, held, program_at, start, until};
+use crate::support::{Terminal, call, held, program_at, start, until};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{Proxy, Server, patient};
 use std::time::Duration;
@@ -33,10 +33,18 @@ fn release_by_force_is_meant_or_does_not_happen() {
 
     let done = call(&url, &["release", "--force", "--yes", "build"]);
     let done = done.code(0).stdout_is("released build, held by web-1:7 make\n");
-    done.stderr_has(r#"the holder of lock "build" was not stopped"#);
+    assert_eq!(done.stderr, "");
     assert!(!server.admin().exists("build") && lock.release().is_err());
     let nobody = call(&url, &["release", "--force", "--yes", "build"]);
     assert!(nobody.code == 1 && nobody.stdout.contains("nobody"), "{nobody:?}");
+}
+
+#[test]
+fn terminal_is_told_that_the_holder_was_not_stopped() {
+    let server = Server::start();
+    let _lock = held(&server, "job", "web-1:7 make");
+    let terminal = Terminal::call(&patient(server.url()), &FORCE);
+    terminal.shows(r#"the holder of lock "job" was not stopped"#);
 }
 
 #[test]

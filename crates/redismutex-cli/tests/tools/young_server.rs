@@ -2,8 +2,8 @@
 
 use crate::exporter::Exporter;
 use crate::support::{
-    ENDLESS, Logged, call, doctor_without_a_trace, json, keyspace, level, output, program_at,
-    until, url_of,
+    ENDLESS, Logged, Terminal, call, doctor_without_a_trace, json, keyspace, level, output,
+    program_at, until, url_of,
 };
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Cluster, ManualSentinel, Proxy, Server, patient};
@@ -31,7 +31,7 @@ fn every_tool_shows_the_wait(urls: &[String], servers: &[Server], state: &str) {
     let doctor = doctor_without_a_trace(url, servers);
     let levels = ["pause", "acquire", "uptime"].map(|check| level(&doctor, check));
     assert_eq!(levels, ["warning", "ok", "ok"], "{doctor:?}");
-    let doctor = doctor.stdout_has("\nNew locks are paused");
+    Terminal::call(url, &["doctor"]).shows("\nNew locks are paused");
     for said in [
         doctor,
         call(url, &["pause"]).code(1),

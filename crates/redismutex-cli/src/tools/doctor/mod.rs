@@ -55,7 +55,7 @@ pub(super) struct Finding {
     check: &'static str,
     /// For an `ok`, this should fit one line of a terminal.
     text: String,
-    /// The details of an `ok`, which `doctor` prints below the table.
+    /// The details of an `ok`, which a terminal shows below the table.
     note: Option<String>,
     obstacle: Option<Obstacle>,
 }
@@ -93,6 +93,14 @@ impl Finding {
     fn of(self, name: &str) -> Self {
         let named = |text| format!("{name}: {text}");
         Self { text: named(self.text), note: self.note.map(named), ..self }
+    }
+
+    fn text_with_note(&self) -> String {
+        match &self.note {
+            // The space keeps a URL at the end of the text in a word of its own.
+            Some(note) => format!("{} - {note}", self.text),
+            None => self.text.clone(),
+        }
     }
 
     /// The name of the check in the table. JSON keeps the released name of the pause.
@@ -189,23 +197,26 @@ fn report(args: &DoctorArgs, mut findings: Vec<Finding>) -> Result<u8, Failure> 
         for finding in &findings {
             let check = finding.check;
             let level = finding.level_name();
-            let text = match &finding.note {
-                // The space keeps a URL at the end of the text in a word of its own.
-                Some(note) => format!("{} - {note}", finding.text),
-                None => finding.text.clone(),
-            };
+            let text = finding.text_with_note();
             JsonRecord::Checked { check, level, text }.write(&mut out)?;
         }
+    } else if let Some(width) = terminal_width() {
+        write_for_terminal(&mut out, &findings, width)?;
     } else {
-        write_text(&mut out, &findings)?;
+        write_for_pipe(&mut out, &findings)?;
     }
     let needs_remedy = findings.iter().any(|finding| finding.level == Severity::Remedy);
     Ok(if needs_remedy { BUSY } else { 0 })
 }
 
+/// Writes one line for each finding and no other, because scripts filter and count them.
+fn write_for_pipe(out: &mut dyn Write, findings: &[Finding]) -> io::Result<()> {
+    let row = |it: &Finding| vec![it.level_name().into(), it.title().into(), it.text_with_note()];
+    wrapped_table(out, &findings.iter().map(row).collect::<Vec<_>>(), usize::MAX)
+}
+
 /// Writes the table, its notes, and the verdict.
-fn write_text(out: &mut dyn Write, findings: &[Finding]) -> io::Result<()> {
-    let width = line_width();
+fn write_for_terminal(out: &mut dyn Write, findings: &[Finding], width: usize) -> io::Result<()> {
     let row = |it: &Finding| vec![it.level_name().into(), it.title().into(), it.text.clone()];
     wrapped_table(out, &findings.iter().map(row).collect::<Vec<_>>(), width)?;
     let note = |it: &Finding| Some(format!("Note on {}: {}.", it.title(), it.note.as_ref()?));
@@ -216,14 +227,13 @@ fn write_text(out: &mut dyn Write, findings: &[Finding]) -> io::Result<()> {
     Ok(())
 }
 
-/// The columns at which findings wrap. In a pipe, each stays on one line, for `grep`.
-fn line_width() -> usize {
+/// The columns of standard output, if that is a terminal.
+fn terminal_width() -> Option<usize> {
     const UNSIZED_TERMINAL_COLUMNS: usize = 80;
     let stdout = io::stdout();
     match terminal_size_of(&stdout) {
-        Some((Width(columns), _)) => columns.into(),
-        None if stdout.is_terminal() => UNSIZED_TERMINAL_COLUMNS,
-        None => usize::MAX,
+        Some((Width(columns), _)) => Some(columns.into()),
+        None => stdout.is_terminal().then_some(UNSIZED_TERMINAL_COLUMNS),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The last line of the report: whether locks work, and which checks need attention.
+//! The last line on a terminal: whether locks work, and which checks need attention.
 
 use super::{Finding, Severity};
 
