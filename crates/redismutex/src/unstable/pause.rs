@@ -70,23 +70,28 @@ impl Primary {
     }
 
     pub fn status(&self) -> Result<PauseStatus, Error> {
-        Self::wait(self.inner.status())
+        self.ask(self.inner.status())
     }
 
     pub fn prove(&self) -> Result<(), Error> {
-        Self::wait(self.inner.prove())
+        self.ask(self.inner.prove())
     }
 
     pub fn end_pause(&self, seen: &PauseStatus) -> Result<bool, Error> {
-        Self::wait(self.inner.end_pause(seen))
+        self.ask(self.inner.end_pause(seen))
     }
 
     pub fn set_length(&self, seen: &PauseStatus, longest: Duration) -> Result<bool, Error> {
-        Self::wait(self.inner.set_length(seen, longest))
+        self.ask(self.inner.set_length(seen, longest))
     }
 
     pub fn survey_replicas(&self) -> Result<ReplicaSurvey, Error> {
-        Self::wait(self.inner.survey_replicas())
+        self.ask(self.inner.survey_replicas())
+    }
+
+    fn ask<T>(&self, work: impl Future<Output = Result<T, Fault>>) -> Result<T, Error> {
+        let advised = |fault: Fault| if self.is_in_cluster() { fault.in_cluster() } else { fault };
+        Self::wait(async { work.await.map_err(advised) })
     }
 
     fn wait<T>(work: impl Future<Output = Result<T, Fault>>) -> Result<T, Error> {

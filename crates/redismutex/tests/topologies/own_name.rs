@@ -3,6 +3,8 @@
 
 use crate::{builder, ms};
 use redismutex::blocking::RedisMutex;
+use redismutex::unstable::pause::Primary;
+use redismutex_testkit::cluster::Failover;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Cluster, PATIENCE, Proxy, Server, eventually};
 use std::thread;
@@ -137,6 +139,20 @@ fn late_name_costs_few_connections_and_no_advice_of_a_scheme() {
     assert!(opened <= 2 * (1 + begun.elapsed().as_millis() / 500), "{opened}");
     scene.move_name();
     eventually(|| mutex.inspect(&scene.key).is_ok());
+}
+
+#[test]
+fn status_of_a_former_primary_gives_no_advice_of_a_scheme() {
+    let cluster = Cluster::builder().replicas(1).start();
+    let mutex = builder(&[cluster.url()]).connect().unwrap();
+    let primaries = Primary::all(&mutex, None).unwrap();
+    cluster.failover(cluster.owner(0), Failover::Takeover);
+    eventually(|| {
+        let errors: String =
+            primaries.iter().filter_map(|it| it.status().err()).map(|it| it.to_string()).collect();
+        assert!(!errors.contains("write redis+cluster://"), "{errors}");
+        !errors.is_empty()
+    });
 }
 
 #[test]
