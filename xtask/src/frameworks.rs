@@ -71,9 +71,8 @@ const OLDER_SQLALCHEMY: &str = "sqlalchemy==2.0.59";
 const OLDEST_ASGIREF: &[&str] = &["django==4.2.30", "asgiref==3.6.0"];
 
 pub(crate) fn command(only: Option<&str>) -> Result {
-    let steps = run::select(STEPS, only);
     let venv = Venv::with_package(Suite::Rest)?;
-    steps.iter().try_for_each(|step| step(&venv))
+    run::each_step(STEPS, only, |step| step(&venv))
 }
 
 /// Runs Celery's recipes with up to 200 tasks and through outages, and each other job queue's

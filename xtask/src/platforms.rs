@@ -6,8 +6,6 @@ mod mac;
 mod musl;
 mod zig;
 
-use std::time::Instant;
-
 use crate::python::Venv;
 use crate::run::{self, Result, program};
 use crate::servers;
@@ -27,15 +25,8 @@ pub(crate) const STEPS: &[(&str, Step)] = &[
     ("musl-link", musl::link_extension),
 ];
 
-/// Runs every step, even after a failure, or only the one that `only` names.
 pub(crate) fn command(only: Option<&str>) -> Result {
-    let named: Vec<_> = STEPS.iter().map(|step| (step.0, *step)).collect();
-    let failures = run::select(&named, only).into_iter().filter_map(|(name, step)| {
-        println!("{name}:");
-        let start = Instant::now();
-        run::report_step(name, start, step()).err()
-    });
-    run::all_passed(failures.collect())
+    run::each_step(STEPS, only, |step| step())
 }
 
 /// Security advisories change daily, so only the workflow itself checks those.

@@ -39,6 +39,21 @@ pub(crate) fn select<T: Copy>(steps: &[(&str, T)], only: Option<&str>) -> Vec<T>
     named.map(|(_, step)| *step).collect()
 }
 
+/// Runs every step, even after a failure, or only the one that `only` names.
+pub(crate) fn each_step<T: Copy>(
+    steps: &[(&str, T)],
+    only: Option<&str>,
+    run: impl Fn(T) -> Result,
+) -> Result {
+    let named: Vec<_> = steps.iter().map(|step| (step.0, *step)).collect();
+    let failures = select(&named, only).into_iter().filter_map(|(name, step)| {
+        println!("{name}:");
+        let start = Instant::now();
+        report_step(name, start, run(step)).err()
+    });
+    all_passed(failures.collect())
+}
+
 /// Prints how the step `name` ended, so that a failure shows while other steps still run.
 pub(crate) fn report_step(name: &str, start: Instant, outcome: Result) -> Result {
     let seconds = start.elapsed().as_secs();
