@@ -195,7 +195,9 @@ def test_busy_key_of_a_living_shard_decides_and_free_ones_are_released(own_serve
 def test_quorum_without_a_majority_is_skipped_until_it_has_one(own_server):
     servers = [own_server() for _ in range(3)]
     conn = servers[0].client()
-    call = with_redismutex([it.url for it in servers], "key", on_unavailable="run")(lambda: conn.exists("key"))
+    # A request that a stopped server delays for more than a lease leaves its vote behind (P12).
+    optional = with_redismutex([it.url for it in servers], "key", on_unavailable="run", expiry=LONG_LEASE)
+    call = optional(lambda: conn.exists("key"))
     eventually(call)
     for server in servers[1:]:
         server.signal("SIGSTOP")
