@@ -35,10 +35,8 @@ fn json_of_a_run_has_the_fields_that_the_guide_promises() {
     ran_once(&server, "busy", "web-1:7 report", 3);
     let lock = held(&server, "busy", "first");
     let mut waiter = Logged::start(program_at(&url, &["run", "--json", "busy", "true"]));
-    let lose = format!(
-        "{} release --force --yes k 2>/dev/null; exec sleep 600",
-        env!("CARGO_BIN_EXE_redismutex")
-    );
+    let lose =
+        format!("{} release --force --yes k; exec sleep 600", env!("CARGO_BIN_EXE_redismutex"));
     let runs: [(&[&str], &[&str]); 5] = [
         (&["run", "free", "true"], &["acquired", "exited", "released", "done"]),
         (&["run", "-n", "busy", "true"], &["busy", "done"]),

@@ -29,11 +29,8 @@ fn text_of_any_length_breaks_no_command() {
     ];
     for args in calls {
         let output = call(&url, args);
-        let notices: Vec<_> = output.stderr.lines().map(|it| it.contains("not stopped")).collect();
-        let expected = if args[0] == "release" { vec![true] } else { Vec::new() };
-        assert_eq!((output.code, notices), (0, expected), "{:?}", &args[..1]);
-        let lines = output.stdout.lines().chain(output.stderr.lines());
-        let longest = lines.map(str::len).max().unwrap_or_default();
+        assert_eq!((output.code, &*output.stderr), (0, ""), "{:?}", &args[..1]);
+        let longest = output.stdout.lines().map(str::len).max().unwrap_or_default();
         assert!(longest < 500, "{:?} writes a line of {longest} bytes", &args[..1]);
     }
 }
