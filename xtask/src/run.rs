@@ -33,20 +33,14 @@ pub(crate) fn all_passed(failures: Vec<String>) -> Result {
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
 }
 
-/// The step that `--only` names, or all of them.
-pub(crate) fn select<T: Copy>(steps: &[(&str, T)], only: Option<&str>) -> Vec<T> {
-    let named = steps.iter().filter(|(name, _)| only.is_none_or(|it| it == *name));
-    named.map(|(_, step)| *step).collect()
-}
-
 /// Runs every step, even after a failure, or only the one that `only` names.
 pub(crate) fn each_step<T: Copy>(
     steps: &[(&str, T)],
     only: Option<&str>,
     run: impl Fn(T) -> Result,
 ) -> Result {
-    let named: Vec<_> = steps.iter().map(|step| (step.0, *step)).collect();
-    let failures = select(&named, only).into_iter().filter_map(|(name, step)| {
+    let selected = steps.iter().filter(|(name, _)| only.is_none_or(|it| it == *name));
+    let failures = selected.filter_map(|&(name, step)| {
         println!("{name}:");
         let start = Instant::now();
         report_step(name, start, run(step)).err()

@@ -29,9 +29,8 @@ const SKIPPED: &[(&str, &str)] = &[
 ];
 
 pub(crate) fn command(only: Option<&str>) -> Result {
-    let steps = run::select(STEPS, only);
     let toolchain = Toolchain::new()?;
-    steps.iter().try_for_each(|step| step(&toolchain))
+    run::each_step(STEPS, only, |step| step(&toolchain))
 }
 
 /// Runs clippy, which includes everything that `cargo check` does.
