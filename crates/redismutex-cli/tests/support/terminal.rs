@@ -62,6 +62,14 @@ impl Terminal {
         });
         assert_eq!(status.and_then(exit_code), Some(code), "{:?}", self.shown());
     }
+
+    /// Asserts that the program exits with `code`, and that `line` is the last one that it shows.
+    #[track_caller]
+    pub(crate) fn ends_with_line(&mut self, code: i32, line: &str) {
+        self.ends(code);
+        let is_last = || self.shown().lines().last() == Some(line);
+        assert!(eventually(is_last), "{line:?} is not last in {:?}", self.shown());
+    }
 }
 
 impl Drop for Terminal {
