@@ -1,6 +1,8 @@
 """`transaction_lock` on PostgreSQL. The tests keep their guards and turn the garbage collector off,
 so that only the session can have released a lock."""
 
+# ruff: noqa: F811
+
 import asyncio
 import contextlib
 import gc
@@ -10,9 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 from traceback import extract_stack
 
 import pytest
-from sqlalchemy import create_engine, event, select, text
+from sqlalchemy import event, select, text
 from sqlalchemy.exc import DBAPIError, IntegrityError, InvalidRequestError
-from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker, create_async_engine
+from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker
 from sqlalchemy.orm import Session, SessionTransaction, scoped_session, sessionmaker
 from sqlalchemy.util import await_only
 
@@ -29,69 +31,26 @@ from redismutex import (
 from redismutex._frameworks.transactions import warn_of_snapshot
 from redismutex._mutex.blocking_inner import BlockingInner
 from redismutex.sqlalchemy import transaction_lock
-from support.accounts import Account, balance, create_account, engine_url
+from support.accounts import Account, balance
 from support.documents import example
 from support.processes import run_script
 from support.relay import Relay
+from support.sqlalchemy_sessions import (  # noqa: F401 (fixtures)
+    INCREMENT,
+    account,
+    blocking_only,
+    database,
+    deposit,
+    kind,
+    mutex,
+    open_session,
+    session,
+    sync_session,
+)
 from support.waiting import PATIENCE, PATIENT, done, eventually, eventually_async
 
-INCREMENT = text("UPDATE account SET balance = balance + 1")
 WAITING = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
 async_only = pytest.mark.parametrize("kind", ["asyncpg", "psycopg"])
-blocking_only = pytest.mark.parametrize("kind", ["blocking"])
-
-
-@pytest.fixture(scope="module")
-def database(postgres):
-    return postgres.create_database()
-
-
-@pytest.fixture(autouse=True)
-def account(database):
-    create_account(database)
-    gc.disable()
-    yield
-    gc.enable()
-    database.execute("DROP TABLE account")
-
-
-@pytest.fixture(params=["blocking", "asyncpg"])
-def kind(request):
-    return request.param
-
-
-@pytest.fixture
-def mutex(kind, server):
-    return (RedisMutex if kind == "blocking" else aio.RedisMutex)(server.url, renew=True, **PATIENT)
-
-
-@contextlib.asynccontextmanager
-async def open_session(kind, database, **options):
-    if kind == "blocking":
-        session = Session(create_engine(engine_url(database), **options))
-    else:
-        session = AsyncSession(create_async_engine(engine_url(database, kind), **options))
-    try:
-        yield session
-    finally:
-        await done(session.close())
-        await done(session.bind.dispose())
-
-
-@pytest.fixture
-async def session(kind, database):
-    async with open_session(kind, database) as session:
-        yield session
-
-
-def sync_session(session):
-    return getattr(session, "sync_session", session)
-
-
-async def deposit(session, mutex, key):
-    guard = await done(transaction_lock(session, mutex, key))
-    await done(session.execute(INCREMENT))
-    return guard
 
 
 @contextlib.contextmanager
@@ -533,87 +492,3 @@ def test_sqlalchemy_whose_commit_cannot_be_checked_is_refused(session, mutex, ke
     with pytest.raises(MutexConfigError, match="upgrade redismutex"):
         transaction_lock(session, mutex, key)
     assert not conn.exists(key)
-
-
-@pytest.mark.parametrize(("left", "max_hold", "expected"), [(200, None, 900), (600, None, 600), (200, 900, 900)])
-async def test_commit_extends_a_lease_past_its_half(session, mutex, server, key, conn, left, max_hold, expected):
-    unrenewed = type(mutex)(server.url, max_hold=max_hold)
-    guard = await done(transaction_lock(session, unrenewed, key, expiry=900))
-    await done(session.execute(INCREMENT))
-    await done(guard.extend(left))
-
-    def has_expected_lease():
-        return expected - 100 < guard.remaining() and conn.ttl(key) <= expected
-
-    @event.listens_for(sync_session(session).bind, "commit")
-    def during_commit(_):
-        if isinstance(session, Session):
-            eventually(has_expected_lease)
-        else:
-            await_only(eventually_async(has_expected_lease))
-
-    await done(session.commit())
-    assert not conn.exists(key)
-
-
-class ClientOfThread:
-    """A wrapper that uses the client which its thread has chosen, or else `default`."""
-
-    def __init__(self, default):
-        self.default = default
-        self.chosen = threading.local()
-
-    def __getattr__(self, name):
-        return getattr(getattr(self.chosen, "client", self.default), name)
-
-
-@blocking_only
-@pytest.mark.parametrize("reentrant", [False, True])
-async def test_commit_extends_through_the_client_of_its_thread(reentrant, session, conn, quiet_conn, key, database):
-    wrapper = ClientOfThread(default=quiet_conn)
-    wrapper.chosen.client = conn
-    mutex = RedisMutex(wrapper, expiry=900, reentrant=reentrant)
-    guard = await deposit(session, mutex, key)
-    if reentrant:
-        # A nested acquisition wraps the guard's grant.
-        mutex.acquire(key).release()
-    guard.extend(400)
-    leases = []
-    event.listen(session.bind, "commit", lambda _: leases.append(conn.ttl(key)))
-    session.commit()
-    assert leases[0] > 400
-    assert balance(database) == 1 and not conn.exists(key)
-
-
-@pytest.mark.parametrize(
-    ("kind", "transport"), [("blocking", "native"), ("blocking", "client"), ("asyncpg", "native")]
-)
-async def test_commit_goes_ahead_when_its_extension_is_refused(
-    transport, session, mutex, quiet_server, key, database
-):
-    conn = quiet_server.client()
-    if transport == "client":
-        unrenewed = RedisMutex(conn, expiry=900, transport="client")
-    else:
-        unrenewed = type(mutex)(quiet_server.url, expiry=900, longest_lease=900)
-    guard = await deposit(session, unrenewed, key)
-    await done(guard.extend(400))
-    conn.config_set("min-replicas-to-write", 1)
-    event.listen(sync_session(session).bind, "commit", lambda _: conn.config_set("min-replicas-to-write", 0))
-    await done(session.commit())
-    assert balance(database) == 1 and not conn.exists(key)
-
-
-@blocking_only
-async def test_refused_extension_is_retried_beside_the_commit(transport, session, quiet_conn, key):
-    guard = await deposit(session, RedisMutex(quiet_conn, expiry=900, transport=transport), key)
-    guard.extend(400)
-    quiet_conn.config_set("min-replicas-to-write", 1)
-
-    @event.listens_for(session.bind, "commit")
-    def slow_commit(_):
-        quiet_conn.config_set("min-replicas-to-write", 0)
-        eventually(lambda: quiet_conn.ttl(key) > 400)
-
-    session.commit()
-    assert not quiet_conn.exists(key)
