@@ -13,14 +13,11 @@ mod process;
 mod program;
 mod server;
 mod shell;
-#[cfg(target_os = "linux")]
 mod terminal;
 mod time;
 
 #[allow(unused_imports, reason = "each test binary uses its own part")]
 pub(crate) use self::{
-    acl::*, bench::*, manual::*, output::*, process::*, program::*, server::*, shell::*, time::*,
+    acl::*, bench::*, manual::*, output::*, process::*, program::*, server::*, shell::*,
+    terminal::*, time::*,
 };
-#[cfg(target_os = "linux")]
-#[allow(unused_imports, reason = "not every test binary uses it")]
-pub(crate) use terminal::*;

@@ -7,7 +7,7 @@ use std::io::{Read as _, Write as _};
 use std::process::{Child, Command};
 use std::sync::{Arc, Mutex};
 
-/// A pseudo-terminal with a program on it, in a session of its own.
+/// A pseudo-terminal with a program on it.
 pub(crate) struct Terminal {
     pub(crate) child: Child,
     keys: File,
@@ -15,14 +15,26 @@ pub(crate) struct Terminal {
 }
 
 impl Terminal {
+    #[cfg(target_os = "linux")]
     pub(crate) fn start(command: &Command) -> Self {
         Self::with_columns(command, 100)
     }
 
+    #[cfg(target_os = "linux")]
     pub(crate) fn with_columns(command: &Command, columns: u16) -> Self {
+        Self::open(columns, |slave| on_terminal(command, slave))
+    }
+
+    /// Runs the program on a terminal that is too wide to wrap a line. It is not the controlling
+    /// terminal, because macOS has no `setsid` command.
+    pub(crate) fn call(url: &str, args: &[&str]) -> Self {
+        Self::open(1000, |slave| spawn_on(super::program_at(url, args), slave))
+    }
+
+    fn open(columns: u16, spawn: impl FnOnce(&File) -> Child) -> Self {
         let size = Winsize { ws_row: 24, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
         let OpenptyResult { master, slave } = openpty(&size, None).unwrap();
-        let child = on_terminal(command, &File::from(slave));
+        let child = spawn(&File::from(slave));
         let keys = File::from(master);
         let shown = Arc::new(Mutex::new(String::new()));
         let (mut screen, seen) = (keys.try_clone().unwrap(), shown.clone());
@@ -33,11 +45,6 @@ impl Terminal {
             }
         });
         Self { child, keys, shown }
-    }
-
-    /// Runs the program on a terminal that is too wide to wrap a line.
-    pub(crate) fn call(url: &str, args: &[&str]) -> Self {
-        Self::with_columns(&super::program_at(url, args), 1000)
     }
 
     pub(crate) fn shown(&self) -> String {
@@ -80,6 +87,7 @@ impl Drop for Terminal {
 }
 
 /// The program as the leader of a session on the terminal that is behind `slave`.
+#[cfg(target_os = "linux")]
 pub(crate) fn on_terminal(command: &Command, slave: &File) -> Child {
     // setsid makes the terminal on standard input the controlling one.
     let mut outer = Command::new("setsid");
@@ -90,10 +98,14 @@ pub(crate) fn on_terminal(command: &Command, slave: &File) -> Child {
             None => outer.env_remove(name),
         };
     }
+    spawn_on(outer, slave)
+}
+
+fn spawn_on(mut command: Command, slave: &File) -> Child {
     if command.get_envs().all(|(name, _)| name != "TERM") {
-        outer.env("TERM", "xterm-256color");
+        command.env("TERM", "xterm-256color");
     }
     let end = || slave.try_clone().unwrap();
-    outer.stdin(end()).stdout(end()).stderr(end());
-    outer.spawn().unwrap()
+    command.stdin(end()).stdout(end()).stderr(end());
+    command.spawn().unwrap()
 }
