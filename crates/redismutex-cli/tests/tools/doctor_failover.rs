@@ -372,6 +372,41 @@ fn doctor_finds_the_shard_of_a_cluster_that_grants_no_lock() {
     }
 }
 
+/// The test key is random, so a check that skipped a shard would pass some of these runs.
+fn assert_test_lock_always_fails(url: &str) {
+    std::thread::scope(|scope| {
+        for _ in 0..6 {
+            scope.spawn(|| {
+                let output = call(url, &["doctor"]).code(1);
+                assert!(row(&output, "acquire").starts_with("remedy"), "{output:?}");
+            });
+        }
+    });
+}
+
+#[test]
+fn doctor_finds_a_shard_that_only_the_client_cannot_use() {
+    let cluster = Cluster::start();
+    let seed = &cluster.servers()[0];
+    let shard = &cluster.servers()[2];
+    let url = patient(format!("redis+cluster://{}", seed.address()));
+    let tagged = format!("{{{}}}*", cluster.key_at(seed));
+    shard.admin().config_set("requirepass", "another");
+    assert_test_lock_always_fails(&url);
+    let output = call(&url, &["doctor", &tagged]);
+    assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
+}
+
+#[test]
+fn doctor_finds_a_dead_shard_before_the_cluster_does() {
+    let cluster = Cluster::start();
+    for server in cluster.servers() {
+        server.admin().config_set("cluster-node-timeout", "600000");
+    }
+    cluster.servers()[2].kill9();
+    assert_test_lock_always_fails(&cluster.url());
+}
+
 #[test]
 fn advice_is_the_same_while_a_replica_is_down() {
     let sentinels = Sentinels::builder().replicas(2).start();
