@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import subprocess
 import sys
 import tempfile
@@ -48,6 +49,10 @@ def pytest_sessionstart() -> None:
     # The one line of a process would land in the `caplog` of whichever test collects the first
     # guard. The tests of that line turn it on again.
     dropped.is_logged = True
+    # Background releases outlive a test's servers. The errors that their clients then log would
+    # land in the `caplog` of a later test.
+    for library in ("redis", "valkey"):
+        logging.getLogger(library).setLevel(logging.CRITICAL)
     # pytest-asyncio 1.2 asks for the current loop, which would create one that nobody closes.
     if sys.version_info < (3, 11):
         asyncio.set_event_loop(None)
