@@ -6,7 +6,7 @@ import pytest
 
 from redismutex import Lock, aio
 from support.processes import read_program, run_script
-from support.waiting import LIMITS, LONG_LEASE, done
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, done
 
 # What 2.6 has used, and what a subclass is likely to. The table adds all that today's classes have.
 NAMES = """
@@ -30,7 +30,7 @@ TABLE = LIMITS + f"NAMES = {NAMES.split()}\n" + read_program("subclass_names")
     ],
 )
 def test_subclass_may_use_any_free_name(server, key, library, how):
-    ended = run_script(TABLE, server.url, key, library, how)
+    ended = run_script(TABLE, server.url, key, library, how, timeout=3 * PATIENCE)
     assert (ended.returncode, ended.stdout) == (0, ""), ended.stderr
 
 
