@@ -5,6 +5,7 @@
 
 use crate::support::{Bench, Logged, eventually, script};
 use redismutex_testkit::Admin;
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 const RETRIED_FOR: Duration = Duration::from_secs(10);
@@ -136,7 +137,12 @@ fn lasting_refusal_ends_a_command_unless_its_password_can_change() {
         add_user(&waiting.admin, "new");
         // A named pipe blocks its writer until the command reads it.
         let file = waiting.bench.file("password");
-        std::thread::spawn(move || std::fs::write(file, "new\n"));
+        std::thread::spawn(move || {
+            // The command keeps the pipe open for 200 ms, which a busy machine's writer can miss.
+            while let Err(error) = std::fs::write(&file, "new\n") {
+                assert_eq!(error.kind(), ErrorKind::BrokenPipe);
+            }
+        });
         assert!(eventually(|| waiting.has_asked()));
     });
 }
