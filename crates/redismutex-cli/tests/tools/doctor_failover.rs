@@ -404,7 +404,7 @@ fn doctor_finds_a_dead_shard_before_the_cluster_does() {
         server.admin().config_set("cluster-node-timeout", "600000");
     }
     cluster.servers()[2].kill9();
-    assert_test_lock_always_fails(&cluster.url());
+    assert_test_lock_always_fails(&patient(cluster.url()));
 }
 
 #[test]

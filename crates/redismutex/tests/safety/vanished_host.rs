@@ -2,7 +2,7 @@
 
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::proxy::{Direction, Proxy};
-use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Server, child, eventually};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Server, child, eventually, patient};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ const WAITERS: i64 = 6;
 const BLOCK_TIME: Duration = Duration::from_secs(100);
 
 fn client(url: &str, kind: &str) -> RedisMutex {
-    let builder = RedisMutex::builder(url).expiry(LONG_LEASE).block_time(BLOCK_TIME);
+    let builder = RedisMutex::builder(patient(url)).expiry(LONG_LEASE).block_time(BLOCK_TIME);
     let mutex = builder.connect().unwrap();
     if kind == "share" { mutex.with_limit(1) } else { mutex }
 }
