@@ -24,3 +24,4 @@ mod stalls;
 mod support;
 mod vanished_host;
 mod wakers;
+mod without_scripts;

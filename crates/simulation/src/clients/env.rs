@@ -57,6 +57,7 @@ impl SimEnv {
             is_repeated: false,
             dates_promotion: false,
             checks_load: false,
+            release_probe: None,
         })
     }
 

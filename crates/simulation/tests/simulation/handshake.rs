@@ -38,6 +38,7 @@ impl Refusing {
             is_repeated: false,
             dates_promotion: true,
             checks_load: false,
+            release_probe: None,
         };
         let query = ServerQuery::send(self, User::Named, Some(role.into()), ExpectedRole::Primary);
         match pin!(query.judge(self, &options)).poll(&mut Context::from_waker(Waker::noop())) {

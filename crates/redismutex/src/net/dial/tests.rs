@@ -25,6 +25,7 @@ fn options() -> ConnectOptions {
         is_repeated: false,
         dates_promotion: false,
         checks_load: false,
+        release_probe: None,
     }
 }
 

@@ -1,0 +1,31 @@
+//! Asks whether a client that has fallen back to plain commands has to keep to them.
+//!
+//! The handshake asks once for all requests. Otherwise each renewal would send the refused scripts
+//! in full, and on a slow link all of them could time out before any had reached the fallback.
+
+use super::command;
+use super::replies::sent;
+use crate::engine::{Connection, Reply};
+use crate::protocol::Fault;
+use crate::protocol::plain::RawCommand;
+
+/// Whether the server refuses scripts, and allows `release`.
+pub(super) async fn is_confirmed(
+    connection: &impl Connection,
+    release: &RawCommand,
+) -> Result<bool, Fault> {
+    let script = command(connection, &["EVAL", "return 1", "0"]);
+    let release = command(connection, release);
+    let refuses_scripts = is_refused(script).await?;
+    let refuses_release = is_refused(release).await?;
+    Ok(refuses_scripts && !refuses_release)
+}
+
+/// A server checks a command's name and the ACL first, so LOADING or MOVED means it is allowed.
+async fn is_refused(reply: Reply) -> Result<bool, Fault> {
+    match sent(reply).await {
+        Ok(_) => Ok(false),
+        Err(fault) if fault.is_silence() => Err(fault),
+        Err(fault) => Ok(fault.is_command_refusal()),
+    }
+}
