@@ -43,7 +43,7 @@ impl Dial {
             Endpoint::Replica(_) => ExpectedRole::Any,
             _ => ExpectedRole::Primary,
         };
-        let query = ServerQuery::send(&connection, User::Anonymous, None, expected);
+        let query = ServerQuery::send(&connection, &options, User::Anonymous, None, expected);
         let handshake = Box::pin(async move {
             let identity = Some(query.judge(&connection, &options).await?);
             Ok(SimConnection { identity, ..connection })

@@ -40,7 +40,13 @@ impl Refusing {
             checks_load: false,
             release_probe: None,
         };
-        let query = ServerQuery::send(self, User::Named, Some(role.into()), ExpectedRole::Primary);
+        let query = ServerQuery::send(
+            self,
+            &options,
+            User::Named,
+            Some(role.into()),
+            ExpectedRole::Primary,
+        );
         match pin!(query.judge(self, &options)).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(outcome) => outcome,
             Poll::Pending => panic!("every reply is there"),

@@ -9,16 +9,26 @@ use crate::engine::{Connection, Reply};
 use crate::protocol::Fault;
 use crate::protocol::plain::RawCommand;
 
-/// Whether the server refuses scripts, and allows `release`.
-pub(super) async fn is_confirmed(
-    connection: &impl Connection,
-    release: &RawCommand,
-) -> Result<bool, Fault> {
-    let script = command(connection, &["EVAL", "return 1", "0"]);
-    let release = command(connection, release);
-    let refuses_scripts = is_refused(script).await?;
-    let refuses_release = is_refused(release).await?;
-    Ok(refuses_scripts && !refuses_release)
+/// The replies to a script and to a release. Both travel with the handshake.
+pub(super) struct FallbackQuery {
+    script: Reply,
+    release: Reply,
+}
+
+impl FallbackQuery {
+    pub(super) fn send(connection: &impl Connection, release: &RawCommand) -> Self {
+        Self {
+            script: command(connection, &["EVAL", "return 1", "0"]),
+            release: command(connection, release),
+        }
+    }
+
+    /// Whether the server refuses the script, and allows the release.
+    pub(super) async fn judge(self) -> Result<bool, Fault> {
+        let refuses_scripts = is_refused(self.script).await?;
+        let refuses_release = is_refused(self.release).await?;
+        Ok(refuses_scripts && !refuses_release)
+    }
 }
 
 /// A server checks a command's name and the ACL first, so LOADING or MOVED means it is allowed.
