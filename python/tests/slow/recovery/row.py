@@ -20,9 +20,9 @@ from .network import Network, Stranger
 from .settings import TAGS, WHOLE_ROW_SECONDS, key_of, new_mutex
 
 # The tools that list locks have to show these, so that old figures do not count. `top` draws only
-# the letters that change, so the second is the only key in capitals.
+# the letters that change, so the second shares no letter with a key that it may replace.
 EARLY_MARKER = "early"
-HEALED_MARKER = "HEALED"
+HEALED_MARKER = "MENDED"
 # These may sleep for as long as the outage has lasted, up to a limit.
 BACKING_OFF = ("repeat", "rust-repeat", "tokio-repeat", "cli-repeat", "cli-lead")
 LONGEST_BACKOFF_SECONDS = 30
@@ -57,6 +57,8 @@ def start_clients(site, rust_program):
     mutex = await_new_client(site, EARLY_MARKER)
     tokens = {key: leave_lock(mutex, key) for key in map(key_of, WAITERS)}
     clients = Clients(site, rust_program)
+    for key in (EARLY_MARKER, *map(key_of, clients.columns)):
+        assert set(key).isdisjoint(HEALED_MARKER), f"over {key}, top may draw only a part of {HEALED_MARKER}"
 
     def has_started(column):
         column.look(mutex, EARLY_MARKER)
