@@ -66,16 +66,21 @@ def verdict(cell: Cell, theirs: Outcome, ours: Outcome, default_seconds: float) 
     delay = ours.seconds - max(theirs.seconds, SECONDS_OF_2_5[cell.call])
     if delay <= LATE_SECONDS:
         return "both fail"
-    connects_twice = cell.outage == "down for good" and cell.call in ("try", "owned")
-    if connects_twice and delay <= LAST_TRY_SECONDS:
+    if delay <= allowed_delay(cell):
         return "the last try was paced"
     return "late, as the manual says" if is_named_in_manual(cell, ours, default_seconds) else "late"
+
+
+def allowed_delay(cell: Cell) -> float:
+    stays_down = cell.outage in ("down for good", "node down for good")
+    connects_twice = stays_down and cell.call in ("try", "owned")
+    return LAST_TRY_SECONDS if connects_twice else LATE_SECONDS
 
 
 def is_named_in_manual(cell: Cell, ours: Outcome, default_seconds: float) -> bool:
     """The differences of docs/reference/guarantees.md, "How long Python's `Lock` retries"."""
     if OUTAGES[cell.outage].topology == "cluster":
-        return ours.seconds <= CLUSTER_SECONDS + LATE_SECONDS
+        return ours.seconds <= CLUSTER_SECONDS + allowed_delay(cell)
     if OUTAGES[cell.outage].server == "is demoted":
         return cell.retries == "default" and ours.seconds <= default_seconds + LATE_SECONDS
     is_asked_for = cell.retries == "12 s, ConnectionError listed" and cell.call != "try"
