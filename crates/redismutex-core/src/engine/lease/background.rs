@@ -181,12 +181,9 @@ impl JobSchedule {
 
     /// Stops the watchdog after the last release. Called when the mutex is dropped.
     pub fn close(&self) {
-        let mut state = lock(&self.0);
-        state.closing = true;
-        state.sleeps_until = None;
-        let waker = state.waker.clone();
-        drop(state);
-        waker.into_iter().for_each(Waker::wake);
+        lock(&self.0).closing = true;
+        // A wake-up alone would be lost if the watchdog is about to store its first waker.
+        self.check_now();
     }
 
     pub(crate) fn is_finished(&self) -> bool {
@@ -256,5 +253,24 @@ impl JobSchedule {
         drop(state);
         drop(former);
         until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Another thread drops the mutex during the watchdog's first poll, when there is no waker yet.
+    #[test]
+    fn close_just_before_the_first_sleep_ends_only_that_sleep() {
+        let schedule = JobSchedule::default();
+        let now = Instant(1);
+        let sleep = || schedule.sleep(Waker::noop(), Instant::NEVER, true);
+        assert!(!schedule.is_finished());
+        schedule.close();
+        assert!(sleep() <= now, "nothing would wake the watchdog");
+        assert!(schedule.take_due(now, 1).is_empty());
+        assert!(schedule.is_finished());
+        assert_eq!(sleep(), Instant::NEVER, "a watchdog that awaits replies would spin");
     }
 }
