@@ -15,6 +15,8 @@ from urllib.parse import urlencode
 import pytest
 import redis
 import yaml
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from redismutex import MutexError, RedisMutex
 from support.host import ROOT, unix_only
@@ -42,6 +44,9 @@ class Service:
         settings = f'save ""\nrepl-diskless-sync-delay 0\nmasterauth "{password}"\n'
         port, self.primary = self.start(settings, password)
         self.replicas = [self.start(f"{settings}replicaof {HOST} {port}\n{it}", password)[1] for it in replicas]
+        for replica in self.replicas:
+            # A Sentinel sends CLIENT KILL to each replica that it redirects, even after the hook's end.
+            replica.set_retry(Retry(NoBackoff(), 1))
         eventually(
             lambda: self.primary.set("written", 0) and self.primary.wait(len(replicas), 100) == len(replicas)
         )
