@@ -45,7 +45,7 @@ class Service:
         port, self.primary = self.start(settings, password)
         self.replicas = [self.start(f"{settings}replicaof {HOST} {port}\n{it}", password)[1] for it in replicas]
         for replica in self.replicas:
-            # A Sentinel sends CLIENT KILL to each replica that it redirects, even after the hook's end.
+            # A Sentinel redirects a replica with CLIENT KILL, even after the hook has ended.
             replica.set_retry(Retry(NoBackoff(), 1))
         eventually(
             lambda: self.primary.set("written", 0) and self.primary.wait(len(replicas), 100) == len(replicas)
