@@ -198,7 +198,10 @@ def test_quorum_without_a_majority_is_skipped_until_it_has_one(own_server):
     # A request that a stopped server delays for more than a lease leaves its vote behind (P12).
     optional = with_redismutex([it.url for it in servers], "key", on_unavailable="run", expiry=LONG_LEASE)
     call = optional(lambda: conn.exists("key"))
-    eventually(call)
+    # A release returns once a majority has answered, and a server that is stopped before its own
+    # release keeps its vote. So every server first grants the lock and releases it.
+    eventually(optional(lambda: all(server.client().exists("key") for server in servers)))
+    eventually(lambda: not any(server.client().exists("key") for server in servers))
     for server in servers[1:]:
         server.signal("SIGSTOP")
     call()
