@@ -4,7 +4,7 @@ use crate::plain_lock::Plain;
 use crate::stage::{Shard, Stage};
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex_testkit::history::{Overlap, Recorder, Report, check, deadline_ns, read};
-use redismutex_testkit::{Rng, random_key};
+use redismutex_testkit::{Rng, eventually, random_key};
 use std::fmt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -123,6 +123,19 @@ impl Way {
         })
     }
 
+    /// All mutexes of a process do their handshakes on one thread. On a busy machine, those time
+    /// out if dozens begin at once, so each client takes a lock before the next one starts.
+    fn connected_lock(
+        self,
+        stage: &Stage,
+        shard: &Shard,
+        lease: Option<Duration>,
+    ) -> Box<dyn Lock> {
+        let mut lock = self.lock(stage, shard, lease);
+        eventually(|| lock.acquire(&self.new_key(shard)).map(Held::release).is_some());
+        lock
+    }
+
     /// A lock of this way alone.
     fn key(self, shard: &Shard) -> String {
         // Somebody else's record of the slot's history would speak for it.
@@ -139,7 +152,7 @@ impl Way {
     }
 }
 
-pub(crate) trait Lock {
+pub(crate) trait Lock: Send {
     /// Waits for the lock, for the block time at most.
     fn acquire(&mut self, key: &str) -> Option<Box<dyn Held + '_>>;
 }
@@ -173,22 +186,27 @@ pub(crate) fn contend(stage: &Stage, load: &Load, disturb: impl FnOnce()) -> Vec
     let history = &stage.dir().join(random_key());
     drop(Recorder::create(history).unwrap());
     let is_over = &AtomicBool::new(false);
+    let mut connected = Vec::new();
+    for &way in load.ways {
+        for shard in stage.shards() {
+            let connect = || way.connected_lock(stage, shard, load.lease);
+            connected.push((way, shard, [(); WORKERS].map(|()| connect()), connect()));
+        }
+    }
     let tallies: Vec<_> = std::thread::scope(|scope| {
         let mut clients = Vec::new();
-        for &way in load.ways {
-            for shard in stage.shards() {
-                let lock = move || way.lock(stage, shard, load.lease);
-                for number in 0..WORKERS {
-                    let work =
-                        move || work(lock(), &way.key(shard), number, load, history, is_over);
-                    clients.push((way, scope.spawn(work)));
-                }
-                let probe = move || probe(lock(), || way.new_key(shard), load, is_over);
-                clients.push((way, scope.spawn(probe)));
+        for (way, shard, worker_locks, probe_lock) in connected {
+            for (number, lock) in worker_locks.into_iter().enumerate() {
+                let work = move || work(lock, &way.key(shard), number, load, history, is_over);
+                clients.push((way, scope.spawn(work)));
             }
+            let probe = move || probe(probe_lock, || way.new_key(shard), load, is_over);
+            clients.push((way, scope.spawn(probe)));
         }
         let over = Ends(is_over);
         disturb();
+        // On a busy machine, a way may get its first turn only now.
+        eventually(|| load.ways.iter().all(|&way| has_held(way, stage, history)));
         drop(over);
         clients.into_iter().map(|(way, client)| (way, client.join().unwrap())).collect()
     });
@@ -200,6 +218,14 @@ pub(crate) fn contend(stage: &Stage, load: &Load, disturb: impl FnOnce()) -> Vec
         Outcome { way, report: check(&own), tally: tallies.fold(Tally::default(), Tally::merge) }
     };
     load.ways.iter().map(outcome).collect()
+}
+
+/// Whether a worker has held a contended lock of `way`.
+fn has_held(way: Way, stage: &Stage, history: &Path) -> bool {
+    // The last line may be half written.
+    let Ok(events) = read(history) else { return false };
+    let mut keys = stage.shards().iter().map(|shard| way.key(shard));
+    keys.any(|key| events.iter().any(|event| event.key == key))
 }
 
 /// Ends the work, also where the test fails.
