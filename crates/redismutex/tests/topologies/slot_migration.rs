@@ -57,11 +57,15 @@ async fn hold_and_wait(cluster: &Cluster) -> (Vec<Held>, JoinSet<()>) {
     let (mut held, mut waiters) = (Vec::new(), JoinSet::new());
     for number in 0..KEYS {
         let (key, is_inside) = (format!("{{tag}}:{number}"), Arc::new(AtomicBool::new(true)));
-        held.push((mutex.acquire(&key).await.unwrap(), is_inside.clone()));
+        let first = mutex.acquire(&key).await.unwrap();
+        let first_lease = first.lease();
+        held.push((first, is_inside.clone()));
         let other = other.clone();
         waiters.spawn(async move {
             let guard = other.acquire(&key).await.unwrap();
-            assert!(!is_inside.swap(true, Ordering::SeqCst), "{key} has two holders");
+            assert!(!first_lease.is_valid(), "{key} has two holders");
+            let was_inside = is_inside.swap(true, Ordering::SeqCst);
+            assert!(!was_inside, "{key} was not released: {:?}", first_lease.describe_loss());
             guard.release().await.unwrap();
         });
     }
