@@ -101,8 +101,20 @@ async fn guard_dropped_on_dead_connection_is_released_on_another() {
     until_released(|| server.admin().get(&key)).await;
 }
 
+/// Without I/O, tokio panics on the reactor thread, which catches that. Printing the backtrace
+/// there would stall the handshakes of all other tests, for seconds on a busy machine.
+fn skip_report_of_disabled_io() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic.to_string().contains("IO is disabled") {
+            report(panic);
+        }
+    }));
+}
+
 #[test]
 fn runtime_without_io_is_served_all_the_same() {
+    skip_report_of_disabled_io();
     let server = Server::start();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let connecting =
