@@ -47,9 +47,11 @@ def sentinel(start, request, timeout):
 
 def cluster(start, request, timeout):
     port = port_of(request.getfixturevalue("cluster"))
+    # Many new clients in one process can delay each other by more than redis-py's 5 s to connect.
+    timeouts = {"socket_timeout": timeout, "socket_connect_timeout": max(timeout, 5)}
     return Setup(
         [f"redis+cluster://{HOST}:{port}?socket_timeout={timeout}"],
-        lambda library: library.RedisCluster(HOST, port, socket_timeout=timeout),
+        lambda library: library.RedisCluster(HOST, port, **timeouts),
     )
 
 
