@@ -86,6 +86,9 @@ fn world() {
     let Ok(periods) = std::env::var(PERIODS) else { return };
     // Where `ip` keeps the names of networks.
     sh("mount -t tmpfs run /run && ip link set lo up");
+    // libfaketime names a semaphore after its process id, and a killed process leaves it behind.
+    // The ids of this namespace recur in each run, and `faketime` fails if its name is taken.
+    sh("mount -t tmpfs shm /dev/shm");
     let addresses: Vec<String> = (0..HOSTS.len()).map(|at| format!("10.77.{at}.1")).collect();
     for (at, address) in addresses.iter().enumerate() {
         sh(&format!(
@@ -106,6 +109,7 @@ fn world() {
 fn live(server: &Server, dir: &Path, periods: usize) -> Notes {
     let clock =
         Command::new("faketime").args(["-f", "+1h", "printenv", "LD_PRELOAD"]).output().unwrap();
+    assert!(clock.status.success(), "{clock:?}");
     let clock = String::from_utf8(clock.stdout).unwrap();
     let mut started = 0;
     let mut switch_on = |at: usize| {
