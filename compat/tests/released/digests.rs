@@ -17,6 +17,7 @@ fn recorded(release: Release) -> (&'static str, &'static str) {
         Release::V2_6_0 => ("b111f5083c543dae", "17b73198696ed235"),
         Release::V2_7_0 => ("9ec97004231ea92b", "477a4c9bd2342865"),
         Release::V2_8_0 => ("28a44704c0b17cbe", "57781725b0dda421"),
+        Release::V2_9_0 => ("700283b6a244131c", "631570d81e1d1b4b"),
     }
 }
 

@@ -40,10 +40,12 @@ pub enum Release {
     V2_7_0,
     /// Its scripts store and answer what those of 2.7.0 do.
     V2_8_0,
+    /// Its scripts store and answer what those of 2.8.0 do.
+    V2_9_0,
 }
 
 impl Release {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::V2_0_0A,
         Self::V2_0_0B,
         Self::V2_0_0C,
@@ -55,6 +57,7 @@ impl Release {
         Self::V2_6_0,
         Self::V2_7_0,
         Self::V2_8_0,
+        Self::V2_9_0,
     ];
 
     /// `first` and all later releases. Prints each, so that a failure shows which one it was.
@@ -158,6 +161,7 @@ impl Release {
             Self::V2_6_0 => include_str!("../../../compat/scripts/2.6.0.lua"),
             Self::V2_7_0 => include_str!("../../../compat/scripts/2.7.0.lua"),
             Self::V2_8_0 => include_str!("../../../compat/scripts/2.8.0.lua"),
+            Self::V2_9_0 => include_str!("../../../compat/scripts/2.9.0.lua"),
         }
     }
 }

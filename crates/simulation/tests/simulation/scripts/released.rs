@@ -1,4 +1,4 @@
-//! The scripts of the locks give the replies, data and messages of 2.8.0, in generated states.
+//! The scripts of the locks give the replies, data and messages of 2.9.0, in generated states.
 
 use super::{SECOND, START};
 use redismutex_core::protocol::{Gate, assemble};
@@ -156,7 +156,7 @@ fn disturb(server: &SimulatedServer, rng: &mut Rng, now: u64) {
     };
 }
 
-/// The first difference from 2.8.0 of today's scripts, after `edit`.
+/// The first difference from 2.9.0 of today's scripts, after `edit`.
 fn difference(edit: impl Fn(String) -> String) -> Option<String> {
     let (mut old, mut new) = (SimulatedServer::new(), SimulatedServer::new());
     let mut load = |file: &str, gate| -> [LoadedScript; 2] {
@@ -166,7 +166,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
         let name = ["kinds/", "mutex/", "once/", "failover/"]
             .iter()
             .fold(file, |it, folder| it.trim_start_matches(folder));
-        let released = Release::V2_8_0.script(&format!("{name}.lua"), gate != Gate::Off);
+        let released = Release::V2_9_0.script(&format!("{name}.lua"), gate != Gate::Off);
         [old.load(&released), new.load(&edit(assemble(&text, gate)))]
     };
     let scripts: Vec<_> =
