@@ -42,6 +42,7 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
             "this is a single server: write redis:// in the URL, or rediss:// for TLS"
         }
         "MOVED" | "ASK" => REMEDY_OF_SCHEME,
+        "CROSSSLOT" => "if the server belongs to a cluster, write redis+cluster:// in the URL",
         _ => return None,
     };
     Some(remedy.to_owned())

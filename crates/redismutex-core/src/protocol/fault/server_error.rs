@@ -52,6 +52,15 @@ const MISTAKES: [&str; 7] = [
 /// Words that mark a failure as transient, whatever else the error says.
 const TRANSIENT: [&str; 7] =
     ["timeout", "timed out", "killed", "try again", "too many", "exceeded", "max number"];
+/// Inside a script, a server words these outages like refusals, and gives them no code of their
+/// own. Each has its words, and the code that it has outside a script.
+const OUTAGES_IN_SCRIPTS: [(&str, &str); 5] = [
+    ("while the cluster is down", "CLUSTERDOWN"),
+    ("slot not served", "CLUSTERDOWN"),
+    ("slot being trimmed", "TRYAGAIN"),
+    ("during rehashing of the slot", "TRYAGAIN"),
+    ("on a stale replica", "MASTERDOWN"),
+];
 /// Part of a single server's error reply to `CLUSTER`.
 pub(super) const NO_CLUSTER: &str = "cluster support disabled";
 /// The error that `clock.lua` raises if it cannot read the clock.
@@ -114,6 +123,7 @@ impl<'a> ServerError<'a> {
         let error = error.split(", with args beginning with").next().unwrap_or_default();
         let (code, detail) = error_inside_script(error)
             .unwrap_or_else(|| error.split_once(' ').unwrap_or((error, "")));
+        let (code, detail) = outage_inside_script(code, error).unwrap_or((code, detail));
         let kind = match code {
             "NOSCRIPT" => FaultKind::NoScript,
             "WRONGTYPE" => FaultKind::WrongType,
@@ -140,6 +150,16 @@ fn error_inside_script(error: &str) -> Option<(&str, &str)> {
     let (line, error) = inner.split_once(": -")?;
     line.parse::<u32>().ok()?;
     error.split_once(' ')
+}
+
+/// The code and detail of an `error` that is one of the [`OUTAGES_IN_SCRIPTS`]. `first_word` is
+/// `ERR`, or no code at all. Any other code outranks the words, which may be those of a key.
+fn outage_inside_script<'a>(first_word: &str, error: &'a str) -> Option<(&'a str, &'a str)> {
+    if first_word != "ERR" && first_word.bytes().all(|byte| byte.is_ascii_uppercase()) {
+        return None;
+    }
+    let (_, code) = OUTAGES_IN_SCRIPTS.iter().find(|(words, _)| error.contains(words))?;
+    Some((code, error.trim_start_matches("ERR ")))
 }
 
 /// Whether `text`, in lower case, contains one of the `words`.

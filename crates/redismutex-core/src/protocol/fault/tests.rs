@@ -95,6 +95,45 @@ fn only_a_permanent_refusal_leads_to_a_fallback() {
     }
 }
 
+/// The texts are those of Redis 6.2 to 8.8, and of Valkey 9.
+#[test]
+fn outage_inside_a_script_is_the_same_outage_as_outside() {
+    let down = "while the cluster is down";
+    for (words, code) in [
+        (&*format!("Script attempted to execute a command {down}"), "CLUSTERDOWN"),
+        (
+            &format!("Script attempted to execute a write command {down} and readonly"),
+            "CLUSTERDOWN",
+        ),
+        (&format!("Can not execute a write command 'set' {down} and readonly"), "CLUSTERDOWN"),
+        ("Script attempted to access a slot not served", "CLUSTERDOWN"),
+        ("Script attempted to access a slot being trimmed", "TRYAGAIN"),
+        (
+            "Unable to execute command 'del' in script because undeclared keys were accessed \
+             during rehashing of the slot",
+            "TRYAGAIN",
+        ),
+        ("Can not execute the command on a stale replica", "MASTERDOWN"),
+    ] {
+        for error in [
+            format!("ERR {words}"),
+            format!("ERR {words} script: 0f, on @user_script:9."),
+            format!("ERR scripts may not call TIME: ERR {words}"),
+            format!("@user_script: 9: {words}"),
+            format!(
+                "ERR Error running script (call to f_0f): @user_script:9: @user_script: 9: {words}"
+            ),
+            words.to_owned(),
+        ] {
+            let fault = Fault::of_server(&error);
+            assert_eq!((&*fault.code, fault.kind), (code, FaultKind::Refusing), "{error}");
+            assert!(fault.message.contains(words) && !fault.is_command_refusal(), "{fault}");
+        }
+    }
+    let denied = Fault::of_server("NOPERM no permissions to access the 'cluster is down' key");
+    assert!(denied.is_acl_denial());
+}
+
 #[test]
 fn protected_mode_is_no_refused_login() {
     let fault = Fault::of_server("DENIED Redis is running in protected mode");
