@@ -24,7 +24,8 @@ use redismutex_core::protocol::Fault;
 use redismutex_core::sort;
 
 const NO_NODE_IDS: &str = "the server refuses CLUSTER NODES: a node of another cluster at an \
-                           announced address is not noticed and may grant a lock twice";
+                           announced address is not noticed and may grant a lock twice, which \
+                           gives two holders";
 const VETOED: &str = "it is not in the same cluster as the other hosts of the URL (if those are \
                       gone for good, update the URL and restart this process)";
 

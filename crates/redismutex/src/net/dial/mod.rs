@@ -21,7 +21,8 @@ use std::time::Duration;
 
 const NO_RESP3: &str = "the server does not speak RESP3: waiters poll";
 const NO_INFO_IN_SCRIPTS: &str = "scripts may not call INFO: after a failover or a restart a lock \
-                                  may be granted twice, in spite of longest_lease";
+                                  may be granted twice, in spite of longest_lease, and so have two \
+                                  holders";
 const UNKNOWN_ENDPOINT: &str = "the cluster announces no endpoint for this node: set \
                                 cluster-announce-hostname on it, or \
                                 cluster-preferred-endpoint-type ip";
