@@ -132,7 +132,7 @@ impl Dialect {
                 if is_ours {
                     return Ok(Value::Bytes(b"OK".to_vec()));
                 }
-                Ok(Value::List(vec![Value::Int(0), next()?, Value::Int(0), Value::Int(1)]))
+                Ok(busy(next()?))
             }
             Command::Renew { .. } | Command::Extend { .. } => {
                 Ok(Value::Int(was_set(next())?.into()))
@@ -159,6 +159,11 @@ impl Dialect {
             _ => words(&[b"DELIFEQ", lock, token]),
         }
     }
+}
+
+/// The reply of `acquire.lua` for a lock that is held for `left` ms, whose release wakes no waiter.
+pub(super) fn busy(left: Value) -> Value {
+    Value::List(vec![Value::Int(0), left, Value::Int(0), Value::Int(1)])
 }
 
 fn compare_and_set(lock: &[u8], before: &str, token: &str, expiry: Duration) -> RawCommand {

@@ -69,6 +69,10 @@ impl Primary {
         self.inner.declared()
     }
 
+    pub fn fallback_wait(&self) -> Option<Duration> {
+        self.inner.fallback_wait()
+    }
+
     pub fn status(&self) -> Result<PauseStatus, Error> {
         self.ask(self.inner.status())
     }

@@ -11,6 +11,7 @@ mod answered;
 mod cluster;
 mod confirmation;
 mod failback;
+mod fallback_wait;
 mod false_proofs;
 mod five_servers;
 mod grant_at_once;

@@ -61,6 +61,7 @@ fn user_without_info_is_warned_of_restarts() {
         mutex.acquire("k").unwrap().release().unwrap();
     }
     assert_warned_once(server.port(), "twice");
+    assert_warned_once(server.port(), "two holders");
 }
 
 /// Makes `server` look like a sharded service, whose scripts cannot name keys of several slots.
@@ -91,7 +92,9 @@ fn sharded_service_that_restarts_warns_once_of_two_holders() {
             mutex.acquire("k").unwrap().release().unwrap();
             proxy.close_all();
         }
-        assert_warned_once(proxy.address().port(), "twice");
+        for words in ["twice", "two holders", "redis+cluster://", "restart running clients"] {
+            assert_warned_once(proxy.address().port(), words);
+        }
     }
 }
 
@@ -102,26 +105,67 @@ fn user_without_info_waits_for_a_pause_that_others_began() {
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
 }
 
-/// Redis Software and Redis Cloud answer INFO, but not inside scripts.
+/// A service whose proxy answers INFO with `info`, and a client of it with `acknowledged_by`.
+/// `rule` says whether its scripts may call INFO.
+fn service(server: &Server, info: &'static str, rule: &str) -> (Proxy, RedisMutex) {
+    let proxy = Proxy::start(server.address());
+    proxy.rule(Rule::when(Matcher::command("INFO")).then(Action::Answer(info)));
+    url_without(server, rule);
+    let query = "acknowledged_by=1&longest_lease=5";
+    let mutex = mutex(format!("redis://app:secret@{}/0?{query}", proxy.address()));
+    (proxy, mutex)
+}
+
+/// Redis Software and Redis Cloud answer INFO, but not inside scripts, and may name no
+/// `master_replid`.
 #[test]
-fn acknowledgement_works_where_scripts_may_not_call_info() {
+fn acknowledgement_works_without_a_replication_id() {
+    const WITH_ID: &str =
+        "role:master\r\nmaster_replid:0123456789abcdef0123456789abcdef01234567\r\n";
+    const WITHOUT_ID: &str = "role:master\r\nconnected_slaves:1\r\n";
+    for (info, rule, warning) in [
+        (WITH_ID, "-info", "inside scripts"),
+        (WITHOUT_ID, "-info", "inside scripts"),
+        (WITHOUT_ID, "+info", "two holders"),
+    ] {
+        let server = Server::start();
+        let _replica = Server::replica_of(&server);
+        let (proxy, mutex) = service(&server, info, rule);
+        for _ in 0..2 {
+            let mut guard = mutex.acquire("k").unwrap();
+            guard.extend(ms(6000)).unwrap();
+            guard.release().unwrap();
+        }
+        assert_warned_once(proxy.address().port(), warning);
+    }
+}
+
+#[test]
+fn acknowledgement_is_refused_where_info_names_no_role() {
     let server = Server::start();
     let _replica = Server::replica_of(&server);
-    let proxy = Proxy::start(server.address());
-    // The user may not run INFO at all, so the proxy answers it outside of scripts.
-    let info = format!("role:master\r\nmaster_replid:{}\r\n", server.history());
-    proxy.rule(Rule::when(Matcher::command("INFO")).then(Action::Answer(info.leak())));
-    url_without(&server, "-info");
-    warnings::collect();
-    let url = format!("redis://app:secret@{}/0?acknowledged_by=1", proxy.address());
-    // The first grant may wait for a pause as long as this expiry.
-    let mutex = crate::builder(url).expiry(ms(1500)).build().unwrap();
-    for _ in 0..2 {
-        let mut guard = mutex.clone().with_expiry(ms(5000)).acquire("k").unwrap();
-        guard.extend(ms(6000)).unwrap();
-        guard.release().unwrap();
+    let (_proxy, mutex) = service(&server, "connected_slaves:1\r\n", "-info");
+    let error = mutex.try_acquire("k").unwrap_err();
+    assert!(error.to_string().contains("names no role"), "{error}");
+}
+
+/// With `cluster-allow-reads-when-down`, the script starts, and fails at its first write.
+#[test]
+fn cluster_that_is_down_causes_no_fallback() {
+    let servers = Server::builder().arg("cluster-enabled", "yes");
+    let server = servers.arg("cluster-allow-reads-when-down", "yes").start();
+    let admin = server.admin();
+    let slots: Vec<_> = (1..16384).map(|slot: u16| slot.to_string()).collect();
+    admin.cmd(&[vec!["CLUSTER".to_owned(), "ADDSLOTS".to_owned()], slots].concat());
+    let url = format!("redis+cluster://{}?after_failover=grant_at_once", server.address());
+    let mutex = mutex(url);
+    for mutex in [mutex.clone(), mutex.clone().with_limit(2)] {
+        let tried = mutex.try_acquire("k");
+        assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
     }
-    assert_warned_once(proxy.address().port(), "inside scripts");
+    admin.cmd(&["CLUSTER", "ADDSLOTS", "0"]);
+    let _guard = mutex.acquire("k").unwrap();
+    assert!(admin.exists("redismutex:{k}:grant"), "the full script has not run");
 }
 
 #[test]

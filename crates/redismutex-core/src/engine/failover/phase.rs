@@ -4,6 +4,7 @@ use crate::Instant;
 use crate::engine::Reply;
 use crate::engine::failover::acknowledgements::ReplicaCheck;
 use crate::engine::failover::dating::Dating;
+use crate::engine::failover::withholding::HolderQuery;
 use crate::engine::shared_reply::{SharedReply, SharedResult};
 use crate::machine::Response;
 use crate::protocol::{Fault, Value};
@@ -18,6 +19,8 @@ pub(crate) enum CheckPhase {
     Looking(Reply),
     /// `withheld.lua` answers an acquire at a server that is young for this much longer.
     Withholding(Reply, Duration),
+    /// As `Withholding`, by GET and PTTL where that script cannot run.
+    WithholdingPlainly(Box<HolderQuery>, Duration),
     /// CLIENT LIST dates the server's promotion, for the `check_era.lua` that follows.
     Dating(Box<Dating>, u16),
     /// WAIT checks that replicas follow the new replication id, so that the pause can begin.
@@ -56,6 +59,8 @@ pub(crate) enum NextStep {
     Write,
     /// Handle this as the reply to the request, read at this instant.
     Reply(Result<Value, Fault>, Instant),
+    /// Give this to the caller, although the request has not run. So it says nothing of a dialect.
+    Answer(Value, Instant),
     Fail(Fault),
     Finish(Response),
 }

@@ -1,8 +1,13 @@
-//! `after_restart=always_pause`: a server that has just started grants no new lock.
+//! A server that has just started grants no new lock, with `after_restart=always_pause` or after a
+//! fallback.
 //!
 //! A server is *young* until it is older than the longest lease. Until then a lease of an earlier
 //! process may still run, of which a new client can find no trace. A negative uptime says
 //! nothing about the age, so it counts as a start at the client's first handshake.
+//!
+//! No script obeys a pause if the request has a weaker dialect, or if `check_era.lua` gets no
+//! replication id. A client whose [`FallbackWait`] asks for it then withholds its acquires from a
+//! young server of any kind. The rest of this page is about `always_pause` with working scripts.
 //!
 //! Where a proof can end a pause, the client tells `check_era.lua` of a restart. That pause has to
 //! be recorded, or a planned failover to an older replica would escape it.
@@ -19,7 +24,7 @@
 //! | finds the server old | none, from now on |
 
 use super::era_cache::Era;
-use super::protection::Protection;
+use super::protection::{FallbackWait, Protection};
 use super::server_state::UPTIME_ERROR;
 use crate::Instant;
 use crate::engine::ServerFacts;
@@ -65,6 +70,9 @@ pub(super) struct YoungWatch {
 struct Youth {
     until: Instant,
     has_negative_uptime: bool,
+    /// Whether a `check_era.lua` has got no replication id from this process. The other lane and
+    /// later connections may have no reason to run that script, so they rely on this.
+    lacks_history: bool,
     /// When the last look that has been answered was sent.
     looked: Option<Instant>,
     /// When a look first found a recorded pause.
@@ -120,13 +128,26 @@ pub(super) fn is_pause(state: EraState) -> bool {
 
 impl YoungWatch {
     /// Takes the first handshake with a server process. A later one could only move the end by the
-    /// rounding of the uptime.
-    pub(super) fn on_new_process(&self, protection: &Protection, facts: &ServerFacts) {
-        if protection.when_young.is_none() {
+    /// rounding of the uptime. `knew_other`: this client has known an earlier process.
+    pub(super) fn on_new_process(
+        &self,
+        protection: &Protection,
+        facts: &ServerFacts,
+        knew_other: bool,
+    ) {
+        let may_wait = match protection.fallback_wait {
+            FallbackWait::AfterEachStart => true,
+            FallbackWait::AfterRestart => knew_other,
+            FallbackWait::Never => false,
+        };
+        let always_pauses = protection.when_young.is_some();
+        debug_assert!(may_wait || !always_pauses);
+        if !may_wait {
             return;
         }
         let span = protection.longest.length + UPTIME_ERROR;
-        let has_negative_uptime = facts.has_negative_uptime;
+        // Each new process would wait until the server restarts, which only `always_pause` asks for.
+        let has_negative_uptime = facts.has_negative_uptime && always_pauses;
         let left = match facts.uptime {
             Some(uptime) => span.saturating_sub(uptime),
             None if has_negative_uptime => protection.longest.length,
@@ -135,6 +156,7 @@ impl YoungWatch {
         let youth = Youth {
             until: facts.read + left,
             has_negative_uptime,
+            lacks_history: false,
             looked: None,
             found_pause: None,
         };
@@ -157,6 +179,19 @@ impl YoungWatch {
     /// For how much longer the server is young.
     pub(super) fn left(&self, now: Instant) -> Option<Duration> {
         self.get()?.left(now)
+    }
+
+    /// As [`left`](Self::left), if no script would obey a pause for this request.
+    pub(super) fn fallback_wait(&self, has_fallen_back: bool, now: Instant) -> Option<Duration> {
+        let youth = self.get()?;
+        if has_fallen_back || youth.lacks_history { youth.left(now) } else { None }
+    }
+
+    /// Takes a `check_era.lua` that was refused, or got no replication id.
+    pub(super) fn on_missing_history(&self) {
+        if let Some(youth) = &mut *lock(&self.youth) {
+            youth.lacks_history = true;
+        }
     }
 
     /// Whether the server counts as young because its uptime is negative.
@@ -212,7 +247,7 @@ mod tests {
         settings.set_always_pause();
         let facts = ServerFacts { uptime: Some(uptime), read: START, ..ServerFacts::default() };
         let watch = YoungWatch::default();
-        watch.on_new_process(&Protection::of(ServerKind::Standalone, settings), &facts);
+        watch.on_new_process(&Protection::of(ServerKind::Standalone, settings), &facts, false);
         watch
     }
 
