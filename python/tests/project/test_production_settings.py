@@ -1,0 +1,55 @@
+"""Each set of production settings that a reader may copy is one that production.md recommends."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+from support.host import ROOT
+
+PRODUCTION = ROOT / "docs/operations/production.md"
+FILES = [
+    ROOT / "README.md",
+    ROOT / "python/README.md",
+    *ROOT.glob("crates/*/README.md"),
+    *ROOT.glob("docs/**/*.md"),
+    *(path for path in ROOT.glob("deploy/**/*") if path.is_file()),
+]
+# A parameter of a URL, a keyword argument, or an item of a dictionary.
+SETTING = r'"?\b(expiry|longest_lease|after_restart|after_failover|acknowledged_by)(?:=|": )"?(?!None)(\w+)"?'
+SETTINGS = re.compile(rf"(?:(?P<scheme>redis[a-z+]*)://\S*?\?)?(?P<settings>{SETTING}(?:(?:&|,\s+){SETTING})*)")
+
+
+class Advice(NamedTuple):
+    place: str
+    topology: str
+    """What the scheme has after its plus sign. It is empty for one address, and for keywords."""
+    settings: dict[str, str]
+
+    def follows(self, model: Advice) -> bool:
+        # `Lock` has its `timeout` in place of `expiry`.
+        settings = {"expiry": model.settings["expiry"], **self.settings}
+        return self.topology == model.topology and settings == model.settings
+
+
+def advice_in(path: Path) -> list[Advice]:
+    text = path.read_text()
+    found = []
+    for match in SETTINGS.finditer(text):
+        settings = dict(re.findall(SETTING, match["settings"]))
+        is_mention = len(settings) == 1 and text[match.start() - 1] == "`" and not match["scheme"]
+        if "longest_lease" in settings and not is_mention:
+            line = text.count("\n", 0, match.start()) + 1
+            topology = (match["scheme"] or "").partition("+")[2]
+            found.append(Advice(f"{path.relative_to(ROOT)}:{line}", topology, settings))
+    return found
+
+
+def test_settings_are_those_of_the_page_on_production() -> None:
+    models = advice_in(PRODUCTION)
+    assert {model.topology for model in models} == {"", "sentinel", "cluster"}
+    assert all({"after_restart", "acknowledged_by"} & model.settings.keys() for model in models)
+    found = [advice for path in FILES if path != PRODUCTION for advice in advice_in(path)]
+    assert {advice.place.split("/")[0] for advice in found} >= {"docs", "deploy"}
+    assert [advice for advice in found if not any(map(advice.follows, models))] == []
