@@ -22,6 +22,10 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         "NOPERM" if detail.contains("permissions to access") && detail.contains(" key") => {
             &format!("allow this user {KEYS_OF_LOCK}")
         }
+        "NOPERM" if detail.contains("permissions to access database") => {
+            "add the URL's database to the list in this user's rule db=, or name one from that \
+             list in the URL; a URL that names none uses database 0"
+        }
         "NOPERM" => &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} on {KEYS_OF_LOCK}"),
         "NOAUTH" | "WRONGPASS" => {
             "check the password file, or the login in the URL: USER:PASSWORD@ or :PASSWORD@"
