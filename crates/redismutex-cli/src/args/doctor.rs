@@ -25,6 +25,16 @@ use std::ffi::OsString;
 /// whether clients can verify that a planned failover lost no writes, which avoids the failover
 /// pause. `url` prints the recommended URL for your servers.
 ///
+/// A row that names a missing protection says "two holders". `settings` warns if the URL itself
+/// allows that, because it has `grant_at_once`, or neither `always_pause` nor `acknowledged_by`.
+/// `info` warns if a primary that can fail over shows no `run_id` or `master_replid`.
+///
+/// `fallback` warns if a server refuses a command or a key without which locks obey no failover
+/// pause, even if only a waiter would meet the refusal. With `always_pause` or `acknowledged_by`,
+/// clients then still wait after a restart, provided that INFO shows the uptime. After you have
+/// mended the server, restart the running clients. They keep their fallback, which `doctor` cannot
+/// see.
+///
 /// With `after_restart=always_pause` in the URL, `pause` warns while new locks are paused because
 /// Redis has just started, and `uptime` warns if a server's uptime is missing or stands still.
 ///
@@ -35,7 +45,8 @@ use std::ffi::OsString;
 ///
 /// In a cluster it takes a test lock at each shard, and a shard that refuses it needs a remedy. A
 /// URL that reaches only one shard fails the check `url`, and `doctor` stops there with exit code
-/// 1.
+/// 1. A `redis://` URL at a cluster of one shard gets the warning `fallback`, and `url` recommends
+/// `redis+cluster://`.
 ///
 /// On a quorum (Redlock) it takes a test lock at each server. It warns of each server that cannot
 /// count toward a majority because it is down, rejects the lock, is paused, or will pause at the

@@ -4,6 +4,7 @@ pub(crate) mod lasting_refusal;
 mod password;
 pub(crate) mod refused_login;
 pub(crate) mod shard;
+pub(crate) mod slots;
 mod urls;
 
 pub(crate) use urls::{url_warning, withhold_password};

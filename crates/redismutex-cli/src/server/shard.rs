@@ -1,24 +1,24 @@
-//! Notices a single server's URL that leads to one shard of a cluster, and so to only some locks.
+//! Notices a single server's URL that leads to a node of a cluster. With several shards it reaches
+//! only some locks, and with one it gets no failover pause.
 
+use super::slots::SLOTS;
 use crate::exit::fault_of;
 use crate::report;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::{Error, Value};
 use redismutex_core::protocol::{Fault, era_of};
 
-const SLOTS: u16 = 16384;
 /// The distance between the slots that are tried if this user may not read the slot map.
 const SLOT_STEP: usize = 128;
 
 /// The fault and its remedy, if the URL of `mutex` names one shard of several as a single server.
 pub(crate) fn fault(mutex: &RedisMutex) -> Option<String> {
     let address = mutex.address();
-    let scheme = if address.starts_with("rediss") { "rediss" } else { "redis" };
-    let is_single = !address.contains("+cluster:") && !address.contains("+sentinel:");
-    (is_single && mutex.servers().ok()?.iter().any(is_one_of_several)).then(|| {
+    let scheme = cluster_scheme(address);
+    (is_single(address) && mutex.servers().ok()?.iter().any(is_one_of_several)).then(|| {
         format!(
             "the URL reaches only one shard of a cluster, so the locks of the other shards can be \
-             neither seen nor taken: write {scheme}+cluster:// in the URL"
+             neither seen nor taken: write {scheme} in the URL"
         )
     })
 }
@@ -29,13 +29,47 @@ pub(crate) fn warn(mutex: &RedisMutex) {
     }
 }
 
-fn is_one_of_several(server: &Server) -> bool {
-    // Every user may run HELLO, so a single server gets no entry in its ACL log.
-    let may_be_node = match server.command(&["HELLO"]) {
-        Ok(Value::List(fields)) => fields.iter().any(|field| field.bytes() == Some(b"cluster")),
-        other => !matches!(other, Err(Error::Unavailable { .. })),
+/// The scheme for a cluster that has the TLS setting of `address`.
+pub(crate) fn cluster_scheme(address: &str) -> &'static str {
+    if address.starts_with("rediss") { "rediss+cluster://" } else { "redis+cluster://" }
+}
+
+/// Whether `address` names `server` as a single server, although it is a cluster's only shard.
+pub(crate) fn is_only_shard(address: &str, server: &Server) -> bool {
+    if !is_single(address) || !may_be_node(server) {
+        return false;
+    }
+    // A sharding proxy shows no map, or one of several shards.
+    let has_one_primary = match server.command(&["CLUSTER", "SLOTS"]) {
+        Ok(map) => first_slots(&map).len() == 1,
+        Err(error) => {
+            fault_of(&error).is_some_and(Fault::is_acl_denial) && says_cluster(server) == Some(true)
+        }
     };
-    if !may_be_node {
+    // A single server that only emulates a cluster accepts keys of several slots.
+    has_one_primary && server.command(&[b"EXISTS".to_vec(), era_of(0), era_of(1)]).is_err()
+}
+
+/// Every user may run HELLO, so a single server gets no entry in its ACL log.
+pub(crate) fn may_be_node(server: &Server) -> bool {
+    says_cluster(server) != Some(false)
+}
+
+/// Whether HELLO shows the mode of a cluster. `None` if the server refuses that command.
+fn says_cluster(server: &Server) -> Option<bool> {
+    match server.command(&["HELLO"]) {
+        Ok(Value::List(fields)) => Some(fields.iter().any(|it| it.bytes() == Some(b"cluster"))),
+        Err(Error::Unavailable { .. }) => Some(false),
+        _ => None,
+    }
+}
+
+fn is_single(address: &str) -> bool {
+    !address.contains("+cluster:") && !address.contains("+sentinel:")
+}
+
+fn is_one_of_several(server: &Server) -> bool {
+    if !may_be_node(server) {
         return false;
     }
     let map = match server.command(&["CLUSTER", "SLOTS"]) {

@@ -72,10 +72,13 @@ pub(crate) fn json(line: &str) -> Value {
     serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))
 }
 
+/// The first line that `doctor` printed for `check`.
+pub(crate) fn row<'a>(output: &'a CommandOutput, check: &str) -> &'a str {
+    let found = output.stdout.lines().find(|line| line.split_whitespace().nth(1) == Some(check));
+    found.unwrap_or_else(|| panic!("no {check}: {output:?}"))
+}
+
 /// The level that `doctor` gave to `check`.
 pub(crate) fn level(output: &CommandOutput, check: &str) -> String {
-    let lines = output.stdout.lines().filter(|line| !line.is_empty());
-    let mut found = lines.map(|line| line.split_whitespace().take(2).collect::<Vec<_>>());
-    let found = found.find(|words| words.get(1) == Some(&check));
-    found.map(|words| words[0].to_owned()).unwrap_or_else(|| panic!("no {check}: {output:?}"))
+    row(output, check).split_whitespace().next().unwrap().to_owned()
 }

@@ -3,7 +3,7 @@
 use super::{CommandOutput, call, until};
 use redismutex::Once;
 use redismutex::blocking::{Guard, RedisMutex};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
+use redismutex_testkit::{Flavor, LONG_LEASE, PATIENCE, Server};
 use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
@@ -44,6 +44,17 @@ pub(crate) fn ran_once(server: &Server, key: &str, label: &str, exit_code: u8) {
         Once::Run(turn) => turn.finish(exit_code).unwrap(),
         done => panic!("it had its turn: {done:?}"),
     }
+}
+
+/// The only node of a cluster, which serves all slots.
+pub(crate) fn one_shard(flavor: Flavor) -> Server {
+    let node = Server::builder().flavor(flavor).arg("cluster-enabled", "yes");
+    let node = node.arg("cluster-announce-ip", "127.0.0.1").start();
+    let slots: Vec<_> = (0..16384).map(|slot| slot.to_string()).collect();
+    let words = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str));
+    node.admin().cmd(&words.collect::<Vec<_>>());
+    until("the node serves its slots", || !node.admin().cmd(&["DEL", "k"]).is_error());
+    node
 }
 
 /// The URL for a user of the server with the password `pw`.

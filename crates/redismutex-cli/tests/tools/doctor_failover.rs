@@ -2,17 +2,12 @@
 
 use crate::support::{
     CommandOutput, Logged, Terminal, call, doctor_without_a_trace, plant_foreign_era, program_at,
-    until,
+    row, until,
 };
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Cluster, ManualSentinel, PATIENCE, Sentinels, Server, patient};
 use std::time::Duration;
-
-fn row<'a>(output: &'a CommandOutput, check: &str) -> &'a str {
-    let found = output.stdout.lines().find(|line| line.split_whitespace().nth(1) == Some(check));
-    found.unwrap_or_else(|| panic!("no {check}: {output:?}"))
-}
 
 fn recommended(output: &CommandOutput) -> &str {
     row(output, "url").split_whitespace().nth(2).unwrap()

@@ -1,7 +1,8 @@
 //! A URL whose scheme does not fit the server: `redis://` for a cluster, and the reverse.
 
-use crate::support::{call, eventually, level, program_at, read, url_of};
-use redismutex_testkit::{Cluster, RealProxy, Server};
+use crate::support::{call, eventually, level, one_shard, program_at, read, row, url_of};
+use redismutex_testkit::proxy::{Action, Matcher, Rule};
+use redismutex_testkit::{Cluster, Flavor, Proxy, RealProxy, Server, patient};
 
 const REMEDY: &str = "redis+cluster://";
 
@@ -56,17 +57,37 @@ fn plain_url_suits_a_proxy() {
 }
 
 #[test]
-fn plain_url_suits_a_cluster_of_one_shard() {
-    let cluster = Cluster::start();
-    let (node, others) = cluster.servers().split_first().unwrap();
-    for other in others {
-        other.kill9();
-    }
-    node.admin().cmd(&["CLUSTER", "RESET"]);
-    let slots: Vec<_> = (0..16384).map(|slot| slot.to_string()).collect();
-    let words = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str));
-    node.admin().cmd(&words.collect::<Vec<_>>());
-    assert!(eventually(|| !node.admin().cmd(&["GET", "k"]).is_error()));
-    call(&node.url(), &["doctor"]).code(0);
+fn plain_url_at_a_cluster_of_one_shard_works_and_doctor_recommends_the_other_scheme() {
+    let node = one_shard(Flavor::Any);
     call(&node.url(), &["ls", "--json"]).code(0).stderr_is("");
+    let others = [Server::start(), Server::start()];
+    let quorum = format!("{} {} {}", node.url(), others[0].url(), others[1].url());
+    let without_map = url_of(&node, "a", &["~*", "&*", "+@all", "-cluster"]);
+    for url in [node.url(), without_map, quorum] {
+        let said = call(&url, &["doctor"]).code(0);
+        let warning = row(&said, "fallback");
+        assert!(warning.starts_with("warning") && warning.contains("two holders"), "{said:?}");
+        assert!(warning.contains(&format!("write {REMEDY}")), "{said:?}");
+        let advised = row(&said, "url").split_whitespace().nth(2).unwrap();
+        assert!(advised.starts_with(REMEDY), "{said:?}");
+        let again = call(advised, &["doctor"]).code(0);
+        assert!(!again.stdout.contains("two holders"), "{again:?}");
+    }
+}
+
+/// As on a sharded service behind one address.
+#[test]
+fn plain_url_stays_recommended_behind_a_proxy_that_refuses_several_slots() {
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    let spans_slots = Matcher::test(|args| {
+        let names_era = args.iter().any(|arg| arg == b"redismutex:{0}:era");
+        args[0].starts_with(b"EVAL") && args[2] != b"1" && names_era
+    });
+    let refusal = Action::Refuse("CROSSSLOT Keys in request don't hash to the same slot");
+    proxy.rule(Rule::when(spans_slots).then(refusal));
+    let said = call(&patient(proxy.url()), &["doctor"]).code(0);
+    assert!(row(&said, "fallback").contains("two holders"), "{said:?}");
+    assert!(!said.stdout.contains(&format!("write {REMEDY}")), "{said:?}");
+    assert!(row(&said, "url").contains(&proxy.url()), "{said:?}");
 }

@@ -19,6 +19,9 @@ use redismutex_core::protocol::{Fault, era_of};
 pub(super) const CHECK: &str = "acl";
 /// The remedy that other checks of `doctor` print, so that the ACL rules appear once.
 const SEE_RULES: &str = "apply the rules of the check acl";
+/// A connection to any other database than 0 fails at its SELECT.
+const DENIED_DATABASE: &str = "this user may not use database 0; hint: add it to the list in the \
+                               user's rule db=, or name one from that list in the URL";
 const CHANNELS: &str = "&redismutex:*";
 /// The last part of the name of each key that records the failover pause. Without the first, there
 /// is no pause.
@@ -76,6 +79,10 @@ pub(super) fn examine(
     let mut found = Vec::new();
     for (servers, url) in mutex.servers_by_voter().unwrap_or_default().iter().zip(urls) {
         for server in servers {
+            if denies_database(server) {
+                found.push((url.address.clone(), vec![Finding::warning(CHECK, DENIED_DATABASE)]));
+                continue;
+            }
             let missing = match Missing::at(server, url, user) {
                 Ok(missing) => missing,
                 Err(error) if fault_of(&error).is_some_and(Fault::is_acl_denial) => {
@@ -104,10 +111,23 @@ pub(super) fn without_connection(urls: &[UrlSummary], user: &AclUser) -> Vec<Fin
 /// The remedy for a failure that the ACL may have caused. `None` if no rule is missing.
 pub(super) fn remedy(user: &AclUser, mutex: &RedisMutex) -> Option<String> {
     let servers = mutex.servers().unwrap_or_default();
+    if servers.first().is_some_and(denies_database) {
+        return Some(DENIED_DATABASE.into());
+    }
     if user.is_guess && servers.first().is_some_and(|it| may_lack_own_keys(it, user)) {
         return Some(ASK_FOR_PATTERN.into());
     }
     user.lacks_rules.then(|| SEE_RULES.into())
+}
+
+/// Whether the ACL keeps this user from the URL's database, as it can since Valkey 9.1. Only that
+/// explains a denial of an allowed command that names no key and no channel.
+fn denies_database(server: &Server) -> bool {
+    let access = |words: &[&str]| Access::by(&server.command(words));
+    match access(&["EVAL", "return 1", "0"]) {
+        Access::Hidden => access(&["DBSIZE"]) == Access::Denied,
+        shown => shown == Access::Denied,
+    }
 }
 
 /// Whether the ACL keeps `user` from the keys of its test lock, or hides that.
@@ -196,7 +216,8 @@ impl Missing {
             Some(&"era") => Finding::remedy(
                 CHECK,
                 text(
-                    "record the pause, so after a restart or a failover a lock may be granted twice",
+                    "record the pause, so after a restart or a failover a lock may be granted \
+                     twice, to two holders at once",
                 ),
             ),
             _ => Finding::warning(

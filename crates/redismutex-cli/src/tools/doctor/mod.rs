@@ -4,12 +4,14 @@ mod acl;
 mod cache;
 mod commands;
 mod failover;
+mod fallback;
 mod info;
 mod lock;
 mod needs;
 mod once;
 mod records;
 mod server;
+mod settings;
 mod shares;
 mod uptime;
 mod url;
@@ -130,11 +132,16 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let user_of = |mutex| AclUser::of(mutex, &urls, prefix).map_err(Failure::usage);
     let mutex = match connect_quietly(&args.server) {
         Ok(mutex) => mutex,
-        Err(failure) if failure.fault.as_ref().is_some_and(Fault::is_acl_denial) => {
+        Err(failure) if failure.fault.as_ref().is_some_and(Fault::is_acl_denial_of_command) => {
             let user = user_of(None)?;
             let mut findings = acl::without_connection(&urls, &user);
             findings.extend(user.is_guess.then(|| Finding::remedy("acquire", ASK_FOR_PATTERN)));
             report(args, findings)?;
+            return Err(failure);
+        }
+        // The ACL denies the database, and the message names it.
+        Err(failure) if failure.fault.as_ref().is_some_and(Fault::is_acl_denial) => {
+            report(args, vec![Finding::warning(acl::CHECK, &failure.message)])?;
             return Err(failure);
         }
         Err(failure) => return Err(failure),
@@ -146,7 +153,8 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         return report(args, findings);
     }
     let mut user = user_of(Some(&mutex))?;
-    let skips_pause = url::skips_pause(&deployment(&args.server)?);
+    let settings = deployment(&args.server)?;
+    let skips_pause = url::skips_pause(&settings);
     let rules = acl::examine(&mutex, &urls, &user, skips_pause);
     user.lacks_rules = rules.iter().any(|it| it.check == acl::CHECK);
     findings.extend(rules);
@@ -180,6 +188,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
             if findings.iter().all(|it| it.check != url::CHECK) {
                 findings.extend(failover::examine(&args.server, &mutex)?);
             }
+            fallback::examine(&mut findings, &mutex, &urls, &user, &settings);
         }
     }
     // Print only now that the test lock is released, because a broken pipe exits the process.

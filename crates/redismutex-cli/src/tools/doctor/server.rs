@@ -3,7 +3,9 @@
 //! A refused INFO or CONFIG is only a warning, as most users rightly lack these commands.
 
 use super::info::{InfoReply, unchecked};
-use super::{Finding, commands, records, string_of};
+use super::{Finding, Severity, commands, records, string_of};
+use crate::server::shard::may_be_node;
+use crate::server::slots::{SLOTS, SlotCoverage};
 use crate::text::span;
 use redismutex::Value;
 use redismutex::blocking::Server;
@@ -35,7 +37,10 @@ pub(super) fn examine(
         let found = servers.iter().map(|(name, server)| (name.clone(), check(server)));
         findings.extend(merged(found.collect()));
     }
-    findings.extend(servers.first().and_then(|(_, server)| slots(server)));
+    // The nodes may disagree, and one that lacks a slot refuses its locks.
+    let views: Vec<_> = servers.iter().filter_map(|(_, server)| slots(server)).collect();
+    let outage = views.iter().find(|it| it.level == Severity::Remedy);
+    findings.extend(outage.or(views.first()).cloned());
     findings
 }
 
@@ -60,28 +65,32 @@ pub(super) fn name_in_cluster(server: &Server) -> Option<String> {
 fn slots(server: &Server) -> Option<Finding> {
     const CHECK: &str = "slots";
     const COVERAGE: &str = "cluster-require-full-coverage";
-    const ALL: &str = "16384";
-    let info = InfoReply(string_of(&server.command(&["CLUSTER", "INFO"]).ok()?)?);
-    let served = info.field("cluster_slots_ok")?;
-    Some(match (info.field("cluster_state"), served) {
-        (Some("ok"), ALL) if configured(server, COVERAGE).as_deref() == Some("yes") => {
-            Finding::warning(
-                CHECK,
-                format!(
-                    "while one shard is down, the others serve no locks; hint: CONFIG SET \
-                     {COVERAGE} no"
-                ),
-            )
-        }
-        (Some("ok"), ALL) => Finding::ok(CHECK, "the cluster serves all slots"),
-        _ => Finding::remedy(
-            CHECK,
-            format!(
-                "the cluster serves {served} of {ALL} slots, so locks in the others cannot be \
-                 acquired; hint: start the servers that are down, or see `redis-cli --cluster fix`"
-            ),
+    if !may_be_node(server) {
+        return None;
+    }
+    let info = server.command(&["CLUSTER", "INFO"]).ok().and_then(|it| string_of(&it));
+    let (is_up, served) = match info.map(InfoReply) {
+        Some(info) => (
+            info.field("cluster_state") == Some("ok"),
+            info.field("cluster_slots_ok")?.parse().ok()?,
         ),
-    })
+        // Without the cluster's state, only a gap is certain.
+        None => (false, SlotCoverage::at(server).filter(|it| !it.is_full())?.served),
+    };
+    if !is_up || served < SLOTS.into() {
+        let text = format!(
+            "the cluster serves {served} of {SLOTS} slots, so locks in the others cannot be \
+             acquired; hint: start the servers that are down, or see `redis-cli --cluster fix`"
+        );
+        return Some(Finding::remedy(CHECK, text));
+    }
+    if configured(server, COVERAGE).as_deref() == Some("yes") {
+        let text = format!(
+            "while one shard is down, the others serve no locks; hint: CONFIG SET {COVERAGE} no"
+        );
+        return Some(Finding::warning(CHECK, text));
+    }
+    Some(Finding::ok(CHECK, "the cluster serves all slots"))
 }
 
 fn eviction(server: &Server) -> Finding {
@@ -98,13 +107,17 @@ fn eviction(server: &Server) -> Finding {
         (Some("noeviction"), _) => Finding::ok(CHECK, "noeviction: no lock is evicted"),
         (Some(policy), false) => Finding::warning(
             CHECK,
-            format!("{policy}, without a memory limit: once there is one, locks may be evicted"),
+            format!(
+                "{policy}, without a memory limit: once there is one, locks may be evicted, and \
+                 get two holders"
+            ),
         ),
         (Some(policy), true) => Finding::remedy(
             CHECK,
             format!(
-                "{policy}: when memory is short, Redis evicts locks that are held; hint: use a \
-                 separate server for locks, or accept that a full server rejects writes: {}",
+                "{policy}: when memory is short, Redis evicts locks that are held, which gives \
+                 them two holders; hint: use a separate server for locks, or accept that a full \
+                 server rejects writes: {}",
                 advice(Some(server), &[("maxmemory-policy", "noeviction")])
             ),
         ),
@@ -140,7 +153,7 @@ fn replication(
 ) -> Finding {
     const CHECK: &str = "replication";
     const RISK: &str = "there are replicas, and a primary that is cut off from them goes on \
-                        granting locks while its successor does";
+                        granting locks while its successor does, which gives them two holders";
     let info = match InfoReply::section(server, "replication", CHECK) {
         Ok(info) => info,
         Err(warning) => return warning,
@@ -157,8 +170,8 @@ fn replication(
             CHECK,
             format!(
                 "there are replicas, and if one takes over this address, clients that still reach \
-                 the old primary get the same locks; hint: set acknowledged_by={} in all clients \
-                 of your keys{}",
+                 the old primary get the same locks, which gives them two holders; hint: set \
+                 acknowledged_by={} in all clients of your keys{}",
                 majority_of(count.parse().unwrap_or(1)),
                 if count == "1" { ", after adding a second replica" } else { "" }
             ),
@@ -194,7 +207,8 @@ fn read_only(server: &Server) -> Finding {
             CHECK,
             "replica-read-only is no: after a failover this server still accepts writes, so a \
              client that does not check its role keeps a lock here while the new primary grants \
-             it again; hint: CONFIG SET replica-read-only yes, also on the replicas",
+             it again, which gives it two holders; hint: CONFIG SET replica-read-only yes, also on \
+             the replicas",
         ),
         None => Finding::warning(
             CHECK,
@@ -215,8 +229,10 @@ fn acknowledgement(check: &'static str, replicas: u32, needed: u32) -> Finding {
     if replicas < needed {
         Finding::remedy(check, message("no lock is granted; hint: start more replicas"))
     } else if needed < majority {
-        let what =
-            format!("a failover may grant a lock twice; hint: set acknowledged_by={majority}");
+        let what = format!(
+            "a failover may grant a lock twice, to two holders at once; hint: set \
+             acknowledged_by={majority}"
+        );
         Finding::remedy(check, message(&what))
     } else if replicas == needed {
         Finding::warning(

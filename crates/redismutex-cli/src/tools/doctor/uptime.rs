@@ -35,8 +35,8 @@ fn await_growth(server: &Server, first: u64, deadline: Instant) -> Result<Findin
             let text = format!(
                 "the uptime in INFO stands still at {first} s. With after_restart=always_pause, \
                  every new client then waits if that is no more than longest_lease, and none \
-                 notices a restart if it is more: connect to the server directly, or remove that \
-                 setting"
+                 notices a restart if it is more, which can give a lock two holders: connect to \
+                 the server directly, or remove that setting"
             );
             return Err(Finding::warning(CHECK, text));
         }
@@ -47,8 +47,9 @@ fn await_growth(server: &Server, first: u64, deadline: Instant) -> Result<Findin
 fn seconds(server: &Server) -> Result<u64, Finding> {
     let info = InfoReply::section(server, "server", CHECK).ok();
     let uptime: Option<i64> = info.and_then(|info| info.field("uptime_in_seconds")?.parse().ok());
-    let text = "INFO is refused or shows no uptime, so after_restart=always_pause has no effect: \
-                allow INFO, or connect to the server directly";
+    let text = "INFO is refused or shows no uptime, so after_restart=always_pause has no effect, \
+                and a restart can give a lock two holders: allow INFO, or connect to the server \
+                directly";
     let uptime = uptime.ok_or_else(|| Finding::warning(CHECK, text))?;
     u64::try_from(uptime).map_err(|_| Finding::warning(CHECK, NEGATIVE))
 }

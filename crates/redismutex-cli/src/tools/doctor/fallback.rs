@@ -1,0 +1,186 @@
+//! Finds the refusals after which a client's locks obey no failover pause.
+//!
+//! The test lock cannot show them all: it ignores pauses, and only a waiter or a pause needs some
+//! of the commands. So each command and key is tried in a script of its own.
+
+use super::acl::is_cluster;
+use super::info::InfoReply;
+use super::lock::{SCRIPTING, test_keys};
+use super::needs::{COMMANDS, KEY, Probe};
+use super::server::{merged, name_in_cluster};
+use super::settings::protects_new_client;
+use super::url::skips_pause;
+use super::user::AclUser;
+use super::{Finding, Severity, failover};
+use crate::exit::fault_of;
+use crate::server::shard::{cluster_scheme, is_only_shard};
+use redismutex::blocking::{RedisMutex, Server};
+use redismutex::unstable::UrlSummary;
+use redismutex_core::Deployment;
+use redismutex_core::protocol::failover::ERA;
+use redismutex_core::protocol::{Fault, LockKeys, era_of};
+
+const CHECK: &str = "fallback";
+/// The entries of [`COMMANDS`] with a key that the scripts of a mutex can do without.
+const DISPENSABLE: [&str; 3] = ["hget", "hdel", "hset"];
+const NOTHING: &[u8] = b"return 1";
+const CALL: &[u8] = b"return redis.call((table.unpack or unpack)(ARGV))";
+const HAS_REPLID: &[u8] = b"local info = redis.pcall('INFO', 'replication') \
+    return type(info) == 'string' and string.find(info, 'master_replid:%x') and 1 or 0";
+
+/// What one server refuses, and how to mend that.
+struct Refusal {
+    what: String,
+    remedy: String,
+}
+
+/// Adds a warning for each refusal. `findings` are those of all other checks, and `urls` those of
+/// the voters of `mutex`.
+pub(super) fn examine(
+    findings: &mut Vec<Finding>,
+    mutex: &RedisMutex,
+    urls: &[UrlSummary],
+    user: &AclUser,
+    settings: &Deployment,
+) {
+    let mut found = Vec::new();
+    for (servers, url) in mutex.servers_by_voter().unwrap_or_default().iter().zip(urls) {
+        for (key, server) in test_keys(servers, user) {
+            let (Some(server), Ok(lock)) = (server, LockKeys::of(&key)) else { continue };
+            let trial = Trial { server, url, user, settings, key: &key };
+            let node = is_cluster(url).then(|| name_in_cluster(server)).flatten();
+            let warnings = trial.refusals(&lock).into_iter().map(|refusal| {
+                warning(&refusal, protects_new_client(settings) && shows_restarts(server))
+            });
+            found.push((node.unwrap_or_else(|| url.address.clone()), warnings.collect()));
+        }
+    }
+    let mut warnings = merged(found);
+    let has_fallen_back = |it: &Finding| it.check == SCRIPTING && it.level != Severity::Ok;
+    if warnings.is_empty() && findings.iter().any(has_fallen_back) {
+        let refusal = Refusal { what: "a script of the test lock".into(), remedy: allow(user) };
+        warnings.push(warning(&refusal, false));
+    }
+    if warnings.is_empty() {
+        return;
+    }
+    for finding in findings.iter_mut() {
+        if finding.check == failover::UNPLANNED && finding.level == Severity::Ok {
+            *finding = finding.clone().with_note("for the exception, see the check fallback");
+        }
+    }
+    findings.extend(warnings);
+}
+
+fn warning(Refusal { what, remedy }: &Refusal, waits_after_restart: bool) -> Finding {
+    let risk = match waits_after_restart {
+        true => {
+            "a failover can give a lock two holders. After a restart, this URL waits until the \
+             server's uptime exceeds longest_lease"
+        }
+        false => "a restart or a failover can give a lock two holders",
+    };
+    let text = format!(
+        "the server refuses {what}. A client that meets this refusal obeys no pause, so {risk}; \
+         hint: {remedy}, and then restart the running clients, which keep their fallback"
+    );
+    Finding::warning(CHECK, text)
+}
+
+fn allow(user: &AclUser) -> String {
+    let remedy = match user.lacks_rules {
+        true => "allow that, with the rules of the check acl or in the server's configuration",
+        false => "allow that in the server's configuration",
+    };
+    remedy.into()
+}
+
+/// Whether a handshake can tell that the server has just started.
+fn shows_restarts(server: &Server) -> bool {
+    InfoReply::section(server, "server", CHECK).is_ok_and(|info| {
+        let uptime = info.field("uptime_in_seconds").and_then(|it| it.parse::<u64>().ok());
+        uptime.is_some() && info.field("run_id").is_some()
+    })
+}
+
+/// The scripts that are tried at one server. They change nothing.
+struct Trial<'a> {
+    server: &'a Server,
+    url: &'a UrlSummary,
+    user: &'a AclUser,
+    settings: &'a Deployment,
+    /// A key of this server that does not exist.
+    key: &'a [u8],
+}
+
+impl Trial<'_> {
+    fn refusals(&self, lock: &LockKeys) -> Vec<Refusal> {
+        let denied = |what| Refusal { what, remedy: allow(self.user) };
+        match self.refusal_of(NOTHING, &[], &[]) {
+            None => {}
+            // The user may not take this lock at all, which the check `acquire` reports.
+            Some(fault) if fault.is_acl_denial() && !fault.is_acl_denial_of_command() => {
+                return Vec::new();
+            }
+            Some(_) => return vec![denied("EVAL".into())],
+        }
+        let mut refused = Vec::new();
+        let commands = self.refused_commands();
+        if !commands.is_empty() {
+            refused.push(format!("{} inside scripts", commands.join(", ")));
+        }
+        if self.refusal_of(NOTHING, &[lock.queue(), lock.grant()], &[]).is_some() {
+            refused.push("the companion keys of a lock".into());
+        }
+        let era = if is_cluster(self.url) { era_of(lock.slot()) } else { ERA.to_vec() };
+        let mut refusals = Vec::new();
+        match self.refusal_of(NOTHING, &[&era], &[]) {
+            Some(fault) if !fault.is_acl_denial() => refusals.push(self.several_slots()),
+            Some(_) if skips_pause(self.settings) => {}
+            // The slot is random, and equal findings of the shards are merged.
+            Some(_) if is_cluster(self.url) => refused.push("the keys redismutex:*:era".into()),
+            Some(_) => refused.push(format!("the key {}", String::from_utf8_lossy(&era))),
+            None => {}
+        }
+        refusals.extend((!refused.is_empty()).then(|| denied(refused.join(", and "))));
+        refusals
+    }
+
+    fn refused_commands(&self) -> Vec<&'static str> {
+        let mut refused = Vec::new();
+        for command in COMMANDS.iter().filter(|it| !DISPENSABLE.contains(&it.name)) {
+            let Probe::Request(words) = command.probe else { continue };
+            let word = |it: &&'static str| if *it == KEY { self.key } else { it.as_bytes() };
+            let is_in_scripts = words.contains(&KEY) || command.name == "time";
+            let arguments: Vec<_> = words.iter().map(word).collect();
+            if is_in_scripts && self.refusal_of(CALL, &[], &arguments).is_some() {
+                refused.push(words[0]);
+            }
+        }
+        let replid = self.server.command(&[b"EVAL", HAS_REPLID, b"1", self.key]);
+        if replid.is_ok_and(|reply| reply.int() != Some(1)) {
+            refused.push("INFO or its master_replid");
+        }
+        refused
+    }
+
+    fn several_slots(&self) -> Refusal {
+        let scheme = cluster_scheme(&self.url.address);
+        let remedy = match is_only_shard(&self.url.address, self.server) {
+            true => format!("this server belongs to a cluster, so write {scheme} in the URL"),
+            false => format!(
+                "use a database without shards, or {scheme} if the service offers that protocol"
+            ),
+        };
+        Refusal { what: "keys of several slots in one script".into(), remedy }
+    }
+
+    /// Runs `script` with the test key and `more_keys`. Returns its error if a client would fall
+    /// back after it.
+    fn refusal_of(&self, script: &[u8], more_keys: &[&[u8]], arguments: &[&[u8]]) -> Option<Fault> {
+        let count = (1 + more_keys.len()).to_string();
+        let words = [&[b"EVAL", script, count.as_bytes(), self.key], more_keys, arguments].concat();
+        let error = self.server.command(&words).err()?;
+        fault_of(&error).filter(|fault| fault.is_command_refusal()).cloned()
+    }
+}
