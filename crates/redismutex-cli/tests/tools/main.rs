@@ -39,6 +39,7 @@ mod small_screen;
 mod timeouts;
 #[cfg(all(feature = "top", target_os = "linux"))]
 mod top;
+mod unserved_slot;
 mod unusual_keys;
 mod wait;
 mod wait_out_pause;

@@ -4,13 +4,17 @@ use crate::args::ServerArgs;
 use crate::exit::Failure;
 use crate::exit::fault_of;
 use crate::report::pause::{JUST_STARTED, Pause};
-use crate::server::{acknowledged_by, voters};
+use crate::server::slots::{SLOTS, SlotCoverage};
+use crate::server::{acknowledged_by, shard, voters};
 use crate::tools::locks::current_pause;
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex, Server};
 use redismutex::unstable::pause::Primary;
-use redismutex_core::protocol::Fault;
+use redismutex_core::protocol::{Fault, era_of};
 use redismutex_core::text::joined;
+
+/// A script that does nothing. Its first line declares that it may write.
+const EMPTY_WRITE: &str = "#!lua\nreturn";
 
 /// Why a voter is not known to grant locks.
 enum Obstacle {
@@ -69,6 +73,9 @@ impl GrantProbe {
     fn check_voter(&self, voter: &RedisMutex) -> Result<(), Obstacle> {
         for server in voter.servers()? {
             accepts_writes(&server)?;
+            if shard::may_be_node(&server) {
+                serves_all_slots(&server)?;
+            }
             if self.acknowledged_by > 0 && online_replicas(&server)? < self.acknowledged_by {
                 return Err(Obstacle::Refusal("too few replicas for acknowledged_by".into()));
             }
@@ -95,7 +102,7 @@ impl GrantProbe {
 
 /// Sends a command that does nothing, but that the server refuses whenever it would refuse a write.
 fn accepts_writes(server: &Server) -> Result<(), Error> {
-    match server.command(&["EVAL", "#!lua\nreturn", "0"]) {
+    match server.command(&["EVAL", EMPTY_WRITE, "0"]) {
         // Redis 6 knows no such first line. It counts all of XGROUP as a write instead.
         Err(error) if fault_of(&error).is_some_and(Fault::is_compile_error) => {
             server.command(&["XGROUP", "HELP"])
@@ -103,6 +110,21 @@ fn accepts_writes(server: &Server) -> Result<(), Error> {
         reply => reply,
     }
     .map(drop)
+}
+
+/// Finds the outages of a cluster, which a command without a key does not meet.
+fn serves_all_slots(node: &Server) -> Result<(), Obstacle> {
+    let coverage = SlotCoverage::at(node);
+    if let Some(SlotCoverage { served, .. }) = coverage.as_ref().filter(|it| !it.is_full()) {
+        return Err(Obstacle::Refusal(format!("the cluster serves {served} of {SLOTS} slots")));
+    }
+    // A node that is cut off knows an owner of each slot, and refuses writes all the same. It does
+    // so before it would redirect.
+    let key = era_of(coverage.and_then(|it| it.own).unwrap_or(0));
+    match node.command(&[b"EVAL", EMPTY_WRITE.as_bytes(), b"1", &key]) {
+        Err(error) if fault_of(&error).is_some_and(Fault::is_unready) => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Leaves out the replicas that are still loading their copy, because they confirm no write.
