@@ -90,7 +90,15 @@ fn batch_raises_each_record_as_its_release_does() {
         let script = together.machine.load(batch.script().source());
         let keys: Vec<_> = batch.keys().into_iter().map(<[u8]>::to_vec).collect();
         let reply = Ok(value(together.machine.run(script, &keys, &batch.args())));
-        assert_eq!(Batch::replies(&reply).take(locks.len()).collect::<Vec<_>>(), expected);
+        let with_skipped = |(reply, (_, request)): (_, &(_, Request))| match reply {
+            Ok(Value::Nil) => {
+                together.keys = request.keys.clone();
+                Ok(together.run(request.command.clone()))
+            }
+            reply => reply,
+        };
+        let replies = Batch::replies(&reply).zip(batch.requests()).map(with_skipped);
+        assert_eq!(replies.collect::<Vec<_>>(), expected);
         for keys in &locks {
             assert_eq!(together.machine.peek(keys.grant()), alone.machine.peek(keys.grant()));
         }
