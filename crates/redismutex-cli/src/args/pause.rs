@@ -22,6 +22,11 @@ use std::time::Duration;
 /// does not depend on the stored length. With Sentinel or a cluster, the first acquire turns it
 /// into an ordinary pause.
 ///
+/// Where the server refuses a command or a key that the pause needs, a client with `always_pause`
+/// or `acknowledged_by` waits for that uptime instead. The line `wait` shows how long that would
+/// still take, and `doctor` says whether it applies. If the pause cannot be read, the same words go
+/// to standard error. This wait does not change the exit code, and `--end` does not end it.
+///
 /// A node of a cluster cannot tell the arrival of a slot apart from a restart or a failover. So in
 /// a cluster the line adds "or a slot move", and `cause` in JSON is `restart` or `failover`.
 #[derive(Args)]

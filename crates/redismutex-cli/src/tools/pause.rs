@@ -4,7 +4,7 @@ use super::confirm::confirm;
 use super::json::{JsonRecord, cause_name};
 use super::output::Stdout;
 use crate::args::PauseArgs;
-use crate::exit::{BUSY, Failure, fault_of};
+use crate::exit::{BUSY, Failure, fault_of, print_error};
 use crate::report::pause::JUST_STARTED;
 use crate::server::{connect, deployment, summaries};
 use crate::text::{clean, span};
@@ -48,6 +48,10 @@ impl<'a> Survey<'a> {
             Err(Failure { code, message, .. }) => {
                 let message = format!("{}: {message}", primary.address());
                 self.failure = Some(Failure::new(code, message).report());
+                // The refusal that hides the pause also makes clients fall back.
+                if let Some(wait) = fallback_wait(primary) {
+                    print_error(&format!("{}: {wait}", primary.address()));
+                }
             }
         }
     }
@@ -308,12 +312,27 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
     if more > 0 {
         writeln!(out, "  slot    {more} more do: --json lists all")?;
     }
+    // The lines above already show the same time for a young server.
+    if !status.is_young
+        && let Some(wait) = fallback_wait(primary)
+    {
+        writeln!(out, "  wait    {wait}")?;
+    }
     let is_running = !status.left.is_zero() && !status.is_pending && !status.waits_for_replicas;
     // A server whose clock was set back stays young for each new process.
     if is_running && !status.is_young {
         writeln!(out, "  hint    wait: the pause ends by itself")?;
     }
     Ok(())
+}
+
+/// Describes the wait that replaces the pause where no script can obey one, while it lasts.
+fn fallback_wait(primary: &Primary) -> Option<String> {
+    let left = span(primary.fallback_wait()?);
+    Some(format!(
+        "the server has just started, so if it refuses a client's scripts or a command in them, \
+         that client takes no free lock for {left} more; `pause --end` does not end this wait"
+    ))
 }
 
 /// Which of its two pauses a single server makes, if this URL accepts the short one.

@@ -18,6 +18,7 @@ mod documents;
 mod era_keys;
 mod exporter;
 mod exporter_grants;
+mod fallback_wait;
 mod first_mistakes;
 mod help;
 mod hiding_proxy;
