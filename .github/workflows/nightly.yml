@@ -64,6 +64,7 @@ jobs:
           - installs
           - partitions
           - recovery
+          - settings
           - stress
           - test --matrix
     runs-on: ubuntu-24.04

@@ -93,6 +93,18 @@ pub(crate) enum Task {
         #[arg(long)]
         show: bool,
     },
+    /// Check that no setting, ACL or renamed command of a server allows two holders in silence
+    Settings {
+        /// Run only the cells that match, such as 'renamed EVAL .*cluster.*valkey'
+        #[arg(long, value_name = "REGEX")]
+        only: Option<String>,
+        /// Also print what happened in each cell
+        #[arg(long)]
+        show: bool,
+        /// The most cells that run at once [default: 48]
+        #[arg(long)]
+        jobs: Option<u32>,
+    },
     /// Check the alerts with a real Prometheus and real exporters
     Alerts,
     /// Run real Python software on our locks, and redis-py's own tests
@@ -257,8 +269,8 @@ pub(crate) struct Simulate {
     timed: bool,
 }
 
-/// The words after the command, for [`Recovery`] and [`Simulate`]. xtask only checks their options,
-/// so that a mistake shows before the build, and another program uses them.
+/// The words after the command, for [`Recovery`], [`Task::Settings`] and [`Simulate`]. xtask only
+/// checks their options, so that a mistake shows before the build, and another program uses them.
 pub(crate) fn forwarded_options() -> Vec<String> {
     // The simulation takes a value only as a separate word.
     let split = |word: String| match word.split_once('=') {

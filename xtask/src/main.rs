@@ -84,6 +84,7 @@ fn perform(task: Task) -> Result {
         Task::Partitions => slow::partitions(),
         Task::Recovery(_) => recovery::command(&cli::forwarded_options()),
         Task::Habits { only, show } => slow::habits(only.as_deref(), show),
+        Task::Settings { .. } => slow::settings(&cli::forwarded_options()),
         Task::Alerts => slow::alerts(),
         Task::Frameworks { only } => frameworks::command(only.as_deref()),
         Task::Simulate(_) => slow::simulate(&cli::forwarded_options()),

@@ -1,11 +1,12 @@
 //! The commands that take minutes: `chaos`, `simulate`, `mutants`, `failovers`, `partitions`,
-//! `habits`, `alerts` and `fuzz`.
+//! `habits`, `settings`, `alerts` and `fuzz`.
 
 use std::process::Command;
 
 use crate::lock_order;
 use crate::python::Venv;
 use crate::run::{self, Result, cargo, root};
+use crate::servers::{self, Flavor};
 use crate::test::Suite;
 
 /// Kills holders and connections at random for `seconds`, and checks for overlapping holds. Then
@@ -101,6 +102,16 @@ pub(crate) fn habits(only: Option<&str>, shows_programs: bool) -> Result {
     run::run(&mut table)
 }
 
+/// Runs the table of `python/tests/server_settings` on Redis 7, Redis 8 and Valkey 9.
+pub(crate) fn settings(options: &[String]) -> Result {
+    let mut table = Venv::with_package(Suite::Main)?.command("python -m slow.settings_table");
+    table.env("PYTHONPATH", root().join("python/tests"));
+    for flavor in [Flavor::REDIS_7_2, Flavor::REDIS_8, Flavor::VALKEY] {
+        table.arg(servers::fetch(&flavor)?);
+    }
+    run::run(table.args(options))
+}
+
 /// Runs seeds of the simulation, or replays one seed with a trace.
 pub(crate) fn simulate(options: &[String]) -> Result {
     run::run(simulation().args(options))
@@ -179,7 +190,7 @@ pub(crate) fn partitions() -> Result {
 /// Checks `deploy/alerts.yml` in a real Prometheus, which scrapes real exporters.
 pub(crate) fn alerts() -> Result {
     if run::on_path("prometheus").is_none() {
-        crate::servers::unpack("prometheus")?;
+        servers::unpack("prometheus")?;
     }
     run_selected(test_binary("tools").args(IGNORED).arg("alerts::"))
 }
