@@ -96,8 +96,10 @@ fn user_who_may_touch_the_lock_only_needs_replicas_too() {
     let url = format!("redis://narrow:secret@{}/0", server.address());
     let builder = RedisMutex::builder(url).acknowledged_by(1).expiry(LEASE);
     let mutex = builder.longest_lease(LEASE).connect().unwrap();
-    let error = mutex.try_acquire("key").unwrap_err();
-    assert!(error.to_string().contains("0 of the 1 replicas"), "{error}");
+    // This user's scripts obey no pause, so the client first waits until the server is old.
+    eventually(|| {
+        mutex.try_acquire("key").unwrap_err().to_string().contains("0 of the 1 replicas")
+    });
 }
 
 /// WAIT took as long as the client waited for its reply, so the server was called silent.
