@@ -63,8 +63,8 @@ pub use server::flavor::{has_procfs, is_installed};
 pub use server::{Flavor, Server, host_path};
 #[cfg(unix)]
 pub use simulated::{
-    LoadedScript, Members, PublishedMessage, Replication, SimulatedServer, lua_syntax_error,
-    with_lua54,
+    Denial, LoadedScript, Members, PublishedMessage, Replication, SimulatedServer,
+    lua_syntax_error, with_lua54,
 };
 pub use threads::own_threads;
 pub use wait::{

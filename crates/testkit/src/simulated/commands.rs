@@ -29,6 +29,10 @@ pub(super) fn run(keys: &mut Keyspace, words: &[&[u8]]) -> Reply {
     let (name, args) = words.split_first().expect("a command has a name");
     let name = upper_case(name);
     let is_one_of = |commands: &[&str]| commands.iter().any(|it| it.as_bytes() == &*name);
+    let named_keys = if is_one_of(&["DEL", "EXISTS"]) { args } else { &args[..args.len().min(1)] };
+    if let Some(error) = keys.denial_of(&name, named_keys) {
+        return Reply::Error(error);
+    }
     if !keys.replication.is_primary && is_one_of(WRITES) {
         return Reply::Error(READONLY.to_owned());
     }

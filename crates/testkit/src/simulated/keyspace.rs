@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::channels::SubscriberCounts;
+use super::denial::{Caller, Denial};
 use super::{Members, PublishedMessage, Replication};
 
 #[derive(Clone, Debug)]
@@ -41,6 +42,10 @@ pub(super) struct Keyspace {
     pub(super) published: Vec<PublishedMessage>,
     /// Commands that are refused, and with which error.
     pub(super) refused: Option<(&'static [&'static str], &'static str)>,
+    pub(super) denial: Option<Denial>,
+    /// Whether `denial` has stopped a command since this was last read.
+    pub(super) has_denied: bool,
+    pub(super) caller: Caller,
     /// Whether the running script has called a write command.
     pub(super) has_written: bool,
     pub(super) members_read: usize,
@@ -49,6 +54,13 @@ pub(super) struct Keyspace {
 impl Keyspace {
     pub(super) fn now_ms(&self) -> u64 {
         self.now_us / 1000
+    }
+
+    /// The error for the command `name` with these `keys`, if it is denied.
+    pub(super) fn denial_of(&mut self, name: &[u8], keys: &[&[u8]]) -> Option<String> {
+        let error = self.denial?.error(self.caller, name, keys)?;
+        self.has_denied = true;
+        Some(error)
     }
 
     fn is_over(&self, entry: &Entry) -> bool {

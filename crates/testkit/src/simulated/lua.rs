@@ -8,7 +8,7 @@ use std::rc::Rc;
 use mlua::{BorrowedBytes, Function, Lua, LuaString, MultiValue, Table, Value};
 
 use super::keyspace::Keyspace;
-use super::{commands, lua54};
+use super::{commands, denial, lua54};
 use crate::Reply;
 
 /// A server's loaded scripts and its keyspace.
@@ -101,7 +101,7 @@ impl ScriptRunner {
             reply(function.call(())?)
         });
         outcome.unwrap_or_else(|error| match error.downcast_ref::<CallError>() {
-            Some(CallError(text)) => Reply::Error(text.clone()),
+            Some(CallError(text)) => Reply::Error(denial::raised(text)),
             None => panic!("a script failed: {error}"),
         })
     }

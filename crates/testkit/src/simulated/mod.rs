@@ -6,6 +6,7 @@
 
 mod channels;
 mod commands;
+mod denial;
 mod keyspace;
 mod lua;
 mod lua54;
@@ -15,6 +16,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use crate::Reply;
+use denial::Caller;
+pub use denial::Denial;
 use keyspace::Keyspace;
 use lua::ScriptRunner;
 pub use lua::lua_syntax_error;
@@ -78,14 +81,20 @@ impl SimulatedServer {
     /// Runs a script. The clock does not advance meanwhile.
     #[must_use]
     pub fn run(&self, script: LoadedScript, keys: &[Vec<u8>], args: &[Vec<u8>]) -> Reply {
-        self.state.borrow_mut().has_written = false;
+        self.begin(Caller::Script);
         self.scripts.run(script.0, keys, args)
     }
 
     #[must_use]
     pub fn command(&self, words: &[&[u8]]) -> Reply {
-        self.state.borrow_mut().has_written = false;
+        self.begin(Caller::Client);
         commands::run(&mut self.state.borrow_mut(), words)
+    }
+
+    fn begin(&self, caller: Caller) {
+        let mut state = self.state.borrow_mut();
+        state.has_written = false;
+        state.caller = caller;
     }
 
     /// Takes the messages that were published since the last call.
@@ -125,6 +134,25 @@ impl SimulatedServer {
     /// As in Redis, an OOM error no longer stops a script that has called a write command.
     pub fn refuse(&self, refused: Option<(&'static [&'static str], &'static str)>) {
         self.state.borrow_mut().refused = refused;
+    }
+
+    /// Applies this rule to all commands, also inside scripts. `None` allows all again.
+    pub fn deny(&self, denial: Option<Denial>) {
+        self.state.borrow_mut().denial = denial;
+    }
+
+    /// The error for `EVAL` or `EVALSHA` with these keys, if the server denies that `command`
+    /// before it looks for the script.
+    #[must_use]
+    pub fn denial_of_script(&self, command: &[u8], keys: &[&[u8]]) -> Option<Reply> {
+        self.begin(Caller::Client);
+        self.state.borrow_mut().denial_of(command, keys).map(Reply::Error)
+    }
+
+    /// Whether a command was denied since the last call, even if a script has caught the error.
+    #[must_use]
+    pub fn has_denied(&self) -> bool {
+        std::mem::take(&mut self.state.borrow_mut().has_denied)
     }
 
     pub fn set_replication(&self, replication: Replication) {
