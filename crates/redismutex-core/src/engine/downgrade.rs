@@ -90,7 +90,7 @@ pub async fn downgrade<E: Env>(writer: HeldLock<E>) -> Result<HeldLock<E>, Downg
     // downgrade and admit other readers.
     let is_renewed = loop {
         let Some(renewal) = lease.renew(env.now(), false) else { break false };
-        match send_extension(&servers, &lease, renewal, env.now()).await {
+        match send_extension(&servers, &lease, renewal, env.now(), Instant::NEVER).await {
             ExtensionResult::Extended(_) => break lease.is_valid(env.now()),
             ExtensionResult::RetryAt(when) => env.sleep_until(when).await,
             ExtensionResult::Lost | ExtensionResult::Refused(_) => break false,

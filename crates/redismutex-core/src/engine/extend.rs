@@ -30,6 +30,8 @@ pub async fn extend<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> ExtendO
     let servers = held.claim.servers().clone();
     let env = servers.env();
     let lease = held.lease().clone();
+    // Renewals may go on while each extension fails, so the lease's end would never stop the loop.
+    let retries_until = lease.deadline();
     loop {
         let now = env.now();
         let before = lease.deadline();
@@ -40,7 +42,7 @@ pub async fn extend<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> ExtendO
         if lease.deadline() < before {
             held.renewal.reschedule();
         }
-        match send_extension(&servers, &lease, extension, now).await {
+        match send_extension(&servers, &lease, extension, now, retries_until).await {
             ExtensionResult::Extended(_) => {
                 held.renewal.reschedule();
                 return ExtendOutcome::Extended;
@@ -53,11 +55,13 @@ pub async fn extend<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> ExtendO
 }
 
 /// Sends an extension or a renewal that was started at `now`, and reports a loss that it reveals.
+/// If it was started after `retries_until`, any fault counts as a refusal.
 pub(super) async fn send_extension<E: Env>(
     servers: &Servers<E>,
     lease: &Arc<Lease>,
     extension: Extension,
     now: Instant,
+    retries_until: Instant,
 ) -> ExtensionResult {
     let env = servers.env();
     let request = lease.request(&extension).with_fence(servers.carried_fence(lease.fence));
@@ -72,7 +76,11 @@ pub(super) async fn send_extension<E: Env>(
     if response.reply.is_err() {
         in_flight.ask.suspect(timeout);
     }
-    in_flight.finish(response)
+    let last_fault = if now > retries_until { response.reply.clone().err() } else { None };
+    match (in_flight.finish(response), last_fault) {
+        (ExtensionResult::RetryAt(_), Some(fault)) => ExtensionResult::Refused(fault),
+        (result, _) => result,
+    }
 }
 
 /// An extension in flight. If dropped without a reply, it is recorded as possibly executed.
