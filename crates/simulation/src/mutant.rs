@@ -203,6 +203,11 @@ impl Mutant {
         self.name.starts_with("recovery: ")
     }
 
+    /// Whether the servers of its runs deny something. Those of the other mutants never do.
+    pub(crate) fn needs_denials(&self) -> bool {
+        self.name.starts_with("denial: ")
+    }
+
     pub(crate) fn script(&self, source: &str) -> String {
         match self.place {
             MutationSite::Script(Edit { from, to, .. }) => source.replace(from, to),

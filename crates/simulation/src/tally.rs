@@ -86,6 +86,14 @@ pub struct Tally {
     /// How often a prover has read the status of a primary.
     pub(crate) status_reads: u64,
     pub(crate) refusals: u64,
+    /// Requests in which a server denied a command or a key (see `plan/denials.rs`).
+    pub denied: u64,
+    /// In runs with a denial, the grants of `lock_only.lua`.
+    pub fallback_grants: u64,
+    /// In those runs, the acquires that a young server answered by `withheld.lua`.
+    pub withheld_by_script: u64,
+    /// The same by plain commands.
+    pub withheld_by_reads: u64,
     /// Slots that moved to another server.
     pub moves: u64,
     /// Nodes of a cluster that were replaced by one at a new address.
@@ -123,6 +131,7 @@ impl Tally {
             ($($field:ident),*) => { $(self.$field += other.$field;)* };
         }
         sum!(splits, unconfirmed, late_clients, short_pauses, excused_overlaps);
+        sum!(denied, fallback_grants, withheld_by_script, withheld_by_reads);
         sum!(loads, new_clients_first);
         sum!(new_addresses, lost_servers, recoveries, recoveries_after_pause, excused_first_calls);
         sum!(simulated, events, scripts, requests, external_acquisitions, external_renewals);
@@ -194,6 +203,15 @@ impl fmt::Display for Tally {
                 "{loads} restarts had a load, and {new_clients_first} a new client first and no \
                  era record; {short_pauses} checks met a short pause; {excused_overlaps} grants \
                  met a holder that the manual excuses"
+            )?;
+        }
+        if self.denied > 0 {
+            let Self { denied, fallback_grants, withheld_by_script, withheld_by_reads, .. } = self;
+            writeln!(
+                f,
+                "{denied} requests met a denial: {fallback_grants} grants in a fallback; young \
+                 servers were asked {withheld_by_script} times by script and {withheld_by_reads} \
+                 times by plain commands"
             )?;
         }
         if self.splits > 0 {

@@ -27,7 +27,7 @@ pub(super) struct TrackedGuard {
     extended_at: Nanos,
     pub(super) process: usize,
     /// The index in `World::keys`.
-    key: usize,
+    pub(super) key: usize,
     pub(super) guard: Guard,
     /// The end of `max_hold`.
     hold_until: Nanos,
@@ -61,7 +61,11 @@ impl Judge {
         });
         self.holders.retain(|_, holder| holder.guard.is_held());
         let is_valid_now = is_valid(world, &holder);
-        if guard.fence().is_some() && !is_valid_now {
+        if is_of_library(world, &guard) && guard.fence().is_none() && !Self::may_lack_fence(world) {
+            let text = format!("{} has no fence", guard.token());
+            self.report(world, "P8 (fences grow)", &text);
+        }
+        if is_of_library(world, &guard) && !is_valid_now {
             let text = format!("{} was returned after its deadline", guard.token());
             self.report(world, "P2 (a lease counts from before its request)", &text);
         }
@@ -134,7 +138,8 @@ impl Judge {
 
     /// Whether the run promises that this process keeps a lock that the server has forgotten.
     pub(super) fn keeps_lock(&self, world: &World, process: usize, token: &str) -> bool {
-        self.restores_locks && !world.plan.is_outsider(process) && !self.is_excused(token)
+        let is_excused = self.is_excused(token) || self.cannot_restore(token);
+        self.restores_locks && !world.plan.is_outsider(process) && !is_excused
     }
 
     /// If guard `number` is valid, checks that the server stores its token under the lock's key.
@@ -167,10 +172,10 @@ impl Judge {
         let process = &world.processes[holder.process];
         let end = process.clock.when(holder.guard.deadline());
         let able = end.max(process.paused_until) + REPORTED_WITHIN;
-        // Only bare tokens and the foreign client's guards lack a fence, and they have no deadline
-        // timer. A timed lock does not report its loss either.
+        // Bare tokens and the foreign client's guards have no deadline timer. A timed lock does not
+        // report its loss either.
         let is_timed = self.timed.contains_key(holder.guard.token());
-        let has_timer = holder.guard.fence().is_some() && !is_timed;
+        let has_timer = is_of_library(world, &holder.guard) && !is_timed;
         if world.now.min(end) > holder.hold_until {
             let text = format!("{} is held for longer than max_hold", holder.guard.token());
             self.report(world, "P9 (no renewal after the end)", &text);
@@ -271,6 +276,12 @@ impl Judge {
             _ => {}
         }
     }
+}
+
+/// Whether a guard is neither a bare token nor the foreign client's. Those have no fence, but a
+/// denial may take that from any guard. No run with a denial has a foreign client.
+fn is_of_library(world: &World, guard: &Guard) -> bool {
+    guard.fence().is_some() || (world.plan.has_denials() && matches!(guard, Guard::Engine(_)))
 }
 
 fn is_valid(world: &World, holder: &TrackedGuard) -> bool {

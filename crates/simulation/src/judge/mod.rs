@@ -20,6 +20,7 @@
 //! - **P7**: a lock reported as released was released; one reported as lost within its lease was
 //!   gone.
 //! - **P8**: every fence is greater than all before, in the order in which the server gave them.
+//!   Under a denial, a guard lacks its fence only if that denial is of `TIME`.
 //! - **P10**: while a connected, running process waits, no lock is free for longer than *the
 //!   longest lease + the stagger of the longest queue* (0.2 s for each of the first four places,
 //!   0.5 s for each further one; 60 s at most), 1 % of drift, two messages and 3 s. Calm: eight
@@ -44,6 +45,7 @@
 
 mod confirmations;
 mod cost;
+mod denials;
 mod excuses;
 mod flights;
 mod grants;
@@ -130,6 +132,7 @@ pub(crate) struct Judge {
     /// Whether the run promises that a live holder restores a lock that the server has forgotten.
     restores_locks: bool,
     excuses: excuses::Excuses,
+    denials: denials::DenialExcuses,
     cost: RequestBudget,
     recovery: recovery::Recovery,
     flights: Flights,
@@ -203,6 +206,7 @@ impl Judge {
             self.waits.retain(|_, wait| world.processes[wait.process].is_alive);
         }
         self.update_excuses(world);
+        self.update_denial_excuses(world);
         self.check_causes_of_pauses(world);
         if world.plan.fault_mix == FaultMix::Calm && world.tally.losses > 0 {
             self.report(world, "P3 (a renewed lease lasts)", "a lock was lost without any fault");

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// An acquisition in progress, which the judge watches until it ends.
 pub(super) struct TrackedWait {
     pub(super) process: usize,
-    key: usize,
+    pub(super) key: usize,
     pub(super) token: Arc<str>,
     begun: Nanos,
     block_time: Duration,

@@ -22,6 +22,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "None",
     ),
     source(
+        "denial: client does not wait without a pause",
+        Restarts,
+        YOUNG,
+        "has_fallen_back || youth.lacks_history",
+        "false",
+    ),
+    source(
         "client looks only once at a young server",
         Restarts,
         YOUNG,

@@ -176,11 +176,13 @@ impl World {
 
     /// The open connections of a process.
     pub(crate) fn wires_of(&self, process: usize) -> Vec<usize> {
-        let is_open = |wire: &usize| {
-            self.wires[*wire].process == process
-                && self.wires[*wire].client.phase != ConnectionPhase::Closed
-        };
-        (0..self.wires.len()).filter(is_open).collect()
+        let is_its = |wire: &usize| self.wires[*wire].process == process && self.is_open(*wire);
+        (0..self.wires.len()).filter(is_its).collect()
+    }
+
+    /// Whether its process has not closed a connection.
+    pub(crate) fn is_open(&self, wire: usize) -> bool {
+        self.wires[wire].client.phase != ConnectionPhase::Closed
     }
 
     fn random_wire(&mut self, process: usize) -> Option<usize> {

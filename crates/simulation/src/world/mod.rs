@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod client;
+mod denials;
 pub(crate) mod event_queue;
 pub(crate) mod failover;
 pub(crate) mod faults;

@@ -37,6 +37,8 @@ pub(crate) struct Process {
     pub(crate) skips_confirmation: bool,
     /// The servers with which the process has completed a handshake.
     pub(crate) known_servers: BTreeSet<usize>,
+    /// The connections that it had when a server last denied it a command or a key.
+    pub(crate) denied_wires: Vec<usize>,
 }
 
 /// What the Sentinels have told a process about the primary.

@@ -96,11 +96,6 @@ impl World {
     /// Begins the record of a restart of the primary, which has its new data by now.
     pub(crate) fn record_restart(&mut self, kept: SurvivingData) {
         let server = self.server();
-        // Clients take all primaries of a replicated service for one server.
-        let knows = |known: &BTreeSet<usize>| match self.plan.peers {
-            0 => !known.is_empty(),
-            _ => known.contains(&self.primary),
-        };
         let processes = 0..self.processes.len();
         let restart = Restart {
             server: self.primary,
@@ -109,11 +104,21 @@ impl World {
             kept,
             has_data: server.machine.count_keys_as_loaded(),
             has_record: server.machine.keys().iter().any(|key| is_era(key)),
-            informed: processes.filter(|it| knows(&self.processes[*it].known_servers)).collect(),
+            informed: processes.filter(|it| self.knows_server(*it, self.primary)).collect(),
             is_noticed: false,
             newcomers: BTreeSet::new(),
         };
         self.restarts.push(restart);
+    }
+
+    /// Whether a process has ever completed a handshake with `server`.
+    pub(crate) fn knows_server(&self, process: usize, server: usize) -> bool {
+        let known = &self.processes[process].known_servers;
+        match self.plan.peers {
+            // Clients take all primaries of a replicated service for one server.
+            0 => !known.is_empty(),
+            _ => known.contains(&server),
+        }
     }
 
     /// Notes that the process of `wire` has learnt of the refusal of that connection.

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod arrivals;
+mod denials;
 mod external;
 mod failover;
 mod flights;
