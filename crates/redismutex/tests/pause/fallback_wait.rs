@@ -78,6 +78,20 @@ fn free_lock_is_paused_and_held_lock_is_busy_at_a_young_server() {
 }
 
 #[test]
+fn share_is_busy_beside_a_writer_and_paused_beside_shares() {
+    let server = Server::builder().arg("user", user("~key* ~*{key* +@all")).start();
+    hold(&server, "key:written");
+    let _reader = connect(server.url()).shared().acquire("key:read").unwrap();
+    let strict = builder(as_app(server.url())).always_pause();
+    for mutex in [acknowledged(&server), strict].map(|it| it.connect().unwrap()) {
+        for share in [mutex.clone().shared(), mutex.with_limit(2)] {
+            assert_busy_or_paused(&share, "key:written", "key:read", "share");
+            assert_waits(share.try_acquire("key"), "share");
+        }
+    }
+}
+
+#[test]
 fn server_without_scripts_is_asked_by_plain_commands() {
     if Flavor::Valkey91.find_or_say("server_without_scripts_is_asked").is_none() {
         return;

@@ -20,11 +20,10 @@ pub(super) fn begin(
     left: Duration,
 ) -> Preflight {
     let phase = match withheld::script(attempt.request(), LOOK_INTERVAL) {
-        None => None,
         Some(script) if attempt.uses_scripts() => {
             connection.send(&[script]).pop().map(|reply| CheckPhase::Withholding(reply, left))
         }
-        Some(_) => ask_plainly(attempt, connection, left),
+        _ => ask_plainly(attempt, connection, left),
     };
     phase.map_or_else(|| Preflight::Refused(paused(attempt, left)), Preflight::Check)
 }

@@ -12,7 +12,7 @@ static WITHHELD: LuaFile = LuaFile::new(include_str!("withheld.lua"));
 const NO_KEY: i64 = -2;
 
 /// The call of `withheld.lua` that answers the acquire `request`. A waiter asks again after `poll`.
-/// `None` for a share, which a pause refuses even if the lock is held.
+/// `None` for a share, which that script cannot judge.
 pub(crate) fn script(request: &Request, poll: Duration) -> Option<RawCommand> {
     let Command::Acquire { token, giver, .. } = &request.command else { return None };
     if Share::of_token(token).is_some() {
@@ -27,7 +27,7 @@ pub(crate) fn script(request: &Request, poll: Duration) -> Option<RawCommand> {
     Some(super::script("EVAL", WITHHELD.source(Gate::Off), &keys, args))
 }
 
-/// GET and PTTL of the lock, for a server that refuses [`script`]. They read no stored result.
+/// GET and PTTL of the lock, for a share, or at a server that refuses [`script`]. They read no stored result.
 pub(crate) fn commands(request: &Request) -> [RawCommand; 2] {
     let lock = request.keys.lock.as_bytes();
     [words(&[b"GET", lock]), words(&[b"PTTL", lock])]
@@ -48,7 +48,11 @@ pub(crate) fn reply(
     let would_grant = match holder {
         Ok(holder) => {
             let previous = giver.as_deref().map(str::as_bytes);
-            holder.bytes() == previous || holder.bytes() == Some(token.as_bytes())
+            // As in a pause, the permits are not counted.
+            let may_join = Share::of_token(token).is_some()
+                && giver.is_none()
+                && holder.bytes().is_some_and(Share::hold);
+            may_join || holder.bytes() == previous || holder.bytes() == Some(token.as_bytes())
         }
         // A user who locks by plain commands needs no GET.
         Err(fault) if fault.is_command_refusal() && ttl_ms.is_some() => {

@@ -54,9 +54,12 @@ impl Share {
 
     /// Whether `token` has a prefix that scripts give a meaning, so that no user may choose it.
     pub fn is_reserved(token: &str) -> bool {
-        token.starts_with(TOKEN_PREFIX)
-            || token.starts_with(GROUP_PREFIX)
-            || flight::is_token(token)
+        Self::hold(token.as_bytes()) || flight::is_token(token)
+    }
+
+    /// Whether one or several shares hold a lock whose key has `value`.
+    pub(crate) fn hold(value: &[u8]) -> bool {
+        [TOKEN_PREFIX, GROUP_PREFIX].iter().any(|prefix| value.starts_with(prefix.as_bytes()))
     }
 }
 
