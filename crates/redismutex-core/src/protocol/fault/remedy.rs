@@ -26,6 +26,8 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
             "add the URL's database to the list in this user's rule db=, or name one from that \
              list in the URL; a URL that names none uses database 0"
         }
+        "NOPERM" if detail.contains("the 'wait' command") => "allow this user +wait",
+        "NOPERM" if detail.contains("the 'info' command") => "allow this user +info",
         "NOPERM" => &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} on {KEYS_OF_LOCK}"),
         "NOAUTH" | "WRONGPASS" => {
             "check the password file, or the login in the URL: USER:PASSWORD@ or :PASSWORD@"

@@ -55,6 +55,14 @@ fn remedy_names_what_the_user_lacks() {
 }
 
 #[test]
+fn denial_of_a_command_of_acknowledged_by_names_that_command() {
+    for name in ["wait", "info"] {
+        let fault = Fault::of_server(&format!("NOPERM no permissions to run the '{name}' command"));
+        assert!(fault.message.ends_with(&format!("allow this user +{name}")), "{fault}");
+    }
+}
+
+#[test]
 fn words_in_the_middle_of_an_error_decide_nothing() {
     for error in
         ["ERR -OOM", "ERR Error running @user_script: 3: -OOM x", "ERR @user_script: x: -OOM x"]
