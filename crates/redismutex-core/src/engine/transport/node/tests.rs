@@ -47,6 +47,25 @@ fn server_that_closes_every_connection_is_left_in_peace() {
     assert!((4..=10).contains(&count), "{count} connections in two seconds");
 }
 
+/// Callers with a deadline of one second ask for a replacement just as they are cancelled.
+#[test]
+fn dropped_attempts_to_connect_delay_no_later_one() {
+    let (env, start) = (TestEnv::default(), Instant(5_000_000_000));
+    env.set_time(start);
+    let node = Node::new(env.clone(), Arc::default());
+    let poll = |connecting: Connecting<TestEnv>| {
+        pin!(connecting).poll(&mut Context::from_waker(Waker::noop()))
+    };
+    let Poll::Ready(Ok(silent)) = poll(node.connection(Lane::Callers)) else {
+        panic!("it connects at once")
+    };
+    for _ in 0..40 {
+        assert!(poll(node.replacement(Lane::Callers, silent.id())).is_pending());
+    }
+    env.set_time(start + Duration::from_secs(1));
+    assert!(poll(node.connection(Lane::Background)).is_ready());
+}
+
 /// Both lanes shared one allowance: after some cuts in a row a caller waited for two seconds.
 #[test]
 fn caller_connects_soon_however_often_the_server_cuts() {
