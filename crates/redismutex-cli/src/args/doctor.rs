@@ -44,9 +44,9 @@ use std::ffi::OsString;
 /// pause.
 ///
 /// In a cluster it takes a test lock at each shard, and a shard that refuses it needs a remedy. A
-/// URL that reaches only one shard fails the check `url`, and `doctor` stops there with exit code
-/// 1. A `redis://` URL at a cluster of one shard gets the warning `fallback`, and `url` recommends
-/// `redis+cluster://`.
+/// URL that reaches only one shard fails the check `url`, and `doctor` stops there with exit
+/// code 1. A `redis://` URL at a cluster of one shard gets the warning `fallback`, and `url`
+/// recommends `redis+cluster://`.
 ///
 /// On a quorum (Redlock) it takes a test lock at each server. It warns of each server that cannot
 /// count toward a majority because it is down, rejects the lock, is paused, or will pause at the
