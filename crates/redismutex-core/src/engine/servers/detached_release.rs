@@ -92,7 +92,7 @@ impl<E: Env> Servers<E> {
         if self.voters.iter().find_map(open).is_none() {
             return background.schedule_release(pending, now);
         }
-        let mut ask = self.send_release(Lane::Callers, &pending, now);
+        let mut ask = self.send_release(Lane::Callers, &pending, now).alone();
         let polled = Pin::new(&mut ask).poll(&mut Context::from_waker(Waker::noop()));
         // Notify waiters before this process can take the lock again.
         self.release_channel().announce_pending(&mut pending);

@@ -107,6 +107,16 @@ impl<E: Env> Dispatch<E> {
         self
     }
 
+    /// See [`Exchange::send_alone`].
+    #[must_use]
+    pub(super) fn alone(mut self) -> Self {
+        match &mut self {
+            Self::One(exchange) => exchange.send_alone(),
+            Self::Votes(votes, _) => votes.pending.iter_mut().for_each(Exchange::send_alone),
+        }
+        self
+    }
+
     /// Keeps a release from the servers of a quorum that have refused its acquire.
     #[must_use]
     pub(super) fn skipping(mut self, refusals: Refusals) -> Self {
