@@ -2,5 +2,6 @@
 
 pub(super) mod claim;
 pub(super) mod held_lock;
+mod repeats;
 mod restart_check;
 pub(super) mod watchdog;

@@ -158,6 +158,14 @@ impl<E: Env> Dispatch<E> {
         }
     }
 
+    /// The latest reply on a connection on which the request waits for its own.
+    pub(crate) fn last_reply(&self) -> Option<Instant> {
+        match self {
+            Self::One(exchange) => exchange.last_reply(),
+            Self::Votes(votes, _) => votes.pending.iter().filter_map(Exchange::last_reply).max(),
+        }
+    }
+
     /// When the request was written, and to which connection unless it went to several servers.
     pub fn written(&self) -> Option<(Instant, Option<ConnectionId>)> {
         let of = |exchange: &Exchange<E>| Some((exchange.sent(), Some(exchange.written_on()?)));
@@ -190,9 +198,15 @@ impl<E: Env> Dispatch<E> {
 
     /// Closes each connection that has been silent for `timeout` since the request was written.
     pub(crate) fn suspect(&self, timeout: Duration) {
+        self.suspect_since(Instant(0), timeout);
+    }
+
+    /// As [`suspect`](Self::suspect), but replies until `since` do not count.
+    pub(crate) fn suspect_since(&self, since: Instant, timeout: Duration) {
+        let suspect = |exchange: &Exchange<E>| exchange.suspect_since(since, timeout);
         match self {
-            Self::One(exchange) => exchange.suspect(timeout),
-            Self::Votes(votes, _) => votes.pending.iter().for_each(|it| it.suspect(timeout)),
+            Self::One(exchange) => suspect(exchange),
+            Self::Votes(votes, _) => votes.pending.iter().for_each(suspect),
         }
     }
 }
