@@ -57,6 +57,7 @@ impl SimEnv {
             is_repeated: false,
             dates_promotion: false,
             checks_load: false,
+            gate: redismutex_core::protocol::Gate::Off,
             release_probe: None,
         })
     }

@@ -38,6 +38,7 @@ impl Refusing {
             is_repeated: false,
             dates_promotion: true,
             checks_load: false,
+            gate: redismutex_core::protocol::Gate::Off,
             release_probe: None,
         };
         let query = ServerQuery::send(

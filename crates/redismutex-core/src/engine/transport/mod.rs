@@ -5,4 +5,5 @@ mod late_extensions;
 pub(super) mod node;
 pub(super) mod outage_watch;
 pub(super) mod route;
+mod sent_sources;
 mod target;

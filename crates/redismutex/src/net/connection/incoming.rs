@@ -217,8 +217,8 @@ impl Connection {
     /// Must be called without locks held, because it runs wakers and callbacks.
     fn dispatch(&self, received: ReceivedFrame, now: Instant) {
         match received {
-            ReceivedFrame::Reply(ExpectedReply::ScriptsExist, reply) => {
-                self.load_scripts(reply.as_ref().ok());
+            ReceivedFrame::Reply(ExpectedReply::ScriptsExist(gate), reply) => {
+                self.load_scripts(gate, reply.as_ref().ok());
             }
             ReceivedFrame::Reply(expected, reply) => {
                 if let (ExpectedReply::Batch(_), Err(fault)) = (&expected, &reply) {

@@ -25,6 +25,7 @@ fn options() -> ConnectOptions {
         is_repeated: false,
         dates_promotion: false,
         checks_load: false,
+        gate: redismutex_core::protocol::Gate::Off,
         release_probe: None,
     }
 }
