@@ -65,6 +65,8 @@ scripts! {
         RenewShare: share::RENEW,
         /// Returns the result of a single flight, or else takes the lock or joins the queue.
         AcquireFlight: flight::ACQUIRE,
+        /// As `AcquireFlight`, but does nothing if a large result is stored.
+        AcquireSmallFlight: flight::ACQUIRE_SMALL,
     }
     // These grant nothing, except `SkipPause`, `LockOnly` and `ShareOnly`. The last two cannot read
     // the failover pause, so the engine checks their grants instead.
@@ -93,7 +95,13 @@ scripts! {
 impl Script {
     /// Whether the reply may contain any bytes, so that a client must not decode it as text.
     pub fn has_binary_reply(self) -> bool {
-        matches!(self, Self::AcquireFlight(_))
+        matches!(self, Self::AcquireFlight(_) | Self::AcquireSmallFlight(_))
+    }
+
+    /// If the reply may be large, the variant that answers [`flight::is_too_large`] instead.
+    pub(crate) fn with_small_reply(self) -> Option<Self> {
+        let Self::AcquireFlight(gate) = self else { return None };
+        Some(Self::AcquireSmallFlight(gate))
     }
 
     pub(crate) fn gate(self) -> Gate {

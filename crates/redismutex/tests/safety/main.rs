@@ -18,6 +18,7 @@ mod lock_order;
 mod random_faults;
 mod reconnect_rate;
 mod runtimes;
+mod shared_work;
 #[path = "../support/stalls.rs"]
 mod stalls;
 #[path = "../support/mod.rs"]

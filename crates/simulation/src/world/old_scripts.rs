@@ -33,7 +33,9 @@ impl OldScripts {
             Script::ReleaseShare(gate) => ("share/release.lua", gate),
             Script::RenewShare(gate) => ("share/renew.lua", gate),
             Script::ShareOnly => ("share/share_only.lua", Gate::Off),
-            Script::AcquireFlight(gate) => ("flight/acquire.lua", gate),
+            Script::AcquireFlight(gate) | Script::AcquireSmallFlight(gate) => {
+                ("flight/acquire.lua", gate)
+            }
             Script::StoreResult => ("flight/store.lua", Gate::Off),
             Script::Invalidate => ("flight/invalidate.lua", Gate::Off),
         };

@@ -194,9 +194,11 @@ impl<E: Env> Exchange<E> {
                 DialStage::Handshake(since) => since,
                 DialStage::Delayed | DialStage::Opening => return None,
             },
-            Phase::Called(..) | Phase::Sent(..) | Phase::Probing(..) | Phase::Mapping(..) => {
-                self.target.sent
-            }
+            Phase::Queued(_)
+            | Phase::Called(..)
+            | Phase::Sent(..)
+            | Phase::Probing(..)
+            | Phase::Mapping(..) => self.target.sent,
             Phase::Failover(_, CheckPhase::CheckingEra(..) | CheckPhase::Restoring(_)) => {
                 self.target.sent
             }

@@ -13,6 +13,7 @@ pub(crate) const KIND: LockKind =
     LockKind { works_without_scripts: false, works_in_moving_slot: false };
 
 pub(crate) static ACQUIRE: LuaFile = LuaFile::new(include_str!("acquire.lua"));
+pub(crate) static ACQUIRE_SMALL: LuaFile = LuaFile::new(include_str!("acquire_small.lua"));
 pub(crate) static STORE: LuaFile = LuaFile::new(include_str!("store.lua"));
 pub(crate) static INVALIDATE: LuaFile = LuaFile::new(include_str!("invalidate.lua"));
 
@@ -22,6 +23,8 @@ pub(crate) const INVALIDATION_RETENTION: Duration = Duration::from_secs(24 * 360
 
 /// The largest result. Results share a connection with lock requests, which they must not delay.
 pub const MAX_RESULT_BYTES: usize = 1024 * 1024;
+/// The largest result that `acquire_small.lua` returns.
+pub(crate) const SMALL_RESULT_BYTES: usize = 16 * 1024;
 
 /// The beginning of the owner token of a caller that wants the result. The scripts repeat it.
 pub(crate) const TOKEN_PREFIX: &str = "~flight:";
@@ -40,6 +43,11 @@ pub fn is_token(token: &str) -> bool {
 pub(crate) fn result_in(reply: &Value) -> Option<&[u8]> {
     let [tag, result] = reply.list()? else { return None };
     if *tag == Value::Int(0) { result.bytes() } else { None }
+}
+
+/// Whether `acquire_small.lua` has found a large result.
+pub(crate) fn is_too_large(reply: &Value) -> bool {
+    matches!(reply.list(), Some([Value::Int(0)]))
 }
 
 /// How long a caller waits unless `block_time` is set: for the lease of a caller that died, and
