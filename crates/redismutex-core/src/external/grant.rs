@@ -64,6 +64,8 @@ impl Grant {
             // The server need not be the cause: after a freeze, no request has been sent yet.
             let fault = Fault::unknown("the renewal is overdue");
             self.0.notify(&EventKind::RenewalFailed { fault, left });
+            // But the process runs now, so a healthy server would renew the lease in time.
+            self.0.blame_server();
         }
         Some(left.min(LONGEST_TIMER))
     }

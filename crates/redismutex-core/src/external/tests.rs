@@ -201,3 +201,16 @@ fn downgrade_ends_the_writer_and_adopts_its_lock_as_a_reader() {
     assert!(reader.is_valid(now));
     assert!(matches!(grant().downgrade(START + SECOND * 8, true), Err(Error::Lost { .. })));
 }
+
+#[test]
+fn loss_blames_the_process_only_if_its_timer_has_stalled_too() {
+    let loss_after = |ticks: &[u32]| {
+        let grant = grant();
+        for second in ticks {
+            grant.on_timer(START + SECOND * *second);
+        }
+        grant.loss(START + SECOND * 60).unwrap().to_string()
+    };
+    assert!(loss_after(&[1, 60]).contains("this process was stalled"));
+    assert!(loss_after(&[1, 4, 6, 60]).contains("the server did not answer"));
+}

@@ -222,6 +222,15 @@ impl JobSchedule {
         state.given_up += u64::from(given_up);
     }
 
+    /// The leases whose renewals are due, and have not been taken.
+    pub(crate) fn due_leases(&self, now: Instant) -> Vec<Arc<Lease>> {
+        let lease = |(_, job): (_, &Job)| match job {
+            Job::Renew(lease) => Some(lease.clone()),
+            Job::Fill(..) | Job::Release(_) => None,
+        };
+        lock(&self.0).jobs.range(..=(now, u64::MAX)).filter_map(lease).collect()
+    }
+
     /// Removes at most `most` due jobs. Renewals that are almost due are batched with them.
     pub(crate) fn take_due(&self, now: Instant, most: usize) -> Vec<(u64, Job)> {
         let mut state = lock(&self.0);
