@@ -2,6 +2,7 @@
 //!
 //! The URLs are built from addresses, so that the library's default applies.
 
+mod deadlines;
 mod relay;
 mod silent;
 mod slow;
