@@ -1,7 +1,8 @@
-//! Waits that Python signal handlers can interrupt, and the detection of forks.
+//! Waits that a signal handler or another thread can interrupt, and the detection of forks.
 
 use crate::callback::{call, call_method};
 use crate::errors::{log_warnings, to_exception};
+use crate::interpreter::kept;
 use pyo3::prelude::*;
 use redismutex::{Error, blocking};
 use redismutex_core::engine::sync::may_enter_python;
@@ -9,6 +10,11 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+/// How often a waiting thread takes the GIL to receive an exception from another thread. A call
+/// that ends sooner never does.
+const ASYNC_EXCEPTION_INTERVAL: Duration = Duration::from_millis(500);
 
 thread_local! {
     /// The process id at the last check, and whether this was its main thread.
@@ -29,7 +35,16 @@ fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
     Ok(is_main)
 }
 
-/// Runs `wait` without the GIL. An exception from a signal handler ends the wait and is raised.
+/// Raises the exception that `PyThreadState_SetAsyncExc` has left for this thread, as the time
+/// limits of Dramatiq and Prefect do. Python delivers it only while it runs bytecode.
+fn check_async_exception(py: Python<'_>) -> PyResult<()> {
+    // Under mod_wsgi, the thread may have attached to an interpreter that lacks the package.
+    let Ok(run_bytecode) = kept(py, "run_bytecode") else { return Ok(()) };
+    call(&run_bytecode, ()).map(drop)
+}
+
+/// Runs `wait` without the GIL. An exception from a signal handler or from another thread ends the
+/// wait and is raised.
 pub(crate) fn interruptible<T: Send>(
     py: Python<'_>,
     wait: impl FnOnce() -> Result<T, Error> + Send,
@@ -46,23 +61,33 @@ pub(crate) fn interruptible_until<T: Send>(
     wait: impl FnOnce() -> Result<T, Error> + Send,
 ) -> PyResult<T> {
     // `is_main_thread` comes last, because it registers a foreign thread with `threading`.
-    let can_end = cancelled.is_some() || check_stop.is_some() || is_main_thread(py)?;
+    let checks_each_wakeup = cancelled.is_some() || check_stop.is_some() || is_main_thread(py)?;
     // Shared, so that the last reference is dropped with the GIL.
     let check_stop = check_stop.map(Arc::new);
     let (outcome, interrupt) = py.detach(|| {
-        if !can_end {
-            return (wait(), None);
-        }
         let interrupt = Rc::new(Cell::new(None));
         let seen = interrupt.clone();
         let check_stop = check_stop.clone();
+        let mut checked_at = Instant::now();
         let check = move || {
             if cancelled.as_ref().is_some_and(|it| it.load(Ordering::Relaxed)) {
                 return true;
             }
+            let is_due = checked_at.elapsed() >= ASYNC_EXCEPTION_INTERVAL;
+            if is_due {
+                checked_at = Instant::now();
+            } else if !checks_each_wakeup {
+                return false;
+            }
             may_enter_python();
             // A daemon thread may still wait while the interpreter shuts down.
             let checked = Python::try_attach(|py| {
+                if is_due {
+                    check_async_exception(py)?;
+                }
+                if !checks_each_wakeup {
+                    return Ok(());
+                }
                 py.check_signals()?;
                 check_stop.as_ref().map(|check| call(check.bind(py), ())).transpose()?;
                 log_warnings(py)

@@ -23,3 +23,8 @@ def once_per_interpreter(definition: T) -> T:
     """Replaces a class or function by the first one of its name that this interpreter has seen."""
     first: T = _kept.setdefault(definition.__name__, definition)  # type: ignore[attr-defined]
     return first
+
+
+@once_per_interpreter
+def run_bytecode() -> None:
+    """A native wait calls this, so that Python can raise an exception that another thread has set."""

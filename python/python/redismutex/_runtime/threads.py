@@ -32,8 +32,9 @@ T = TypeVar("T")
 POLL_SECONDS = 0.005
 # A lock's timeout has a limit, which depends on the system.
 _LONGEST_WAIT_SECONDS = 86400.0
-# On Windows, Ctrl-C does not interrupt a wait for a queue, so long waits are cut into slices.
-_SLICE_SECONDS = 0.1
+# A caller's long wait is cut into slices, because a blocked thread does not receive the exception
+# of `PyThreadState_SetAsyncExc`. On Windows, a wait for a queue does not receive Ctrl-C either.
+_SLICE_SECONDS = 0.1 if sys.platform == "win32" else 0.5
 
 
 def _greenlet_library() -> Optional[str]:
@@ -49,12 +50,15 @@ def _greenlet_library() -> Optional[str]:
 
 def sleep(seconds: float) -> None:
     """`time.sleep`, but other greenlets go on even if their library has not patched that, or a
-    test has mocked it."""
+    test has mocked it. An exception from another thread ends it."""
     library = hubs.switching_library()
-    if library is None:
-        time.sleep(seconds)
-    else:
+    if library is not None:
         import_module(library).sleep(seconds)
+        return
+    while seconds > _SLICE_SECONDS:
+        time.sleep(_SLICE_SECONDS)
+        seconds -= _SLICE_SECONDS
+    time.sleep(seconds)
 
 
 def has_blocking_sockets() -> bool:
@@ -193,12 +197,11 @@ class Wakeup:
 
     def wait(self, seconds: float) -> bool:
         """Waits up to `seconds`. Returns whether `wake` was called since the last wait."""
-        if sys.platform == "win32":
-            until = _core.now() / 1e9 + seconds
-            while seconds > _SLICE_SECONDS:
-                if self._wait(_SLICE_SECONDS):
-                    return True
-                seconds = max(until - _core.now() / 1e9, 0.0)
+        until = _core.now() / 1e9 + seconds
+        while seconds > _SLICE_SECONDS:
+            if self._wait(_SLICE_SECONDS):
+                return True
+            seconds = max(until - _core.now() / 1e9, 0.0)
         return self._wait(seconds)
 
     def _wait(self, seconds: float) -> bool:
