@@ -99,6 +99,9 @@ class MutexUnlockError(MutexError):
 class LockLost(MutexUnlockError):
     """The lease ended or the lock was taken away. Work done since then was not protected."""
 
+    # Whether the lease ran out, as opposed to a reply in time that showed the lock to be gone.
+    _has_run_out = False
+
 
 @once_per_interpreter
 class BlockTimeExceedError(_BusyError, TimeoutError):

@@ -1,16 +1,22 @@
 """The end of a block whose server is unavailable. `contract/test_outcomes.py` has every interface."""
 
+import asyncio
+import threading
 import time
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 
 import pytest
 import redis
+import redis.asyncio
 
-from redismutex import LockLost, MutexUnavailableError, RedisMutex, aio
+from redismutex import LockLost, MutexUnavailableError, RedisMutex, aio, with_redismutex
 from support.documents import example
 from support.host import unix_only
-from support.waiting import LONG_LEASE, PATIENT, SHORT_LEASE, eventually
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, end_other_tasks, eventually
 
 DAY = 86400
+# A lease that ends during its release.
+LEASE = 3
 
 
 @unix_only
@@ -37,10 +43,112 @@ def test_lease_without_renewal_that_ends_in_an_outage_is_a_loss(quiet_server, ke
         time.sleep(guard.remaining() + 0.01)
 
 
+def errors_after_late_replies(conn, *ways):
+    """Runs each of `ways` in a thread, and returns the classes of their errors. A way gets the work
+    for its block. When that returns, the server stops answering until the leases have ended."""
+    barrier = threading.Barrier(len(ways), lambda: conn.client_pause(LEASE * 1000 + 500), PATIENCE)
+    with ThreadPoolExecutor(len(ways)) as pool:
+        futures = {way.__name__: pool.submit(way, barrier.wait) for way in ways}
+        wait(futures.values(), return_when=FIRST_COMPLETED)
+        # If a way has failed before its work, the others must not wait for it.
+        barrier.abort()
+    return {name: type(future.exception()) for name, future in futures.items() if future.exception()}
+
+
 @pytest.mark.timed
-def test_release_that_is_answered_after_the_lease_is_a_loss(quiet_conn, key, transport):
-    with pytest.raises(LockLost), RedisMutex(quiet_conn, transport=transport).acquire(key, expiry=3):
-        quiet_conn.client_pause(3500)
+@pytest.mark.parametrize("renew", [False, True])
+def test_block_succeeds_if_its_release_is_answered_after_the_lease(quiet_server, transport, renew, caplog):
+    conn = quiet_server.client()
+    settings = {"transport": transport, "expiry": LEASE, "renew": renew}
+    mutex = RedisMutex(conn, **settings)
+
+    def guard(work):
+        with mutex.acquire("guard"):
+            work()
+
+    def several_keys(work):
+        with mutex.acquire_all(["a", "b"]):
+            work()
+
+    def held_mutex(work):
+        with mutex.acquire_lock("held"):
+            work()
+
+    def implicit_lock(work):
+        mutex.acquire_lock("implicit")
+        with mutex:
+            work()
+
+    def decorator(work):
+        with_redismutex(conn, "decorator", **settings)(work)()
+
+    def leader(work):
+        terms = []
+        mutex.lead("leader", lambda _: terms.append(terms or work()))
+        assert len(terms) == 1
+
+    def in_asyncio(method, keys):
+        async def hold(work):
+            client = redis.asyncio.from_url(quiet_server.url)
+            async with getattr(aio.RedisMutex(client, **settings), method)(keys):
+                work()
+            await end_other_tasks()
+            await client.connection_pool.disconnect()
+
+        def way(work):
+            asyncio.run(hold(work))
+
+        way.__name__ = f"asyncio's {method}"
+        return way
+
+    ways = [guard, several_keys, held_mutex, implicit_lock, decorator, leader]
+    ways += map(in_asyncio, ["acquire", "acquire_lock", "acquire_all"], ["c", "d", ["e", "f"]])
+    assert errors_after_late_replies(conn, *ways) == {}
+    assert '"guard" before it expired, but its work ended while it was held' in caplog.text
+    assert "lost lock" not in caplog.text
+
+
+@pytest.mark.timed
+def test_late_reply_is_a_loss_outside_a_block_that_ended_in_time(quiet_conn, transport):
+    mutex = RedisMutex(quiet_conn, transport=transport, expiry=LEASE)
+
+    def release(work):
+        with mutex.acquire("release") as guard:
+            work()
+            guard.release()
+
+    def overrun(work):
+        with mutex.acquire("overrun") as guard:
+            work()
+            time.sleep(guard.remaining() + 0.01)
+
+    def unrecorded_once(work):
+        with mutex.once("once", DAY) as turn:
+            turn._guard_inner.grant = UnrecordedGrant(turn._guard_inner.grant)
+            work()
+
+    errors = errors_after_late_replies(quiet_conn, release, overrun, unrecorded_once)
+    assert errors == {"release": LockLost, "overrun": LockLost, "unrecorded_once": LockLost}
+
+
+@pytest.mark.timed
+def test_once_raises_if_its_record_arrives_after_the_lease(quiet_conn, key, transport):
+    with pytest.raises(LockLost), RedisMutex(quiet_conn, transport=transport, expiry=LEASE).once(key, DAY):
+        quiet_conn.client_pause(LEASE * 1000 + 500)
+
+
+@pytest.mark.parametrize("keys", [1, 2])
+def test_reply_in_time_that_shows_a_loss_raises(mutex, conn, key, keys):
+    with pytest.raises(LockLost), mutex.acquire(key) if keys == 1 else mutex.acquire_all([key, f"{key}2"]):
+        conn.delete(key)
+
+
+@pytest.mark.timed
+def test_block_succeeds_if_its_keys_expire_while_the_server_is_silent(own_server, key, transport):
+    server = own_server()
+    conn = server.client(socket_timeout=LEASE + 0.5)
+    with RedisMutex(conn, transport=transport).acquire_all([key, f"{key}2"], expiry=LEASE):
+        server.client().client_pause(LEASE * 1000 + 2000)
 
 
 @pytest.mark.timed

@@ -53,6 +53,7 @@ class AsyncBlock:
             self._end()
             inner.give_back()
         elif not inner.is_done:
+            inner.end_work()
             try:
                 await self._release_after(error)
             except MutexError as failure:

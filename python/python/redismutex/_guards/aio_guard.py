@@ -110,8 +110,9 @@ class Guard(Holding, AsyncBlock):
             self._end()
             await inner.grant.release()
         except MutexError as error:
-            inner.release_failed(error)
-            raise
+            if not inner.excuses(error):
+                inner.release_failed(error)
+                raise
         except BaseException:
             # A signal handler may have raised before the release began.
             inner.grant.give_back()

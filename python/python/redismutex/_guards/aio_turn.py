@@ -48,6 +48,7 @@ class Turn(Guard):
             with keeping_cancellation(error):
                 await self.release()
             raise
+        inner.after_record()
         await self.release()
 
     async def _release_after(self, error: Optional[BaseException]) -> None:

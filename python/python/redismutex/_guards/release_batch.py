@@ -58,6 +58,8 @@ class ReleaseBatch:
                 guard.end_watch()
             if guard in self._measured:
                 self._measured[guard].end(is_lost=isinstance(error, LockLost))
+            if guard.excuses(error):
+                continue
             if isinstance(error, LockLost):
                 mark_key(error, is_prefixed(guard.key))
                 guard.log_loss(error)

@@ -61,6 +61,7 @@ class Turn(Guard):
             with keeping_cancellation(error):
                 self.release()
             raise
+        inner.after_record()
         self.release()
 
     def _release_after(self, error: Optional[BaseException]) -> None:

@@ -21,6 +21,11 @@ class MultiGuardInner(Generic[R_co]):
         #: Whether the locks were released or leaked.
         self.is_done = False
 
+    def end_work(self) -> None:
+        """Precedes the release at the end of a block. A key may expire while it waits for its turn."""
+        for guard in self.guards:
+            guard.end_work()
+
     def give_back(self) -> None:
         """Releases the locks that are still held, in the background."""
         self.is_done = True
