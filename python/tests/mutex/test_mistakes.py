@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from redismutex import LockLost, RedisMutex, aio, with_redismutex
-from support.host import unix_only
-from support.locks import leftovers
+from support.host import ROOT, unix_only
+from support.locks import leftovers, queued
 from support.waiting import PATIENT
 
 
@@ -92,3 +92,31 @@ def test_trio_is_told_what_is_supported(server, key):
         await trio.to_thread.run_sync(guard.release)
 
     trio.run(main)
+
+
+@unix_only
+def test_recipe_for_trio_leaves_threads_for_the_holder(server, conn, key):
+    with pytest.raises(RuntimeError) as refusal:
+        trio.run(aio.RedisMutex(server.url).holder, key)
+    recipe = str(refusal.value).split("`")[1]
+    assert f"`{recipe}`" in (ROOT / "docs/reference/rare-conditions.md").read_text()
+    names = {"trio": trio, "mutex": RedisMutex(server.url, **PATIENT), "key": key}
+    exec(f"async def hold(work):\n    {recipe}\n        await work()", names)
+    free = []
+
+    async def main():
+        threads = trio.to_thread.current_default_thread_limiter()
+        threads.total_tokens = 2
+        async with trio.open_nursery() as nursery:
+
+            async def work():
+                for _ in range(threads.total_tokens):
+                    nursery.start_soon(names["hold"], trio.lowlevel.checkpoint)
+                while queued(conn, key) < threads.total_tokens:
+                    await trio.sleep(0.01)
+                free.append(threads.available_tokens)
+
+            await names["hold"](work)
+
+    trio.run(main)
+    assert free == [2]
