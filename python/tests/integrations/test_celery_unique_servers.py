@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import contextlib
+import signal
+import threading
 import uuid
 
 import celery
 import pytest
 import redis
-from celery.exceptions import Ignore
+from celery.exceptions import Ignore, SoftTimeLimitExceeded
 
 from contract.setups import SETUPS
 from redismutex import MutexConfigError, MutexPausedError, MutexUnavailableError, RedisMutex
 from redismutex.celery import MutexTask
-from support.processes import run_script
+from support.processes import handling, run_script
+from support.relay import Relay, spawn
 from support.waiting import LONG_LEASE, PATIENCE, Stopwatch, eventually
 
 pytestmark = pytest.mark.timed
@@ -189,6 +192,30 @@ def test_each_outage_of_the_result_backend_is_logged_with_its_end(server, quiet_
         assert task.delay() == task.delay() == first
     lines = [line for line in caplog.messages if "result backend" in line]
     assert ["can be read again" in line for line in lines] == [False, True] * 2
+
+
+@pytest.mark.parametrize("limit", [SoftTimeLimitExceeded, TimeoutError])
+def test_time_limit_of_a_sender_is_not_blamed_on_the_result_backend(
+    server, quiet_server, limit, monkeypatch, caplog
+):
+    def raise_limit(signum, frame):
+        raise limit("the time is up")
+
+    def interrupt_the_read():
+        eventually(lambda: any(b"celery-task-meta" in request for request in relay.requests))
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+
+    monkeypatch.setattr("redismutex._frameworks.celery_results._TIMEOUT_SECONDS", PATIENCE)
+    with Relay(quiet_server.port) as relay, handling(signal.SIGUSR1, raise_limit):
+        task = unique_task(server.url, relay.url, ignore_result=True)
+        first = task.delay()
+        assert task.delay() == first
+        relay.replies_pass.clear()
+        relay.requests.clear()
+        spawn(interrupt_the_read)
+        with pytest.raises(limit, match="the time is up"):
+            task.delay()
+    assert "result backend" not in caplog.text
 
 
 def test_other_result_backend_is_not_asked(server):

@@ -5,8 +5,10 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, Callable
 
 from support.waiting import PATIENCE
 
@@ -52,3 +54,13 @@ def end(process: subprocess.Popen[Any]) -> None:
         process.kill()
         process.wait()
         raise
+
+
+@contextmanager
+def handling(number: int, handler: Callable[..., object]) -> Iterator[None]:
+    """Gives a signal of this process a handler, for the time of a block."""
+    before = signal.signal(number, handler)
+    try:
+        yield
+    finally:
+        signal.signal(number, before)

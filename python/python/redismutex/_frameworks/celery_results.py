@@ -9,6 +9,7 @@ from celery.app.task import Task
 from celery.backends.base import KeyValueStoreBackend
 
 from .. import _log
+from .._runtime.interrupts import raise_if_interrupt
 
 # How long a sender waits for a silent backend, and how long it then goes on without asking.
 _TIMEOUT_SECONDS = 0.25
@@ -32,6 +33,7 @@ class Results:
         try:
             state = self._state(task_id)
         except Exception as error:
+            raise_if_interrupt(error)
             # Besides redis-py, the result's serializer and a subclass of the backend can raise.
             self._skipped_until = _log.now() + _SKIP_SECONDS
             if not self._is_failing:

@@ -27,6 +27,7 @@ from typing import Callable, NamedTuple, Optional, Union
 from .._borrowed import asgiref as asgiref_internals
 from .._keys import KeyLike
 from .._log import logger
+from .._runtime.interrupts import raise_if_interrupt
 from . import _threads
 from ._threads import SyncThread
 
@@ -81,6 +82,7 @@ async def find_candidates(make: Callable[[], Keys], shares_result: bool) -> Cand
         try:
             return make()
         except Exception as error:
+            raise_if_interrupt(error)
             return error
 
     asgiref_internals.require()

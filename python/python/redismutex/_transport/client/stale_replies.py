@@ -6,7 +6,6 @@ the connection returns to the pool with a reply still to come. The next command 
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import os
 from collections.abc import Generator
@@ -16,6 +15,7 @@ from typing import Any, Callable
 from ... import _core
 from ..._borrowed import redis_py
 from ..._redis_py import topology
+from ..._runtime.interrupts import ignoring_errors
 
 
 class StaleReplyError(ConnectionError):
@@ -72,7 +72,7 @@ def close_idle_connections(client: Any) -> Generator[Callable[[], Any], Any, Non
     The client reconnects on demand."""
     # Some clients cannot do this, such as an old `BlockingConnectionPool`. Those pools discard a
     # connection themselves once its unread reply has arrived.
-    with contextlib.suppress(Exception):
+    with ignoring_errors():
         if topology.is_cluster(client):
             for node in client.get_nodes():
                 if hasattr(node, "redis_connection"):

@@ -1,0 +1,116 @@
+"""A signal handler or a time limit that arrives inside our code belongs to the caller."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import gc
+import signal
+import threading
+import weakref
+
+import pytest
+import redis
+
+from redismutex import BlockTimeExceedError, RedisMutex
+from redismutex._runtime.interrupts import ignoring_errors
+from support.host import unix_only
+from support.processes import handling, run_script
+from support.waiting import LONG_LEASE, eventually
+
+pytestmark = unix_only
+
+
+class TimeLimit(Exception):
+    pass
+
+
+def raise_limit(*_):
+    raise TimeLimit("the time is up")
+
+
+def by_signal():
+    with handling(signal.SIGUSR1, raise_limit):
+        signal.raise_signal(signal.SIGUSR1)
+
+
+def by_thread():
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(threading.get_ident()), ctypes.py_object(TimeLimit))
+    eventually(lambda: False)
+
+
+def by_error():
+    raise TimeLimit
+
+
+def ask_who_holds(conn, key, fault):
+    """Times out on a busy lock. `fault` runs in the request for the holder, which may fail."""
+
+    class Client(redis.Redis):
+        def execute_command(self, *words, **options):
+            if requests:
+                fault()
+            requests.append(reply := super().execute_command(*words, **options))
+            return reply
+
+    requests = []
+    RedisMutex(conn, transport="client", expiry=LONG_LEASE).acquire(key).leak()
+    RedisMutex(Client(connection_pool=conn.connection_pool), transport="client").acquire(key, block_time=0)
+
+
+@pytest.mark.parametrize("fault", [by_signal, by_thread])
+def test_time_limit_passes_code_that_tolerates_errors(conn, key, fault):
+    with pytest.raises(TimeLimit):
+        ask_who_holds(conn, key, fault)
+
+
+def test_error_is_still_tolerated_while_the_caller_handles_its_time_limit(conn, key):
+    try:
+        by_signal()
+    except TimeLimit:
+        with pytest.raises(BlockTimeExceedError):
+            ask_who_holds(conn, key, by_error)
+
+
+@pytest.mark.parametrize("fault", [by_signal, by_error])
+def test_look_at_an_exception_keeps_no_variable_alive(fault):
+    def work(guard):
+        with ignoring_errors():
+            fault()
+
+    guard = threading.Event()
+    kept = weakref.ref(guard)
+    gc.disable()
+    try:
+        with contextlib.suppress(TimeLimit):
+            work(guard)
+        del guard
+        assert kept() is None
+    finally:
+        gc.enable()
+
+
+DJANGO_QUERY = """
+import signal, sys, django, redismutex
+from django.conf import settings
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
+django.setup()
+from django.db import connection
+
+def raise_limit(signum, frame):
+    raise TimeoutError("the time is up")
+
+def interrupt_our_code(frame, event, _):
+    if frame.f_code.co_name == "_note":
+        sys.setprofile(None)
+        signal.raise_signal(signal.SIGUSR1)
+
+signal.signal(signal.SIGUSR1, raise_limit)
+with redismutex.RedisMutex(sys.argv[1], expiry=60).acquire(sys.argv[2]):
+    sys.setprofile(interrupt_our_code)
+    connection.cursor().execute("SELECT 1")
+"""
+
+
+def test_time_limit_passes_the_watch_on_the_queries_of_django(server, key):
+    assert "TimeoutError: the time is up" in run_script(DJANGO_QUERY, server.url, key).stderr
