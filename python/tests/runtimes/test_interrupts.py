@@ -8,15 +8,16 @@ import gc
 import signal
 import threading
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
 
-from redismutex import BlockTimeExceedError, RedisMutex
+from redismutex import BlockTimeExceedError, Lock, RedisMutex, _core
 from redismutex._runtime.interrupts import ignoring_errors
 from support.host import unix_only
 from support.processes import handling, run_script
-from support.waiting import LONG_LEASE, eventually
+from support.waiting import LONG_LEASE, PATIENCE, eventually
 
 pytestmark = unix_only
 
@@ -114,3 +115,24 @@ with redismutex.RedisMutex(sys.argv[1], expiry=60).acquire(sys.argv[2]):
 
 def test_time_limit_passes_the_watch_on_the_queries_of_django(server, key):
     assert "TimeoutError: the time is up" in run_script(DJANGO_QUERY, server.url, key).stderr
+
+
+def test_handler_can_wait_for_a_thread_that_makes_a_lock(server, quiet_server, key, monkeypatch):
+    def use_lock(url):
+        with Lock(url, key, timeout=LONG_LEASE):
+            return True
+
+    def wait_for_worker(*_):
+        assert worker.submit(use_lock, server.url).result(PATIENCE)
+
+    def interrupted(*arguments):
+        monkeypatch.undo()
+        signal.raise_signal(signal.SIGUSR1)
+        was_interrupted.append(True)
+        return _core.Mutex(*arguments)
+
+    was_interrupted = []
+    monkeypatch.setattr(_core, "Mutex", interrupted)
+    with ThreadPoolExecutor(1) as worker, handling(signal.SIGUSR1, wait_for_worker):
+        assert use_lock(quiet_server.url)
+    assert was_interrupted

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 import weakref
 from typing import Any, Callable, Generic, Optional, TypeVar
 
@@ -21,8 +20,6 @@ class SharedConnections(Generic[T]):
 
     def __init__(self) -> None:
         cpython.check_child_hooks()
-        # Reentrant, because a signal handler may acquire a lock while its thread holds this one.
-        self._lock = threading.RLock()
         self._mutexes: weakref.WeakValueDictionary[Any, T] = weakref.WeakValueDictionary()
         #: The mutexes of each owner by their failover settings, so that a program that creates a
         #: mutex for each call does not reconnect each time.
@@ -31,12 +28,13 @@ class SharedConnections(Generic[T]):
     def get(self, server: ServerConfig, owner: Optional[object], connect: Callable[[], T]) -> T:
         """The mutex for `server`. It lives while it is in use or `owner` is alive."""
         identity = detection.identity(server)
-        with self._lock:
-            mutex = self._mutexes.get(identity)
-            if mutex is None:
-                mutex = self._mutexes[identity] = connect()
-            if owner is not None:
-                self.kept.setdefault(owner, {})[tuple(server["failover"].values())] = mutex
+        # This takes no lock, because a signal handler could run while its thread held one, and so
+        # stall all other threads. A mutex that loses the race has not connected yet.
+        mutex = self._mutexes.get(identity)
+        if mutex is None:
+            mutex = self._mutexes.setdefault(identity, connect())
+        if owner is not None:
+            self.kept.setdefault(owner, {})[tuple(server["failover"].values())] = mutex
         return mutex
 
 
