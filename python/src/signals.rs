@@ -100,7 +100,11 @@ pub(crate) fn interruptible_until<T: Send>(
             }
             is_raised
         };
-        (blocking::interruptible(check, wait), interrupt.take())
+        let outcome = match checks_each_wakeup {
+            true => blocking::interruptible(check, wait),
+            false => blocking::interruptible_every(ASYNC_EXCEPTION_INTERVAL, check, wait),
+        };
+        (outcome, interrupt.take())
     });
     match interrupt {
         // Dropping `outcome` releases a lock that was acquired meanwhile.

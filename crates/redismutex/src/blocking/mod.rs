@@ -59,7 +59,18 @@ use std::time::Duration;
 /// # }
 /// ```
 pub fn interruptible<T>(interrupt: impl FnMut() -> bool + 'static, work: impl FnOnce() -> T) -> T {
-    block_on::interruptible(Box::new(interrupt), work)
+    interruptible_every(block_on::INTERRUPT_INTERVAL, interrupt, work)
+}
+
+/// [`interruptible`] with another interval, for the Python package, where many threads may wait.
+#[doc(hidden)]
+pub fn interruptible_every<T>(
+    interval: Duration,
+    interrupt: impl FnMut() -> bool + 'static,
+    work: impl FnOnce() -> T,
+) -> T {
+    let check = block_on::InterruptCheck { callback: Box::new(interrupt), interval };
+    block_on::interruptible(check, work)
 }
 
 fn wait<T>(client: &Client, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {

@@ -14,10 +14,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-const INTERRUPT_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const INTERRUPT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A callback that is called regularly during a wait, and returns `true` to end the wait.
-type InterruptCheck = Box<dyn FnMut() -> bool>;
+pub(crate) struct InterruptCheck {
+    pub(crate) callback: Box<dyn FnMut() -> bool>,
+    /// The longest sleep between two calls.
+    pub(crate) interval: Duration,
+}
 
 thread_local! {
     static WAKER: RefCell<(OwnerProcess, Arc<ThreadWaker>)> =
@@ -40,21 +44,21 @@ pub(crate) fn interruptible<T>(interrupt: InterruptCheck, work: impl FnOnce() ->
 fn is_interrupted() -> bool {
     // Take the callback out while it runs, so that a blocking call inside it does not recurse.
     let Some(mut interrupt) = INTERRUPT.take() else { return false };
-    let is_interrupted = interrupt();
+    let is_interrupted = (interrupt.callback)();
     INTERRUPT.set(Some(interrupt));
     is_interrupted
 }
 
 /// Runs the future to completion. `None` if the wait was interrupted.
 pub(crate) fn block_on<T>(client: &Client, future: impl Future<Output = T>) -> Option<T> {
-    let can_end = INTERRUPT.with_borrow(Option::is_some);
+    let interval = INTERRUPT.with_borrow(|check| check.as_ref().map(|it| it.interval));
     let sleep = |me: &Arc<ThreadWaker>, until: Instant| {
-        let until = if can_end { until.min(clock::now() + INTERRUPT_INTERVAL) } else { until };
+        let until = interval.map_or(until, |interval| until.min(clock::now() + interval));
         match read_by_waiters(client) {
             Some(connection) => connection.wait(me, until),
             None => me.park(clock::now().until(until)),
         }
-        can_end && is_interrupted()
+        interval.is_some() && is_interrupted()
     };
     // The client's origin saves a `getpid`. An inherited client fails without waiting.
     poll_between(client.env().origin(), sleep, future)
