@@ -130,7 +130,8 @@ class Cell:
         self.deadline = deadline
         self.stall = deadline + STALL_BEYOND_DEADLINE
         self.client = server.client(socket_timeout=PATIENCE)
-        # Mutexes with one URL share their connections. Without batches, the server counts each request.
+        # Mutexes with one URL share their connections. Without batches, the server counts each
+        # request.
         mutex = partial(aio.RedisMutex, server.url_with(batch="false"), renew=True, block_time=PATIENCE)
         self.callers = Callers(mutex(expiry=LONG_LEASE), deadline)
         # A renewal is due after a third of the lease, and the rest outlasts stall and recovery.

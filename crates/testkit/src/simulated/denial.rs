@@ -43,7 +43,8 @@ impl Denial {
         Self::InfoInScripts,
     ];
 
-    /// The error for the command `name`, in upper case, if this rule denies it or one of its `keys`.
+    /// The error for the command `name`, in upper case, if this rule denies it or one of its
+    /// `keys`.
     pub(super) fn error(self, caller: Caller, name: &[u8], keys: &[&[u8]]) -> Option<String> {
         if self == Self::InfoInScripts {
             let is_denied = caller == Caller::Script && name == b"INFO";

@@ -64,7 +64,8 @@ def _is_handler(frame: FrameType, caller: FrameType) -> bool:
     if rest is not None and type(values.get(rest)) is tuple:
         arguments += values[rest]
     if isinstance(values, dict):
-        # Before Python 3.13, the frame keeps this copy of its variables, even after `frame.clear()`.
+        # Before Python 3.13, the frame keeps this copy of its variables, even after
+        # `frame.clear()`.
         values.clear()
     return any(argument is caller for argument in arguments)
 

@@ -146,7 +146,8 @@ impl YoungWatch {
             return;
         }
         let span = protection.longest.length + UPTIME_ERROR;
-        // Each new process would wait until the server restarts, which only `always_pause` asks for.
+        // Each new process would wait until the server restarts, which only `always_pause` asks
+        // for.
         let has_negative_uptime = facts.has_negative_uptime && always_pauses;
         let left = match facts.uptime {
             Some(uptime) => span.saturating_sub(uptime),

@@ -27,7 +27,8 @@ pub(crate) fn script(request: &Request, poll: Duration) -> Option<RawCommand> {
     Some(super::script("EVAL", WITHHELD.source(Gate::Off), &keys, args))
 }
 
-/// GET and PTTL of the lock, for a share, or at a server that refuses [`script`]. They read no stored result.
+/// GET and PTTL of the lock, for a share, or at a server that refuses [`script`]. They read no
+/// stored result.
 pub(crate) fn commands(request: &Request) -> [RawCommand; 2] {
     let lock = request.keys.lock.as_bytes();
     [words(&[b"GET", lock]), words(&[b"PTTL", lock])]

@@ -1,6 +1,6 @@
 -- release_batch.lua: does what release.lua does for several locks for which no client waits. It
--- leaves all others to that script, whose further keys would slow every batch if they were declared.
--- After an error the client sends each release separately.
+-- leaves all others to that script, whose further keys would slow every batch if they were
+-- declared. After an error the client sends each release separately.
 --
 -- KEYS    n locks, then their n queue keys (see keys.lua); then, with `record_ttl` or `fences`,
 --         their n grant keys
