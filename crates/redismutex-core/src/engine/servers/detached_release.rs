@@ -6,7 +6,7 @@ use crate::Instant;
 use crate::engine::sync::lock;
 use crate::engine::transport::route::Route;
 use crate::engine::{Connection as _, Env, Event, EventKind, Lane};
-use crate::machine::{AFTER_LEASE, LossReason, PendingRelease, Response};
+use crate::machine::{AFTER_LEASE, Doubt, LossReason, PendingRelease, Response};
 use crate::protocol::{Fault, Key};
 use std::future::Future;
 use std::pin::Pin;
@@ -114,6 +114,16 @@ impl<E: Env> Servers<E> {
                     background.check_now();
                 }
             }
+        }
+    }
+
+    /// Ends the doubt about a cancelled call's votes, once a majority has answered its release. If
+    /// their connections are still the callers', each server runs the release after its vote.
+    pub(crate) fn settle_doubted_votes(&self, pending: &mut PendingRelease) {
+        let Some(votes) = &pending.doubted_votes else { return };
+        let open = |route: &Route<E>| Some(route.node(&pending.keys).current(Lane::Callers)?.id());
+        if votes.iter().all(|vote| self.voters.iter().any(|route| open(route) == Some(*vote))) {
+            pending.doubt = Doubt::None;
         }
     }
 

@@ -158,6 +158,16 @@ impl<E: Env> Dispatch<E> {
         }
     }
 
+    /// The connections on which a quorum's votes are unanswered. `None` for one server, and if a
+    /// copy of a vote may be on another connection.
+    pub(crate) fn unanswered_votes(&self) -> Option<Box<[ConnectionId]>> {
+        let Self::Votes(votes, _) = self else { return None };
+        if votes.unanswered().any(Exchange::has_moved) {
+            return None;
+        }
+        Some(votes.unanswered().filter_map(Exchange::written_on).collect())
+    }
+
     /// The latest reply on a connection on which the request waits for its own.
     pub(crate) fn last_reply(&self) -> Option<Instant> {
         match self {
