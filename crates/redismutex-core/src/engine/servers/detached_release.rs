@@ -79,7 +79,9 @@ impl<E: Env> Servers<E> {
         pending: &PendingRelease,
         now: Instant,
     ) -> Dispatch<E> {
-        self.ask(lane, pending.request(now), Instant::NEVER).skipping(pending.refusals)
+        let ask = self.ask(lane, pending.request(now), Instant::NEVER).skipping(pending.refusals);
+        // A repeat mostly finds the lock gone. A batch would skip it, and it would be sent twice.
+        if pending.tries > 0 { ask.alone() } else { ask }
     }
 
     /// Sends a release and does not wait for the reply. With an open connection, the request is
