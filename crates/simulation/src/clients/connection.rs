@@ -26,7 +26,10 @@ impl SimConnection {
     }
 
     pub(crate) fn ask(&self, call: Call) -> Reply {
-        self.sim.judge(|judge, world| judge.on_request(world, self.wire, &call));
+        self.sim.judge(|judge, world| {
+            judge.on_request(world, self.wire, &call);
+            judge.count_crowd_request(self.wire, &call);
+        });
         self.put(Upstream::Request(call))
     }
 

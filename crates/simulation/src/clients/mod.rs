@@ -2,6 +2,7 @@
 
 mod by_token;
 mod connection;
+pub(crate) mod crowd;
 mod dial;
 pub(crate) mod env;
 pub(crate) mod executor;

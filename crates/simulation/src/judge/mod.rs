@@ -42,6 +42,8 @@
 //!   keyspace is empty.
 //! - **P17**: once the faults have stopped, an old process locks within two `reply_timeout`s of a
 //!   new one, and an idle one with its first call (see `recovery.rs`).
+//!
+//! `overload.rs` adds bounds to P3, P5 and P17 for the scenes with a crowd of callers.
 
 mod confirmations;
 mod cost;
@@ -53,6 +55,7 @@ mod guard;
 mod holders;
 mod leftovers;
 mod overdue;
+mod overload;
 mod pauses;
 mod recovery;
 mod shares;
@@ -134,6 +137,7 @@ pub(crate) struct Judge {
     excuses: excuses::Excuses,
     denials: denials::DenialExcuses,
     cost: RequestBudget,
+    crowd: overload::CrowdCalls,
     recovery: recovery::Recovery,
     flights: Flights,
     /// The last state of each timed lock, by its owner token.

@@ -13,6 +13,7 @@ mod old_scripts;
 pub(crate) mod peers;
 pub(crate) mod planned;
 pub(crate) mod process;
+mod rate_limit;
 pub(crate) mod replicas;
 pub(crate) mod restarts;
 pub(crate) mod sentinels;
@@ -53,6 +54,8 @@ pub(crate) enum Event {
     ToServer { wire: usize, up: Upstream, landed: bool },
     /// A message reaches a process. If `landed`, it is already buffered there and cannot be lost.
     ToProcess { wire: usize, down: Downstream, landed: bool },
+    /// A server with a limited rate handles its next message.
+    ServeNext { server: usize },
     /// A timer fires, unless it was cancelled.
     Timer { process: usize, timer: u64 },
     /// The executor polls a task.
