@@ -11,6 +11,7 @@ mod fills;
 mod first_client;
 mod flights;
 pub(crate) mod matrix;
+mod overload;
 mod pause;
 mod recovery;
 mod scripts;
@@ -46,6 +47,7 @@ pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
         short_pause::MUTANTS,
         first_client::MUTANTS,
         recovery::MUTANTS,
+        overload::MUTANTS,
     ]
     .into_iter()
     .flatten()
