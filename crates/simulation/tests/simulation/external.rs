@@ -20,7 +20,7 @@ fn mistakes_around_the_external_driver_break_a_promise() {
     for (name, promise) in
         [("external renewal never fails", "P1"), ("external cleanup is skipped", "P12")]
     {
-        let kills = hunt(mutant(name).unwrap(), 1, 0..100);
+        let kills = hunt(mutant(name).unwrap(), 3, 0..100);
         assert!(kills.broke(promise), "`{name}`: {kills:?}");
     }
 }
