@@ -33,7 +33,7 @@ fn simulated_denials_reach_the_weaker_script_and_the_wait_on_each_topology() {
     for weather in [FaultMix::Restarts, FaultMix::Failovers, FaultMix::Slots, FaultMix::Quorum] {
         let plans = (0..).map(|seed| Plan::of(seed).under(weather));
         let mut all = Tally::default();
-        for plan in plans.filter(Plan::has_denials).take(8) {
+        for plan in plans.filter(Plan::has_denials).take(11) {
             let outcome = run(&plan);
             let again = format!("cargo xtask simulate --weather {weather:?} --seed {}", plan.seed);
             assert_eq!(outcome.verdict, None, "{again}");
