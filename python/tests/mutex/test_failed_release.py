@@ -104,7 +104,7 @@ def test_block_succeeds_if_its_release_is_answered_after_the_lease(quiet_server,
     ways = [guard, several_keys, held_mutex, implicit_lock, decorator, leader]
     ways += map(in_asyncio, ["acquire", "acquire_lock", "acquire_all"], ["c", "d", ["e", "f"]])
     assert errors_after_late_replies(conn, *ways) == {}
-    assert '"guard" before it expired, but its work ended while it was held' in caplog.text
+    assert '"guard" before it expired; its work ended within the lease' in caplog.text
     assert "lost lock" not in caplog.text
 
 
