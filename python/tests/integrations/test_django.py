@@ -358,10 +358,11 @@ from django.conf import settings
 settings.configure(CACHES=CACHES)
 from django.core.cache import cache
 from redismutex.django import cache_lock
-with cache_lock("report", using={using!r}):
+# The server is new, and the guide's `always_pause` pauses its locks.
+with cache_lock("report", using={using!r}, block_time={PATIENCE}, renew=True):
     cache.clear()
 """
-    subprocess.run([sys.executable, "-c", script], check=True, timeout=PATIENCE)
+    subprocess.run([sys.executable, "-c", script], check=True, timeout=2 * PATIENCE)
 
 
 def test_no_password_on_the_error_page(own_server, tmp_path):
