@@ -157,7 +157,7 @@ impl Trial<'_> {
                 refused.push(words[0]);
             }
         }
-        let replid = self.server.command(&[b"EVAL", HAS_REPLID, b"1", self.key]);
+        let replid = self.server.command(&[&b"EVAL"[..], HAS_REPLID, b"1", self.key]);
         if replid.is_ok_and(|reply| reply.int() != Some(1)) {
             refused.push("INFO or its master_replid");
         }

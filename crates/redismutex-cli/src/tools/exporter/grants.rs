@@ -121,7 +121,7 @@ fn serves_all_slots(node: &Server) -> Result<(), Obstacle> {
     // A node that is cut off knows an owner of each slot, and refuses writes all the same. It does
     // so before it would redirect.
     let key = era_of(coverage.and_then(|it| it.own).unwrap_or(0));
-    match node.command(&[b"EVAL", EMPTY_WRITE.as_bytes(), b"1", &key]) {
+    match node.command(&[&b"EVAL"[..], EMPTY_WRITE.as_bytes(), b"1", &key]) {
         Err(error) if fault_of(&error).is_some_and(Fault::is_unready) => Err(error.into()),
         _ => Ok(()),
     }
