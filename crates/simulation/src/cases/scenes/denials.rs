@@ -11,7 +11,7 @@ use crate::time::{MILLISECOND, SECOND, ms};
 use crate::world::World;
 use crate::world::restarts::{Downtime, SurvivingData};
 use redismutex_core::Settings;
-use redismutex_core::engine::{AcquireError, acquire};
+use redismutex_core::engine::AcquireError;
 use redismutex_testkit::Denial;
 use std::time::Duration;
 
@@ -129,12 +129,8 @@ impl Worker {
     async fn must_find_busy(&self, token: &str) {
         let settings =
             Settings { block_time: Duration::ZERO, expiry: LONGEST, ..Settings::default() };
-        let (env, token) = (&self.env, token.into());
-        let wait =
-            env.judge(|judge, world| judge.on_wait_start(world, env.process, 0, &token, &settings));
-        let keys = self.with(|world| world.keys[0].clone());
-        let error = acquire(self.servers.clone(), &settings, keys, token).await.err();
-        env.judge(|judge, world| judge.on_wait_end(world, wait, true));
+        let env = &self.env;
+        let error = self.waits_for(0, token, &settings).await.err();
         if !matches!(error, Some(AcquireError::Busy { .. })) {
             let text = format!("a try of p{} ended with {error:?}", env.process);
             env.judge(|judge, world| judge.report(world, "P15 (a held lock is busy)", &text));

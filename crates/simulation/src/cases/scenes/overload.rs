@@ -11,7 +11,7 @@ use crate::run::{Outcome, Run, play_with};
 use crate::time::{MILLISECOND, Nanos, ms, nanos};
 use crate::world::World;
 use crate::world::trace::Trace;
-use redismutex_core::engine::{HeldLock, Lane, acquire};
+use redismutex_core::engine::{HeldLock, Lane};
 use redismutex_core::{DEFAULT_EXPIRY, DEFAULT_REPLY_TIMEOUT, Settings};
 use std::time::Duration;
 
@@ -116,8 +116,8 @@ impl Overload {
         let slow = service.with(|world| world.scaled_to_busiest(SLOW));
         match self {
             Self::StallAtDeadline => stalls(crowd, FAST).await,
-            // Not scaled: on a slower node of a cluster, the handshake, the checks of its slots and
-            // the repeated releases before them outlast the rest of the leases.
+            // With `slow`, a cluster loses leases: the handshake, the checks of the slots and the
+            // cancelled calls' releases come before the renewals, on a node that is still behind.
             Self::Stall => stalls(crowd, SLOW).await,
             Self::Burst => {
                 service.with(|world| world.limit_rate(slow));
@@ -184,14 +184,9 @@ async fn overloads_service(
 
 /// Takes the lock of the key with this index, with the default settings.
 async fn holds(service: &Worker, key: usize) -> HeldLock<SimEnv> {
-    let (env, token, settings) = (&service.env, format!("held{key}").into(), Settings::default());
-    let wait =
-        env.judge(|judge, world| judge.on_wait_start(world, env.process, key, &token, &settings));
-    let keys = service.with(|world| world.keys[key].clone());
-    let held = acquire(service.servers.clone(), &settings, keys, token).await;
-    env.judge(|judge, world| judge.on_wait_end(world, wait, true));
+    let held = service.waits_for(key, &format!("held{key}"), &Settings::default()).await;
     let held = held.expect("the lock is free, and nothing has gone wrong yet");
-    env.begin_hold(key, Guard::Engine(held.lease().clone()), None);
+    service.env.begin_hold(key, Guard::Engine(held.lease().clone()), None);
     held
 }
 
