@@ -50,9 +50,7 @@ pub(crate) fn ran_once(server: &Server, key: &str, label: &str, exit_code: u8) {
 pub(crate) fn one_shard(flavor: Flavor) -> Server {
     let node = Server::builder().flavor(flavor).arg("cluster-enabled", "yes");
     let node = node.arg("cluster-announce-ip", "127.0.0.1").start();
-    let slots: Vec<_> = (0..16384).map(|slot| slot.to_string()).collect();
-    let words = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str));
-    node.admin().cmd(&words.collect::<Vec<_>>());
+    node.admin().add_slots(0..16384);
     until("the node serves its slots", || !node.admin().cmd(&["DEL", "k"]).is_error());
     node
 }

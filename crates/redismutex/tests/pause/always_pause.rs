@@ -250,8 +250,7 @@ fn locks_work_behind_twemproxy_with_two_servers() {
 #[test]
 fn older_node_that_refuses_keys_of_several_slots_keeps_its_queue() {
     let server = Server::builder().arg("cluster-enabled", "yes").start();
-    let slots: Vec<_> = (0..16384).map(|slot: u16| slot.to_string()).collect();
-    server.admin().cmd(&[vec!["CLUSTER".to_owned(), "ADDSLOTS".to_owned()], slots].concat());
+    server.admin().add_slots(0..16384);
     wait_until_old(&server);
     let mutex = brief(server.url()).connect().unwrap();
     let guard = mutex.acquire("key").unwrap();

@@ -169,8 +169,7 @@ fn wait_ends_when_the_server_is_older_than_the_longest_lease() {
 #[test]
 fn plain_url_of_a_cluster_of_one_shard_waits() {
     let server = Server::builder().arg("cluster-enabled", "yes").start();
-    let slots: Vec<_> = (0..16384).map(|slot: u16| slot.to_string()).collect();
-    server.admin().cmd(&[vec!["CLUSTER".to_owned(), "ADDSLOTS".to_owned()], slots].concat());
+    server.admin().add_slots(0..16384);
     let mutex = connect(server.url());
     mutex.acquire("key").unwrap().leak();
     server.restart_empty();

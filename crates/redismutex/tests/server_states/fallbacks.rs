@@ -155,8 +155,7 @@ fn cluster_that_is_down_causes_no_fallback() {
     let servers = Server::builder().arg("cluster-enabled", "yes");
     let server = servers.arg("cluster-allow-reads-when-down", "yes").start();
     let admin = server.admin();
-    let slots: Vec<_> = (1..16384).map(|slot: u16| slot.to_string()).collect();
-    admin.cmd(&[vec!["CLUSTER".to_owned(), "ADDSLOTS".to_owned()], slots].concat());
+    admin.add_slots(1..16384);
     let url = format!("redis+cluster://{}?after_failover=grant_at_once", server.address());
     let mutex = mutex(url);
     for mutex in [mutex.clone(), mutex.clone().with_limit(2)] {

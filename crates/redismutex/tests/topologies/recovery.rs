@@ -126,9 +126,7 @@ fn foreign_node_at_the_only_host_that_was_used_is_refused() {
     let mutex = connect(&cluster.url());
     mutex.inspect(&key).unwrap();
     host.admin().cmd(&["CLUSTER", "RESET", "HARD"]);
-    let slots = (0..16384).map(|slot| slot.to_string());
-    let take_all: Vec<_> = ["CLUSTER".into(), "ADDSLOTS".into()].into_iter().chain(slots).collect();
-    host.admin().cmd(&take_all);
+    host.admin().add_slots(0..16384);
     eventually(|| host.admin().cmd(&["CLUSTER", "INFO"]).text().unwrap().contains("state:ok"));
     host.admin().kill_clients();
     let refused = lock(&mutex, &key).unwrap_err();

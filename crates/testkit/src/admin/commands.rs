@@ -79,6 +79,13 @@ impl Admin {
         self.must(&["CONFIG", "SET", name, value]);
     }
 
+    /// `CLUSTER ADDSLOTS` for each of `slots`. Redis 6.2 has no `ADDSLOTSRANGE`.
+    pub fn add_slots(&self, slots: std::ops::Range<u16>) {
+        let slots: Vec<_> = slots.map(|slot| slot.to_string()).collect();
+        let words = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str));
+        self.must(&words.collect::<Vec<_>>());
+    }
+
     /// Makes or changes a user: `acl_setuser("app", &["on", ">secret", "~*", "+@all"])`.
     pub fn acl_setuser(&self, user: &str, rules: &[&str]) {
         self.must(&[&["ACL", "SETUSER", user], rules].concat());
