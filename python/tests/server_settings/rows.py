@@ -16,7 +16,7 @@ PASSWORD = "secret"
 LOCK_KEYS = "~app:* ~redismutex:{app:* ~redismutex:{*}:app:*"
 ERA_KEYS = "~redismutex:*:era ~redismutex:*:lineage ~redismutex:*:inherited"
 MANUAL_COMMANDS = "+@all -@dangerous +info +client|info +client|list +cluster|slots +cluster|nodes"
-# What redis-py's lock needs besides scripts, also in a cluster.
+# The commands that redis-py's lock needs besides scripts, also in a cluster.
 REDIS_PY_COMMANDS = "+set +get +del +pttl +pexpire +ping +cluster|slots +command"
 
 

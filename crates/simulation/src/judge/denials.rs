@@ -1,4 +1,4 @@
-//! What the manual excuses where servers deny a command or a key.
+//! The exceptions to P15 and P16 at servers that deny a command or a key.
 //!
 //! A process is *weakened* from a denied request until it reconnects. Only an acquisition that a
 //! server may have forgotten is ever excused:

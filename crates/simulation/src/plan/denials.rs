@@ -7,7 +7,7 @@ use super::{Fleet, Plan};
 use crate::time::{Nanos, ms, nanos};
 use redismutex_testkit::{Denial, Rng};
 
-/// What the servers of a run deny, and when.
+/// The [`Denial`] of all servers of a run, and its schedule.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Denials {
     pub(crate) denial: Denial,
@@ -41,7 +41,7 @@ impl Plan {
         self.denials.is_some()
     }
 
-    /// What the servers deny at the true time `now`. A passing denial ends with the other faults.
+    /// The [`Denial`] in force at the true time `now`. A passing one ends with the other faults.
     pub(crate) fn denial_at(&self, now: Nanos) -> Option<Denial> {
         let Denials { denial, interval } = self.denials?;
         let is_on = interval.is_none_or(|interval| now < self.length && now / interval % 2 == 1);

@@ -1,7 +1,7 @@
 //! Commands and keys that a server denies to its clients, with the errors of Valkey 9.1. Those of
 //! Redis 7.2 differ only in that they name a failed script's digest.
 
-/// What an ACL's error begins with inside a script, where its code is not NOPERM.
+/// The prefix of an ACL's error inside a script, where the code is ERR and not NOPERM.
 const IN_SCRIPT: &str = "ERR ACL failure in script:";
 /// The error for a command that only scripts may not call.
 const NOT_FROM_SCRIPT: &str = "ERR This Redis command is not allowed from script";
@@ -25,7 +25,7 @@ pub enum Denial {
     InfoInScripts,
 }
 
-/// Who sends a command.
+/// The sender of a command. A [`Denial`] has another error inside a script.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Caller {
     #[default]

@@ -28,7 +28,7 @@ const CALL: &[u8] = b"return redis.call((table.unpack or unpack)(ARGV))";
 const HAS_REPLID: &[u8] = b"local info = redis.pcall('INFO', 'replication') \
     return type(info) == 'string' and string.find(info, 'master_replid:%x') and 1 or 0";
 
-/// What one server refuses, and how to mend that.
+/// A command or a key that one server refuses, with the remedy for the warning `fallback`.
 struct Refusal {
     what: String,
     remedy: String,
