@@ -267,7 +267,8 @@ fn process_has_two_threads_and_each_mutex_two_connections() {
     // A helper thread has its parent's name until it first runs.
     let has_two = || (named("redismutex-io"), named("redismutex-time")) == (1, 1);
     assert!(within(PATIENCE, has_two), "{:?}", threads());
-    assert!(threads().values().sum::<usize>() <= 3, "{:?}", threads());
+    // A helper and the thread for events come and go.
+    assert!(within(PATIENCE, || threads().values().sum::<usize>() <= 3), "{:?}", threads());
     assert_eq!(admin.client_count(), 40);
     assert!(asyncs.iter().all(|(guard, _)| guard.is_valid()));
     assert!(blockings.iter().all(|(guard, _)| guard.is_valid()));

@@ -1,6 +1,6 @@
 //! Counts the resources that this process and its server have in use.
 
-use redismutex_testkit::{Admin, own_threads};
+use redismutex_testkit::{Admin, eventually, own_threads};
 use std::fs;
 
 #[derive(Debug)]
@@ -34,8 +34,10 @@ impl Census {
 
     /// Allows a small margin, because these counts fluctuate.
     pub(crate) fn assert_no_more_than(&self, before: &Self) {
+        // `self.threads` may include callers that are exiting, and a `redismutex-events` for each
+        // late reply to a dropped guard. Only a thread that stays has leaked.
+        eventually(|| threads() <= before.threads + 1);
         // A broken connection may be replaced before its resources are freed.
-        assert!(self.threads <= before.threads + 1, "threads: {before:?} then {self:?}");
         assert!(self.descriptors <= before.descriptors + 2, "files: {before:?} then {self:?}");
         assert!(self.connections <= before.connections + 1, "clients: {before:?} then {self:?}");
         let grown = self.server_memory.saturating_sub(before.server_memory);

@@ -119,8 +119,6 @@ fn thousands_of_blocking_locks_leave_nothing_behind() {
     cycles(300);
     let warm = Census::take(&admin);
     cycles(1500);
-    // `thread::scope` returns when its closures have, and their threads may still be exiting.
-    eventually(|| Census::take(&admin).threads <= warm.threads + 1);
     let after = Census::take(&admin);
     released(|| !admin.exists("key0") && !admin.exists("key1"));
     assert_no_key_stays(&admin);
