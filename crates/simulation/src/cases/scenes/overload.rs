@@ -41,6 +41,8 @@ enum Overload {
     StallAtDeadline,
     /// Slow servers stall.
     Stall,
+    /// A cluster stalls whose busiest node is as loaded as the single server of `Stall`.
+    LoadedClusterStall,
     /// The crowd grows to twice the capacity.
     Burst,
     /// One node is silent for longer than a lease.
@@ -53,14 +55,17 @@ enum Overload {
 
 /// Plays each overload on each topology. Returns the name and the outcome of each scene.
 pub fn play_overloads(mutant: Option<&'static Mutant>) -> Vec<(String, Outcome)> {
-    use Overload::{Burst, DeathAfterBacklog, SilentNode, Stall, StallAtDeadline, Trickle};
+    use Overload::{
+        Burst, DeathAfterBacklog, LoadedClusterStall, SilentNode, Stall, StallAtDeadline, Trickle,
+    };
     // These cover one interval between renewals.
     let deaths = [0, 600, 1_200, 1_800].map(|it| DeathAfterBacklog(ms(it)));
     let mut played = Vec::new();
     for topology in [Topology::Single, Topology::Cluster, Topology::Quorum] {
         let silence = (topology != Topology::Single).then_some(SilentNode);
+        let loaded = (topology == Topology::Cluster).then_some(LoadedClusterStall);
         let overloads = [StallAtDeadline, Stall, Burst, Trickle].into_iter();
-        for overload in overloads.chain(silence).chain(deaths) {
+        for overload in overloads.chain(silence).chain(loaded).chain(deaths) {
             let name = format!("{topology:?}, {overload:?}");
             let scene = |workers, run| overloads_service(workers, run, topology, overload);
             played.push((name, play_with(Trace::default(), topology.plan(mutant), scene)));
@@ -97,6 +102,11 @@ impl Overload {
         if self == Self::StallAtDeadline { ms(1_000) } else { ms(800) }
     }
 
+    /// Whether "Many locks over a slow link" in `limits.md` says that held leases can be lost.
+    fn may_cost_leases(self) -> bool {
+        matches!(self, Self::Trickle | Self::LoadedClusterStall)
+    }
+
     /// How long after its end a call may still fail.
     fn recovery_time(self) -> Duration {
         match self {
@@ -104,7 +114,7 @@ impl Overload {
             // This is the bound of P17.
             Self::SilentNode => 2 * DEFAULT_REPLY_TIMEOUT,
             // The releases in doubt take the spare capacity for a lease.
-            Self::Stall => DEFAULT_EXPIRY + ms(2_000),
+            Self::Stall | Self::LoadedClusterStall => DEFAULT_EXPIRY + ms(2_000),
             // The spare capacity needs 11 s for the acquires and releases of the burst alone.
             Self::Burst => ms(14_000),
         }
@@ -116,9 +126,8 @@ impl Overload {
         let slow = service.with(|world| world.scaled_to_busiest(SLOW));
         match self {
             Self::StallAtDeadline => stalls(crowd, FAST).await,
-            // With `slow`, a cluster loses leases: the handshake, the checks of the slots and the
-            // cancelled calls' releases come before the renewals, on a node that is still behind.
             Self::Stall => stalls(crowd, SLOW).await,
+            Self::LoadedClusterStall => stalls(crowd, slow).await,
             Self::Burst => {
                 service.with(|world| world.limit_rate(slow));
                 crowd.arrives(4 * CALLS_PER_SECOND, ms(4_000)).await;
@@ -166,7 +175,7 @@ async fn overloads_service(
             overload == Overload::SilentNode && is_sharded && world.owner_of(slot) == SILENT_NODE
         };
         for (keys, held) in world.keys.iter().zip(&held) {
-            if overload != Overload::Trickle && !is_silent(keys.slot()) {
+            if !overload.may_cost_leases() && !is_silent(keys.slot()) {
                 judge.check_survival(world, env.process, &Guard::Engine(held.lease().clone()));
             }
         }
