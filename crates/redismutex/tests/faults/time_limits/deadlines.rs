@@ -4,6 +4,7 @@
 //! connection. A deadline at that moment drops the call in the middle of the step.
 
 use crate::support::ms;
+use redismutex::unstable::OptionalMutex;
 use redismutex::{Error, Guard, RedisMutex};
 use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Server, eventually, next_renewal};
 use std::thread;
@@ -22,6 +23,10 @@ const LIMITS: [Duration; 6] = [
     ms(3000), // `reply_timeout`, and how long a failure counts.
     ms(5000), // A step of the system, and how long an unanswered request counts.
 ];
+/// How long a quorum waits for its last voters, and the limit at which the fault of one server hid.
+const QUORUM_LIMITS: [Duration; 2] = [ms(200), ms(1000)];
+/// The limits that end before an optional call gives up by itself.
+const OPTIONAL_LIMITS: [Duration; 1] = [ms(250)];
 /// Far below [`CALL_INTERVAL`], so that a call is dropped before the next one reaches the limit.
 const NEAR: Duration = ms(5);
 const CALL_INTERVAL: Duration = ms(20);
@@ -46,8 +51,14 @@ const REQUESTS_PER_CALL: u64 = 4 + 8;
 
 #[test]
 fn deadline_near_a_time_limit_does_not_prolong_a_stall() {
-    let deadlines = LIMITS.into_iter().flat_map(|limit| [limit - NEAR, limit, limit + NEAR]);
-    let cells: Vec<_> = deadlines.map(Cell::new).collect();
+    let near = |limit: &Duration| [*limit - NEAR, *limit, *limit + NEAR];
+    let cells_of = |mode, limits: &'static [Duration]| {
+        limits.iter().flat_map(near).map(move |deadline| Cell::new(mode, deadline))
+    };
+    let cells: Vec<_> = cells_of(Mode::Optional, &OPTIONAL_LIMITS)
+        .chain(cells_of(Mode::Quorum, &QUORUM_LIMITS))
+        .chain(cells_of(Mode::OneServer, &LIMITS))
+        .collect();
     let failed: Vec<_> = thread::scope(|scope| {
         let mut running = Vec::new();
         // The longest cells begin first.
@@ -55,35 +66,51 @@ fn deadline_near_a_time_limit_does_not_prolong_a_stall() {
             running.push((cell, scope.spawn(|| cell.check())));
             thread::sleep(CELL_INTERVAL);
         }
-        running.into_iter().filter_map(|(it, run)| run.join().err().map(|_| it.deadline)).collect()
+        running
+            .into_iter()
+            .filter_map(|(it, run)| run.join().err().map(|_| (it.mode, it.deadline)))
+            .collect()
     });
     assert!(failed.is_empty(), "the deadlines {failed:?} failed");
 }
 
-/// One deadline, with a server and a client of its own.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Mode {
+    OneServer,
+    /// Two of three servers stall.
+    Quorum,
+    /// The calls to one server would run without their locks.
+    Optional,
+}
+
+/// One deadline, with servers and a client of its own.
 struct Cell {
+    mode: Mode,
     deadline: Duration,
-    server: Server,
+    servers: Vec<Server>,
     runtime: Runtime,
 }
 
 impl Cell {
-    fn new(deadline: Duration) -> Self {
+    fn new(mode: Mode, deadline: Duration) -> Self {
+        let voters = if mode == Mode::Quorum { 3 } else { 1 };
+        let servers = (0..voters).map(|_| Server::start()).collect();
         let runtime =
             runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        Self { deadline, server: Server::start(), runtime }
+        Self { mode, deadline, servers, runtime }
     }
 
     fn check(&self) {
         let deadline = self.deadline;
         let stall = deadline + STALL_BEYOND_DEADLINE;
-        let admin = self.server.admin();
+        let admin = self.servers[0].admin();
         let (mutex, held) = self.runtime.block_on(self.connect_and_hold(stall));
         let requests_before = script_calls(&admin);
 
-        let mut callers = Callers::new(mutex, deadline);
+        let mut callers = Callers::new(mutex, self.mode, deadline);
         let recovery = self.runtime.block_on(async {
-            let stalled = self.server.pause();
+            let majority = &self.servers[..=self.servers.len() / 2];
+            let stalled: Vec<_> = majority.iter().map(Server::pause).collect();
             tokio::join!(callers.call_for(ARRIVALS), time::sleep(stall));
             drop(stalled);
             callers.call_until_granted().await
@@ -110,8 +137,11 @@ impl Cell {
     /// Returns the callers' mutex, and the locks that are merely held on the same connections.
     async fn connect_and_hold(&self, stall: Duration) -> (RedisMutex, Vec<Guard>) {
         // Without batches, the server counts each request.
-        let url = format!("redis://{}/0?batch=false", self.server.address());
-        let mutex = RedisMutex::builder(url).build().unwrap().with_block_time(PATIENCE);
+        let mut urls =
+            self.servers.iter().map(|it| format!("redis://{}/0?batch=false", it.address()));
+        let first = RedisMutex::builder(urls.next().unwrap());
+        let builder = urls.fold(first, |builder, url| builder.node(url));
+        let mutex = builder.build().unwrap().with_block_time(PATIENCE);
         // A renewal is due after a third of the lease, and the rest outlasts stall and recovery.
         let holder = mutex.clone().with_expiry((stall + RECOVERY) * 3 / 2);
         let mut held = Vec::new();
@@ -125,6 +155,7 @@ impl Cell {
 /// A stream of calls, each of which takes and releases a lock within the deadline.
 struct Callers {
     mutex: RedisMutex,
+    mode: Mode,
     deadline: Duration,
     begun: u64,
     cancelled: u64,
@@ -139,8 +170,8 @@ enum Outcome {
 }
 
 impl Callers {
-    fn new(mutex: RedisMutex, deadline: Duration) -> Self {
-        Self { mutex, deadline, begun: 0, cancelled: 0, running: JoinSet::new() }
+    fn new(mutex: RedisMutex, mode: Mode, deadline: Duration) -> Self {
+        Self { mutex, mode, deadline, begun: 0, cancelled: 0, running: JoinSet::new() }
     }
 
     async fn call_for(&mut self, duration: Duration) {
@@ -181,17 +212,24 @@ impl Callers {
 
     /// Begins a call, and waits until the next is due.
     async fn begin_call(&mut self, key: String) {
-        self.running.spawn(call(self.mutex.clone(), key, self.deadline));
+        self.running.spawn(call(self.mutex.clone(), self.mode, key, self.deadline));
         self.begun += 1;
         time::sleep(CALL_INTERVAL).await;
     }
 }
 
-async fn call(mutex: RedisMutex, key: String, deadline: Duration) -> Outcome {
+async fn call(mutex: RedisMutex, mode: Mode, key: String, deadline: Duration) -> Outcome {
     let begun = Instant::now();
-    let lock_and_release = async { mutex.acquire(key).await?.release().await };
+    let lock_and_release = async {
+        let guard = match mode {
+            Mode::Optional => OptionalMutex::new(mutex).acquire(key.as_bytes()).await?,
+            Mode::OneServer | Mode::Quorum => Some(mutex.acquire(key).await?),
+        };
+        let Some(guard) = guard else { return Ok(Outcome::Unavailable) };
+        guard.release().await.map(|()| Outcome::Granted { begun })
+    };
     match time::timeout(deadline, lock_and_release).await {
-        Ok(Ok(())) => Outcome::Granted { begun },
+        Ok(Ok(outcome)) => outcome,
         Ok(Err(Error::Unavailable { .. })) => Outcome::Unavailable,
         Ok(Err(error)) => panic!("{deadline:?}: {error}"),
         Err(_) => Outcome::Cancelled,
