@@ -2,6 +2,7 @@
 
 use super::failover::restorable_lease::RestorableLease;
 use super::{Dispatch, Env, EventKind, HeldLock, Lane, Lease, Servers};
+use crate::engine::lease::FailureReport;
 use crate::machine::{Extension, ExtensionResult, Response};
 use crate::protocol::Fault;
 use crate::{DEFAULT_REPLY_TIMEOUT, Instant};
@@ -98,7 +99,8 @@ impl<E: Env> ExtensionInFlight<'_, E> {
     pub(super) fn finish(mut self, response: Response) -> ExtensionResult {
         let Some(extension) = self.extension.take() else { return ExtensionResult::Lost };
         self.record_write(&extension);
-        let (extended, kind) = self.lease.on_response(self.env.now(), &extension, response);
+        let (extended, kind) =
+            self.lease.on_response(self.env.now(), &extension, response, FailureReport::Due);
         if let Some(lost @ EventKind::Lost { .. }) = kind {
             self.env.report(self.lease.event(lost));
         }

@@ -43,7 +43,7 @@ pub use holding::claim::Claim;
 pub use holding::held_lock::HeldLock;
 pub use holding::watchdog::Watchdog;
 pub use lease::background::JobSchedule;
-pub use lease::{Ending, Lease, Lost, Observer};
+pub use lease::{Ending, FailureReport, Lease, Lost, Observer};
 pub use release::{leak, release};
 pub use reply::{Reply, ReplySlot};
 pub use servers::Servers;

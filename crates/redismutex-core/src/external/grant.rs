@@ -1,6 +1,7 @@
 //! A held lock, its renewals and its release.
 
 use super::{Acquisition, Cleanup, Error, NoteEnd, Operation, Reply, Step, response};
+use crate::engine::FailureReport;
 use crate::engine::{EventKind, Lease, Observer};
 use crate::machine::ReleaseOutcome::{Denied, Lost, Released, Unknown};
 use crate::machine::{self, AFTER_LEASE, ExtensionResult, LossReason, PendingRelease, ReleaseStep};
@@ -197,7 +198,7 @@ impl Extension {
     pub fn answered(&mut self, now: Instant, reply: Reply) {
         let Some((extension, sent_at)) = self.in_flight.take() else { return };
         let response = response(sent_at, now, reply);
-        self.state = match self.lease.on_response(now, &extension, response).0 {
+        self.state = match self.lease.on_response(now, &extension, response, FailureReport::Due).0 {
             ExtensionResult::Extended(next) => Progress::Finished(Ok(Some(now.until(next)))),
             ExtensionResult::Lost => Progress::Finished(Ok(None)),
             ExtensionResult::RetryAt(when) => Progress::SendAt(when),

@@ -1,6 +1,6 @@
 //! The advice that is added to a server's error.
 
-use super::server_error::NO_CLUSTER;
+use super::server_error::{CLIENT_LIMIT, NO_CLUSTER};
 
 /// The remedy for a redirect, if the client follows none.
 const REMEDY_OF_SCHEME: &str =
@@ -46,6 +46,10 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         }
         "ERR" if detail.contains(NO_CLUSTER) => {
             "this is a single server: write redis:// in the URL, or rediss:// for TLS"
+        }
+        "ERR" if detail.contains(CLIENT_LIMIT) => {
+            "redismutex opens connections of its own: raise the server's maxclients, or close other \
+             clients"
         }
         "MOVED" | "ASK" => REMEDY_OF_SCHEME,
         "CROSSSLOT" => "if the server belongs to a cluster, write redis+cluster:// in the URL",

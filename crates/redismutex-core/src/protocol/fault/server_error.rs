@@ -63,6 +63,8 @@ const OUTAGES_IN_SCRIPTS: [(&str, &str); 5] = [
 ];
 /// Part of a single server's error reply to `CLUSTER`.
 pub(super) const NO_CLUSTER: &str = "cluster support disabled";
+/// Part of the error with which a server at `maxclients` closes a new connection.
+pub(super) const CLIENT_LIMIT: &str = "max number of clients";
 /// The error that `clock.lua` raises if it cannot read the clock.
 pub(super) const NO_TIME: &str = "may not call TIME";
 
@@ -88,7 +90,7 @@ impl Symptoms {
     pub(super) fn of(error: &str) -> Self {
         let checks: [_; u8::BITS as usize] = [
             (Symptom::NoCluster, error.contains(NO_CLUSTER)),
-            (Symptom::ClientLimit, error.contains("max number of clients")),
+            (Symptom::ClientLimit, error.contains(CLIENT_LIMIT)),
             (Symptom::DeniedCommand, error.contains("to run the")),
             (Symptom::DeniedTime, error.contains(NO_TIME)),
             (Symptom::CompileError, error.contains("compiling")),
