@@ -69,11 +69,11 @@ impl Visit for Line {
 
 impl tracing::Subscriber for Subscriber {
     fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
-        metadata.target() == "redismutex"
+        metadata.target().starts_with("redismutex")
     }
 
     fn event(&self, event: &tracing::Event<'_>) {
-        let mut line = Line(format!("{} ", event.metadata().level()));
+        let mut line = Line(format!("{} {} ", event.metadata().level(), event.metadata().target()));
         event.record(&mut line);
         lock(&TOLD).push(line.0);
         behave(false);
@@ -464,4 +464,37 @@ fn outage_of_many_waiters_has_one_warning_for_its_start_and_one_for_its_end() {
     let warnings: Vec<_> =
         told.iter().filter(|line| line.starts_with("WARN") && line.contains("crowd:")).collect();
     assert!(matches!(warnings[..], [_, end] if end.contains("answers again")), "{warnings:?}");
+}
+
+fn told_lines(words: &[&str]) -> Vec<String> {
+    let has_all = |line: &&String| words.iter().all(|it| line.contains(it));
+    lock(&TOLD).iter().filter(has_all).cloned().collect()
+}
+
+#[test]
+fn server_that_evicts_is_told_once_under_a_target_of_its_own() {
+    let _turn = my_turn();
+    set(Behaviour::Quick);
+    let server = Server::start();
+    server.admin().config_set("maxmemory", "100mb");
+    server.admin().config_set("maxmemory-policy", "volatile-lru");
+    drop(guards(&server, LONG_LEASE));
+    let lines = told_lines(&["noeviction"]);
+    assert_eq!(lines.len(), 1, "{lines:?}");
+    assert!(lines[0].starts_with("WARN redismutex::eviction "), "{lines:?}");
+}
+
+#[test]
+fn holder_with_one_connection_is_told_of_maxclients_once() {
+    let _turn = my_turn();
+    set(Behaviour::Quick);
+    let server = Server::start();
+    let admin = server.admin();
+    admin.config_set("maxclients", "2");
+    let mutex = mutex(Kind::Blocking, &server).expiry(RENEWED_LEASE);
+    let held = [mutex.acquire("one connection").unwrap()];
+    (0..4).for_each(|_| await_renewals(&held));
+    assert!(was_told(&["WARN", "one connection", "renewal failed", "maxclients"]));
+    let lines = told_lines(&["WARN", "one connection"]);
+    assert!(lines.len() <= 2, "{lines:?}");
 }

@@ -101,4 +101,10 @@ pub enum EventKind {
     },
     /// The server refuses some commands; the message says what does not work without them.
     Degraded(Fault),
+    /// A server evicts keys when it is full. Each mutex reports it, so a log has to drop the
+    /// repeats.
+    MayEvict {
+        /// The server's address.
+        server: String,
+    },
 }

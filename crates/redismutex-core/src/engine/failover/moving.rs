@@ -73,8 +73,14 @@ pub(super) fn on_verified(
     let Some(left) = left else { return NextStep::Reply(reply.0.clone(), reply.1) };
     let confirming = home.and_then(|home| replicas::confirm(attempt, connection, home));
     let origin = report.map_or(PauseOrigin::Unknown, |report| PauseOrigin::of(&report, None));
-    let paused =
-        || NextStep::Fail(failover::fault_at(&attempt.address(), left, origin.in_cluster()));
+    let paused = || {
+        NextStep::Fail(failover::fault_at(
+            &attempt.address(),
+            left,
+            origin.in_cluster(),
+            connection.facts().may_evict,
+        ))
+    };
     confirming.map_or_else(paused, NextStep::Wait)
 }
 
