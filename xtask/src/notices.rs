@@ -31,11 +31,16 @@ const TARGETS: [&str; 7] = [
 
 const HEAD: &str = "Third-party notices
 
-The command line and the Python extension of redismutex contain code from the crates below. Some
-are used on only one platform. The source of each is on https://crates.io.
+The command line and the Python extension of redismutex contain code from the libraries below. Some
+are used on only one platform. The source of each crate is on https://crates.io.
 
 `cargo xtask notices` generates this file with cargo-about.
 ";
+/// The toolchain links these statically, so Cargo does not list them.
+const TOOLCHAIN_LIBRARIES: [(&str, &str); 2] = [
+    ("Rust's standard library", include_str!("notices/rust.txt")),
+    ("musl, in the static program for Linux", include_str!("notices/musl.txt")),
+];
 const CRATE_LABEL: &str = "Crate: ";
 /// cargo-about prints these in place of the authors if it finds no licence file.
 const PLACEHOLDERS: [&str; 2] = ["<copyright holders>", "<owner>"];
@@ -99,16 +104,29 @@ fn render(records: &str, linked: &Crates) -> Result<String> {
         let lines: Vec<_> = licence.trim().lines().map(str::trim_end).collect();
         users.entry(lines.join("\n")).or_default().insert(name);
     }
-    let mut text = HEAD.to_owned();
+    let mut text = preamble();
     for (licence, names) in users {
-        text += &format!("\n{}\n", "=".repeat(80));
+        text += &rule();
         text.extend(names.iter().map(|name| format!("{CRATE_LABEL}{name}\n")));
         text += &format!("Licence: {licence}\n");
     }
     Ok(text)
 }
 
+/// The part of the file that does not depend on the crates.
+fn preamble() -> String {
+    let section = |(name, licence)| format!("{}Library: {name}\n\n{licence}", rule());
+    HEAD.to_owned() + &TOOLCHAIN_LIBRARIES.map(section).concat()
+}
+
+fn rule() -> String {
+    format!("\n{}\n", "=".repeat(80))
+}
+
 fn compare(notices: &str, linked: &Crates) -> Result {
+    if !notices.starts_with(&preamble()) {
+        return Err(format!("{FILE} lacks the toolchain's libraries: run `cargo xtask notices`"));
+    }
     let listed = notices.lines().filter_map(|line| line.strip_prefix(CRATE_LABEL));
     let listed: Crates = listed.map(str::to_owned).collect();
     let changed: Vec<_> = listed.symmetric_difference(linked).map(String::as_str).collect();
@@ -135,6 +153,14 @@ mod tests {
         assert_eq!(compare(&notices, &crates("a v1, b v1")), Ok(()));
         for linked in ["a v1, b v1, c v1", "a v1", "a v1, b v2"] {
             assert!(compare(&notices, &crates(linked)).is_err(), "{linked}");
+        }
+    }
+
+    #[test]
+    fn notices_need_the_libraries_that_the_toolchain_links() {
+        let notices = render(RECORDS, &crates("a v1")).unwrap();
+        for name in ["Library: Rust's standard library", "Library: musl"] {
+            assert!(compare(&notices.replace(name, ""), &crates("a v1")).is_err(), "{name}");
         }
     }
 
