@@ -122,6 +122,10 @@ mod decode {
                     " (it looks like DER or PKCS #12: convert it with openssl)"
                 }
                 [b'L', b'S', b'0', b't', ..] => " (it is encoded once more: use `base64 -d`)",
+                _ if kind == "CERTIFICATE" && text.contains("BEGIN TRUSTED CERTIFICATE") => {
+                    " (it has OpenSSL's form TRUSTED CERTIFICATE: convert each certificate with \
+                     `openssl x509 -in FILE -out NEW_FILE`)"
+                }
                 _ => "",
             };
             Err(self.error(format!("no {name} in PEM form is in it{hint}")))
@@ -131,5 +135,15 @@ mod decode {
     /// Whether the BEGIN marker that follows the text `before` is commented out with `#`.
     fn is_commented(before: &str) -> bool {
         before.rsplit(['\n', '\r']).next().unwrap_or_default().trim_start().starts_with('#')
+    }
+
+    #[test]
+    fn trusted_certificate_is_named_with_the_command_that_converts_it() {
+        let text = "-----BEGIN TRUSTED CERTIFICATE-----\nAAAA\n-----END TRUSTED CERTIFICATE-----\n";
+        let error = Pem::text("ssl_ca_data", text).certificates().unwrap_err();
+        assert!(
+            error.contains("TRUSTED CERTIFICATE") && error.contains("`openssl x509"),
+            "{error}"
+        );
     }
 }

@@ -208,6 +208,19 @@ fn parameters_for_encryption_are_understood() {
     assert!(refused("rediss://h?ssl=false").contains("encryption"));
 }
 
+#[cfg(feature = "tls-rustls-no-provider")]
+#[test]
+fn empty_tls_file_counts_as_unset_but_no_other_empty_value() {
+    let tls = address("rediss://h?ssl_ca_certs=&ssl_certfile=&ssl_keyfile").access.tls.unwrap();
+    assert!(tls.roots.is_none() && tls.client.is_none());
+    assert_eq!(tls.checks, Verification::All);
+    assert!(address("redis://h?ssl_ca_certs=").access.tls.is_none());
+    assert!(refused("rediss://h?ssl_certfile=&ssl_keyfile=/k.pem").contains("ssl_certfile"));
+    for name in ["ssl_cert_reqs", "ssl_check_hostname", "acknowledged_by", "after_restart"] {
+        assert!(refused(&format!("rediss://h?{name}=")).contains(name), "{name}");
+    }
+}
+
 #[test]
 fn freds_urls_name_the_same_servers_as_ours() {
     let shown = |url: &str| Topology::parse(url).unwrap().to_string();
