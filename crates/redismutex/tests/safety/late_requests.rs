@@ -29,8 +29,7 @@ impl Late {
         Flavor::Valkey91.find_or_say(test)?;
         let server = Server::builder().flavor(Flavor::Valkey91).start();
         let proxy = Proxy::start(server.address());
-        let direct = server.url_as(Profile::NoScripts);
-        let url = direct.replace(&server.address().to_string(), &proxy.address().to_string());
+        let url = server.url_through(proxy.address(), Profile::NoScripts);
         Some(Self { admin: server.admin(), url, proxy, server })
     }
 

@@ -54,8 +54,7 @@ fn two_thousand_leases_without_scripts_are_kept() {
     let proxy = Proxy::start(server.address());
     // One renewal after another would take longer than a lease.
     proxy.delay_all(ms(20));
-    let direct = server.url_as(Profile::NoScripts);
-    let url = direct.replace(&server.address().to_string(), &proxy.address().to_string());
+    let url = server.url_through(proxy.address(), Profile::NoScripts);
     let expiry = LONG_LEASE / 2;
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.worker_threads(1).enable_all().build().unwrap().block_on(async {

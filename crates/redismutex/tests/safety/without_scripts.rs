@@ -13,8 +13,7 @@ fn with_fallback(test: impl FnOnce(&Server, &Proxy, &RedisMutex)) {
     }
     let server = Server::builder().flavor(Flavor::Valkey91).start();
     let proxy = Proxy::start(server.address());
-    let direct = server.url_as(Profile::NoScripts);
-    let url = direct.replace(&server.address().to_string(), &proxy.address().to_string());
+    let url = server.url_through(proxy.address(), Profile::NoScripts);
     let builder = RedisMutex::builder(patient(url)).expiry(LONG_LEASE).block_time(PATIENCE);
     let mutex = builder.connect().unwrap();
     let guard = mutex.acquire("first").unwrap();

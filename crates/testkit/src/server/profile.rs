@@ -27,10 +27,16 @@ impl Server {
     /// call this on every server.
     #[must_use]
     pub fn url_as(&self, profile: Profile) -> String {
+        self.url_through(self.address(), profile)
+    }
+
+    /// As [`url_as`](Self::url_as), for a proxy at `address`.
+    #[must_use]
+    pub fn url_through(&self, address: impl std::fmt::Display, profile: Profile) -> String {
         let (user, denied) = profile.user();
         let rules = ["reset", "on", ">secret", "~*", "&*", "+@all"];
         self.admin().acl_setuser(user, &[&rules, denied].concat());
-        format!("redis://{user}:secret@{}/0", self.address())
+        format!("redis://{user}:secret@{address}/0")
     }
 }
 
