@@ -184,3 +184,14 @@ fn hint_is_no_part_of_the_address_of_a_redirect() {
     assert_eq!(moved.redirect_address(), Some("127.0.0.1:6381"));
     assert_eq!(moved.in_cluster().redirect_address(), Some("127.0.0.1:6381"));
 }
+
+#[test]
+fn fault_for_any_key_names_no_slot_and_no_key() {
+    let general = |error: &str| Fault::of_server(error).at("URL").for_any_key().message;
+    assert!(general("MOVED 3999 h:1").starts_with("URL: MOVED to h:1; hint: "));
+    assert_eq!(general("ASK 1 h:1"), general("ASK 2 h:1"));
+    assert_ne!(general("MOVED 1 h:1"), general("MOVED 1 h:2"));
+    let denial =
+        |key| general(&format!("NOPERM User u has no permissions to access the '{key}' key"));
+    assert_eq!(denial("a"), denial("b"));
+}

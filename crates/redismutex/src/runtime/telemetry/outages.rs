@@ -5,7 +5,7 @@ use crate::sys::clock;
 use redismutex_core::Instant;
 use redismutex_core::engine::sync::{Mutex, try_lock};
 use redismutex_core::engine::{Event, EventKind};
-use redismutex_core::protocol::Key;
+use redismutex_core::protocol::{Fault, Key};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -37,8 +37,9 @@ static OUTAGES: Mutex<Outages> = Mutex::new(Outages(VecDeque::new()));
 pub(super) fn is_news(event: &Event) -> bool {
     // A forked child may inherit the mutex in its locked state, and then warns of every fault.
     let outages = || try_lock(&OUTAGES);
-    let fails = |activity, fault: &str| {
-        outages().is_none_or(|mut it| it.on_fault(activity, &event.key, fault, clock::now()))
+    let fails = |activity, fault: &Fault| {
+        let text = fault.clone().for_any_key().message;
+        outages().is_none_or(|mut it| it.on_fault(activity, &event.key, &text, clock::now()))
     };
     let works = |activity| outages().is_some_and(|mut it| it.on_success(activity, &event.key));
     match &event.kind {
@@ -47,9 +48,9 @@ pub(super) fn is_news(event: &Event) -> bool {
         {
             false
         }
-        EventKind::WaitFault(fault) => fails(Activity::Waiting, &fault.message),
-        EventKind::Unavailable(fault) => fails(Activity::Trying, &fault.message),
-        EventKind::RenewalFailed { fault, .. } => fails(Activity::Renewing, &fault.message),
+        EventKind::WaitFault(fault) => fails(Activity::Waiting, fault),
+        EventKind::Unavailable(fault) => fails(Activity::Trying, fault),
+        EventKind::RenewalFailed { fault, .. } => fails(Activity::Renewing, fault),
         EventKind::WaitRecovered => works(Activity::Waiting) | works(Activity::Trying),
         EventKind::Renewed => works(Activity::Renewing),
         _ => false,
