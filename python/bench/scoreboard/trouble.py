@@ -119,6 +119,20 @@ def flush_under_sentinel(testbed: Testbed) -> Outcome:
             process.kill()
 
 
+def full_cache(testbed: Testbed) -> Outcome:
+    """A lock that is taken with the defaults is still held after a queue has filled a server with `volatile-lru`"""
+    testbed.held(None, None)
+    admin, megabyte = testbed.admin, 2**20
+    admin.config_set("maxmemory-policy", "volatile-lru")
+    admin.config_set("maxmemory", admin.info("memory")["used_memory"] + 2 * megabyte)
+    with admin.pipeline(transaction=False) as pipe:
+        for _ in range(256):
+            pipe.rpush("queue", bytes(megabyte // 64))
+        pipe.delete("queue").execute(raise_on_error=False)
+    is_taken = testbed.is_taken()
+    return is_taken, "it is still held" if is_taken else "it was evicted while its holder works"
+
+
 def new_object_over_tls(testbed: Testbed) -> Outcome:
     """A new lock object for each call, on one client with TLS, costs less than 5 ms of CPU"""
     encrypted = Encrypted(testbed.server, Path(testbed.server.dir))
@@ -141,6 +155,7 @@ CASES: list[Callable[[Testbed], Outcome]] = [
     deleted_key,
     clean_restart,
     flush_under_sentinel,
+    full_cache,
     new_object_over_tls,
 ]
 
@@ -161,4 +176,6 @@ REASONS = {
     "`redismutex release --force`, or use `Lock`, whose first waiter polls.",
     "flush_under_sentinel": "The flush has also deleted locks whose holders still work, so new locks are "
     "[blocked](../concepts/pause.md). `after_failover=grant_at_once` gives up that protection.",
+    "full_cache": "That policy [evicts](../operations/runbook.md#eviction) only keys with an expiry, and ours always "
+    "have one. Keep locks on a server with `noeviction`.",
 }
