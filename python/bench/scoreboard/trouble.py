@@ -176,6 +176,6 @@ REASONS = {
     "`redismutex release --force`, or use `Lock`, whose first waiter polls.",
     "flush_under_sentinel": "The flush has also deleted locks whose holders still work, so new locks are "
     "[blocked](../concepts/pause.md). `after_failover=grant_at_once` gives up that protection.",
-    "full_cache": "That policy [evicts](../operations/runbook.md#eviction) only keys with an expiry, and ours always "
-    "have one. Keep locks on a server with `noeviction`.",
+    "full_cache": "That policy [evicts](../operations/runbook.md#eviction) only keys with an expiry, and ours "
+    "always have one. Keep locks on a server with `noeviction`.",
 }

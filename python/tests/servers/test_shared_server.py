@@ -35,8 +35,9 @@ LOG_NAMES = 'import logging; logging.basicConfig(format="%(name)s %(levelname)s 
 LOCKS = {
     "threads": """
 import sys, redismutex
+urls = sys.argv[1:] if sys.argv[2:] else sys.argv[1]
 for key in "abcdef":
-    with redismutex.RedisMutex(sys.argv[1:] if sys.argv[2:] else sys.argv[1], expiry=60, block_time=30).acquire(key):
+    with redismutex.RedisMutex(urls, expiry=60, block_time=30).acquire(key):
         pass
 """,
     "asyncio": """
