@@ -1,4 +1,4 @@
-# Everything that must pass before a merge: the same command as on a developer's machine.
+# Everything that must pass before a merge: the same steps as on a developer's machine.
 name: gate
 
 on:
@@ -16,11 +16,27 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
+  # xtask divides its own steps, so that a new one runs without a change here.
+  parts:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - id: list
+        run: |
+          names=$(cargo xtask job)
+          echo "names=$names" >> "$GITHUB_OUTPUT"
+
   gate:
+    needs: parts
     strategy:
       fail-fast: false
       matrix:
         os: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
     runs-on: ${{ matrix.os }}
     timeout-minutes: 120
     steps:
@@ -30,16 +46,18 @@ jobs:
         with:
           python-version: "3.11"
       - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.part }}
       # As root, the gate installs its tools and may create network namespaces.
       - if: runner.os == 'Linux'
-        run: sudo -E env "PATH=$PATH" .ci/run
+        run: sudo -E env "PATH=$PATH" .ci/run ${{ matrix.part }}
       # With `CI` set, the tests that need Linux tools would fail instead of being left out.
       - if: runner.os == 'macOS'
         run: |
           # The tests need `timeout`, which macOS lacks.
           brew install coreutils valkey
           timeout --version
-          env -u CI .ci/run
+          env -u CI .ci/run ${{ matrix.part }}
 
   # Other Pythons, ARM under qemu, and the lint for a Mac. Ubuntu keeps user namespaces for root.
   platforms:

@@ -30,15 +30,10 @@ pub(crate) enum Task {
         #[arg(long, value_name = "STEP", value_parser = test::step_names(Suite::Rest))]
         only: Option<String>,
     },
-    /// Repeat `test` under load, with random stops and delays
-    Stress {
-        /// The number of repetitions
-        #[arg(long, default_value_t = 5)]
-        rounds: u32,
-        /// The stops and delays of the first round [default: from the clock]
-        #[arg(long)]
-        seed: Option<u64>,
-    },
+    /// Run one part of the gate, or list the parts for a workflow
+    Job { job: Option<test::jobs::Job> },
+    /// Repeat `test`, or any tests, under load, with random stops and delays
+    Stress(test::StressOptions),
     /// Check the format, links and imports, and run ruff, mypy, ShellCheck, clippy and rustdoc
     Check,
     /// Fetch the test servers into target/servers/

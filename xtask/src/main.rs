@@ -6,6 +6,7 @@
 mod bench;
 mod check;
 mod cli;
+mod cpu;
 mod delays;
 mod demo;
 mod features;
@@ -57,7 +58,8 @@ fn perform(task: Task) -> Result {
         Task::Test { matrix: true, .. } => matrix::command(),
         Task::Test { only, .. } => test::command(Suite::Main, only.as_deref()),
         Task::Ci { only } => test::command(Suite::Rest, only.as_deref()),
-        Task::Stress { rounds, seed } => test::stress(rounds, seed),
+        Task::Job { job } => test::jobs::command(job),
+        Task::Stress(options) => test::stress(&options),
         Task::Check => check::lint().and_then(|()| check::analyze()),
         Task::Servers { more: false } => servers::command(),
         Task::Servers { more: true } => servers::command().and_then(|()| servers::more()),

@@ -105,6 +105,12 @@ pub(crate) fn main_tests_through(launcher: &Path, profile: &str, more_files: &[&
     pytest(&mut tests, false)
 }
 
+/// Runs the tests that these arguments of pytest select, without stops.
+pub(crate) fn selected_tests(arguments: &[String]) -> Result {
+    let mut tests = Venv::with_package(Suite::Rest)?.command("pytest -q -rs --dist worksteal -n 3");
+    pytest(tests.args(arguments), false)
+}
+
 /// Runs the main tests: those with the mark `timed` undisturbed, and the others with stops.
 pub(crate) fn stress() -> Result {
     let venv = Venv::with_copy()?;
@@ -116,6 +122,9 @@ pub(crate) fn stress() -> Result {
 
 pub(crate) fn other_tests() -> Result {
     let venv = Venv::with_package(Suite::Rest)?;
+    // This writes the bytecode, which each worker would otherwise compile at the same time. The
+    // run below reports any error.
+    run::output(venv.command("pytest -q --collect-only").args(Suite::Rest.pytest_files()))?;
     pytest(&mut venv.suite_command(Suite::Rest)?, false)?;
     venv.test_with(&[APSCHEDULER_4], WITH_APSCHEDULER_4)?;
     OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(&[client], WITH_OLDER))

@@ -5,11 +5,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::time::{Instant, UNIX_EPOCH};
 
+use crate::cpu::{self, Meter};
 use crate::{delays, lock_order, stops};
 
 /// Errors are messages for the user.
@@ -42,18 +43,21 @@ pub(crate) fn each_step<T: Copy>(
     let selected = steps.iter().filter(|(name, _)| only.is_none_or(|it| it == *name));
     let failures = selected.filter_map(|&(name, step)| {
         println!("{name}:");
-        let start = Instant::now();
-        report_step(name, start, run(step)).err()
+        report_step(name, || run(step)).err()
     });
     all_passed(failures.collect())
 }
 
-/// Prints how the step `name` ended, so that a failure shows while other steps still run.
-pub(crate) fn report_step(name: &str, start: Instant, outcome: Result) -> Result {
+/// Runs the step `name` and prints how it ended, so that a failure shows while others still run.
+pub(crate) fn report_step(name: &str, action: impl FnOnce() -> Result) -> Result {
+    let start = Instant::now();
+    let meter = Meter::default();
+    let outcome = meter.during(action);
+    let cpu = meter.seconds().map(|seconds| format!(", {seconds} s of CPU")).unwrap_or_default();
     let seconds = start.elapsed().as_secs();
     match &outcome {
-        Ok(()) => println!("{name}: ok, {seconds} s"),
-        Err(error) => println!("{name}: FAILED, {seconds} s: {error}"),
+        Ok(()) => println!("{name}: ok, {seconds} s{cpu}"),
+        Err(error) => println!("{name}: FAILED, {seconds} s{cpu}: {error}"),
     }
     outcome.map_err(|error| format!("{name} FAILED: {error}"))
 }
@@ -78,12 +82,12 @@ pub(crate) fn built() -> Result<PathBuf> {
     Ok(us.parent().and_then(Path::parent).unwrap_or(Path::new("target")).to_owned())
 }
 
-/// A command that runs `name` in the workspace's root directory, without the `CARGO_PKG_*` and
-/// `CARGO_MANIFEST_*` variables that xtask inherits. Some build scripts watch those variables, so a
-/// Cargo that got them, as through pip, would rebuild half of the workspace.
+/// A command that runs `name` in the workspace's root directory, without the variables
+/// `CARGO_PKG_*`, `CARGO_MANIFEST_*` and `OUT_DIR` that xtask inherits. Some build scripts watch
+/// them, so a Cargo that got them, as through pip, would rebuild half of the workspace.
 pub(crate) fn program(name: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(name);
-    command.current_dir(root()).env("PATH", search_path());
+    command.current_dir(root()).env("PATH", search_path()).env_remove("OUT_DIR");
     if DETACHES_CHILDREN.load(Ordering::Relaxed) {
         command.process_group(0);
     }
@@ -107,9 +111,18 @@ pub(crate) fn shown(command: &Command) -> String {
     words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
 }
 
+/// Runs the command to its end. The output has the streams that it pipes.
+fn finish(command: &mut Command) -> Result<Output> {
+    command.spawn().and_then(cpu::wait_with_output).map_err(|error| cannot_start(command, &error))
+}
+
+fn with_pipes(command: &mut Command) -> &mut Command {
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped())
+}
+
 /// Runs the command with inherited output.
 pub(crate) fn run(command: &mut Command) -> Result {
-    let status = command.status().map_err(|e| cannot_start(command, &e))?;
+    let status = finish(command)?.status;
     if status.success() {
         return Ok(());
     }
@@ -118,7 +131,7 @@ pub(crate) fn run(command: &mut Command) -> Result {
 
 /// Runs the command and returns its stdout. The error has the last line of its stderr.
 pub(crate) fn quietly(command: &mut Command) -> Result<String> {
-    let output = command.stdin(Stdio::null()).output().map_err(|e| cannot_start(command, &e))?;
+    let output = finish(with_pipes(command))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
@@ -129,8 +142,7 @@ pub(crate) fn quietly(command: &mut Command) -> Result<String> {
 
 /// Runs the command with inherited stderr. Returns whether it succeeded, and its stdout.
 pub(crate) fn capture_stdout(command: &mut Command) -> Result<(bool, String)> {
-    command.stdin(Stdio::inherit()).stderr(Stdio::inherit());
-    let output = command.output().map_err(|e| cannot_start(command, &e))?;
+    let output = finish(command.stdout(Stdio::piped()))?;
     Ok((output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned()))
 }
 
@@ -145,13 +157,12 @@ pub(crate) fn tests(
     command.env("TMPDIR", &temp.0);
     delays::preload(command, &temp.0)?;
     let reports = lock_order::Reports::collect(command, &temp.0)?;
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let child = command.spawn().map_err(|e| cannot_start(command, &e))?;
+    let child = with_pipes(command).spawn().map_err(|e| cannot_start(command, &e))?;
     let id = child.id();
     let (running, ended) = mpsc::channel();
     let random = stops::Random::new(delays::seed().unwrap_or_default(), name);
     let stops = with_stops.then(|| std::thread::spawn(move || stops::repeat(id, random, &ended)));
-    let output = child.wait_with_output().map_err(|e| cannot_start(command, &e))?;
+    let output = cpu::wait_with_output(child).map_err(|e| cannot_start(command, &e))?;
     drop(running);
     stops.map_or(Ok(()), |thread| thread.join().expect("the stops do not panic"))?;
     let text = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it)).concat();
@@ -195,7 +206,7 @@ impl Drop for TempDir {
 
 /// Runs the command and returns its stdout and stderr, whatever its exit status.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
-    let output = command.stdin(Stdio::null()).output().map_err(|e| cannot_start(command, &e))?;
+    let output = finish(with_pipes(command))?;
     let streams = [output.stdout, output.stderr];
     Ok(streams.map(|text| String::from_utf8_lossy(&text).into_owned()).concat())
 }

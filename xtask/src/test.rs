@@ -1,8 +1,10 @@
 //! `cargo xtask test` and `cargo xtask ci`: together the gate, which every change must pass.
 
 mod binaries;
+pub(crate) mod jobs;
 pub(crate) mod other_unix;
 mod partition;
+mod selection;
 mod signals;
 mod steps;
 mod stress;
@@ -16,7 +18,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 pub(crate) use binaries::{JOBS, THREADS};
 pub(crate) use partition::Suite;
 pub(crate) use signals::reset_for_children as reset_signals_for_children;
-pub(crate) use stress::command as stress;
+pub(crate) use stress::{Options as StressOptions, command as stress};
 
 use crate::run::{self, Result, WORKSPACE, cargo};
 use crate::{check, demo, generics, python, recovery, servers, site, slow, toolchain};

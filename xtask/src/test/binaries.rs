@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Mutex;
 use std::time::Instant;
 
 use super::Suite;
+use crate::cpu::Meter;
 use crate::run::{self, Result, program};
 
 /// `JOBS` test binaries run at once, each with `THREADS` test threads.
@@ -58,9 +59,9 @@ pub(super) struct Batch {
 /// Builds the test binaries that the command `cargo_test` selects, and returns the slowest first.
 pub(super) fn build(cargo_test: &mut Command) -> Result<Vec<TestBinary>> {
     cargo_test.args(["--no-run", "--message-format=json-render-diagnostics"]);
-    let output = cargo_test.stderr(Stdio::inherit()).output();
-    let output = output.ok().filter(|it| it.status.success()).ok_or("the tests do not build")?;
-    let messages = String::from_utf8_lossy(&output.stdout);
+    let (true, messages) = run::capture_stdout(cargo_test)? else {
+        return Err("the tests do not build".to_owned());
+    };
     let mut binaries: Vec<_> = messages.lines().filter_map(TestBinary::parse).collect();
     for binary in &mut binaries {
         let list = run::quietly(binary.command().args(["--list", "--format=terse"]))?;
@@ -78,11 +79,12 @@ pub(super) fn run_all(batches: &[Batch]) -> Result {
     let queue = Mutex::new(batches);
     let failed = Mutex::new(Vec::new());
     let next = || queue.lock().expect("no worker panics").next();
+    let meter = Meter::current();
     std::thread::scope(|scope| {
         for _ in 0..JOBS {
             scope.spawn(|| {
                 while let Some(batch) = next() {
-                    if let Err(why) = batch.run() {
+                    if let Err(why) = meter.during(|| batch.run()) {
                         failed.lock().expect("no worker panics").push(why);
                     }
                 }

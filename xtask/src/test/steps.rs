@@ -3,7 +3,7 @@
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, OnceLock};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::run::{self, Result};
 
@@ -50,12 +50,11 @@ impl Step {
 
     fn run_action(&self) -> Result {
         let name = self.name;
-        let start = Instant::now();
         println!("{name}: {}", self.about);
         RUNNING.lock().expect("no step panics").push(name);
-        let outcome = (self.action)();
+        let outcome = run::report_step(name, self.action);
         RUNNING.lock().expect("no step panics").retain(|other| *other != name);
-        run::report_step(name, start, outcome)
+        outcome
     }
 }
 
