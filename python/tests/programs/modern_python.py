@@ -1,6 +1,9 @@
 """Meets every decorator with the syntax of Python 3.15. The arguments are a URL and a function's name."""
 
 import asyncio
+import functools
+import importlib
+import inspect
 import logging
 import os
 import sys
@@ -8,12 +11,14 @@ import threading
 import uuid
 import warnings
 from contextlib import AsyncExitStack, ExitStack
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 lazy import celery
 lazy import django.conf
 lazy import redis
 lazy import redismutex
+lazy from billing import Invoice
 lazy from not_installed import Ledger
 lazy from redismutex.celery import MutexTask
 lazy from redismutex.django import cache_single_flight, with_cache_lock
@@ -72,9 +77,71 @@ def computed_annotations():
     assert "is not a template" in str(caught[0].message)
 
 
-def django_decorators():
+def write_billing(rest):
+    """Returns a list that gets an item whenever the top of the module `billing` runs."""
+    sys.billing_runs = []
+    Path("billing.py").write_text(f"import sys\nsys.billing_runs.append(1)\n{rest}\n")
+    importlib.invalidate_caches()
+    return sys.billing_runs
+
+
+def lazy_annotations():
+    runs = write_billing("class Invoice: pass")
+    configure_django()
+
+    def pay(amount: Invoice, note: Annotated[Invoice, f"at {URL}"] = None, *, day=1) -> Invoice:
+        pass
+
+    class Payer:
+        def __init__(self, amount: Invoice = None):
+            pass
+
+        def __call__(self, amount: Invoice):
+            pass
+
+    wrapper = functools.wraps(pay)(lambda *args: None)
+    callables = [pay, wrapper, functools.partial(wrapper, day=2), Payer, Payer(), Payer().__call__]
+    once = functools.partial(redismutex.once, every=86400)
+    decorators = [
+        *(kind(URL, "pay:{amount}") for kind in (redismutex.with_redismutex, once, redismutex.single_flight)),
+        *(kind("pay:{amount}") for kind in (with_cache_lock, cache_single_flight)),
+    ]
+    for decorator in decorators:
+        for function in callables:
+            with warnings.catch_warnings(record=True, action="always") as caught:
+                decorator(function)
+            assert "lambda amount" in str(caught[0].message)
+            assert not runs, (decorator, function)
+    locked = redismutex.with_redismutex(URL, "pay")(pay)
+    assert inspect.signature(locked).return_annotation is Invoice
+    assert inspect.signature(redismutex.with_redismutex).parameters["blocking"].annotation == "bool"
+
+
+def lazy_annotations_of_tasks():
+    """Celery reads annotations itself. A failed import is repeated, so each further reader shows."""
+    runs = write_billing("raise ImportError('as in a circle of imports')")
+    app = celery.Celery(broker="memory://")
+
+    def imports_of(**options):
+        def pay(self, amount: Invoice, day=1):
+            pass
+
+        runs.clear()
+        task = app.task(name=new_key(), bind=True, shared=False, **options)(pay)
+        task.apply([7]).get()
+        task.delay(7)
+        return len(runs)
+
+    assert imports_of(base=MutexTask, mutex_conn=URL, mutex_settings=PATIENT, mutex_unique_for=60) == imports_of()
+
+
+def configure_django():
     cache = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": URL}
     django.conf.settings.configure(CACHES={"default": cache})
+
+
+def django_decorators():
+    configure_django()
     check_decorator(lambda key: with_cache_lock(key, **PATIENT))
     check_decorator(lambda key: cache_single_flight(key, **PATIENT))
 

@@ -15,6 +15,8 @@ PYTHON = Path(sys.executable) if sys.version_info >= (3, 15) else FETCHED
 PARTS = [
     "decorators",
     "computed_annotations",
+    "lazy_annotations",
+    "lazy_annotations_of_tasks",
     "busy_lock",
     "unavailable_server",
     "dropped_guard",
