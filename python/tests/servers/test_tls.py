@@ -35,6 +35,25 @@ def test_encrypted_client_is_native(encrypted: Encrypted, conn: redis.StrictRedi
             assert conn.exists(key)
 
 
+def test_empty_file_names_count_as_unset(encrypted: Encrypted, conn: redis.StrictRedis, key: str) -> None:
+    authority = (encrypted.place / "ca.pem").read_text()
+    identity = encrypted.files("ssl_ca_certs")
+    both = encrypted.place / "both.pem"
+    both.write_text("".join((encrypted.place / name).read_text() for name in ("client.pem", "client.key")))
+    unchecked = {"ssl_cert_reqs": "none", "ssl_check_hostname": False}
+    for client in (
+        encrypted.client(**identity, **unchecked, ssl_ca_certs=""),
+        encrypted.client(ssl_certfile=str(both), ssl_keyfile="", **unchecked),
+        redis.from_url(f"rediss://127.0.0.1:{encrypted.port}/1?ssl_ca_certs=", **identity, ssl_ca_data=authority),
+        encrypted.client(**identity, ssl_ca_certs="", ssl_ca_data=authority),
+    ):
+        mutex = RedisMutex(client, **PATIENT)
+        with mutex.acquire(key):
+            assert conn.exists(key)
+        assert mutex.transport == "native"
+    assert RedisMutex(encrypted.client(ssl_certfile="", ssl_keyfile="", **unchecked)).transport == "native"
+
+
 def test_locks_share_a_binding_until_the_authorities_change(encrypted: Encrypted, key: str) -> None:
     authority = (encrypted.place / "ca.pem").read_text()
     client = encrypted.client(**encrypted.files(), ssl_ca_data=authority, socket_timeout=PATIENCE)
