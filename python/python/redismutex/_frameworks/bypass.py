@@ -4,25 +4,55 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Collection
+from operator import attrgetter
 from types import CodeType, FunctionType
-from typing import Any, Optional
+from typing import Any, NamedTuple
+
+from .._log import logger
+from .._runtime.interrupts import ignoring_errors
+
+_UNLOCKED_IN_WORKERS = "workers run %s without its lock: put @%s below %s's decorator, directly above def"
+# Prefect registers nothing, so a direct call is locked. But a wrapper has none of a task's methods.
+_UNLOCKED_IN_PREFECT = (
+    "%s.fn runs without its lock, and methods such as submit and serve are missing: put @%s below %s's "
+    "decorator, directly above def"
+)
+
+
+class _Queue(NamedTuple):
+    name: str
+    #: The attribute of a task that has its name.
+    name_attribute: str = "__qualname__"
+    warning: str = _UNLOCKED_IN_WORKERS
+
 
 # RQ is absent because its workers import a job by name, and so find the outermost decorator.
 _QUEUES_BY_TASK_CLASS = {
-    ("celery", "Task"): "Celery",
-    ("dramatiq", "Actor"): "Dramatiq",
-    ("taskiq", "AsyncTaskiqDecoratedTask"): "Taskiq",
+    ("airflow", "_TaskDecorator"): _Queue("Airflow"),
+    ("celery", "Task"): _Queue("Celery"),
+    ("dagster", "AssetsDefinition"): _Queue("Dagster", "node_def.name"),
+    ("dagster", "OpDefinition"): _Queue("Dagster"),
+    ("dramatiq", "Actor"): _Queue("Dramatiq", "actor_name"),
+    ("huey", "TaskWrapper"): _Queue("Huey", "func.__qualname__"),
+    ("prefect", "Flow"): _Queue("Prefect", warning=_UNLOCKED_IN_PREFECT),
+    ("prefect", "Task"): _Queue("Prefect", warning=_UNLOCKED_IN_PREFECT),
+    ("procrastinate", "Task"): _Queue("Procrastinate", "name"),
+    ("ray", "RemoteFunction"): _Queue("Ray", "remote.__qualname__"),
+    ("taskiq", "AsyncTaskiqDecoratedTask"): _Queue("Taskiq", "task_name"),
 }
 
 
-def registering_queue(function: object) -> Optional[str]:
-    """The queue that has registered `function` as a task. Its workers call no later wrapper."""
+def warn_if_task(function: object, name: str, decorator: str) -> None:
+    """Logs if `function` is already the task of a queue, whose workers call no later wrapper. `name`
+    stands in if the task does not tell its own."""
     # Unlike `type`, `__class__` sees through Celery's proxies.
     for base in function.__class__.__mro__:
         package = str(base.__module__).partition(".")[0]
         if queue := _QUEUES_BY_TASK_CLASS.get((package, base.__name__)):
-            return queue
-    return None
+            with ignoring_errors():
+                name = str(attrgetter(queue.name_attribute)(function))
+            logger.warning(queue.warning, name, decorator, queue.name)
+            return
 
 
 def bypasses_call(kind: type, locking: type, is_eager: bool) -> bool:
