@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import inspect
 import sys
+from collections.abc import AsyncGenerator, Coroutine, Generator
 from itertools import chain
-from types import GeneratorType
 from typing import Any, Optional
 
-_LAZY_ITERATORS = (GeneratorType, map, filter, chain)
+_LAZY_ITERATORS = (Generator, map, filter, chain)
 
 
 def deferred_function(function: Any) -> Optional[str]:
@@ -30,11 +30,12 @@ def is_coroutine_function(function: Any) -> bool:
 def deferred_result(result: Any) -> Optional[str]:
     """Describes `result` if it defers work, else returns `None`. Cancels a coroutine or future."""
     kind = type(result)
-    if inspect.iscoroutine(result):
+    # The predicates of `inspect` do not know the types that Cython compiles.
+    if isinstance(result, Coroutine):
         # Avoids the "never awaited" warning.
         result.close()
         return "a coroutine"
-    if inspect.isgenerator(result) or inspect.isasyncgen(result) or kind in (map, filter):
+    if isinstance(result, (Generator, AsyncGenerator)) or kind in (map, filter):
         return f"a {kind.__name__}"
     if kind.__module__ == "contextlib" and hasattr(result, "gen"):
         return "a context manager"
@@ -60,8 +61,8 @@ def has_flask_stream(result: tuple[object, ...]) -> bool:
     # `isinstance` would evaluate a lazy object.
     if issubclass(type(body), sys.modules["werkzeug.wrappers"].Response):
         # `is_streamed` is also true of a file, or of a buffer that is already filled.
-        return type(body.response) in _LAZY_ITERATORS
-    return type(body) in _LAZY_ITERATORS and bool(flask.has_request_context())
+        return issubclass(type(body.response), _LAZY_ITERATORS)
+    return issubclass(type(body), _LAZY_ITERATORS) and bool(flask.has_request_context())
 
 
 def _is_streamed(response: Any) -> bool:

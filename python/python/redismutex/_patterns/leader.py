@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import threading
-from collections.abc import Generator, Iterator
+from collections.abc import AsyncGenerator, Coroutine, Generator, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Union
 
@@ -105,11 +105,12 @@ class Candidate(Attempts, Generic[H]):
     def checked(self, result: Any, is_async: bool) -> Any:
         """Validates what the call of the work has returned."""
         is_awaited = is_async and inspect.isawaitable(result)
-        is_generator = inspect.isgenerator(result) or inspect.isasyncgen(result)
-        if is_awaited or not (is_async or is_generator or inspect.iscoroutine(result)):
+        # The predicates of `inspect` do not know the types that Cython compiles.
+        is_generator = isinstance(result, (Generator, AsyncGenerator))
+        if is_awaited or not (is_async or is_generator or isinstance(result, Coroutine)):
             return result
         self._is_refused = True
-        if inspect.iscoroutine(result):
+        if isinstance(result, Coroutine):
             result.close()
         raise _wrong_work(is_async, is_generator)
 
