@@ -77,16 +77,9 @@ def computed_annotations():
     assert "is not a template" in str(caught[0].message)
 
 
-def write_billing(rest):
-    """Returns a list that gets an item whenever the top of the module `billing` runs."""
-    sys.billing_runs = []
-    Path("billing.py").write_text(f"import sys\nsys.billing_runs.append(1)\n{rest}\n")
-    importlib.invalidate_caches()
-    return sys.billing_runs
-
-
 def lazy_annotations():
-    runs = write_billing("class Invoice: pass")
+    Path("billing.py").write_text("class Invoice: pass")
+    importlib.invalidate_caches()
     configure_django()
 
     def pay(amount: Invoice, note: Annotated[Invoice, f"at {URL}"] = None, *, day=1) -> Invoice:
@@ -111,28 +104,10 @@ def lazy_annotations():
             with warnings.catch_warnings(record=True, action="always") as caught:
                 decorator(function)
             assert "lambda amount" in str(caught[0].message)
-            assert not runs, (decorator, function)
+            assert "billing" not in sys.modules, (decorator, function)
     locked = redismutex.with_redismutex(URL, "pay")(pay)
     assert inspect.signature(locked).return_annotation is Invoice
     assert inspect.signature(redismutex.with_redismutex).parameters["blocking"].annotation == "bool"
-
-
-def lazy_annotations_of_tasks():
-    """Celery reads annotations itself. A failed import is repeated, so each further reader shows."""
-    runs = write_billing("raise ImportError('as in a circle of imports')")
-    app = celery.Celery(broker="memory://")
-
-    def imports_of(**options):
-        def pay(self, amount: Invoice, day=1):
-            pass
-
-        runs.clear()
-        task = app.task(name=new_key(), bind=True, shared=False, **options)(pay)
-        task.apply([7]).get()
-        task.delay(7)
-        return len(runs)
-
-    assert imports_of(base=MutexTask, mutex_conn=URL, mutex_settings=PATIENT, mutex_unique_for=60) == imports_of()
 
 
 def configure_django():

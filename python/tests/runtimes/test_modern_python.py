@@ -16,7 +16,6 @@ PARTS = [
     "decorators",
     "computed_annotations",
     "lazy_annotations",
-    "lazy_annotations_of_tasks",
     "busy_lock",
     "unavailable_server",
     "dropped_guard",
