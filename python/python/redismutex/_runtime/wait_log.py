@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Iterable
+from enum import Enum, auto
 from math import inf
 from typing import Optional, TypeVar
 
@@ -22,6 +23,17 @@ _POLL_SECONDS = 2.0
 _REMINDER_SECONDS = 300.0
 
 
+class _Delay(Enum):
+    """What is known of the fault that delays a lock."""
+
+    #: A poll has found it, and so logs it.
+    POLLED = auto()
+    #: Its waiter has logged it. That waiter may end without a word, which is no recovery.
+    REPORTED = auto()
+    #: Its waiter has logged it, and has since had an answer from the server.
+    RECOVERED = auto()
+
+
 class WaitLog:
     """The waits of this process. Each change of a container is atomic, so it needs no lock."""
 
@@ -32,11 +44,7 @@ class WaitLog:
         self._waits: set[int] = set()
         # When the outage of each server was last logged, and the locks that it has delayed.
         self._warned_at: dict[object, float] = {}
-        self._delayed: set[LockId] = set()
-        self._logged_by_waiter: set[LockId] = set()
-        # The locks of `reported` faults. Their waiters may end without a word, which is
-        # no recovery.
-        self._unrecovered: set[LockId] = set()
+        self._delayed: dict[LockId, _Delay] = {}
         self._scheduler = Scheduler()
         self._is_polling = False
 
@@ -55,14 +63,14 @@ class WaitLog:
 
     def reported(self, waiter: object, lock: LockId, fault: str) -> None:
         """Like `set_fault`, for a waiter that has logged the fault itself."""
-        self._logged_by_waiter.add(lock)
+        # Noted first, so that a poll which finds the fault does not log it too.
+        self._delayed[lock] = _Delay.REPORTED
         self.set_fault(waiter, lock, fault)
-        self._delayed.add(lock)
-        self._unrecovered.add(lock)
 
     def recovered(self, waiter: object, lock: LockId) -> None:
         """Ends a fault that was `reported`, because the server has answered."""
-        self._unrecovered.discard(lock)
+        if self._delayed.get(lock) is _Delay.REPORTED:
+            self._delayed[lock] = _Delay.RECOVERED
         self.clear_fault(waiter)
 
     def current(self) -> dict[LockId, str]:
@@ -90,9 +98,7 @@ class WaitLog:
         recovery. Any wait counts, because a poll logs the faults of short ones too."""
         if self._delayed:
             for lock in set(locks) - self.current().keys():
-                self._delayed.discard(lock)
-                self._logged_by_waiter.discard(lock)
-                self._unrecovered.discard(lock)
+                self._delayed.pop(lock, None)
 
     def _poll(self) -> Optional[float]:
         faults = self.current()
@@ -107,14 +113,12 @@ class WaitLog:
     def _log_changes(self, faults: dict[LockId, str]) -> None:
         """Logs the start and the end of each server's outage, however many waits come and go."""
         now = _log.now()
-        ended = self._delayed.copy() - faults.keys()
-        recovered = ended - self._unrecovered
-        self._delayed = set(faults)
-        self._unrecovered -= ended
-        self._logged_by_waiter -= ended
+        ended = {lock: self._delayed.pop(lock, None) for lock in self._delayed.copy().keys() - faults.keys()}
+        recovered = [lock for lock, delay in ended.items() if delay in (_Delay.POLLED, _Delay.RECOVERED)]
+        polled = [lock for lock in faults if self._delayed.setdefault(lock, _Delay.POLLED) is _Delay.POLLED]
         places = {place for place, _ in faults}
         for place in places:
-            locks = [lock for lock in faults if lock[0] == place and lock not in self._logged_by_waiter]
+            locks = [lock for lock in polled if lock[0] == place]
             if locks and now > self._warned_at.get(place, -inf) + _REMINDER_SECONDS:
                 self._warned_at[place] = now
                 _log.logger.warning("still waiting for %s, and retrying: %s", _named(locks), faults[locks[0]])
