@@ -7,10 +7,11 @@ from typing import Literal, Optional
 
 from .._holding.failed_release import keeping_cancellation
 from .._keys import Key
+from .._runtime.exits import exit_code_of
 from .._settings import OnLost
 from .._types import AsyncGrant
 from .aio_guard import Guard
-from .turn import checked_exit_code, due_since, exit_code_of, is_shutdown
+from .turn import checked_exit_code, due_since, is_shutdown
 
 
 class Turn(Guard):

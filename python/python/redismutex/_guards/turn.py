@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import sys
 from datetime import datetime, timezone
 from typing import Literal, Optional
 
 from .._holding.failed_release import keeping_cancellation
 from .._keys import Key
+from .._runtime.exits import exit_code_of
 from .._settings import OnLost
 from .._types import BaseGrant, Grant
 from ..errors import MutexConfigError
 from .guard import Guard
-
-# The modules whose public exception `Exit` ends a command as `sys.exit` would.
-_MODULES_WITH_EXIT = ("click.exceptions", "typer")
 
 
 class Turn(Guard):
@@ -97,25 +94,3 @@ def checked_exit_code(exit_code: int) -> int:
 def is_shutdown(error: Optional[BaseException], exit_code: int) -> bool:
     """Whether the end of a run must not wait for the server. Without a record, it counts as failed."""
     return exit_code != 0 and not isinstance(error, Exception)
-
-
-def exit_code_of(error: Optional[BaseException], repeats: bool = False) -> int:
-    """The exit code of a program that ends with this exception. If the job `repeats`, an exit is
-    that of the service, and leaves the run unfinished."""
-    if error is None:
-        return 0
-    code = _requested_exit(error)
-    if code is None or isinstance(code, int):
-        return (code or 0) & 0xFF or int(repeats)
-    return 1
-
-
-def _requested_exit(error: BaseException) -> object:
-    """The argument of `sys.exit` for which `error` stands."""
-    if isinstance(error, SystemExit):
-        return error.code
-    for module in _MODULES_WITH_EXIT:
-        kind = getattr(sys.modules.get(module), "Exit", None)
-        if isinstance(kind, type) and isinstance(error, kind):
-            return getattr(error, "exit_code", 1)
-    return 1

@@ -8,6 +8,7 @@ from typing import Optional, TypeVar
 
 from .. import _log
 from .._guards.aio_guard import Guard
+from .._runtime.exits import exit_code_of
 
 T = TypeVar("T")
 
@@ -53,7 +54,7 @@ async def run_until_lost(guard: Guard, work: Awaitable[T], expiry: float) -> T:
     if timer is not None:
         timer.cancel()
     if cancellation is not None:
-        if not task.cancelled() and (failure := task.exception()) is not None:
+        if not task.cancelled() and exit_code_of(failure := task.exception()) != 0:
             _log.logger.error("the leader's work for %r has failed at its shutdown", guard.key, exc_info=failure)
         raise cancellation
     if task.cancelled() and guard.lost.is_set():

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Uni
 from .. import _calls, _core, _log
 from .._guards.guard import Guard
 from .._guards.kinds import inner_of
-from .._guards.turn import exit_code_of
 from .._keys import Key, KeyLike
 from .._mutex.inner import MutexInner
 from .._mutex.tracking import track
+from .._runtime.exits import exit_code_of
 from .._runtime.steps import Action
 from .._settings import Seconds, seconds
 from .._types import NativeSettings
