@@ -6,13 +6,14 @@ import asyncio
 from typing import cast
 
 from .._holding.multi_guard_inner import AllGrants
+from .._keys import as_bytes
 from .._settings import OnLost, Seconds
 from .._types import AsyncGrant
 from ..errors import MutexUnavailableError, MutexUnlockError
 from .aio_block import AsyncBlock
 from .aio_guard import Guard, Lost
 from .release_batch import ReleaseBatch
-from .several_keys import AcquiredKeys, MultiHolding
+from .several_keys import AcquiredKeys, MultiHolding, Outages
 
 
 class _AllAsyncGrants(AllGrants[AsyncGrant]):
@@ -60,11 +61,12 @@ class MultiGuard(MultiHolding[Guard], AsyncBlock):
             self._end()
             if batch := ReleaseBatch(self._guard_inner.guards, self._requested):
                 batch.report(await batch.release(), failures)
-            for guard in self._outside(batch):
+            outages: Outages = {}
+            for guard in self._outside(batch, outages):
                 try:
                     await guard.release()
-                except MutexUnavailableError:
-                    raise
+                except MutexUnavailableError as outage:
+                    outages[as_bytes(guard.key)] = outage
                 except MutexUnlockError as failure:
                     failures.append(failure)
 
