@@ -12,35 +12,14 @@ import pytest
 
 from support.django_project import Project
 from support.locks import queued
+from support.processes import read_program
 from support.waiting import PATIENCE, eventually
 
 pytestmark = pytest.mark.skipif(
     sys.platform != "linux" or os.geteuid() != 0, reason="a PID namespace needs Linux and root"
 )
 
-JOB = """
-import threading, time
-from django.core.management import BaseCommand
-
-def work(line):
-    print(line, flush=True)
-    while True:
-        time.sleep(0.05)
-
-class Command(BaseCommand):
-    def add_arguments(self, parser):
-        parser.add_argument("kind")
-
-    def handle(self, *_, kind, **__):
-        if kind == "thread":
-            threading.Thread(target=threading.Event().wait).start()
-        try:
-            work("works")
-        finally:
-            if kind == "cleanup":
-                work("cleans up")
-            print("ends")
-"""
+JOB = read_program("django_stopped_job")
 # /proc is that of the test, so this prints the PID that the test sees.
 LAUNCH = 'ulimit -c 0; read pid _ < /proc/self/stat; echo $pid; exec env --default-signal -u PYTHONUNBUFFERED "$@"'
 INIT = ["sh", "-c", '"$@"; exit $?', "init"]
@@ -97,3 +76,28 @@ def test_second_term_ends_the_cleanup(start):
         assert line in process.stdout
         os.kill(pid, signal.SIGTERM)
     assert process.wait(PATIENCE) == 128 + signal.SIGTERM
+
+
+@pytest.mark.parametrize("is_pid_one", [True])
+class TestExitOfPidOne:
+    @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+    def test_open_file_and_atexit_function_keep_their_data(self, start, conn, key, tmp_path, number):
+        process, pid = start("file")
+        assert process.stdout.readline() == "works\n"
+        os.kill(pid, number)
+        assert process.wait(PATIENCE) == 128 + number
+        assert (tmp_path / "report").read_text() == "rows\ntotal\n"
+        assert not conn.exists(f"app:1:{key}")
+
+    def test_child_of_multiprocessing_does_not_outlast_term(self, start):
+        process, pid = start("process")
+        assert process.stdout.readline() == "works\n"
+        os.kill(pid, signal.SIGTERM)
+        assert process.wait(PATIENCE) == 128 + signal.SIGTERM
+
+    def test_second_term_ends_an_atexit_function(self, start):
+        process, pid = start("atexit")
+        for line in ("works\n", "cleans up\n"):
+            assert line in process.stdout
+            os.kill(pid, signal.SIGTERM)
+        assert process.wait(PATIENCE) == 128 + signal.SIGTERM
