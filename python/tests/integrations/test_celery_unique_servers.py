@@ -136,6 +136,41 @@ def test_django_changes_the_marker_only_if_its_connection_has_a_schema(server):
     assert a == a_again and len({plain, a, b}) == 3
 
 
+EARLY_SENDER = """
+import sys
+import celery
+from django.conf import settings
+from django.db import connection
+from redismutex._frameworks import celery_unique
+from redismutex.celery import MutexTask
+
+celery_unique._REPLY_TIMEOUT_SECONDS = celery_unique._UNCONFIRMED_SECONDS = 45
+app = celery.Celery(broker="memory://in-process")
+
+@app.task(base=MutexTask, name=sys.argv[2], mutex_conn=sys.argv[1], mutex_unique_for=600, mutex_on_busy="requeue")
+def job(value=None): ...
+
+sys.path.append(sys.argv[3])
+settings.configure(DATABASES={"default": {"ENGINE": "backend"}})
+print(job.delay())
+"""
+
+
+@pytest.mark.parametrize(
+    "line",
+    # The first is in the backend of django-tenants.
+    ["from django.contrib.contenttypes.models import ContentType", "raise OSError('a library is missing')"],
+    ids=["before django.setup", "broken driver"],
+)
+def test_call_has_no_tenant_if_the_database_backend_cannot_load(server, tmp_path, line):
+    (tmp_path / "backend").mkdir()
+    (tmp_path / "backend/base.py").write_text(line)
+    task = unique_task(server.url)
+    plain = task.delay().id
+    ended = run_script(EARLY_SENDER, server.url, task.name, str(tmp_path))
+    assert ended.stdout.split() == [plain], ended.stderr
+
+
 @pytest.mark.parametrize("cause", ["busy", "time limit", "pause"])
 def test_requeue_confirms_the_marker_again(quiet_server, quiet_conn, key, cause):
     task = unique_task(quiet_server.url, mutex_key=key, time_limit=0.1)
