@@ -6,6 +6,7 @@ import contextlib
 import signal
 import threading
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import celery
 import pytest
@@ -250,6 +251,33 @@ def test_time_limit_of_a_sender_is_not_blamed_on_the_result_backend(
         spawn(interrupt_the_read)
         with pytest.raises(limit, match="the time is up"):
             task.delay()
+    assert "result backend" not in caplog.text
+
+
+def test_more_threads_than_redis_max_connections_see_that_a_task_has_ended(
+    server, quiet_server, monkeypatch, caplog
+):
+    monkeypatch.setattr("redismutex._frameworks.celery_results._TIMEOUT_SECONDS", PATIENCE)
+    with Relay(quiet_server.port) as relay, ThreadPoolExecutor(6) as pool:
+        task = unique_task(server.url, relay.url, ignore_result=True)
+        task.app.conf.redis_max_connections = 4
+        ended = [task.delay(value).id for value in range(6)]
+        assert task.delay(0).id == ended[0]
+        connected = quiet_server.client()
+        for task_id in ended:
+            connected.set(task.backend.get_key_for_task(task_id), task.backend.encode({"status": "FAILURE"}))
+        # No read ends before each thread has a connection, or has been refused one.
+        relay.replies_pass.clear()
+        before = connected.info("stats")["total_connections_received"]
+        calls = [pool.submit(task.delay, value) for value in range(6)]
+        eventually(
+            lambda: (
+                connected.info("stats")["total_connections_received"] >= before + 5
+                or any(call.done() for call in calls)
+            )
+        )
+        relay.replies_pass.set()
+        assert {call.result().id for call in calls}.isdisjoint(ended)
     assert "result backend" not in caplog.text
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Optional
 
 from celery import states
@@ -21,7 +22,8 @@ class Results:
 
     def __init__(self, task: Task) -> None:
         self._task = task
-        self._backend: Optional[KeyValueStoreBackend] = None
+        # Each concurrent sender needs its own, because `redis_max_connections` limits an instance.
+        self._idle_backends: list[KeyValueStoreBackend] = []
         self._skipped_until = 0.0
         self._is_failing = False
 
@@ -51,17 +53,24 @@ class Results:
         return state in states.READY_STATES
 
     def _state(self, task_id: str) -> Optional[str]:
-        if self._backend is None:
-            self._backend = _impatient_backend(self._task)
-        if self._backend is None:
+        backend = self._take_backend()
+        if backend is None:
             return None
-        # `get_state` would retry for ever under `result_backend_always_retry`.
-        stored = self._backend.get(self._backend.get_key_for_task(task_id))
-        return self._backend.decode(stored)["status"] if stored else None
+        try:
+            # `get_state` would retry for ever under `result_backend_always_retry`.
+            stored = backend.get(backend.get_key_for_task(task_id))
+            return backend.decode(stored)["status"] if stored else None
+        finally:
+            self._idle_backends.append(backend)
+
+    def _take_backend(self) -> Optional[KeyValueStoreBackend]:
+        with contextlib.suppress(IndexError):
+            return self._idle_backends.pop()
+        return _impatient_backend(self._task)
 
 
 def _impatient_backend(task: Task) -> Optional[KeyValueStoreBackend]:
-    """A second instance of a Redis backend, because the app's own waits 120 s for a reply."""
+    """Another instance of a Redis backend, because the app's own waits 120 s for a reply."""
     # This imports redis-py, which other users of `MutexTask` need not load.
     from celery.backends.redis import RedisBackend, SentinelBackend
 
