@@ -7,6 +7,7 @@ import os
 import shutil
 import socket
 import subprocess
+import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
@@ -18,7 +19,7 @@ from celery.exceptions import Ignore, Reject, Retry
 from kombu import Exchange, Queue
 from kombu.exceptions import OperationalError
 
-from redismutex import MutexLockError, MutexPausedError, RedisMutex, with_redismutex
+from redismutex import MutexLockError, MutexPausedError, MutexUnavailableError, RedisMutex, with_redismutex
 from redismutex._mutex.blocking_inner import BlockingInner
 from redismutex.celery import MutexTask
 from support.celery_worker import Worker
@@ -357,3 +358,35 @@ def test_requeue_loses_no_task_in_an_outage_that_a_proxy_reports(proxied, sent, 
     assert any(one.levelname == "WARNING" and "requeued" in one.message for one in caplog.records)
     server.signal("SIGCONT") if state == "stalled" else server.start()
     eventually(lambda: deliver(task, "during", **message) == "done")
+
+
+@pytest.mark.parametrize(
+    ("on_busy", "settings"),
+    [("requeue", {}), ("retry", {"prefix": "app:"}), ("skip", {"limit": 2}), ("requeue", {"min_hold": 5})],
+    ids=str,
+)
+def test_duplicate_is_ignored_if_its_task_ends_in_a_full_pause(quiet_server, key, sent, on_busy, settings):
+    started, may_end = threading.Semaphore(0), threading.Event()
+
+    def waits():
+        started.release()
+        return may_end.wait(PATIENCE) and "done"
+
+    def is_paused():
+        with pytest.raises(MutexUnavailableError) as raised:
+            task._mutex().acquire("free")
+        return isinstance(raised.value, MutexPausedError)
+
+    task = based(quiet_server.url, key, waits, {"longest_lease": LONG_LEASE, **settings}, on_busy=on_busy)
+    with ThreadPoolExecutor() as pool:
+        first = pool.submit(deliver, task, key)
+        assert started.acquire(timeout=PATIENCE)
+        quiet_server.client().save()
+        quiet_server.kill()
+        quiet_server.start()
+        eventually(is_paused)
+        duplicate = pool.submit(deliver, task, key)
+        eventually(lambda: duplicate.done() or quiet_server.client().keys("redismutex:*:queue"))
+        may_end.set()
+    assert [first.result(), duplicate.result()] == ["done", Ignore]
+    assert not sent and not started.acquire(blocking=False)

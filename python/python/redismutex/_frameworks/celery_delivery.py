@@ -14,7 +14,7 @@ from .. import _core
 from .._guards.guard import Guard
 from .._log import logger
 from .._settings import WHOLE_LOCK
-from ..errors import BlockTimeExceedError, MutexError, MutexLockError
+from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError
 from ..guard import Holder
 from ..mutex import RedisMutex
 from .celery_task import (
@@ -117,16 +117,21 @@ class _TaskDelivery:
         acquire: Callable[..., Guard] = partial(mutex.acquire, key, **options)
         if self._requeues and self._from_broker:
             acquire = partial(acquire_unless_far_off, mutex, acquire)
-        guard = mutex.try_acquire(key, **options)
-        while guard is None:
-            guard = self._wait_for_predecessor(mutex, key, options)
-            try:
-                guard = guard or acquire()
-            except (MutexLockError, BlockTimeExceedError):
-                # A duplicate may have taken the lock since it was seen free.
-                if not (self._from_broker and self._is_held_by_predecessor(key)):
-                    self._ignore_if_finished()
-                    raise
+        try:
+            guard = mutex.try_acquire(key, **options)
+            while guard is None:
+                guard = self._wait_for_predecessor(mutex, key, options)
+                try:
+                    guard = guard or acquire()
+                except (MutexLockError, BlockTimeExceedError):
+                    # A duplicate may have taken the lock since it was seen free.
+                    if not (self._from_broker and self._is_held_by_predecessor(key)):
+                        self._ignore_if_finished()
+                        raise
+        except MutexPausedError:
+            # The marker may expire before the pause ends, and a retry would not heed it.
+            self._ignore_if_finished()
+            raise
         try:
             self.guards.append(guard)
             self._ignore_if_finished()
@@ -147,7 +152,11 @@ class _TaskDelivery:
         if not self._from_broker or expiry < _core.SHORTEST_EXPIRY:
             return
         try:
-            marker = self._own_mutex.try_acquire(self._marker, expiry=expiry, limit=None)
+            try:
+                marker = self._own_mutex.try_acquire(self._marker, expiry=expiry, limit=None)
+            except MutexPausedError:
+                # The marker excludes nobody, so it need not wait for the holders of lost locks.
+                marker = self._task._queued_markers.acquire_despite_pause(self._marker, expiry)
         except MutexError as error:
             logger.warning("a duplicate of %s would run again: %s", self.name, error)
             return
