@@ -58,7 +58,9 @@ impl KeptMutex {
             return Ok(outcome?);
         }
         let is_about_login = cause.is_some_and(|it| it.fault().is_refused_login());
-        let Err(lasting) = builder.clone().connect() else { return Ok(outcome?) };
+        // Building fails while a TLS file is being replaced, which says nothing about the refusal.
+        let Ok(judge) = builder.clone().build() else { return Ok(outcome?) };
+        let Err(lasting) = redismutex::unstable::connect(&judge) else { return Ok(outcome?) };
         let mut failure = Failure::from(lasting);
         if is_about_login && !failure.is_outage {
             failure.message = refused_login::with_remedy(&failure.message);

@@ -17,6 +17,7 @@ use redismutex::unstable::{Pem, UrlSummary};
 use redismutex_core::Deployment;
 use std::path::PathBuf;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use urls::ServerUrls;
 
@@ -104,7 +105,12 @@ fn configured(urls: &ServerUrls, args: &ServerArgs) -> Result<Builder, Failure> 
     let first = RedisMutex::builder(nodes.next().cloned().unwrap_or_default());
     let builder = nodes.fold(first, Builder::node);
     let builder = builder.tls_pem(roots, client);
-    if let Err(error @ Error::Config { .. }) = builder.clone().build() {
+    // A service comes here for each attempt, and its TLS files may be wrong during a rotation. Its
+    // mutex reads them for each connection, and takes a wrong one for an outage.
+    static WAS_VALID: AtomicBool = AtomicBool::new(false);
+    if !WAS_VALID.load(Ordering::Relaxed)
+        && let Err(error @ Error::Config { .. }) = builder.clone().build()
+    {
         // An error about a TLS file already begins with the file's option.
         let message = error.to_string();
         return Err(Failure::usage(match message.starts_with("--") {
@@ -112,6 +118,7 @@ fn configured(urls: &ServerUrls, args: &ServerArgs) -> Result<Builder, Failure> 
             false => format!("{}: {message}", urls.origin),
         }));
     }
+    WAS_VALID.store(true, Ordering::Relaxed);
     match &args.password_file {
         Some(file) => password::from_file(builder, file),
         None => Ok(builder),

@@ -2,9 +2,11 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{CommandOutput, eventually, output, program, read, start};
+use crate::support::{
+    CommandOutput, Logged, SHORT_LEASE, eventually, output, program, read, start,
+};
 use redismutex_testkit::server::Port;
-use redismutex_testkit::{Flavor, Server};
+use redismutex_testkit::{Flavor, Server, patient};
 use std::net::TcpStream;
 use std::process::Command;
 
@@ -184,4 +186,78 @@ fn plain_sentinel_names_a_tls_primary_by_its_address() {
     inspect(format!("rediss+sentinel://127.0.0.1:{port}/locks?db=0"))
         .code(69)
         .stderr_has("ssl_server_name");
+}
+
+/// Runs `service` while `file` is spoilt by `fault` for a while. `None` stands for a missing file.
+fn outlasts(service: &str, source: &str, file: &str, fault: fn(&Certificates) -> Option<String>) {
+    let files = Certificates::new();
+    let (server, port) = files.serve("v3", "yes");
+    let client = "ssl_certfile=v3.pem&ssl_keyfile=v3.key";
+    let (query, options) = match source {
+        "options" => (String::new(), "--ca-file ca.pem --cert-file v3.pem --key-file v3.key"),
+        "url" => (format!("?ssl_ca_certs=ca.pem&{client}"), ""),
+        _ => (format!("?{client}"), ""),
+    };
+    let mut command = program(&service.split(' ').collect::<Vec<_>>());
+    let job = if service == "lead" { "echo > ran; exec sleep 600" } else { "echo > ran" };
+    command.args(options.split_whitespace()).args(["--expiry", SHORT_LEASE, "k", "-c", job]);
+    command.env("REDISMUTEX_URL", patient(format!("rediss://localhost:{port}/0{query}")));
+    command.env("SSL_CERT_FILE", "ca.pem").env_remove("SSL_CERT_DIR").current_dir(&files.0);
+    let mut running = Logged::start(command);
+    let [ran, path] = ["ran", file].map(|name| files.0.path().join(name));
+    assert!(eventually(|| ran.exists()));
+
+    let sound = read(&path);
+    match fault(&files) {
+        Some(text) => std::fs::write(&path, text).unwrap(),
+        None => std::fs::remove_file(&path).unwrap(),
+    }
+    // Only a new connection reads the files, and the system's authorities are kept for a while.
+    let admin = server.admin();
+    let is_retrying = || {
+        admin.cmd(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+        admin.cmd(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+        assert!(running.process.0.try_wait().unwrap().is_none(), "{service} has exited");
+        running.said().lines().any(|line| line.contains("retrying") && line.contains(file))
+    };
+    assert!(eventually(is_retrying));
+    std::fs::remove_file(&ran).unwrap();
+    std::fs::write(&path, sound).unwrap();
+    assert!(eventually(|| ran.exists()));
+    running.terminate();
+}
+
+#[test]
+fn service_outlasts_files_that_are_being_replaced() {
+    const REPEAT: &str = "once --repeat --every 1s";
+    let Some(_) = tls_server() else { return };
+    let new_certificate = |files: &Certificates| Some(read(files.path("self.pem").as_ref()));
+    let half = |files: &Certificates| Some(read(files.path("ca.pem").as_ref())[..200].to_owned());
+    std::thread::scope(|scope| {
+        scope.spawn(|| outlasts(REPEAT, "options", "v3.pem", new_certificate));
+        scope.spawn(|| outlasts("lead", "url", "v3.pem", new_certificate));
+        scope.spawn(|| outlasts("lead", "options", "ca.pem", |_| None));
+        scope.spawn(|| outlasts(REPEAT, "url", "ca.pem", half));
+        scope.spawn(|| outlasts(REPEAT, "variable", "ca.pem", |_| None));
+    });
+}
+
+#[test]
+fn service_refuses_a_wrong_file_at_its_start() {
+    if !redismutex_testkit::is_installed("openssl") {
+        return;
+    }
+    let files = Certificates::new();
+    for service in ["lead", "once --repeat --every 1s"] {
+        for (options, query) in [
+            ("--cert-file v3.pem --key-file ca.key", ""),
+            ("--ca-file missing.pem", ""),
+            ("", "?ssl_ca_certs=ca.key"),
+        ] {
+            let line = format!("{service} {options} --url rediss://127.0.0.1:1{query} k true");
+            let mut command = program(&line.split_whitespace().collect::<Vec<_>>());
+            command.current_dir(&files.0);
+            output(command).code(2);
+        }
+    }
 }

@@ -99,11 +99,15 @@ impl Logged {
         Self { process: Running(command.spawn().unwrap()), log }
     }
 
+    /// Standard error so far.
+    pub(crate) fn said(&self) -> String {
+        read(self.log.path())
+    }
+
     /// Waits until standard error has `text`.
     #[track_caller]
     pub(crate) fn says(&self, text: &str) {
-        let said = || read(self.log.path());
-        assert!(eventually(|| said().contains(text)), "no {text:?} in {:?}", said());
+        assert!(eventually(|| self.said().contains(text)), "no {text:?} in {:?}", self.said());
     }
 
     pub(crate) fn end(&mut self) -> CommandOutput {
