@@ -327,6 +327,23 @@ fn local_warns_only_of_a_server_that_stays_in_a_service() {
     }
 }
 
+#[test]
+fn local_is_silent_under_a_cron_that_spares_the_server() {
+    for (cgroups, warnings) in [
+        ("0::/system.slice/cron.service", 0),
+        ("0::/system.slice/crond.service", 0),
+        ("0::/system.slice/cronie.service", 0),
+        ("2:cpu:/\n1:name=systemd:/system.slice/cron.service\n0::/", 0),
+        ("0::/system.slice/anacron.service", 1),
+        ("0::/user.slice/user@1000.service/app.slice/cron.service", 1),
+    ] {
+        let home = Home::new();
+        let run = "run --local k true";
+        let Some(said) = messages_in(&home, cgroups, SYSTEMD_REFUSES, run) else { return };
+        assert_eq!(said.lines().count(), warnings, "{cgroups}: {said}");
+    }
+}
+
 /// systemd's cleaning of /tmp deletes a socket that is bound under any other name.
 #[test]
 fn local_server_binds_the_real_path_of_its_socket_where_it_can() {
