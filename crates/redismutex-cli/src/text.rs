@@ -117,6 +117,9 @@ fn first(characters: impl Iterator<Item = char>, most: usize) -> Vec<char> {
 }
 
 /// Formats a duration as `0.4s`, `12s`, `3m 05s`, `2h 10m` or `4d 3h`.
+///
+/// Scripts read these forms in the columns of `ls`, so they must not follow the core's `rounded`,
+/// which writes `400ms`, `90s` and `99h 00m`.
 pub(crate) fn span(span: Duration) -> String {
     let seconds = span.as_secs();
     let minutes = seconds / 60;
