@@ -69,6 +69,14 @@ pub(crate) fn summaries(args: &ServerArgs) -> Result<Vec<UrlSummary>, Failure> {
     Ok(ServerUrls::of(args)?.summaries)
 }
 
+/// Each parameter of the URLs that is a number without a unit, with its name.
+pub(crate) fn bare_numbers(args: &ServerArgs) -> Result<Vec<(String, u64)>, Failure> {
+    let urls = ServerUrls::of(args)?.urls;
+    let queries = urls.iter().filter_map(|url| url.split('#').next()?.split_once('?'));
+    let pairs = queries.flat_map(|(_, query)| query.split('&')).filter_map(|it| it.split_once('='));
+    Ok(pairs.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect())
+}
+
 /// The failover settings in the URLs. In a quorum, the first URL that has a setting decides.
 pub(crate) fn deployment(args: &ServerArgs) -> Result<Deployment, Failure> {
     Ok(summaries(args)?.iter().fold(Deployment::default(), |all, url| all.or(url.deployment)))

@@ -403,6 +403,39 @@ fn doctor_finds_a_dead_shard_before_the_cluster_does() {
 }
 
 #[test]
+fn doctor_fails_a_quorum_of_clusters_only_if_most_have_a_dead_shard() {
+    let clusters = std::thread::scope(|scope| {
+        [(); 3].map(|()| scope.spawn(Cluster::start)).map(|it| it.join().unwrap())
+    });
+    for server in clusters.iter().flat_map(Cluster::servers) {
+        server.admin().config_set("cluster-node-timeout", "600000");
+    }
+    let [first, second, sound] = clusters.each_ref().map(|it| patient(it.url()));
+    // This node gets the commands that are sent to only one.
+    let asked = RedisMutex::connect(&first).unwrap().servers().unwrap().remove(0);
+    let id = asked.command(&["CLUSTER", "MYID"]).unwrap();
+    let is_asked = |node: &&Server| {
+        id.bytes() == Some(node.admin().cmd(&["CLUSTER", "MYID"]).text().unwrap().as_bytes())
+    };
+    clusters[0].servers().iter().find(is_asked).unwrap().kill9();
+    clusters[1].owner(0).kill9();
+    let single = Server::start();
+    let minority = format!("{first} {} {sound}", patient(single.url()));
+    let majority = format!("{first} {second} {sound}");
+    std::thread::scope(|scope| {
+        scope.spawn(|| call(&minority, &["doctor"]).code(0).stdout_has("2 of 3 nodes accept"));
+        // The test key is random, and most keys still find a majority.
+        for _ in 0..3 {
+            scope.spawn(|| {
+                let output = call(&majority, &["doctor"]).code(1);
+                let is_remedy = |line: &str| line.starts_with("remedy") && line.contains("1 of 3");
+                assert!(output.stdout.lines().any(is_remedy), "{output:?}");
+            });
+        }
+    });
+}
+
+#[test]
 fn advice_is_the_same_while_a_replica_is_down() {
     let sentinels = Sentinels::builder().replicas(2).start();
     let urls = [sentinels.url(), sentinels.url() + "?acknowledged_by=1"];

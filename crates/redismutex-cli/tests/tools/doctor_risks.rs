@@ -172,3 +172,23 @@ fn unsafe_settings_of_the_servers_name_the_risk() {
     assert!(backlog.unwrap().contains(RISK), "{said:?}");
     assert_warns(&doctor(&(primary.url() + PRODUCTION)), "replication");
 }
+
+#[test]
+fn times_that_look_like_milliseconds_get_a_warning() {
+    let server = Server::start();
+    let said = |query: &str| call(&format!("{}?{query}", server.url()), &["doctor"]).code(0);
+    for (query, remedy) in [
+        ("expiry=15000", "expiry=15000ms"),
+        ("expiry=1500", "expiry=1500ms"),
+        ("expiry=15&longest_lease=27000", "longest_lease=27000ms"),
+        ("reply_timeout=5000", "reply_timeout=5000ms"),
+    ] {
+        let said = said(query);
+        assert_eq!(level(&said, "units"), "warning");
+        let text = row(&said, "units");
+        assert!(text.contains("seconds") && text.contains(remedy), "{said:?}");
+    }
+    for meant in ["expiry=15", "expiry=15000ms", "expiry=3600", "expiry=4h", "expiry=15000s"] {
+        assert!(!said(&format!("{meant}&reply_timeout=45")).stdout.contains(" units "), "{meant}");
+    }
+}

@@ -13,6 +13,7 @@ mod records;
 mod server;
 mod settings;
 mod shares;
+mod units;
 mod uptime;
 mod url;
 mod user;
@@ -25,7 +26,7 @@ use super::output::Stdout;
 use super::table::wrapped_table;
 use crate::args::DoctorArgs;
 use crate::exit::{BUSY, Failure};
-use crate::server::{connect_quietly, deployment, shard, summaries};
+use crate::server::{bare_numbers, connect_quietly, deployment, shard, summaries};
 use crate::text::clean_key;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::pause::ignore_pauses;
@@ -191,6 +192,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
             fallback::examine(&mut findings, &mutex, &urls, &user, &settings);
         }
     }
+    findings.extend(units::examine(&bare_numbers(&args.server)?));
     // Print only now that the test lock is released, because a broken pipe exits the process.
     report(args, findings)
 }
@@ -246,9 +248,14 @@ fn terminal_width() -> Option<usize> {
     }
 }
 
-/// Sends one raw command to the server, or to the first node of a cluster.
+/// Sends one raw command to the server, or to the first node of a cluster. On a quorum, the next
+/// voter stands in for one that is unavailable, because a minority may fail.
 fn command(mutex: &RedisMutex, args: &[&[u8]]) -> Result<Value, Error> {
-    mutex.servers()?.swap_remove(0).command(args)
+    let voters = mutex.servers_by_voter()?;
+    let mut replies = voters.iter().filter_map(|servers| Some(servers.first()?.command(args)));
+    let is_answer = |reply: &Result<_, _>| !matches!(reply, Err(Error::Unavailable { .. }));
+    let first = replies.next().expect("connecting fails if no voter has a server");
+    if is_answer(&first) { first } else { replies.find(is_answer).unwrap_or(first) }
 }
 
 fn string_of(reply: &Value) -> Option<String> {

@@ -56,6 +56,7 @@ pub(super) fn examine(
     let mut servers = Vec::new();
     let mut findings = Vec::new();
     let mut addresses = Vec::new();
+    let mut working = 0;
     let mut voting = 0;
     for voter in voters {
         let voter = voter.build()?;
@@ -73,6 +74,7 @@ pub(super) fn examine(
                 // From here on, an inspection shows no pause.
                 ignore_pauses(&voter);
                 let tried = lock::try_each_server(&voter, user, lock::expiry(args));
+                working += usize::from(tried.is_ok());
                 let refusal = tried.err().map(|why| format!("it fails the test lock: {why}"));
                 let reasons: Vec<_> = refusal.into_iter().chain(pause).collect();
                 voting += usize::from(reasons.is_empty());
@@ -92,7 +94,7 @@ pub(super) fn examine(
             Err(error) => findings.push(warning(error.to_string())),
         }
     }
-    findings.push(quorum(&addresses, voting));
+    findings.push(quorum(&addresses, working, voting));
     findings.extend(examine_all(&servers, false));
     Ok(findings)
 }
@@ -126,15 +128,20 @@ fn named(mutex: &RedisMutex) -> Result<Vec<(String, Server)>, Error> {
     Ok(mutex.servers()?.into_iter().map(name).collect())
 }
 
-/// Reports how many servers of the quorum may fail. `voting` of them would grant a lock now.
-fn quorum(addresses: &[String], voting: usize) -> Finding {
+/// Reports how many servers of the quorum may fail. `working` of them pass the test lock, and
+/// `voting` of those are not paused.
+fn quorum(addresses: &[String], working: usize, voting: usize) -> Finding {
     let hosts: BTreeSet<&str> = addresses.iter().map(|address| host(address)).collect();
     let count = addresses.len();
     let spare = (addresses.len() - 1) / 2;
     if voting < count {
         let needed = count / 2 + 1;
         let text = format!("{voting} of {count} nodes accept new locks, and a lock needs {needed}");
-        let finding = Finding::warning(QUORUM, text);
+        // The quorum's own test lock may have passed, if its key is not at a cluster's dead shard.
+        let finding = match working < needed {
+            true => Finding::remedy(QUORUM, text),
+            false => Finding::warning(QUORUM, text),
+        };
         return if voting < needed { finding.with_obstacle(Obstacle::NoMajority) } else { finding };
     }
     if hosts.len() < count {
@@ -166,7 +173,7 @@ mod tests {
     fn quorum_wants_an_odd_number_on_as_many_hosts() {
         let of = |hosts: &[&str]| {
             let addresses: Vec<_> = hosts.iter().map(|it| format!("redis://{it}:6379/0")).collect();
-            quorum(&addresses, hosts.len())
+            quorum(&addresses, hosts.len(), hosts.len())
         };
         assert_eq!(of(&["a", "b", "c"]), Finding::ok(QUORUM, "1 of 3 nodes may fail"));
         assert_eq!(of(&["a", "b"]).level_name(), "warning");
