@@ -25,6 +25,9 @@ use std::ffi::OsString;
 /// whether clients can verify that a planned failover lost no writes, which avoids the failover
 /// pause. `url` prints the recommended URL for your servers.
 ///
+/// `units` warns of an `expiry`, `longest_lease` or `reply_timeout` in the URL that has no unit and
+/// looks like milliseconds, because a plain number is seconds.
+///
 /// A row that names a missing protection says "two holders". `settings` warns if the URL itself
 /// allows that, because it has `grant_at_once`, or neither `always_pause` nor `acknowledged_by`.
 /// `info` warns if a primary that can fail over shows no `run_id` or `master_replid`.
@@ -51,9 +54,10 @@ use std::ffi::OsString;
 /// On a quorum (Redlock) it takes a test lock at each server. It warns of each server that cannot
 /// count toward a majority because it is down, rejects the lock, is paused, or will pause at the
 /// next acquire. It also says how many servers remain. If only a minority of the servers refuses
-/// the lock, the exit code stays 0. Only the clients that knew a server can tell that it has
-/// restarted without its data. On a quorum, `doctor` therefore warns of a server that lacks
-/// redismutex's key for the pause while another server has it.
+/// the lock, the exit code stays 0. If too few for a majority accept it, `quorum` needs a remedy. A
+/// cluster counts only if all its shards accept the lock. Only the clients that knew a server can
+/// tell that it has restarted without its data. On a quorum, `doctor` therefore warns of a server
+/// that lacks redismutex's key for the pause while another server has it.
 ///
 /// During a failover pause, `doctor` cannot take its test lock. It reports the check `pause`
 /// instead, which is named `settling` in JSON. It does the same if the next acquire will begin the

@@ -58,7 +58,8 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         "hold",
         &[(
             "redismutex hold deploy/production",
-            "in a script: eval \"$(redismutex hold deploy/production)\" || exit",
+            // The single quotes keep a shell that evaluates the help from taking a lock.
+            "in a script, write the line 'eval \"$(redismutex hold -- \"$KEY\")\" || exit'",
         )],
     ),
     (

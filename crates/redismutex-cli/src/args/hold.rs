@@ -1,58 +1,66 @@
 //! The options of `redismutex hold`.
+//!
+//! A shell evaluates this help if a script's key is `--help`. So it has no backticks, nor have the
+//! options that it shares, and the parentheses of its first line are a syntax error in sh and bash.
 
 use super::{BusyArgs, ServerArgs, ShareArgs, key_parser, positive_span};
 use clap::Args;
 use std::ffi::OsString;
 use std::time::Duration;
 
-/// Take a lock for several steps of a shell script: eval "$(redismutex hold KEY)" || exit
+/// Take a lock for several steps of a shell script (pass the output to eval).
 ///
 /// The output sets REDISMUTEX_KEY, REDISMUTEX_VALUE, REDISMUTEX_FENCE and REDISMUTEX_EXPIRES_AT.
-/// The lock is renewed in the background, and released by `redismutex release KEY` or when the
+/// The lock is renewed in the background, and released by "redismutex release KEY" or when the
 /// shell exits. If the lock is lost, the shell gets TERM before another client can acquire it, and
 /// KILL after 5 seconds.
 ///
-/// In fish, write `redismutex hold KEY | source; or exit`. If the system has no /proc, as on macOS,
-/// add `--pid $$`, and see docs/reference/platforms.md. If the output is read by a program that is
-/// not a shell, add --pid with that program's process id. If the script has `sudo` steps, write
-/// `eval "$(sudo redismutex hold --pid $$ KEY)"`. If the lock must outlive the shell, as between
-/// the steps of a CI job, add `--pid 0`, and end with `release KEY --value TOKEN`.
+/// If the key is a variable, put -- before it, so that it cannot be read as an option. The exact
+/// lines for this and the following cases are in docs/guides/command-line.md.
 ///
-/// If redismutex is missing or killed, it prints nothing, and `eval` succeeds without a lock. Where
-/// that can happen, write `lock=$(redismutex hold KEY) || exit; eval "$lock"`.
+/// In fish, pipe the output to source. If the system has no /proc, as on macOS, add --pid with the
+/// process id of the shell, and see docs/reference/platforms.md. If the output is read by a program
+/// that is not a shell, add --pid with that program's process id. If the script has sudo steps, run
+/// hold with sudo too, and add --pid in the same way. If the lock must outlive the shell, as
+/// between the steps of a CI job, set --pid to 0, and end with release and its option --value.
 ///
-/// With several locks, the variables describe the latest, and `release KEY` finds the right token
-/// and server. The lock belongs to the shell that evaluates the output. If you start `hold` through
-/// `timeout` or another wrapper, evaluate its output within 5 seconds. The evaluation fails with 79
-/// if the lock is gone.
+/// If redismutex is missing or killed, it prints nothing, and eval succeeds without a lock. Where
+/// that can happen, store the output in a variable, exit if that fails, and then evaluate the
+/// variable.
+///
+/// With several locks, the variables describe the latest, and "release KEY" finds the right token
+/// and server. The lock belongs to the shell that evaluates the output. If you start this command
+/// through timeout or another wrapper, evaluate its output within 5 seconds. The evaluation fails
+/// with 79 if the lock is gone.
 ///
 /// When the shell exits or is killed, the lock is kept until the shell's foreground step ends. It
-/// is not kept for jobs started with `&`. A step with `</dev/null`, an empty environment, its own
-/// session or another user is recognized only if it has run for 250 ms and is last in its pipeline.
-/// The automatic release takes a moment, so release the lock in the script if the next command must
-/// find it free. Do the same if the shell is PID 1 of a container: its exit kills the process that
-/// would release the lock.
+/// is not kept for jobs started with "&". A step with /dev/null as its input, an empty environment,
+/// its own session or another user is recognized only if it has run for 250 ms and is last in its
+/// pipeline. The automatic release takes a moment, so release the lock in the script if the next
+/// command must find it free. Do the same if the shell is PID 1 of a container: its exit kills the
+/// process that would release the lock.
 ///
 /// If the lock is lost, an interactive shell survives and only its jobs end. A process of another
 /// user cannot be stopped, and is named on the shell's standard error. With --pid, nothing is
-/// written to a socket or to another user's file. Killing a background process of `hold` counts as
-/// a loss within 2 seconds. If signal 9 hits all of them at once, the script keeps running and the
-/// lock expires.
+/// written to a socket or to another user's file. Killing a background process of this command
+/// counts as a loss within 2 seconds. If signal 9 hits all of them at once, the script keeps
+/// running and the lock expires.
 ///
-/// By default, `systemctl stop` sends TERM to those background processes too, which counts as a
-/// loss and cuts the script's cleanup short. Give the unit `KillMode=mixed`, or use `run`.
+/// By default, "systemctl stop" sends TERM to those background processes too, which counts as a
+/// loss and cuts the script's cleanup short. Give the unit KillMode=mixed, or use "redismutex run".
 ///
 /// PID 1 of a container ignores TERM and KILL. So if the script is PID 1 and has no trap for TERM,
 /// the output sets a trap for VTALRM. If the lock is lost, that trap ends the script with 79. That
-/// does not work in fish, after `exec`, or with `-c` in any shell but dash: use `redismutex run`,
-/// or start the container with `--init`.
+/// does not work in fish, after exec, or with -c in any shell but dash: use "redismutex run", or
+/// start the container with --init.
 ///
-/// `hold` is not the parent of the script, so it has to guess which processes are the script's, and
-/// that guess is never complete. Where it matters that the job stops, use `redismutex run`. A
-/// descendant whose parent has exited is found by the owner token in its environment, and on a busy
-/// host may get TERM late. It is missed if it has cleared its environment, has overwritten it to
-/// set its own title, has left the session, belongs to another user, or is hidden in /proc. Such an
-/// orphan does not keep the lock either, as when `timeout` ends a script in a `sudo` step.
+/// This command is not the parent of the script, so it has to guess which processes are the
+/// script's, and that guess is never complete. Where it matters that the job stops, use "redismutex
+/// run". A descendant whose parent has exited is found by the owner token in its environment, and
+/// on a busy host may get TERM late. It is missed if it has cleared its environment, has
+/// overwritten it to set its own title, has left the session, belongs to another user, or is hidden
+/// in /proc. Such an orphan does not keep the lock either, as when timeout ends a script in a sudo
+/// step.
 #[derive(Args)]
 pub(crate) struct HoldArgs {
     /// The name of the lock.
@@ -62,8 +70,8 @@ pub(crate) struct HoldArgs {
     pub(crate) share: ShareArgs,
     #[command(flatten)]
     pub(crate) busy: BusyArgs,
-    /// How long the lock lasts unless renewed. An `expiry` in the URL replaces the default. Without
-    /// one, the URL's `longest_lease` caps the default.
+    /// How long the lock lasts unless renewed. An expiry in the URL replaces the default. Without
+    /// one, the URL's longest_lease caps the default.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]
     pub(crate) expiry: Duration,
     /// Treat the lock as lost after this time.
@@ -80,7 +88,7 @@ pub(crate) struct HoldArgs {
     /// Also report when the lock was acquired, and how long that took.
     #[arg(short, long, conflicts_with = "quiet")]
     pub(crate) verbose: bool,
-    /// The holder's name in `ls` and `inspect`, instead of host, PID and `hold`.
+    /// The holder's name in ls and inspect, instead of host, PID and "hold".
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
 

@@ -13,9 +13,9 @@ pub(crate) struct ServerArgs {
     #[arg(long)]
     pub(crate) url: Vec<String>,
     /// Use a private server, shared by this user's programs on this machine and started on demand.
-    /// REDISMUTEX_URL and REDIS_URL are ignored. If a systemd service with `User=` starts the
-    /// server, the server ends with that service, unless you have run `loginctl enable-linger
-    /// USER`.
+    /// REDISMUTEX_URL and REDIS_URL are ignored. If a systemd service with User= starts the
+    /// server, the server ends with that service, unless you have run "loginctl enable-linger
+    /// USER".
     #[arg(long, conflicts_with_all = ["url", "password_file", "ca_file", "cert_file"])]
     pub(crate) local: bool,
     /// Read the password from this file at every connection.

@@ -43,7 +43,7 @@ const SUMMARIES: &[(&str, &str)] = &[
     ("quiet", "Print nothing about waiting or a busy lock"),
     ("verbose", "Also report the lock's progress"),
     ("status-fd", "Write events as JSON to this file descriptor"),
-    ("label", "The holder's name in `ls` and `inspect`"),
+    ("label", "The holder's name in ls and inspect"),
     // The server
     ("url", "The server [default: REDISMUTEX_URL, else REDIS_URL]"),
     ("local", "Use a private server on this machine"),

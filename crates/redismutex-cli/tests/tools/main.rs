@@ -16,6 +16,7 @@ mod doctor_risks;
 mod doctor_rules;
 mod documents;
 mod era_keys;
+mod evaluated_help;
 mod exporter;
 mod exporter_grants;
 mod fallback_wait;
