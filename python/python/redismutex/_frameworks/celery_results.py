@@ -24,22 +24,22 @@ class Results:
         self._task = task
         # Each concurrent sender needs its own, because `redis_max_connections` limits an instance.
         self._idle_backends: list[KeyValueStoreBackend] = []
-        self._skipped_until = 0.0
-        self._is_failing = False
+        # Set from a failure until the next answer, and so also after the skipping has ended.
+        self._retry_at: Optional[float] = None
 
     def has_ended(self, task_id: str) -> bool:
         """`False` if the backend cannot tell. To send the call instead would not help: Celery
         subscribes to the result first, and raises if the backend is down."""
-        if _log.now() < self._skipped_until:
+        if _log.now() < (self._retry_at or 0.0):
             return False
         try:
             state = self._state(task_id)
         except Exception as error:
             raise_if_interrupt(error)
             # Besides redis-py, the result's serializer and a subclass of the backend can raise.
-            self._skipped_until = _log.now() + _SKIP_SECONDS
-            if not self._is_failing:
-                self._is_failing = True
+            is_new_outage = self._retry_at is None
+            self._retry_at = _log.now() + _SKIP_SECONDS
+            if is_new_outage:
                 _log.logger.warning(
                     "calls of %s may be merged into a task that has ended: "
                     "check that this process can read its result backend (%s)",
@@ -47,8 +47,8 @@ class Results:
                     str(error),
                 )
             return False
-        if self._is_failing:
-            self._is_failing = False
+        if self._retry_at is not None:
+            self._retry_at = None
             _log.logger.warning("the result backend of %s can be read again", self._task.name)
         return state in states.READY_STATES
 
