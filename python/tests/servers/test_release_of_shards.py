@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 
 import pytest
 import redis
@@ -14,6 +15,9 @@ from redismutex._transport.client.base import BaseClientGrant
 from support.clusters import form_cluster
 from support.waiting import PATIENCE, PATIENT, done, end_other_tasks
 
+# After a connection error, redis-py's asyncio cluster may leave connections to the garbage collector.
+pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")
+
 # Keys are released in reverse order, so those of the second shard come first.
 ON_FIRST_SHARD = ["a{b}", "b{b}"]
 ON_SECOND_SHARD = ["c{a}", "d{a}", "e{d}"]
@@ -24,7 +28,9 @@ def shards(own_server):
     options = ["--cluster-enabled", "yes", "--cluster-require-full-coverage", "no"]
     nodes = [own_server(*options, "--cluster-node-timeout", "600000") for _ in range(2)]
     form_cluster(nodes)
-    return nodes
+    yield nodes
+    # Otherwise those connections would warn in a later test.
+    gc.collect()
 
 
 @contextlib.asynccontextmanager
