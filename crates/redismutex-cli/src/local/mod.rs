@@ -13,10 +13,6 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::{Once, OnceLock};
 
 const MAX_LISTED_LOCKS: usize = 3;
-/// The services of Debian's cron and of cronie. They have `KillMode=process`, so their end spares
-/// the server, and they would mail the warning after each boot.
-const CRON_CGROUPS: [&str; 3] =
-    ["/system.slice/cron.service", "/system.slice/crond.service", "/system.slice/cronie.service"];
 
 /// Set once for the process, because any use of the server's options may start the server.
 static WARNING_STYLE: OnceLock<WarningStyle> = OnceLock::new();
@@ -66,18 +62,10 @@ pub(crate) fn ensure() -> Result<String, Failure> {
     let start_warning = server.ensure_running()?;
     if let Some(warning) = start_warning
         && !style.is_quiet
-        && !is_under_cron()
     {
         warn(&warning, style.is_json);
     }
     Ok(server.url())
-}
-
-/// Whether this process is in one of [`CRON_CGROUPS`], so that a server which it starts is safe.
-fn is_under_cron() -> bool {
-    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    // Each line is `ID:CONTROLLERS:PATH`.
-    cgroups.lines().filter_map(|line| line.rsplit(':').next()).any(|it| CRON_CGROUPS.contains(&it))
 }
 
 pub(crate) fn run(args: &LocalArgs) -> Result<u8, Failure> {

@@ -2,9 +2,19 @@
 
 use nix::unistd::{Uid, User};
 
-/// The warning for a server that shares the cgroup of this process. `None` outside a service.
+/// The services of Debian's cron and of cronie. They have `KillMode=process`, so their end spares
+/// the server, and they would mail the warning after each boot.
+const CRON_CGROUPS: [&str; 3] =
+    ["/system.slice/cron.service", "/system.slice/crond.service", "/system.slice/cronie.service"];
+
+/// The warning for a server that shares the cgroup of this process. `None` outside a service, and
+/// under cron.
 pub(super) fn warning() -> Option<String> {
     let cgroups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+    let mut paths = cgroups.lines().filter_map(|line| line.rsplit(':').next());
+    if paths.any(|path| CRON_CGROUPS.contains(&path)) {
+        return None;
+    }
     let service = service_of(&cgroups)?;
     let uid = Uid::current();
     let remedy = if uid.is_root() {
