@@ -93,3 +93,19 @@ fn is_transient(args: &RunArgs, error: &Error) -> bool {
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::args::{Cli, Command};
+    use clap::Parser as _;
+
+    #[test]
+    fn durations_reach_the_settings_of_the_core() {
+        let line = "redismutex run --url redis://h --wait 136 --expiry 303 --max-hold 187 k true";
+        let Command::Run(args) = Cli::parse_from(line.split(' ')).into_command() else { panic!() };
+        let settings = format!("{:?}", super::builder(&args, "true".as_ref()).unwrap());
+        for duration in ["block_time: 136s", "expiry: 303s", "max_hold: Some(187s)"] {
+            assert!(settings.contains(duration), "{duration} is not in {settings}");
+        }
+    }
+}
