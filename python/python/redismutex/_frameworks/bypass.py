@@ -87,8 +87,8 @@ def has_unread_options(task: Any, options: Collection[str]) -> bool:
 
 
 def _is_own_option(task: Any, name: str) -> bool:
-    """Whether the option was given to this very task. One that comes from a base class, or from an
-    annotation of many tasks, is meant for those of them that have a lock."""
+    """Whether the option shows that this task is meant to have a lock. An option of a base class or
+    of an annotation of many tasks does not, except for a base class's `mutex_key`."""
     from celery.app.annotations import resolve_all
 
     if name not in vars(type(task)):
