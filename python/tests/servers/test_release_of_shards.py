@@ -15,7 +15,8 @@ from redismutex._transport.client.base import BaseClientGrant
 from support.clusters import form_cluster
 from support.waiting import PATIENCE, PATIENT, done, end_other_tasks
 
-# After a connection error, redis-py's asyncio cluster may leave connections to the garbage collector.
+# After a connection error, redis-py's asyncio cluster may leave connections to the garbage
+# collector.
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")
 
 # Keys are released in reverse order, so those of the second shard come first.
