@@ -19,11 +19,24 @@ fn redirects(server: &Server) -> u64 {
 #[test]
 fn lock_costs_no_redirect() {
     let cluster = Cluster::start();
-    let mutex = connect(&cluster.url());
-    for number in 0..60 {
-        mutex.acquire(format!("key:{number}")).unwrap().release().unwrap();
+    let mutex = connect(&format!("redis+cluster://{}", cluster.servers()[0].address()));
+    // If an owner is slow to connect, as on a busy machine, the client asks another node by GET
+    // whether the slot has moved. The answer is a MOVED, but no request of a lock is redirected.
+    let slow = cluster.servers()[2].pause();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            thread::sleep(ms(1000));
+            drop(slow);
+        });
+        for number in 0..60 {
+            mutex.acquire(format!("key:{number}")).unwrap().release().unwrap();
+        }
+    });
+    for server in cluster.servers() {
+        let stats = server.admin().info("commandstats", "cmdstat_get").unwrap_or_default();
+        let rejected = stats.split(',').find_map(|it| it.strip_prefix("rejected_calls="));
+        assert_eq!(redirects(server), rejected.map_or(0, |count| count.parse().unwrap()));
     }
-    assert_eq!(cluster.servers().iter().map(redirects).sum::<u64>(), 0);
 }
 
 /// The address of a whole cluster may lead to any node, and a primary that died comes back as a

@@ -2,7 +2,7 @@
 
 use crate::{Waiter, builder, connect, hand_on, ms};
 use redismutex::{Guard, RedisMutex};
-use redismutex_testkit::{Cluster, Flavor, PATIENCE, Server, eventually};
+use redismutex_testkit::{Cluster, Flavor, PATIENCE, Server, eventually, next_renewal};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -12,8 +12,9 @@ use tokio::task::{JoinSet, block_in_place};
 const KEYS: usize = 100;
 /// A renewal in a slot that moves takes seven round trips where its connections are new.
 const EXPIRY: Duration = ms(9000);
+/// Leaves a starved process 16 s for each renewal of its hundred locks.
+const PATIENT_EXPIRY: Duration = ms(24_000);
 const DELAY: Duration = ms(500);
-const MOVE_LASTS: Duration = ms(7000);
 
 /// Two hundred clients in one process keep a slow machine busy: a second test of them would starve
 /// both.
@@ -50,8 +51,9 @@ async fn release(held: Vec<Held>) {
 /// lock, alone.
 async fn hold_and_wait(cluster: &Cluster) -> (Vec<Held>, JoinSet<()>) {
     // At its new owner the slot grants no free lock until the longest lease is over.
-    let builder = || RedisMutex::builder(cluster.url()).expiry(EXPIRY).longest_lease(EXPIRY);
-    let builder = || builder().block_time(PATIENCE * 2);
+    let builder =
+        || RedisMutex::builder(cluster.url()).expiry(PATIENT_EXPIRY).longest_lease(PATIENT_EXPIRY);
+    let builder = || builder().block_time(PATIENCE * 4);
     let mutex = builder().delay(DELAY).connect().await.unwrap();
     let other = builder().delay(DELAY).connect().await.unwrap();
     let (mut held, mut waiters) = (Vec::new(), JoinSet::new());
@@ -101,7 +103,10 @@ async fn moves_key_by_key(flavor: Flavor) {
         }
     }
     let (begun, before) = (Instant::now(), requests());
-    tokio::time::sleep(MOVE_LASTS).await;
+    // The move lasts until each lease has been renewed in it.
+    let renewals: Vec<_> =
+        held.iter().map(|(guard, _)| next_renewal(|| guard.remaining())).collect();
+    block_in_place(|| renewals.into_iter().for_each(eventually));
     let asked = requests() - before;
     // Each waiter polls every `DELAY` and each holder renews, with three requests each time at
     // most.
@@ -117,7 +122,7 @@ async fn moves_key_by_key(flavor: Flavor) {
             waiter.unwrap();
         }
     };
-    tokio::time::timeout(PATIENCE, done).await.expect("somebody still waits");
+    tokio::time::timeout(PATIENT_EXPIRY + PATIENCE, done).await.expect("somebody still waits");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
