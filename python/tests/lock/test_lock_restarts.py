@@ -58,7 +58,8 @@ def test_retries_end_with_those_of_the_client_or_the_reply_timeout(
     began = time.monotonic()
     with Stopwatch() as watch, pytest.raises(redis.ConnectionError):
         lock_with(retry, quiet_server, Lock, **settings).acquire()
-    assert time.monotonic() - began >= 1 and watch.seconds < PATIENCE / 2
+    # Either limit is one second, and the default `reply_timeout` would be five.
+    assert time.monotonic() - began >= 1 and watch.seconds < 4
 
 
 def test_full_server_is_not_asked_again(own_server: Callable[..., Server]) -> None:

@@ -142,9 +142,9 @@ fn repeat_keeps_nothing_of_the_runs_before() {
     let runs = |count| eventually(|| log.exists() && read(&log).lines().count() >= count);
     assert!(runs(2));
     let early = open();
-    assert!(runs(7));
-    // One of them may be under way.
-    assert!(eventually(|| open() <= early + 4), "{early} descriptors became {}", open());
+    // A run that is under way has a few of its own, so more runs follow than it could hide.
+    assert!(runs(22));
+    assert!(eventually(|| open() <= early), "{early} descriptors became {}", open());
 }
 
 #[test]

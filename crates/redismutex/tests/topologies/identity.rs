@@ -83,6 +83,9 @@ fn learned_sentinel_that_moved_to_another_installation_is_ignored() {
     first.kill9();
     proxy.turn_to(moved.address());
     proxy.close_all();
+    proxy.clear_log();
+    // Only the client is left to use the proxy.
+    eventually(|| proxy.log().iter().any(|request| request[0].eq_ignore_ascii_case(b"SENTINEL")));
     assert!(!guard.lost_within(ms(2500)));
     assert_eq!(foreign.admin().keys_matching("*"), [""; 0]);
 }
