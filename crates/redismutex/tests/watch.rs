@@ -5,17 +5,13 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 use redismutex::blocking::{Guard, RedisMutex};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child, eventually};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child, eventually, ms};
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
 /// The lease of a holder that dies.
 const LAST_LEASE: Duration = ms(800);
-
-const fn ms(n: u64) -> Duration {
-    Duration::from_millis(n)
-}
 
 #[test]
 #[ignore = "runs in a child process"]

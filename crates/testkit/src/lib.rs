@@ -68,5 +68,6 @@ pub use simulated::{
 };
 pub use threads::own_threads;
 pub use wait::{
-    BEYOND_PATIENCE, LONG_LEASE, PATIENCE, RENEWED_LEASE, eventually, next_renewal, patient,
+    BEYOND_PATIENCE, LONG_LEASE, PATIENCE, RENEWED_LEASE, eventually, ms, next_renewal, patient,
+    within,
 };

@@ -45,12 +45,25 @@ pub(crate) fn until<T>(what: &str, mut ask: impl FnMut() -> Result<T, String>) -
 
 /// Polls `condition` until it is true. Panics after [`PATIENCE`], at the caller's line.
 #[track_caller]
-pub fn eventually(mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+pub fn eventually(condition: impl FnMut() -> bool) {
+    assert!(within(PATIENCE, condition), "the condition stayed false for {PATIENCE:?}");
+}
+
+/// Polls `condition`, and returns whether it has become true within `patience`.
+pub fn within(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
+    let deadline = Instant::now() + patience;
     while !condition() {
-        assert!(Instant::now() < deadline, "the condition stayed false for {PATIENCE:?}");
+        if Instant::now() > deadline {
+            return false;
+        }
         thread::sleep(PAUSE);
     }
+    true
+}
+
+#[must_use]
+pub const fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
 }
 
 /// A condition for [`eventually`]: the lease whose time `remaining` tells was renewed after this

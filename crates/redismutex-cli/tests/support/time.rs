@@ -1,7 +1,6 @@
 //! The time limits of the tests, and polling within them.
 
-use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE};
-use std::time::{Duration, Instant};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, within};
 
 /// For a test that has to wait for a renewal or for the end of a lease. The first renewal comes
 /// after 2 s, and may be more than 3 s late.
@@ -21,15 +20,8 @@ pub(crate) fn long_lease() -> &'static str {
 }
 
 /// Whether `what` becomes true within [`PATIENCE`].
-pub(crate) fn eventually(mut what: impl FnMut() -> bool) -> bool {
-    let until = Instant::now() + PATIENCE;
-    while Instant::now() < until {
-        if what() {
-            return true;
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    false
+pub(crate) fn eventually(what: impl FnMut() -> bool) -> bool {
+    within(PATIENCE, what)
 }
 
 /// Waits for the next renewal of the lock `key`.

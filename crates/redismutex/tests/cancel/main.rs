@@ -6,12 +6,8 @@
 mod dropped;
 mod sweep;
 
-use redismutex_testkit::{Admin, LONG_LEASE};
-use std::time::{Duration, Instant};
-
-const fn ms(n: u64) -> Duration {
-    Duration::from_millis(n)
-}
+use redismutex_testkit::{Admin, LONG_LEASE, ms};
+use std::time::Instant;
 
 /// Whether it comes true long before a `LONG_LEASE` would end.
 fn soon(mut is_so: impl FnMut() -> bool) -> bool {

@@ -2,8 +2,8 @@
 
 use crate::setups::{Running, Seen, Setup};
 use redismutex::{Error, Fence, Inspection, RedisMutex, blocking};
-pub(crate) use redismutex_testkit::RENEWED_LEASE;
 use redismutex_testkit::{LONG_LEASE, PATIENCE};
+pub(crate) use redismutex_testkit::{RENEWED_LEASE, ms};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -338,8 +338,4 @@ pub(crate) async fn until_renewed(remaining: impl Fn() -> Duration) {
         now > std::mem::replace(&mut before, now)
     })
     .await;
-}
-
-pub(crate) const fn ms(n: u64) -> Duration {
-    Duration::from_millis(n)
 }

@@ -3,17 +3,13 @@
 #![allow(dead_code, unused_macros, unused_imports, reason = "no test program uses all of it")]
 
 use redismutex::{Error, Fence, blocking};
-pub(crate) use redismutex_testkit::RENEWED_LEASE;
 use redismutex_testkit::proxy::Matcher;
 use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Server, eventually, patient};
+pub(crate) use redismutex_testkit::{RENEWED_LEASE, ms, within};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
-
-pub(crate) const fn ms(n: u64) -> Duration {
-    Duration::from_millis(n)
-}
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
@@ -284,20 +280,6 @@ impl Bench {
 #[track_caller]
 pub(crate) fn await_renewal(remaining: impl Fn() -> Duration) {
     eventually(redismutex_testkit::next_renewal(remaining));
-}
-
-/// Whether it comes true in time.
-pub(crate) fn within(patience: Duration, mut is_so: impl FnMut() -> bool) -> bool {
-    let until = Instant::now() + patience;
-    loop {
-        if is_so() {
-            return true;
-        }
-        if Instant::now() > until {
-            return false;
-        }
-        thread::sleep(ms(5));
-    }
 }
 
 /// Scripts with this number of keys and arguments: that tells them apart.

@@ -29,13 +29,9 @@ mod votes;
 
 use redismutex::blocking::{Builder, Guard, RedisMutex};
 use redismutex_core::DEFAULT_REPLY_TIMEOUT;
-use redismutex_testkit::{BEYOND_PATIENCE, PATIENCE, Server, eventually};
+use redismutex_testkit::{BEYOND_PATIENCE, PATIENCE, Server, eventually, ms};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
-
-const fn ms(n: u64) -> Duration {
-    Duration::from_millis(n)
-}
 
 /// The limit of a hand-off by message. It cannot be `PATIENCE`: where servers fail over, a waiter
 /// polls every 7 s, whatever its settings.

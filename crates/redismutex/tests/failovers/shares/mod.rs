@@ -10,14 +10,10 @@ use load::{Load, RESIDENTS, key};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, LONG_LEASE, Rng, Server, eventually};
+use redismutex_testkit::{Cluster, LONG_LEASE, Rng, Server, eventually, ms};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
-
-const fn ms(count: u64) -> Duration {
-    Duration::from_millis(count)
-}
 
 /// The lease in the long tests, which is longer than most failovers take.
 const LEASE: Duration = ms(6000);
