@@ -43,11 +43,13 @@ impl Transcript {
         let _ = writeln!(self.text, "{seconds:4.1} s  {}", line.trim_end());
     }
 
-    /// Leaves out the loading of scripts, and the repeated reads of a proof.
+    /// Leaves out the loading of scripts, the requests that a batch has skipped, and the repeated
+    /// reads of a proof.
     pub(crate) fn add_request(&mut self, now: Nanos, served: &ServedRequest<'_>) {
         let is_unknown_script =
             matches!(served.reply, Reply::Error(text) if text.starts_with("NOSCRIPT"));
-        if is_unknown_script {
+        let is_skipped = matches!((served.call, served.reply), (Call::Script { .. }, Reply::Nil));
+        if is_unknown_script || is_skipped {
             return;
         }
         let Some(name) = name_of(served.call) else { return };

@@ -74,6 +74,9 @@ pub(super) fn run(keys: &mut Keyspace, words: &[&[u8]]) -> Reply {
         (b"INFO", [section]) if section.eq_ignore_ascii_case(b"server") => {
             Ok(Reply::Bulk(server_info(keys).into_bytes()))
         }
+        (b"INFO", [section]) if section.eq_ignore_ascii_case(b"memory") => {
+            Ok(Reply::Bulk(b"maxmemory:0\r\nmaxmemory_policy:noeviction\r\n".to_vec()))
+        }
         (b"INFO", [section]) if section.eq_ignore_ascii_case(b"stats") => {
             Ok(Reply::Bulk(keys.replication.stats().into_bytes()))
         }
