@@ -16,6 +16,8 @@ def test_redirects_of_many_slots_are_one_outage(own_server, caplog):
     form_cluster([owner])
     cluster_command(successor, "MEET", owner.host, owner.port)
     eventually(lambda: is_ready(successor))
+    # With a lower epoch, the successor would lose its slots again, and become a replica.
+    assert cluster_command(successor, "BUMPEPOCH").startswith(b"BUMPED")
     # With this scheme, the client follows no redirect.
     mutex = redismutex.RedisMutex(owner.url.replace("/1?", "/0?"), expiry=9, renew=True)
     guards = [mutex.acquire(f"moved:{number}") for number in range(LOCKS)]
@@ -23,7 +25,6 @@ def test_redirects_of_many_slots_are_one_outage(own_server, caplog):
         for guard in guards:
             slot = cluster_command(owner, "KEYSLOT", guard.key)
             cluster_command(successor, "SETSLOT", slot, "NODE", cluster_command(successor, "MYID"))
-        cluster_command(successor, "BUMPEPOCH")
         # The losses come after all failures in the log.
         eventually(lambda: sum("lost" in line and "could not renew" not in line for line in ours(caplog)) >= LOCKS)
     for guard in guards:
