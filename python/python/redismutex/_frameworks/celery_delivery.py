@@ -155,7 +155,7 @@ class _TaskDelivery:
             try:
                 marker = self._own_mutex.try_acquire(self._marker, expiry=expiry, limit=None)
             except MutexPausedError:
-                # The marker excludes nobody, so it need not wait for the holders of lost locks.
+                # A failover pause protects holders of lost locks, and a marker is no lock.
                 marker = self._task._queued_markers.acquire_despite_pause(self._marker, expiry)
         except MutexError as error:
             logger.warning("a duplicate of %s would run again: %s", self.name, error)
