@@ -18,13 +18,14 @@ pub(crate) fn run(run: &BenchRun) {
     let program = std::env::var("REDISMUTEX_PROGRAM").unwrap_or_else(|_| BUILT.to_owned());
     assert!(Path::new(&program).exists(), "no {program}: cargo build --release -p redismutex-cli");
     let mut ours = Command::new(program);
-    ours.args(["run", "job", "true"]).env("REDISMUTEX_URL", run.server.url());
+    ours.args(["run", "job", "true"]).env("REDISMUTEX_URL", run.server.bare_url());
     let mut flock = Command::new("flock");
     flock.arg(run.server.dir().join("job")).arg("true");
     let compared = alternate(run.rounds, || each(&mut ours), || each(&mut flock));
     run.compared("run KEY true", "flock", compared);
 
-    let mut alone = redismutex_bench::worker::command(&format!("unguarded {}", run.server.url()));
+    let mut alone =
+        redismutex_bench::worker::command(&format!("unguarded {}", run.server.bare_url()));
     let compared = alternate(run.rounds, || each(&mut ours), || each(&mut alone));
     run.compared("run KEY true", "no guardian", compared);
 }

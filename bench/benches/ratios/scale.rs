@@ -36,7 +36,7 @@ pub(crate) fn run(run: &BenchRun) {
 /// Measures the server's CPU share and command rate while 10 000 guards are being renewed.
 fn renewal(run: &BenchRun) {
     let (runtime, server, expiry) = (crate::runtime(), Server::start(), Duration::from_secs(6));
-    let mutex = runtime.block_on(RedisMutex::builder(server.url()).expiry(expiry).connect());
+    let mutex = runtime.block_on(RedisMutex::builder(server.bare_url()).expiry(expiry).connect());
     let keys: Vec<_> = (0..10_000).map(|number| format!("held:{number}")).collect();
     let guards = runtime.block_on(acquire_each(&mutex.expect("a mutex"), &keys));
     let admin = server.admin();
@@ -72,7 +72,7 @@ fn fresh_server() -> Server {
     let server = Server::start();
     // Turn off Redis 7's latency histograms, whose memory would be counted too. Older servers lack
     // the setting, so an error is ignored.
-    let mut connection = redismutex_bench::floor::connect(server.url());
+    let mut connection = redismutex_bench::floor::connect(server.bare_url());
     let _ = redis::cmd("CONFIG").arg(&["SET", "latency-tracking", "no"]).exec(&mut connection);
     server
 }
@@ -94,7 +94,7 @@ fn row(run: &BenchRun, name: &str, count: usize, time: Duration, client: u64, se
 fn in_one_process(run: &BenchRun, role: &str, count: usize) {
     let server = fresh_server();
     let before = used(&server);
-    let mut worker = Worker::start(command(&format!("scale {role} {} {count}", server.url())));
+    let mut worker = Worker::start(command(&format!("scale {role} {} {count}", server.bare_url())));
     let case = format!("{count} {role}");
     let memory = match worker.number() {
         Ok(memory) => memory,
@@ -116,12 +116,13 @@ fn in_one_process(run: &BenchRun, role: &str, count: usize) {
 fn processes(run: &BenchRun, count: usize) {
     let server = fresh_server();
     let before = used(&server);
-    let hold = |number| Worker::start(command(&format!("scale holder {} {number}", server.url())));
+    let hold =
+        |number| Worker::start(command(&format!("scale holder {} {number}", server.bare_url())));
     let mut workers: Vec<_> = (0..count).map(hold).collect();
     let memory = workers.iter_mut().map(|worker| worker.number().expect("its memory")).sum();
     let grown = used(&server).saturating_sub(before);
-    let mutex = blocking::RedisMutex::connect(server.url()).expect("a mutex");
-    drop(mutex.acquire(crate::briefly_busy_key(&server.url())).expect("the lock"));
+    let mutex = blocking::RedisMutex::connect(server.bare_url()).expect("a mutex");
+    drop(mutex.acquire(crate::briefly_busy_key(&server.bare_url())).expect("the lock"));
     let started = Instant::now();
     for _ in 0..PAIRS {
         mutex.acquire("probe").and_then(|guard| guard.release()).expect("a free lock");

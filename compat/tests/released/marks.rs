@@ -24,7 +24,7 @@ fn a_current_client_raises_the_mark_of_a_released_one() {
         assert!(released.settle(&"a".repeat(40)).1 > 0);
         assert_eq!(newest_mark(&server), 0);
 
-        let current = connect(format!("{}?acknowledged_by=1", sentinel.url()));
+        let current = connect(format!("{}&acknowledged_by=1", sentinel.url()));
         eventually(|| {
             assert!(current.try_acquire(KEY).is_err());
             newest_mark(&server) == 1
@@ -56,7 +56,7 @@ fn a_released_client_raises_the_mark_of_a_current_one() {
 fn upgrade_and_rollback_cause_no_pause_with_acknowledged_by() {
     for release in Release::since(Release::V2_0_0C) {
         let service = Service::start(release);
-        let url = format!("{}?acknowledged_by=1", service.sentinel.url());
+        let url = format!("{}&acknowledged_by=1", service.sentinel.url());
         let takes_the_lock = || connect(url.clone()).acquire(KEY).unwrap().release().unwrap();
         takes_the_lock();
         let released = service.fail_over();

@@ -6,18 +6,18 @@
 mod support;
 
 use redismutex::blocking::{MultiGuard, RedisMutex};
-use redismutex_testkit::{PATIENCE, Server, eventually, patient};
+use redismutex_testkit::{PATIENCE, Server, eventually};
 use std::pin::pin;
 use std::sync::{Arc, mpsc};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
-use support::{Guard, Kind, Mutex, RENEWED_LEASE, within};
+use support::{AnyGuard, Guard, Kind, Mutex, RENEWED_LEASE, within};
 use tokio_util::sync::CancellationToken;
 
 fn token(guard: &Guard) -> CancellationToken {
-    match guard {
-        Guard::Async(_, guard) => guard.cancellation_token(),
-        Guard::Blocking(guard) => guard.cancellation_token(),
+    match &**guard {
+        AnyGuard::Async(guard) => guard.cancellation_token(),
+        AnyGuard::Blocking(guard) => guard.cancellation_token(),
     }
 }
 
@@ -68,7 +68,7 @@ fn ended_token_is_cancelled_while_the_server_still_has_every_key() {
         }
     }
     let server = Arc::new(Server::start());
-    let mutex = RedisMutex::connect(patient(server.url())).unwrap().with_block_time(PATIENCE);
+    let mutex = RedisMutex::connect(server.url()).unwrap().with_block_time(PATIENCE);
     let endings: [fn(MultiGuard); 3] = [drop, |guard| guard.release().unwrap(), MultiGuard::leak];
     for end in endings {
         let guard = mutex.acquire_all(["a", "b"]).unwrap();

@@ -120,7 +120,7 @@ fn cancelled_connects_leave_nothing() {
     let admin = server.admin();
     let runtime = runtime();
     runtime.block_on(async {
-        connect_and_give_up(server.url()).await;
+        connect_and_give_up(server.bare_url()).await;
         connect_and_give_up(silent.url()).await;
     });
     assert!(within(PATIENCE, || silent.open() == 0), "{} are open", silent.open());
@@ -150,7 +150,7 @@ async fn last_drop_takes(
 ) -> Duration {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
-    let mutex = RedisMutex::builder(proxy.url())
+    let mutex = RedisMutex::builder(proxy.bare_url())
         .expiry(RENEWED_LEASE)
         .block_time(PATIENCE)
         .build()
@@ -239,7 +239,7 @@ fn process_has_two_threads_and_each_mutex_two_connections() {
     let asyncs: Vec<_> = runtime.block_on(async {
         let mut all = Vec::new();
         for number in 0..10 {
-            let mutex = RedisMutex::builder(server.url())
+            let mutex = RedisMutex::builder(server.bare_url())
                 .expiry(RENEWED_LEASE)
                 .block_time(PATIENCE)
                 .connect()
@@ -252,7 +252,7 @@ fn process_has_two_threads_and_each_mutex_two_connections() {
     });
     let blockings: Vec<_> = (0..10)
         .map(|number| {
-            let mutex = blocking::RedisMutex::builder(server.url())
+            let mutex = blocking::RedisMutex::builder(server.bare_url())
                 .expiry(RENEWED_LEASE)
                 .block_time(PATIENCE)
                 .connect()
@@ -285,7 +285,7 @@ fn guard_dropped_last_is_given_back_when_the_server_is_back() {
     let proxy = Proxy::start(server.address());
     let lost = proxy.rule(Rule::when(release_requests()).first(1).then(Action::CloseBefore));
     runtime().block_on(async {
-        let mutex = RedisMutex::builder(proxy.url()).expiry(LONG_LEASE).build().unwrap();
+        let mutex = RedisMutex::builder(proxy.bare_url()).expiry(LONG_LEASE).build().unwrap();
         drop(mutex.acquire("k").await.unwrap());
     });
     assert!(lost.wait_fired(PATIENCE));

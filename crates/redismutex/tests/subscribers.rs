@@ -15,7 +15,7 @@ use std::fmt;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, Once, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
-use support::{Guard, Kind, Mutex as AnyMutex, ms, within};
+use support::{Guard, Kind, Mutex as TestMutex, ms, within};
 use tracing::field::{Field, Visit};
 use tracing::span;
 
@@ -176,8 +176,8 @@ fn was_told(words: &[&str]) -> bool {
     within(PATIENCE, || lock(&TOLD).iter().any(|line| words.iter().all(|it| line.contains(it))))
 }
 
-fn mutex(kind: Kind, server: &Server) -> AnyMutex {
-    AnyMutex::new(kind, server.url()).expiry(LONG_LEASE).block(PATIENCE)
+fn mutex(kind: Kind, server: &Server) -> TestMutex {
+    TestMutex::new(kind, server.bare_url()).expiry(LONG_LEASE).block(PATIENCE)
 }
 
 fn await_renewals(guards: &[Guard]) {
@@ -285,7 +285,7 @@ fn losses_and_failing_renewals_are_told_in_one_line_each() {
     let _turn = my_turn();
     let server = Server::start();
     let mutex = mutex(Kind::Blocking, &server).expiry(ms(1500));
-    let mutex = mutex.with(|it| it, |it| it.with_label("night\nly"));
+    let mutex = mutex.with(|it| it.with_label("night\nly"));
     let fence = {
         let guard = mutex.acquire("two\nlines").unwrap();
         let paused = server.pause();
@@ -340,8 +340,8 @@ fn end_of_a_dropped_guard_is_told() {
     }
 }
 
-fn labelled(kind: Kind, server: &Server, label: &'static str) -> AnyMutex {
-    mutex(kind, server).with(|it| it.with_label(label), |it| it.with_label(label))
+fn labelled(kind: Kind, server: &Server, label: &'static str) -> TestMutex {
+    mutex(kind, server).with(|it| it.with_label(label))
 }
 
 #[test]
@@ -379,10 +379,8 @@ fn default_label_is_in_events_but_not_in_metrics() {
 fn cancelled_wait_is_no_longer_counted() {
     let _turn = my_turn();
     let server = Server::start();
-    let AnyMutex::Async(runtime, mutex) = labelled(Kind::Async, &server, "gives up") else {
-        unreachable!();
-    };
-    runtime.block_on(async {
+    let TestMutex { executor, any: mutex } = labelled(Kind::Async, &server, "gives up");
+    executor.block_on(async {
         let guard = mutex.acquire("held").await.unwrap();
         tokio::time::timeout(ms(300), mutex.acquire("held")).await.unwrap_err();
         guard.release().await.unwrap();

@@ -103,7 +103,7 @@ fn planned_failover_is_proved_over_tls() {
     wait_for_replica(&old);
     let sentinel = ManualSentinel::start(([127, 0, 0, 1], old.port).into());
     let url = sentinel.url().replace("redis+sentinel://127.0.0.1", "rediss+sentinel://localhost");
-    let builder = blocking::RedisMutex::builder(url + "?sentinel_ssl=false");
+    let builder = blocking::RedisMutex::builder(url + "&sentinel_ssl=false");
     let builder = builder
         .expiry(LONG_LEASE)
         .longest_lease(BEYOND_PATIENCE)

@@ -8,6 +8,7 @@
 //! - [`ManualSentinel`] names a primary that the test chooses.
 //! - [`Cluster`] starts a cluster and migrates its slots.
 //! - [`Proxy`] drops, delays, duplicates and cuts traffic between client and server.
+//! - [`Relay`] is a slow link that also carries TLS.
 //! - [`RealProxy`] starts twemproxy or Envoy in front of a server.
 //! - [`SimulatedServer`] runs real scripts in memory, in virtual time.
 //! - [`Release`] assembles the recorded scripts of a released version.
@@ -35,6 +36,7 @@ pub mod proxy;
 mod random;
 #[cfg(unix)]
 mod real_proxy;
+mod relay;
 mod release;
 mod resp;
 mod rng;
@@ -55,6 +57,7 @@ pub use proxy::Proxy;
 pub use random::{random_key, random_key_named};
 #[cfg(unix)]
 pub use real_proxy::RealProxy;
+pub use relay::Relay;
 pub use release::Release;
 pub use resp::Reply;
 pub use rng::Rng;

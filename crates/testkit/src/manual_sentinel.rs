@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use crate::wait::patient;
 use crate::{Sentinels, Server};
 
 /// One Sentinel that never starts a failover or reconfigures a server, so that a test can change
@@ -36,9 +37,15 @@ impl ManualSentinel {
         self.name(replica.address());
     }
 
-    /// `redis+sentinel://host/service/0`.
+    /// [`bare_url`](Self::bare_url), made [`patient`]. Further parameters follow with `&`.
     #[must_use]
     pub fn url(&self) -> String {
+        patient(self.bare_url())
+    }
+
+    /// `redis+sentinel://host/service/0`.
+    #[must_use]
+    pub fn bare_url(&self) -> String {
         format!("redis+sentinel://{}/{}/0", self.0.address(), Sentinels::SERVICE)
     }
 }

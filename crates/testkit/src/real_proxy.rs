@@ -8,7 +8,7 @@ use crate::Server;
 use crate::is_installed;
 use crate::process::OwnedProcess;
 use crate::server::{Port, bound_command, named_by, on_path, spawn};
-use crate::wait::until;
+use crate::wait::{patient, until};
 
 /// A running twemproxy or Envoy, which is killed on drop.
 #[derive(Debug)]
@@ -66,9 +66,15 @@ impl RealProxy {
         Some(Self::start(&program, &args, port))
     }
 
-    /// `redis://127.0.0.1:port`.
+    /// [`bare_url`](Self::bare_url), made [`patient`]. Further parameters follow with `&`.
     #[must_use]
     pub fn url(&self) -> String {
+        patient(self.bare_url())
+    }
+
+    /// `redis://127.0.0.1:port`.
+    #[must_use]
+    pub fn bare_url(&self) -> String {
         format!("redis://127.0.0.1:{}", self.port.number())
     }
 

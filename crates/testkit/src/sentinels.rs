@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::server::{Builder as ServerBuilder, Login, named_by_all};
-use crate::wait::until;
+use crate::wait::{patient, until};
 use crate::{Flavor, Reply, Server};
 
 const SENTINELS: usize = 3;
@@ -164,9 +164,15 @@ impl Sentinels {
         }
     }
 
-    /// `redis+sentinel://host1,host2,host3/service/0`, without any login.
+    /// [`bare_url`](Self::bare_url), made [`patient`]. Further parameters follow with `&`.
     #[must_use]
     pub fn url(&self) -> String {
+        patient(self.bare_url())
+    }
+
+    /// `redis+sentinel://host1,host2,host3/service/0`, without any login.
+    #[must_use]
+    pub fn bare_url(&self) -> String {
         let hosts: Vec<_> = self.sentinels.iter().map(|one| one.address().to_string()).collect();
         format!("redis+sentinel://{}/{}/0", hosts.join(","), Self::SERVICE)
     }

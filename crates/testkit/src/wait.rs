@@ -19,7 +19,8 @@ pub const RENEWED_LEASE: Duration = Duration::from_secs(6);
 /// a lease comes after [`PATIENCE`].
 pub const BEYOND_PATIENCE: Duration = Duration::from_secs(600);
 
-/// `url` with [`PATIENCE`] as its `reply_timeout`, for a test whose subject is not silence.
+/// `url` with [`PATIENCE`] as its `reply_timeout`. The `url` of each fixture has that already. A
+/// test whose subject is silence, or the text of a URL, takes the fixture's `bare_url` instead.
 #[must_use]
 pub fn patient(url: impl Into<String>) -> String {
     let url = url.into();

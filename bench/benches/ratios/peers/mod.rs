@@ -109,7 +109,9 @@ pub(crate) fn many_locks(run: &BenchRun) {
             // rslock does not report a release that failed, so ask the server.
             if contender.language == Language::Rust {
                 let keys = Vec::from_iter((0..LOCKS).map(|number| format!("{key}:{number}")));
-                if redis::cmd("EXISTS").arg(keys).query(&mut connect(run.server.url())) != Ok(0) {
+                if redis::cmd("EXISTS").arg(keys).query(&mut connect(run.server.bare_url()))
+                    != Ok(0)
+                {
                     return Err("locks were still held when the time was taken".to_owned());
                 }
             }
@@ -127,7 +129,7 @@ pub(crate) fn idle_waiters(run: &BenchRun) {
         queue(contender, url, &key, WAITERS)?;
         sleep(TIME_TO_QUEUE + contender.poll);
         let time = drain(contender)? / WAITERS as f64;
-        Ok((time, if url == run.server.url() { notes } else { Vec::new() }))
+        Ok((time, if url == run.server.bare_url() { notes } else { Vec::new() }))
     });
 }
 
@@ -142,7 +144,7 @@ fn idle_loads(run: &BenchRun) -> BTreeMap<(Language, &'static str), Load> {
         let server = Server::start();
         contender.start(&server, &[])?;
         let (key, admin) = (contender.free_lock(&server), server.admin());
-        queue(contender, &server.url(), &key, WAITERS)?;
+        queue(contender, &server.bare_url(), &key, WAITERS)?;
         sleep(Duration::from_secs(2));
         let before = admin.commands_processed();
         sleep(watched);
@@ -206,7 +208,7 @@ fn compare(
     round: impl Fn(&mut Contender, &str) -> Round,
 ) {
     let Field { relay, contenders } = &mut *run.field.borrow_mut();
-    let urls = [run.server.url(), relay.url()];
+    let urls = [run.server.bare_url(), relay.url()];
     let mut entries = Vec::new();
     for contender in contenders.iter_mut().filter(|it| it.enters(run.workload, floor)) {
         let started = contender.start(&run.server, &urls);

@@ -29,7 +29,7 @@ pub(crate) fn services(run: &BenchRun) {
     let [ours, peer] = ["async", "rslock"].map(|name| format!("{THREADED}{name}"));
     let relay = &mut run.field.borrow_mut().relay;
     relay.calibrate();
-    for (link, url) in [("loopback", run.server.url()), ("+0.5 ms", relay.url())] {
+    for (link, url) in [("loopback", run.server.bare_url()), ("+0.5 ms", relay.url())] {
         for (work, line) in [("64 tasks", apart(&url)), ("1 000 locks", many(&url))] {
             let case = format!("threaded tokio, {work}, {link}");
             compare(&case, "rslock", Language::Rust, [&ours, &peer], line);
@@ -39,7 +39,7 @@ pub(crate) fn services(run: &BenchRun) {
         compare(&case, "redismutex 1.0.0", Language::Python, ["new mutex"; 2], pairs(&url));
     }
     let valkey = Server::builder().flavor(Flavor::Valkey91).start();
-    let url = valkey.url();
+    let url = valkey.bare_url();
     for (work, names, line) in [
         ("threaded tokio, 64 tasks", [&*ours, &peer], apart(&url)),
         ("threaded tokio, 1 000 locks", [&ours, &peer], many(&url)),
@@ -48,8 +48,8 @@ pub(crate) fn services(run: &BenchRun) {
     ] {
         compare(&format!("{work}, Valkey 9.1"), "rslock", Language::Rust, names, line);
     }
-    lock("Sentinel", &Sentinels::start().url());
-    lock("cluster", &Cluster::start().url());
+    lock("Sentinel", &Sentinels::start().bare_url());
+    lock("cluster", &Cluster::start().bare_url());
 }
 
 /// Starts a worker. Each call of the result has it run `line`, and returns the time for a lock.

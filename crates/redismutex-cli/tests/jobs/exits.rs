@@ -40,8 +40,9 @@ impl Topology {
         let servers: Vec<_> = (0..count).map(|_| Server::start()).collect();
         let distant = (count > 1).then(|| Proxy::start(servers[0].address()));
         distant.iter().for_each(|proxy| proxy.delay_all(DISTANCE));
-        let first = distant.as_ref().map_or_else(|| servers[0].url(), Proxy::url);
-        let urls = [first].into_iter().chain(servers[1..].iter().map(Server::url)).map(patient);
+        let first = distant.as_ref().map_or_else(|| servers[0].bare_url(), Proxy::bare_url);
+        let urls =
+            [first].into_iter().chain(servers[1..].iter().map(Server::bare_url)).map(patient);
         Self { urls: urls.collect::<Vec<_>>().join(" "), servers, _distant: distant }
     }
 

@@ -5,14 +5,14 @@
 use crate::support::{
     CommandOutput, ENDLESS, Logged, call, output, patience, program_at, start, until,
 };
-use redismutex_testkit::{Server, patient};
+use redismutex_testkit::Server;
 use std::time::Duration;
 
 const JUST_STARTED: &str = "the server has just started";
 
 /// With this URL, the server stays young for longer than any wait of a test.
 fn always_pausing(server: &Server) -> String {
-    patient(format!("{}?longest_lease={ENDLESS}&after_restart=always_pause", server.url()))
+    format!("{}&longest_lease={ENDLESS}&after_restart=always_pause", server.url())
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn waits_end_in_time_at_a_young_server() {
 #[test]
 fn job_runs_once_the_server_is_older_than_longest_lease() {
     let server = Server::start();
-    let url = patient(format!("{}?longest_lease=6&after_restart=always_pause", server.url()));
+    let url = format!("{}&longest_lease=6&after_restart=always_pause", server.url());
     output(program_at(&url, &["run", "-w", patience(), "job", "true"])).code(0);
     let uptime = server.admin().info("server", "uptime_in_seconds").unwrap();
     assert!(uptime.parse::<u32>().unwrap() >= 6, "{uptime}");
@@ -54,7 +54,7 @@ fn optional_job_is_not_repeated_within_its_min_hold_after_a_clean_restart() {
         let options = ["run", "-n", "-E", "75", "--on-unavailable", "run", "--min-hold", ENDLESS];
         call(url, &[&options[..], &[key, "echo", "ran"]].concat())
     };
-    job(&patient(server.url()), "job").code(0).stdout_is("ran\n");
+    job(&server.url(), "job").code(0).stdout_is("ran\n");
     server.restart();
     let url = always_pausing(&server);
     job(&url, "job").code(75).stdout_is("");
@@ -73,7 +73,7 @@ mod timed {
     fn start_together(query: &str, wait: &str) -> CommandOutput {
         let server = Server::start();
         server.kill9();
-        let url = patient(server.url() + query);
+        let url = server.url() + query;
         let mut run = start(program_at(&url, &["run", "-w", wait, "job", "echo", "ran"]));
         std::thread::sleep(Duration::from_millis(200));
         server.restart_empty();
@@ -96,7 +96,7 @@ mod timed {
     #[test]
     fn longest_lease_excuses_no_outage() {
         until("a job pauses that has found its server down", || {
-            let said = start_together("?longest_lease=60", "4");
+            let said = start_together("&longest_lease=60", "4");
             if said.code == 0 {
                 said.stderr_is("");
                 return false;

@@ -32,7 +32,7 @@ fn hold_ends_the_running_step_before_the_next_is_granted() {
     let step = step(&bench, "exec sleep 600");
     let text = format!("eval \"$(redismutex hold --expiry 4s $K)\" || exit; {step}; echo went on");
     let mut command = script(&bench, "sh", &text);
-    command.env("REDISMUTEX_URL", proxy.url());
+    command.env("REDISMUTEX_URL", proxy.bare_url());
     let mut shell = start(command);
     let step = pid_of_step(&bench);
     proxy.blackhole(Direction::Both);

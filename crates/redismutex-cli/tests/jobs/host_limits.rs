@@ -3,7 +3,6 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{Bench, CommandOutput, binary, output, path_with_server};
-use redismutex_testkit::patient;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -17,7 +16,7 @@ fn as_root(bench: &Bench, script: &str) -> Option<CommandOutput> {
     }
     let mut command = Command::new("unshare");
     command.args(["--mount", "bash", "-ec", script]).arg(binary()).stdin(Stdio::null());
-    command.env("PATH", path_with_server()).env("REDISMUTEX_URL", patient(bench.server.url()));
+    command.env("PATH", path_with_server()).env("REDISMUTEX_URL", bench.server.url());
     command.env("REDISMUTEX_LOCAL_DIR", bench.file("local")).current_dir(&bench.dir);
     Some(output(command))
 }

@@ -74,7 +74,7 @@ fn a_status_descriptor_may_be_a_socket() {
         bench.key
     );
     let mut command = std::process::Command::new("bash");
-    command.args(["-c", &script]).env("REDISMUTEX_URL", bench.server.url());
+    command.args(["-c", &script]).env("REDISMUTEX_URL", bench.server.bare_url());
     let reader = std::thread::spawn(move || {
         let mut text = String::new();
         std::io::Read::read_to_string(&mut listener.accept().unwrap().0, &mut text).unwrap();

@@ -17,7 +17,7 @@ fn quiet(url: &str, words: &str) -> Logged {
 
 /// A `wait` whose server refuses everything once it has shown the holder.
 fn refused_wait(proxy: &Proxy, key: &'static str) -> Logged {
-    let wait = Logged::start(program_at(&patient(proxy.url()), &["wait", "-q", key]));
+    let wait = Logged::start(program_at(&proxy.url(), &["wait", "-q", key]));
     let reads = Matcher::test(move |args| args.iter().any(|it| it == key.as_bytes()));
     until("it reads the lock", || proxy.requests_matching(&reads) > 0);
     proxy.rule(Rule::when(reads).then(Action::Refuse("BUSY Redis is busy running a script")));
@@ -33,7 +33,7 @@ fn refusal_is_reported_and_ends_only_a_single_once_whose_period_is_over() {
     let url = &full.server.url();
     let healthy = Server::start();
     let _busy = held(&healthy, ONCE, "holder");
-    let paused = format!("{}?longest_lease={ENDLESS}&after_restart=always_pause", healthy.url());
+    let paused = format!("{}&longest_lease={ENDLESS}&after_restart=always_pause", healthy.url());
     let silent = [
         quiet(url, &format!("{ONCE} --wait-for-server {ENDLESS}")),
         quiet(&healthy.url(), ONCE),

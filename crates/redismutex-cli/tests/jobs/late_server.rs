@@ -49,7 +49,7 @@ fn wait_for_the_server_lasts_while_it_loads() {
     let server = Server::start();
     let proxy = refusing(&server, LOADING);
     // A server that loads nothing looks like one that has lost its data.
-    let url = patient(proxy.url() + "?after_failover=grant_at_once");
+    let url = proxy.url() + "&after_failover=grant_at_once";
     let mut others = [&["wait", "free"][..], &["hold", "--pid", "0", "--max-hold", "5", "held"]]
         .map(|words| Logged::start(program_at(&url, &[words, &["-w", ENDLESS]].concat())));
     assert_jobs_outlast_the_delay(&url, || proxy.clear_rules());
@@ -95,6 +95,6 @@ fn once_without_a_wait_asks_a_loading_server_only_briefly() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     let refusals = proxy.rule(Rule::when(scripts()).then(Action::Refuse(LOADING)));
-    output(program_at(&patient(proxy.url()), &["once", "--every", "1d", "k", "true"])).code(69);
+    output(program_at(&proxy.url(), &["once", "--every", "1d", "k", "true"])).code(69);
     assert!(refusals.fired() < 5, "{} requests", refusals.fired());
 }

@@ -66,7 +66,7 @@ fn close_is_an_outage_if_the_password_is_short_or_nothing_answers() {
 fn close_is_an_outage_if_the_password_has_worked() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
-    let builder = RedisMutex::builder(patient(proxy.url()));
+    let builder = RedisMutex::builder(proxy.url());
     let mutex = builder.credentials(|| Ok((None, Some("x".repeat(20_000))))).connect().unwrap();
     close_at_logins(&proxy);
     proxy.close_all();

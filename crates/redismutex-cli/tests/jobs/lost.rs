@@ -19,7 +19,7 @@ fn behind_proxy(name: &str) -> (Bench, Proxy) {
 
 fn run(bench: &Bench, proxy: &Proxy, options: &[&str], script: &str) -> Command {
     let mut command = bench.run(options, &["sh", "-c", script]);
-    command.env("REDISMUTEX_URL", proxy.url());
+    command.env("REDISMUTEX_URL", proxy.bare_url());
     command
 }
 

@@ -37,7 +37,7 @@ fn wrong_url_gives_2_and_names_its_source() {
 #[test]
 fn longest_lease_shortens_leases_of_no_chosen_length() {
     let bench = Bench::new("longest");
-    let url = format!("{}?longest_lease={SHORT_LEASE}", bench.server.url());
+    let url = format!("{}&longest_lease={SHORT_LEASE}", bench.server.url());
     for words in commands(&["--url", &url]) {
         output(program(&words)).code(0);
     }
@@ -53,7 +53,7 @@ fn longest_lease_shortens_leases_of_no_chosen_length() {
 #[test]
 fn expiry_beyond_longest_lease_is_accepted() {
     let bench = Bench::new("beyond");
-    let url = format!("{}?longest_lease={SHORT_LEASE}", bench.server.url());
+    let url = format!("{}&longest_lease={SHORT_LEASE}", bench.server.url());
     let words = ["run", "--url", &url, "--expiry", "10m", "k", "sleep", SHORT_LEASE, "1s"];
     output(program(&words)).code(0).stderr_is("");
 }

@@ -4,7 +4,7 @@
 
 use crate::support::{call, program_at, start};
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::{PATIENCE, Proxy, Server, patient};
+use redismutex_testkit::{PATIENCE, Proxy, Server};
 use std::sync::Barrier;
 use std::thread;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const BETWEEN_ZONES: Duration = Duration::from_millis(2);
 
 fn quorum() -> ([Server; 3], String) {
     let servers = HOSTS.map(|_| Server::start());
-    let urls = servers.each_ref().map(|it| patient(it.url())).join(" ");
+    let urls = servers.each_ref().map(|it| it.url()).join(" ");
     (servers, urls)
 }
 
@@ -36,7 +36,7 @@ fn lock_with_two_votes_is_listed_and_awaited_while_a_majority_answers() {
 fn forced_release_ends_if_the_servers_that_have_the_lock_refuse_writes() {
     let (servers, _) = quorum();
     // The command waits for one `reply_timeout`.
-    let urls = servers.each_ref().map(Server::url).join(" ");
+    let urls = servers.each_ref().map(Server::bare_url).join(" ");
     for (server, token) in servers.iter().zip(["one", "another"]) {
         server.admin().cmd(&["SET", "job", token]);
         server.admin().config_set("min-replicas-to-write", "1");
@@ -79,7 +79,8 @@ fn rounds_with_one_winner(rounds: usize, caller: Caller, latency: Duration, down
     relays.iter().for_each(|it| it.delay_all(latency));
     let hosts = HOSTS.map(|host| {
         let is_near = |at| at == host || at < down || latency.is_zero();
-        let urls = HOSTS.map(|at| if is_near(at) { servers[at].url() } else { relays[at].url() });
+        let urls = HOSTS
+            .map(|at| if is_near(at) { servers[at].bare_url() } else { relays[at].bare_url() });
         let builder = RedisMutex::builder(&urls[0]).node(&urls[1]).node(&urls[2]);
         let mutex = builder.reply_timeout(PATIENCE).block_time(PATIENCE).connect().unwrap();
         mutex.acquire("before").unwrap().release().unwrap();

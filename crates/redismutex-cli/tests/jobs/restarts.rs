@@ -86,7 +86,7 @@ fn former_leader_notices_a_restart_before_it_stands_again() {
 fn service_behind_proxy(bench: &Bench, words: &[&str], job: &str) -> (Proxy, Logged) {
     let proxy = Proxy::start(bench.server.address());
     let words = [words, &["--json", &bench.key, "-c", job]].concat();
-    let process = Logged::start(program_at(&patient(proxy.url()), &words));
+    let process = Logged::start(program_at(&proxy.url(), &words));
     process.says(r#""acquired""#);
     (proxy, process)
 }

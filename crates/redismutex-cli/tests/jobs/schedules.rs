@@ -26,7 +26,7 @@ fn min_hold_beyond_longest_lease_is_kept() {
     let sentinels = Sentinels::start();
     let voters = [(); 3].map(|()| Server::start());
     let url = sentinels.url();
-    let limited = format!("{url}{}longest_lease=10", if url.contains('?') { '&' } else { '?' });
+    let limited = format!("{url}&longest_lease=10");
     let quorum = voters.each_ref().map(Server::url).join(" ");
     for (url, key) in [(&limited, "a"), (&url, "b"), (&quorum, "c")] {
         let run = |words: &[&str]| {
@@ -53,10 +53,10 @@ fn durations_have_the_same_forms_in_flags_and_urls() {
     let bench = Bench::new("durations");
     let mut command =
         bench.run(&["-w", "1w", "--max-hold", "1h 30m", "--expiry", "5min"], &["true"]);
-    command.env("REDISMUTEX_URL", format!("{}?longest_lease=5min", bench.server.url()));
+    command.env("REDISMUTEX_URL", format!("{}&longest_lease=5min", bench.server.url()));
     output(command).code(0);
     let mut command = bench.run(&[], &["true"]);
-    command.env("REDISMUTEX_URL", format!("{}?longest_lease=5s", bench.server.url()));
+    command.env("REDISMUTEX_URL", format!("{}&longest_lease=5s", bench.server.url()));
     output(command).code(0);
 }
 

@@ -137,7 +137,7 @@ fn usage_error_repeats_no_control_characters() {
 fn quotes_around_a_url_are_ignored() {
     let servers = [Server::start(), Server::start()];
     let [a, b] =
-        servers.each_ref().map(|server| format!("{}?longest_lease={SHORT_LEASE}", server.url()));
+        servers.each_ref().map(|server| format!("{}&longest_lease={SHORT_LEASE}", server.url()));
     for url in [format!("\"{a}\""), format!("'{a}'\r"), format!("\u{feff}{a}")] {
         with_url(&url, &["run", "k", "true"]).code(0);
     }

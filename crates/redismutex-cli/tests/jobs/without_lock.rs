@@ -55,7 +55,7 @@ fn contradictions_and_a_wrong_password_are_errors() {
     let bench = Bench::new("refused");
     let url = bench.server.url();
     optional(&url.replace("://", "://nobody:wrong@"), &["key", "true"]).code(70);
-    optional(&format!("{url}?acknowledged_by=1"), &["key", "true"]).code(2).stderr_has("remove");
+    optional(&format!("{url}&acknowledged_by=1"), &["key", "true"]).code(2).stderr_has("remove");
     optional(&url, &["--on-lost", "kill", "key", "true"]).code(2).stderr_has("--on-lost");
     optional(&url, &["--wait-out-pause", "key", "true"]).code(2).stderr_has("--wait-out-pause");
     for start in [&["lead"][..], &["once", "--every", "1h"]] {
@@ -72,7 +72,7 @@ mod timed {
         let bench = Bench::new("silent");
         let _stopped = bench.server.pause();
         let began = Instant::now();
-        let output = optional(&bench.server.url(), &["key", "-c", SHOW]);
+        let output = optional(&bench.server.bare_url(), &["key", "-c", SHOW]);
         output.code(3).stderr_has("running without the lock");
         assert!(began.elapsed() < Duration::from_millis(2900), "{:?}", began.elapsed());
     }

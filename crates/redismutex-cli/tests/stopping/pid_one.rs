@@ -7,7 +7,7 @@ use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use redismutex_testkit::proxy::Direction;
-use redismutex_testkit::{Proxy, Server, patient, random_key};
+use redismutex_testkit::{Proxy, Server, random_key};
 use std::process::{Command, Stdio};
 use std::{fs, thread};
 
@@ -80,7 +80,7 @@ impl Case<'_> {
             command.args(["sh", "-c", r#""$@"; exit $?"#, "init"]);
         }
         command.args(["sh", "-c", &script]).stdin(Stdio::piped());
-        command.env("REDISMUTEX_URL", patient(self.proxy.url()));
+        command.env("REDISMUTEX_URL", self.proxy.url());
         command.env("PROGRAM", binary()).env("DIR", self.dir.path()).env("KEY", &self.key);
         command.env("JOB", format!("--json --expiry {ENDLESS} {} -- sh job", self.key));
         command.env("JOB_CODE", JOB_CODE.to_string()).env("ENDLESS", ENDLESS).env("IGNORE", "");

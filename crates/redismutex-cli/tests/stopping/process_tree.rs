@@ -122,7 +122,7 @@ fn job_has_its_signal_before_the_next_grant_on_a_busy_host() {
     let (server, dir) = (Server::start(), tempfile::tempdir().unwrap());
     let start_holder = |(number, (name, text)): (usize, &(&str, &str))| {
         let (key, proxy) = (format!("{name}-{number}"), Proxy::start(server.address()));
-        let mut command = script(&ONE_CORE, text, &proxy.url());
+        let mut command = script(&ONE_CORE, text, &proxy.bare_url());
         command.env("K", &key).env("JOB", "echo $$ > $K.tmp; mv $K.tmp $K; exec sleep 120");
         let shell = Running(command.current_dir(&dir).spawn().unwrap());
         eventually(|| dir.path().join(&key).exists());
@@ -136,7 +136,7 @@ fn job_has_its_signal_before_the_next_grant_on_a_busy_host() {
     let holders: Vec<_> = holders.map(start_holder).collect();
     let _idle: Vec<_> = std::iter::repeat_with(idle).take(1500).collect();
     let _busy: Vec<_> = std::iter::repeat_with(busy).take(16).collect();
-    let next = &RedisMutex::builder(server.url()).block_time(PATIENCE).connect().unwrap();
+    let next = &RedisMutex::builder(server.bare_url()).block_time(PATIENCE).connect().unwrap();
     let late: Vec<_> = thread::scope(|scope| {
         let mut losses = Vec::new();
         for (key, proxy, job, _) in &holders {

@@ -141,9 +141,9 @@ impl Scene {
         command.args(["sh", "-c", if host.as_root.is_some() { AS_ROOT } else { AS_OURSELVES }]);
         let log = File::options().append(true).open(dir.path().join("log")).unwrap();
         command.env("PROGRAM", program).env("AS_USER", user).env("CALLER", format!("bin/{name}"));
-        command.env("REDISMUTEX_URL", proxy.url()).current_dir(&dir);
+        command.env("REDISMUTEX_URL", proxy.bare_url()).current_dir(&dir);
         let child = command.stdout(Stdio::null()).stderr(log).spawn().unwrap();
-        Self { proxy, key, url: server.url(), child, dir, _terminal: terminal }
+        Self { proxy, key, url: server.bare_url(), child, dir, _terminal: terminal }
     }
 
     fn read(&self, file: &str) -> String {

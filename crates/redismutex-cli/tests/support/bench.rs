@@ -1,7 +1,7 @@
 //! The fixture of most tests: a private server, and the program set up to use it.
 
 use super::{Running, eventually, is_ending, output, patience, program_at, read, start};
-use redismutex_testkit::{Server, patient, random_key_named};
+use redismutex_testkit::{Server, random_key_named};
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
@@ -26,7 +26,7 @@ impl Bench {
 
     /// The server's URL, with long timeouts.
     pub(crate) fn url(&self) -> String {
-        patient(self.server.url())
+        self.server.url()
     }
 
     /// `redismutex run WORDS`, for a test that places the key and the command itself.

@@ -10,10 +10,7 @@ use std::time::Duration;
 
 /// A client of the library with this label, a long lease and long timeouts.
 pub(crate) fn client(server: &Server, label: &str) -> RedisMutex {
-    let builder = RedisMutex::builder(server.url())
-        .expiry(LONG_LEASE)
-        .block_time(PATIENCE)
-        .reply_timeout(PATIENCE);
+    let builder = RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE);
     builder.label(label).connect().unwrap()
 }
 

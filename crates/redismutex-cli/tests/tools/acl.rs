@@ -11,7 +11,7 @@ const KEY: &str = "app:1";
 
 /// With this URL, a pause outlasts every wait of a test.
 fn as_app(url: &str) -> String {
-    format!("{}?longest_lease=1h", url.replacen("://", "://app:PASSWORD@", 1))
+    format!("{}&longest_lease=1h", url.replacen("://", "://app:PASSWORD@", 1))
 }
 
 fn succeeds(url: &str, command: &[&str]) {

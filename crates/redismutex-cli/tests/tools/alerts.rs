@@ -305,7 +305,7 @@ impl Prometheus {
 /// Runs the command line of the leader's unit on two hosts. The service ends with its input.
 fn leader_and_standby(server: &Server) -> [Running; 2] {
     [(); 2].map(|()| {
-        let mut host = program_at(&server.url(), &[]);
+        let mut host = program_at(&server.bare_url(), &[]);
         host.args(lead_arguments()).args(["--", "cat"]).stdin(Stdio::piped());
         Running(host.stderr(Stdio::null()).spawn().unwrap())
     })
@@ -323,14 +323,14 @@ fn real_prometheus_raises_the_right_alerts() {
     let [moving, dying, of_full] =
         [("healthy", &healthy), ("unwatched", &unwatched), ("full", &full)].map(
             |(name, server)| {
-                let exporter = Exporter::start(&server.url());
+                let exporter = Exporter::start(&server.bare_url());
                 prometheus.scrape(name, &exporter);
                 exporter
             },
         );
     prometheus.wait_for("redismutex_waiters == 1", 2);
 
-    let moved = Exporter::start(&healthy.url());
+    let moved = Exporter::start(&healthy.bare_url());
     prometheus.scrape("healthy", &moved);
     drop((moving, dying));
     full.admin().config_set("maxmemory", "1");

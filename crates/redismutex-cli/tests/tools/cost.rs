@@ -24,7 +24,7 @@ fn ls_asks_about_many_locks_at_once() {
     proxy.delay_all(Duration::from_millis(100));
     for args in [&["ls"][..], &["ls", "lk:*"]] {
         let began = Instant::now();
-        let output = call(&proxy.url(), args);
+        let output = call(&proxy.bare_url(), args);
         assert_eq!(output.stdout.lines().count(), 501, "{output:?}");
         assert!(output.stdout.contains("lk:7 ") && output.stdout.contains(" me "), "{output:?}");
         assert!(began.elapsed() < PATIENCE, "{args:?}: {:?}", began.elapsed());
@@ -100,7 +100,11 @@ fn a_server_that_stands_still_ends_every_command() {
         &["release", "k", "--value", "token"],
     ];
     let start = |args: &&[&str]| {
-        program_at(&server.url(), args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
+        program_at(&server.bare_url(), args)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap()
     };
     let mut children: Vec<_> = calls.iter().map(start).collect();
     until("the keys are given up", || children[0].try_wait().unwrap().is_some());

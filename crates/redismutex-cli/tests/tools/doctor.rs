@@ -70,11 +70,11 @@ fn sentinels_that_name_different_primaries_fail_the_check() {
 fn a_server_that_is_set_up_as_a_cache_gets_the_cost_and_the_choices() {
     let server = Server::start();
     let doctor = |query: &str| call(&format!("{}{query}", server.url()), &["doctor"]);
-    let output = doctor("?longest_lease=15");
+    let output = doctor("&longest_lease=15");
     assert_eq!((output.code, &*level(&output, "cache")), (0, "warning"), "{output:?}");
     let words = output.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(words.contains("new locks for 15s") && words.contains("after_failover=grant_at_once"));
-    assert_eq!(level(&doctor("?after_failover=grant_at_once"), "cache"), "ok");
+    assert_eq!(level(&doctor("&after_failover=grant_at_once"), "cache"), "ok");
 
     server.admin().config_set("save", "3600 1");
     assert!(!doctor("").stdout.contains("cache"));
@@ -208,7 +208,7 @@ fn doctor_asks_for_replicas_that_a_primary_has_to_reach() {
 #[test]
 fn doctor_compares_the_replicas_with_acknowledged_by() {
     let server = Server::start();
-    let output = call(&format!("{}?acknowledged_by=1", server.url()), &["doctor"]);
+    let output = call(&format!("{}&acknowledged_by=1", server.url()), &["doctor"]);
     assert_eq!(level(&output, "replication"), "remedy", "{output:?}");
     assert!(output.stdout.contains("acknowledged_by=1 of 0 connected"), "{output:?}");
 }
@@ -231,7 +231,10 @@ fn doctor_looks_at_every_server_that_votes() {
     servers[2].admin().config_set("maxmemory-policy", "allkeys-lru");
     let urls = servers.each_ref().map(Server::url).join(" ");
     let output = call(&urls, &["doctor"]);
-    assert!(output.stdout.contains(&format!("{}: allkeys-lru", servers[2].url())), "{output:?}");
+    assert!(
+        output.stdout.contains(&format!("{}: allkeys-lru", servers[2].bare_url())),
+        "{output:?}"
+    );
     // All are on this host.
     assert_eq!(level(&output, "quorum"), "warning", "{output:?}");
     servers[1].kill9();
@@ -295,7 +298,7 @@ fn recommended_url_of_a_unix_socket_works() {
 #[test]
 fn longest_lease_alone_sets_the_pause_of_a_cache() {
     let server = Server::start();
-    let output = call(&format!("{}?longest_lease=4", server.url()), &["doctor"]);
+    let output = call(&format!("{}&longest_lease=4", server.url()), &["doctor"]);
     let output =
         output.stdout_has("pause new locks for 4.0s; ").stdout_has("new locks wait for 4.0s\n");
     assert!(!output.stdout.contains("or longer"), "{output:?}");

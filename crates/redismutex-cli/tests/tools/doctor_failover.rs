@@ -36,15 +36,18 @@ fn assert_recommends_the_documented_url(output: &CommandOutput, start: &str) {
 fn doctor_recommends_the_settings_to_copy() {
     let primary = Server::start();
     assert_recommends_the_documented_url(
-        &call(&primary.url(), &["doctor"]),
+        &call(&primary.bare_url(), &["doctor"]),
         "export REDISMUTEX_URL",
     );
     let _replicas = [(); 2].map(|()| Server::replica_of(&primary));
-    assert_recommends_the_documented_url(&call(&primary.url(), &["doctor"]), "redis://host");
+    assert_recommends_the_documented_url(&call(&primary.bare_url(), &["doctor"]), "redis://host");
     let sentinel = ManualSentinel::start(primary.address());
-    assert_recommends_the_documented_url(&call(&sentinel.url(), &["doctor"]), "redis+sentinel:");
+    assert_recommends_the_documented_url(
+        &call(&sentinel.bare_url(), &["doctor"]),
+        "redis+sentinel:",
+    );
 
-    let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.url());
+    let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.bare_url());
     let output = call(&own, &["doctor"]);
     assert!(recommended(&output).ends_with(&own.replace('?', "?expiry=8&")), "{output:?}");
     assert!(row(&output, "url").contains("for all clients of your keys"), "{output:?}");
@@ -55,7 +58,7 @@ fn doctor_recommends_the_settings_to_copy() {
 #[test]
 fn doctor_follows_the_expiry_of_the_url() {
     let server = Server::start();
-    let output = call(&(server.url() + "?expiry=40"), &["doctor"]);
+    let output = call(&(server.bare_url() + "?expiry=40"), &["doctor"]);
     assert!(row(&output, "url").contains("?expiry=40&longest_lease=40&"), "{output:?}");
     assert!(output.stdout.contains("wait for 40s"), "{output:?}");
 }
@@ -71,7 +74,7 @@ fn always_pause_is_recommended_with_its_price_unless_another_setting_decides() {
         ("?after_restart=grant_at_once", false),
         ("?after_failover=grant_at_once", false),
     ] {
-        let output = call(&(server.url() + query), &["doctor"]);
+        let output = call(&(server.bare_url() + query), &["doctor"]);
         let has_setting = recommended(&output).ends_with("&after_restart=always_pause");
         let has_price = row(&output, "url").contains("each start of Redis pauses new locks");
         assert_eq!([has_setting, has_price], [is_recommended; 2], "{query}: {output:?}");
@@ -88,7 +91,9 @@ fn doctor_accepts_the_url_that_it_recommends() {
         // A new replica may take a second to acknowledge its first write.
         primary.admin().cmd(&["SET", "warm-up", ""]);
         replicas.iter().for_each(|replica| replica.wait_until_caught_up(&primary));
-        for url in [primary.url(), sentinel.url(), sentinel.url() + "?acknowledged_by=1"] {
+        for url in
+            [primary.bare_url(), sentinel.bare_url(), sentinel.bare_url() + "?acknowledged_by=1"]
+        {
             let url = recommended_for(&url);
             let output = call(&url, &["doctor"]);
             assert!(
@@ -113,7 +118,7 @@ fn recommended_url_keeps_one_holder_while_the_replicas_move_one_by_one() {
         let replicas: Vec<_> = (0..count).map(|_| Server::replica_of(&old)).collect();
         let sentinels = [(); 2].map(|()| ManualSentinel::start(old.address()));
         let [holder, rival] = sentinels.each_ref().map(|sentinel| {
-            let url = recommended_for(&format!("{}?longest_lease=2", sentinel.url()));
+            let url = recommended_for(&format!("{}?longest_lease=2", sentinel.bare_url()));
             RedisMutex::builder(url).expiry(LEASE).block_time(PATIENCE).build().unwrap()
         });
         let (guard, new) = (holder.acquire("key").unwrap(), &replicas[0]);
@@ -134,21 +139,22 @@ fn recommended_url_keeps_one_holder_while_the_replicas_move_one_by_one() {
 #[test]
 fn doctor_leaves_no_key_in_a_cluster_or_a_quorum() {
     let cluster = Cluster::start();
-    let output = doctor_without_a_trace(&cluster.url(), cluster.servers());
+    let output = doctor_without_a_trace(&cluster.bare_url(), cluster.servers());
     assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
     assert!(
         recommended(&output).ends_with("?expiry=15&longest_lease=15&after_restart=always_pause"),
         "{output:?}"
     );
     let servers = [(); 3].map(|()| Server::start());
-    let output = doctor_without_a_trace(&servers.each_ref().map(Server::url).join(" "), &servers);
+    let output =
+        doctor_without_a_trace(&servers.each_ref().map(Server::bare_url).join(" "), &servers);
     assert!(row(&output, "unplanned").contains("no new locks for 1m 00s"), "{output:?}");
 }
 
 #[test]
 fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause() {
     let sentinels = Sentinels::start();
-    let (url, primary) = (sentinels.url(), sentinels.primary());
+    let (url, primary) = (sentinels.bare_url(), sentinels.primary());
     assert_eq!(call(&url, &["pause", "--set-length", "5"]).code, 0);
     let output = doctor_without_a_trace(&url, sentinels.servers());
     assert!(row(&output, "planned").starts_with("ok"), "{output:?}");
@@ -190,12 +196,12 @@ fn doctor_advises_acknowledged_by_behind_one_address() {
         let output = call(url, &["doctor"]);
         row(&output, "replication").contains("set acknowledged_by=1")
     };
-    assert!(advises(&primary.url()));
-    assert!(!advises(&format!("{}?after_failover=grant_at_once", primary.url())));
-    assert!(!advises(&sentinel.url()));
+    assert!(advises(&primary.bare_url()));
+    assert!(!advises(&format!("{}?after_failover=grant_at_once", primary.bare_url())));
+    assert!(!advises(&sentinel.bare_url()));
     // A replaced primary that keeps a replica passes this check.
     primary.admin().config_set("min-replicas-to-write", "1");
-    assert!(advises(&primary.url()));
+    assert!(advises(&primary.bare_url()));
 }
 
 #[test]
@@ -203,21 +209,21 @@ fn doctor_advises_min_replicas_only_with_a_spare_replica_and_without_grant_at_on
     let primary = Server::start();
     let _first = Server::replica_of(&primary);
     let sentinel = ManualSentinel::start(primary.address());
-    let at_once = format!("{}?after_failover=grant_at_once", primary.url());
+    let at_once = format!("{}?after_failover=grant_at_once", primary.bare_url());
     let advises = |url: &str| {
         let output = call(url, &["doctor"]);
         assert!(row(&output, "replication").starts_with("warning"), "{output:?}");
         output.stdout.contains("min-replicas-to-write")
     };
-    assert_eq!((advises(&sentinel.url()), advises(&at_once)), (false, false));
+    assert_eq!((advises(&sentinel.bare_url()), advises(&at_once)), (false, false));
     let _second = Server::replica_of(&primary);
-    assert_eq!((advises(&sentinel.url()), advises(&at_once)), (true, false));
+    assert_eq!((advises(&sentinel.bare_url()), advises(&at_once)), (true, false));
 }
 
 #[test]
 fn doctor_says_that_a_crash_without_a_spare_replica_waits_for_a_new_one() {
     let primary = Server::start();
-    let url = format!("{}?longest_lease=15&acknowledged_by=1", primary.url());
+    let url = format!("{}?longest_lease=15&acknowledged_by=1", primary.bare_url());
     let unplanned = || row(&call(&url, &["doctor"]), "unplanned").to_owned();
     let _first = Server::replica_of(&primary);
     assert!(unplanned().ends_with("wait for a replica, then 15s"), "{}", unplanned());
@@ -228,7 +234,7 @@ fn doctor_says_that_a_crash_without_a_spare_replica_waits_for_a_new_one() {
 #[test]
 fn doctor_says_that_a_pause_without_replicas_has_not_begun() {
     let primary = Server::start();
-    let url = format!("{}?longest_lease=15&acknowledged_by=1", primary.url());
+    let url = format!("{}?longest_lease=15&acknowledged_by=1", primary.bare_url());
     assert_ne!(call(&url, &["run", "-n", "key", "true"]).code, 0);
     let output = call(&url, &["doctor"]);
     let pause = row(&output, "pause");
@@ -239,7 +245,7 @@ fn doctor_says_that_a_pause_without_replicas_has_not_begun() {
 #[test]
 fn doctor_and_a_waiting_run_explain_that_two_of_three_hosts_are_down() {
     let sentinels = Sentinels::builder().replicas(2).start();
-    let (url, watcher) = (sentinels.url(), sentinels.sentinels()[0].admin());
+    let (url, watcher) = (sentinels.bare_url(), sentinels.sentinels()[0].admin());
     sentinels.replicas().into_iter().chain(&sentinels.sentinels()[1..]).for_each(Server::kill9);
     let output = call(&url, &["doctor"]);
     assert!(row(&output, "partition").starts_with("warning"), "{output:?}");
@@ -256,12 +262,13 @@ fn doctor_and_pause_name_clients_with_other_settings() {
     let primary = Server::start();
     let _replica = Server::replica_of(&primary);
     let sentinel = ManualSentinel::start(primary.address());
-    let outsider = format!("{}?longest_lease=600&reply_timeout=45", sentinel.url());
+    let outsider = format!("{}?longest_lease=600&reply_timeout=45", sentinel.bare_url());
     assert_eq!(call(&outsider, &["run", "key", "true"]).code, 0);
     // As if that client had begun a pause: the record of a new server has none.
     let era = primary.admin().get("redismutex:{0}:era").unwrap();
     primary.admin().cmd(&["SET", "redismutex:{0}:era", &format!("{}1", &era[..era.len() - 1])]);
-    let strict = format!("{}?longest_lease=15&acknowledged_by=1&reply_timeout=45", sentinel.url());
+    let strict =
+        format!("{}?longest_lease=15&acknowledged_by=1&reply_timeout=45", sentinel.bare_url());
     for command in ["pause", "doctor"] {
         let output = call(&strict, &[command]);
         assert!(output.stdout.contains("begun with acknowledged_by=0"), "{output:?}");
@@ -280,7 +287,7 @@ fn doctor_warns_of_a_priority_that_sentinel_ranks_behind_a_replaced_primary() {
     {
         for (priority, warns) in [("0", true), ("200", true), ("50", false), ("100", false)] {
             server.admin().config_set("replica-priority", priority);
-            let output = call(&sentinel.url(), &["doctor"]);
+            let output = call(&sentinel.bare_url(), &["doctor"]);
             assert_eq!((output.code, output.stdout.contains("priority")), (0, warns), "{output:?}");
             if warns {
                 let row = row(&output, "priority");
@@ -293,18 +300,18 @@ fn doctor_warns_of_a_priority_that_sentinel_ranks_behind_a_replaced_primary() {
         }
     }
     replica.admin().config_set("replica-priority", "0");
-    let output = call(&format!("{}?acknowledged_by=1", primary.url()), &["doctor"]);
+    let output = call(&format!("{}?acknowledged_by=1", primary.bare_url()), &["doctor"]);
     assert!(!output.stdout.contains("priority"), "only Sentinel reads it: {output:?}");
 }
 
 fn quorum() -> ([Server; 3], String) {
     let servers = [(); 3].map(|()| Server::start());
-    let urls = servers.each_ref().map(|it| patient(it.url())).join(" ");
+    let urls = servers.each_ref().map(|it| it.url()).join(" ");
     (servers, urls)
 }
 
 fn warns_of(output: &CommandOutput, server: &Server, text: &str) -> bool {
-    let is_it = |line: &str| line.contains(&server.url()) && line.contains(text);
+    let is_it = |line: &str| line.contains(&server.bare_url()) && line.contains(text);
     output.stdout.lines().any(|line| line.starts_with("warning") && is_it(line))
 }
 
@@ -360,7 +367,7 @@ fn doctor_finds_the_shard_of_a_cluster_that_grants_no_lock() {
     // The test key is random, so a check of one shard would pass some of these rounds.
     for full in cluster.servers().iter().cycle().take(6) {
         full.admin().config_set("maxmemory", "1");
-        let output = call(&patient(cluster.url()), &["doctor"]).code(1);
+        let output = call(&cluster.url(), &["doctor"]).code(1);
         assert!(row(&output, "acquire").starts_with("remedy"), "{output:?}");
         assert!(row(&output, "acquire").contains(&full.address().to_string()), "{output:?}");
         full.admin().config_set("maxmemory", "0");
@@ -399,7 +406,7 @@ fn doctor_finds_a_dead_shard_before_the_cluster_does() {
         server.admin().config_set("cluster-node-timeout", "600000");
     }
     cluster.servers()[2].kill9();
-    assert_test_lock_always_fails(&patient(cluster.url()));
+    assert_test_lock_always_fails(&cluster.url());
 }
 
 #[test]
@@ -410,7 +417,7 @@ fn doctor_fails_a_quorum_of_clusters_only_if_most_have_a_dead_shard() {
     for server in clusters.iter().flat_map(Cluster::servers) {
         server.admin().config_set("cluster-node-timeout", "600000");
     }
-    let [first, second, sound] = clusters.each_ref().map(|it| patient(it.url()));
+    let [first, second, sound] = clusters.each_ref().map(|it| it.url());
     // This node gets the commands that are sent to only one.
     let asked = RedisMutex::connect(&first).unwrap().servers().unwrap().remove(0);
     let id = asked.command(&["CLUSTER", "MYID"]).unwrap();
@@ -420,7 +427,7 @@ fn doctor_fails_a_quorum_of_clusters_only_if_most_have_a_dead_shard() {
     clusters[0].servers().iter().find(is_asked).unwrap().kill9();
     clusters[1].owner(0).kill9();
     let single = Server::start();
-    let minority = format!("{first} {} {sound}", patient(single.url()));
+    let minority = format!("{first} {} {sound}", single.url());
     let majority = format!("{first} {second} {sound}");
     std::thread::scope(|scope| {
         scope.spawn(|| call(&minority, &["doctor"]).code(0).stdout_has("2 of 3 nodes accept"));
@@ -438,7 +445,7 @@ fn doctor_fails_a_quorum_of_clusters_only_if_most_have_a_dead_shard() {
 #[test]
 fn advice_is_the_same_while_a_replica_is_down() {
     let sentinels = Sentinels::builder().replicas(2).start();
-    let urls = [sentinels.url(), sentinels.url() + "?acknowledged_by=1"];
+    let urls = [sentinels.bare_url(), sentinels.bare_url() + "?acknowledged_by=1"];
     let advice_for = |url: &String| row(&call(url, &["doctor"]), "url").to_owned();
     let advice = || urls.each_ref().map(advice_for);
     let words =
@@ -456,7 +463,7 @@ fn new_acknowledged_by_is_told_of_its_first_pause() {
     let replicas = [(); 2].map(|()| Server::replica_of(&primary));
     primary.admin().cmd(&["SET", "warm-up", ""]);
     replicas.iter().for_each(|replica| replica.wait_until_caught_up(&primary));
-    let output = call(&(primary.url() + "?acknowledged_by=1&longest_lease=15"), &["doctor"]);
+    let output = call(&(primary.bare_url() + "?acknowledged_by=1&longest_lease=15"), &["doctor"]);
     assert!(row(&output, "pause").contains("a pause of 15s begins"), "{output:?}");
     assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
 }
@@ -464,7 +471,7 @@ fn new_acknowledged_by_is_told_of_its_first_pause() {
 #[test]
 fn scripts_without_info_are_warned_of_at_first_use_with_longest_lease() {
     let server = Server::start();
-    let url = server.url() + "?longest_lease=15";
+    let url = server.bare_url() + "?longest_lease=15";
     call(&url, &["run", "key", "true"]).code(0).stderr_is("");
     // Clients may still call INFO, because the proxy answers only the scripts that name it.
     let proxy = redismutex_testkit::Proxy::start(server.address());
@@ -472,7 +479,7 @@ fn scripts_without_info_are_warned_of_at_first_use_with_longest_lease() {
         args[0] == b"EVAL" && String::from_utf8_lossy(&args[1]).contains("'INFO'")
     };
     proxy.rule(Rule::when(Matcher::test(calls_info)).then(Action::Answer("")));
-    let url = proxy.url() + "?longest_lease=15";
+    let url = proxy.bare_url() + "?longest_lease=15";
     call(&url, &["run", "key", "true"]).code(0).stderr_has("may be granted twice");
 }
 

@@ -7,7 +7,7 @@ use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Cluster, ManualSentinel, Proxy, Server, patient};
 
 const RISK: &str = "two holders";
-const PRODUCTION: &str = "?expiry=15&longest_lease=15&after_restart=always_pause";
+const PRODUCTION: &str = "&expiry=15&longest_lease=15&after_restart=always_pause";
 const ONLY_FAILOVER: &str = "so a failover can give";
 const ALSO_RESTART: &str = "so a restart or a failover can give";
 
@@ -43,13 +43,13 @@ fn with_info(server: &Server, info: &'static str) -> Proxy {
 fn url_without_the_production_settings_gets_a_warning() {
     let server = Server::start();
     let sentinel = ManualSentinel::start(server.address());
-    assert_warns(&doctor(&(server.url() + "?after_restart=grant_at_once")).code(0), "settings");
+    assert_warns(&doctor(&(server.url() + "&after_restart=grant_at_once")).code(0), "settings");
     for url in [server.url(), sentinel.url()] {
         for query in [
             "",
-            "?longest_lease=15",
-            "?longest_lease=15&acknowledged_by=0",
-            "?after_failover=grant_at_once",
+            "&longest_lease=15",
+            "&longest_lease=15&acknowledged_by=0",
+            "&after_failover=grant_at_once",
         ] {
             let said = doctor(&format!("{url}{query}")).code(0);
             assert_warns(&said, "settings");
@@ -129,8 +129,8 @@ fn fallback_survives_a_restart_only_with_a_strict_url_and_an_uptime() {
     let without_uptime = with_info(&server, "run_id:1\r\n");
     for (url, risk) in [
         (server.url() + PRODUCTION, ONLY_FAILOVER),
-        (server.url() + "?acknowledged_by=1", ONLY_FAILOVER),
-        (server.url() + "?longest_lease=15", ALSO_RESTART),
+        (server.url() + "&acknowledged_by=1", ONLY_FAILOVER),
+        (server.url() + "&longest_lease=15", ALSO_RESTART),
         (without_uptime.url() + PRODUCTION, ALSO_RESTART),
     ] {
         assert_falls_back(&doctor(&url), risk);
@@ -141,8 +141,8 @@ fn fallback_survives_a_restart_only_with_a_strict_url_and_an_uptime() {
 fn info_without_a_run_id_or_an_uptime_gets_a_warning() {
     let server = Server::start();
     for (info, query, check) in [
-        ("uptime_in_seconds:999\r\n", "?longest_lease=15", "unplanned"),
-        ("uptime_in_seconds:999\r\n", "?acknowledged_by=1", "info"),
+        ("uptime_in_seconds:999\r\n", "&longest_lease=15", "unplanned"),
+        ("uptime_in_seconds:999\r\n", "&acknowledged_by=1", "info"),
         ("run_id:1\r\n", PRODUCTION, "uptime"),
         ("run_id:1\r\nuptime_in_seconds:999\r\n", PRODUCTION, "uptime"),
     ] {
@@ -176,7 +176,7 @@ fn unsafe_settings_of_the_servers_name_the_risk() {
 #[test]
 fn times_that_look_like_milliseconds_get_a_warning() {
     let server = Server::start();
-    let said = |query: &str| call(&format!("{}?{query}", server.url()), &["doctor"]).code(0);
+    let said = |query: &str| call(&format!("{}?{query}", server.bare_url()), &["doctor"]).code(0);
     for (query, remedy) in [
         ("expiry=15000", "expiry=15000ms"),
         ("expiry=1500", "expiry=1500ms"),

@@ -5,7 +5,7 @@ use crate::support::{
     run_documented_lines, until, url_of,
 };
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::{Cluster, ManualSentinel, Server, patient};
+use redismutex_testkit::{Cluster, ManualSentinel, Server};
 
 const GRANTED_TWICE: &str = "a lock may be granted twice";
 
@@ -14,7 +14,7 @@ fn user_without(server: &Server, missing: &[&str]) -> String {
     let page = include_str!("../../../../docs/reference/connection.md");
     let line = page.lines().find_map(|line| line.strip_prefix("ACL SETUSER app on >PASSWORD "));
     let rules: Vec<_> = line.unwrap().split(' ').filter(|rule| !missing.contains(rule)).collect();
-    patient(url_of(server, "app", &rules) + "?longest_lease=60")
+    url_of(server, "app", &rules) + "&longest_lease=60"
 }
 
 /// The rules that `doctor` says are missing.
@@ -29,7 +29,7 @@ fn user_without_the_era_record_is_told_at_first_use_and_by_doctor() {
         let sentinel = ManualSentinel::start(server.address());
         for missing in [&[ERA_RULE, LINEAGE_RULE][..], &[ERA_RULE]] {
             let direct = user_without(&server, missing);
-            let by_sentinel = patient(sentinel.url().replacen("://", "://app:pw@", 1));
+            let by_sentinel = sentinel.url().replacen("://", "://app:pw@", 1);
             for url in [direct, by_sentinel] {
                 let doctor = call(&url, &["doctor", "app:*"]).code(1).stdout_has(GRANTED_TWICE);
                 assert_eq!((&*level(&doctor, "era"), &*advice(&doctor)), ("remedy", missing));
@@ -89,7 +89,7 @@ fn grant_at_once_needs_no_era_record() {
 #[test]
 fn doctor_names_the_rules_for_the_records_of_a_cluster() {
     let cluster = Cluster::start();
-    let url = patient(cluster.url().replacen("://", "://app:PASSWORD@", 1));
+    let url = cluster.url().replacen("://", "://app:PASSWORD@", 1);
     for server in cluster.servers() {
         run_documented_lines(server, 1);
         server.admin().acl_setuser("app", &["+cluster|slots", "+cluster|nodes"]);

@@ -150,7 +150,7 @@ fn exporter_is_up_during_a_long_scan() {
     // About 50 steps, so the first scan takes half a minute.
     let delay = Action::DelayReply(Duration::from_millis(600));
     proxy.rule(Rule::when(Matcher::command("SCAN")).then(delay));
-    let exporter = Exporter::start(&proxy.url());
+    let exporter = Exporter::start(&proxy.bare_url());
     until("it is up", || exporter.tells("redismutex_up 1"));
     assert!(!exporter.get("/metrics").contains("locks_held"), "nothing is known of locks yet");
     server.kill9();

@@ -29,7 +29,7 @@ const ERA: &str = "redismutex:{0}:era";
 
 /// Begins the pause that is due, as the first client after a failover does.
 fn begin_pause(url: &str) {
-    let url = format!("{url}?longest_lease=600");
+    let url = format!("{url}&longest_lease=600");
     call(&url, &["pause", "--prove"]);
     call(&url, &["pause"]).code(1);
 }
@@ -102,7 +102,7 @@ fn quorum_grants_while_a_majority_does() {
 #[test]
 fn quorum_is_up_while_its_first_server_hangs() {
     let servers = [(); 3].map(|()| Server::start());
-    let exporter = Exporter::start(&servers.each_ref().map(Server::url).join(" "));
+    let exporter = Exporter::start(&servers.each_ref().map(Server::bare_url).join(" "));
     until("it scans the first server", || servers[0].admin().calls("scan") > Some(2));
     let _hung = servers[0].pause();
     // The scan that finds the first lock may have begun before the server hung.
@@ -158,7 +158,7 @@ fn cluster_grants_only_if_each_shard_does() {
 fn sentinel_service_is_followed_and_needs_the_replicas_of_the_url() {
     let service = Sentinels::builder().replicas(1).start();
     let exporter = Exporter::start(&service.url());
-    let strict = Exporter::start(&format!("{}?acknowledged_by=1", service.url()));
+    let strict = Exporter::start(&format!("{}&acknowledged_by=1", service.url()));
     becomes(&strict, 1, "the replica follows");
     let former = service.primary();
     let primary = service.failover();

@@ -8,7 +8,7 @@ const NO_END: &str = "`pause --end` does not end";
 
 /// With this URL, the server stays young for longer than any wait of a test.
 fn always_pausing(url: &str) -> String {
-    patient(format!("{url}?longest_lease={ENDLESS}&after_restart=always_pause"))
+    format!("{url}&longest_lease={ENDLESS}&after_restart=always_pause")
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn wait_outlasts_the_end_of_the_pause_and_leaves_the_exit_code_alone() {
 fn wait_is_mentioned_only_for_a_strict_url_at_a_young_server() {
     let server = Server::start();
     let mentions = |query: String| {
-        call(&patient(format!("{}?{query}", server.url())), &["pause"]).stdout.contains(WAIT)
+        call(&format!("{}&{query}", server.url()), &["pause"]).stdout.contains(WAIT)
     };
     assert!(mentions(format!("longest_lease={ENDLESS}&acknowledged_by=1")));
     assert!(!mentions(format!("longest_lease={ENDLESS}")));

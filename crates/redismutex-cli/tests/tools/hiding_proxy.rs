@@ -2,7 +2,7 @@
 
 use crate::support::{call, level};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Proxy, Server, patient};
+use redismutex_testkit::{Proxy, Server};
 
 fn hiding(server: &Server) -> Proxy {
     let proxy = Proxy::start(server.address());
@@ -15,7 +15,7 @@ fn hiding(server: &Server) -> Proxy {
 fn doctor_warns_of_a_single_server_and_of_voters() {
     let servers = [(); 3].map(|()| Server::start());
     let proxies = servers.each_ref().map(hiding);
-    let urls = proxies.each_ref().map(|proxy| patient(proxy.url()));
+    let urls = proxies.each_ref().map(|proxy| proxy.url());
     for url in [&urls[0], &urls.join(" ")] {
         let said = call(url, &["doctor"]).stdout_has("master_replid");
         assert_eq!(level(&said, "unplanned"), "warning");
@@ -26,7 +26,7 @@ fn doctor_warns_of_a_single_server_and_of_voters() {
 fn job_warns_only_if_it_is_verbose() {
     let server = Server::start();
     let proxy = hiding(&server);
-    let url = patient(proxy.url());
+    let url = proxy.url();
     for command in [&["run"][..], &["lead"], &["once", "--every", "1h"]] {
         let said = call(&url, &[command, &["plain", "true"]].concat()).code(0);
         assert!(!said.stderr.contains("warning"), "{said:?}");

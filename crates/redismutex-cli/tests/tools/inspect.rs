@@ -1,13 +1,13 @@
 //! `inspect` shows a lock's holder and waiters, but never the value of a key.
 
 use crate::support::{call, client, held, json, until};
-use redismutex_testkit::{Server, patient};
+use redismutex_testkit::Server;
 use std::thread;
 
 #[test]
 fn inspect_shows_the_holder_and_the_waiters_in_order() {
     let server = Server::start();
-    let url = patient(server.url());
+    let url = server.url();
     call(&url, &["inspect", "build"]).code(0).stdout_has("nobody");
     let first = held(&server, "build", "first");
     thread::scope(|scope| {
@@ -45,10 +45,8 @@ fn no_value_is_shown() {
         &["inspect", "session:8", "--json"],
     ];
     for args in calls {
-        let shown = call(&patient(server.url()), args).code(0).stdout;
+        let shown = call(&server.url(), args).code(0).stdout;
         assert!(!shown.contains("a-secret") && !shown.contains(lock.value()), "{args:?}: {shown}");
     }
-    assert!(
-        call(&patient(server.url()), &["inspect", "session:7"]).stdout.contains("another program")
-    );
+    assert!(call(&server.url(), &["inspect", "session:7"]).stdout.contains("another program"));
 }

@@ -44,7 +44,7 @@ fn wait_outlives_a_restart_of_the_server() {
         eventually(|| asked("cmdstat_eval") || asked("cmdstat_evalsha"))
     };
     bench.server.admin().cmd(&["SET", &bench.key, "someone"]);
-    let url = redismutex_testkit::patient(bench.server.url() + "?longest_lease=2");
+    let url = bench.server.url() + "&longest_lease=2";
     let mut waiting = Logged::start(bench.program(&["wait", "--url", &url, &bench.key]));
     // Only a `wait` that has read the lock outlasts an outage.
     waiting.says("waiting for");

@@ -1,7 +1,7 @@
 //! `ls`: which locks it lists, what it shows of them, and servers that it cannot reach.
 
 use crate::support::{call, client, held, json, program_at, ran_once, until, url_of};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, patient};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
 use std::io::{BufRead, BufReader, Read as _};
 use std::process::Stdio;
 use std::thread;
@@ -9,7 +9,7 @@ use std::thread;
 #[test]
 fn ls_tells_who_holds_what_and_how_many_wait() {
     let server = Server::start();
-    let url = patient(server.url());
+    let url = server.url();
     let nothing = call(&url, &["ls"]);
     assert_eq!((nothing.code, nothing.stdout.lines().count()), (0, 1), "{nothing:?}");
 
@@ -52,19 +52,19 @@ fn ls_with_a_pattern_shows_plain_clients_and_no_data() {
     admin.cmd(&["SET", "other", "token"]);
     let _ours = held(&server, "jobs:ours", "me");
 
-    let all = call(&patient(server.url()), &["ls"]).code(0).stdout;
+    let all = call(&server.url(), &["ls"]).code(0).stdout;
     assert!(all.contains("jobs:ours") && !all.contains("jobs:plain"), "{all}");
-    let matching = call(&patient(server.url()), &["ls", "jobs:*", "--json"]).code(0).stdout;
+    let matching = call(&server.url(), &["ls", "jobs:*", "--json"]).code(0).stdout;
     let keys: Vec<_> = matching.lines().map(|line| json(line)["key"].to_string()).collect();
     assert_eq!(keys, ["\"jobs:ours\"", "\"jobs:plain\""]);
     assert!(!matching.contains("token"), "{matching}");
-    call(&patient(server.url()), &["ls", "jobs:p*"])
+    call(&server.url(), &["ls", "jobs:p*"])
         .code(0)
         .stdout_has("jobs:plain")
         .stdout_has("another program");
-    let eternal = call(&patient(server.url()), &["ls", "oth*", "--json"]).code(0).stdout;
+    let eternal = call(&server.url(), &["ls", "oth*", "--json"]).code(0).stdout;
     assert!(json(&eternal)["key"] == "other" && !eternal.contains("token"), "{eternal}");
-    let everything = call(&patient(server.url()), &["ls", "*"]).code(0).stdout;
+    let everything = call(&server.url(), &["ls", "*"]).code(0).stdout;
     assert!(!everything.contains("redismutex:{"), "companions are no locks: {everything}");
     assert!(everything.lines().any(|it| it.starts_with("other") && it.contains("forever")));
     assert_eq!(admin.info("commandstats", "cmdstat_keys"), None, "KEYS stops the server for all");
@@ -76,7 +76,7 @@ fn ls_shows_the_last_runs_of_once() {
     for (key, code) in [("cron/report", 3), ("{eu}mail", 0)] {
         ran_once(&server, key, "web-1:7 send", code);
     }
-    let url = patient(server.url());
+    let url = server.url();
     for (args, keys) in [
         (&["ls"][..], &["cron/report", "{eu}mail"][..]),
         (&["ls", "cron/*"], &["cron/report"]),
@@ -99,18 +99,17 @@ fn a_key_that_may_not_be_read_hides_no_others() {
     let server = Server::start();
     let _locks = [held(&server, "ours:a", "me"), held(&server, "theirs:b", "them")];
     let rules = ["~ours:*", "~redismutex:{*", "&*", "+@all"];
-    let output = call(&patient(url_of(&server, "half", &rules)), &["ls"]);
+    let output = call(&url_of(&server, "half", &rules), &["ls"]);
     assert!(output.code == 0 && output.stdout.contains("ours:a"), "{output:?}");
     assert!(!output.stdout.contains("theirs:b"), "{output:?}");
     for plain in ["ours:1", "theirs:1"] {
         server.admin().cmd(&["SET", plain, "token", "PX", "600000"]);
     }
-    let output = call(&patient(url_of(&server, "half", &rules)), &["ls", "*:1"])
-        .code(0)
-        .stdout_has("ours:1");
+    let output =
+        call(&url_of(&server, "half", &rules), &["ls", "*:1"]).code(0).stdout_has("ours:1");
     assert!(!output.stdout.contains("theirs:1"), "{output:?}");
     let blind = ["~redismutex:{*", "&*", "+@all"];
-    let output = call(&patient(url_of(&server, "blind", &blind)), &["ls"]);
+    let output = call(&url_of(&server, "blind", &blind), &["ls"]);
     assert!(output.code == 70 && output.stderr.contains("NOPERM"), "{output:?}");
 }
 
@@ -120,7 +119,7 @@ fn ls_finds_locks_among_many_other_keys() {
     let fill = "for i = 1, 5000 do redis.call('SET', 'data:' .. i, i) end";
     server.admin().cmd(&["EVAL", fill, "0"]);
     let _lock = held(&server, "needle", "me");
-    let listed = call(&patient(server.url()), &["ls"]).code(0).stdout;
+    let listed = call(&server.url(), &["ls"]).code(0).stdout;
     assert_eq!(listed.lines().count(), 2, "{listed}");
 }
 
@@ -128,7 +127,7 @@ fn ls_finds_locks_among_many_other_keys() {
 fn ls_watches_until_nobody_reads() {
     let server = Server::start();
     let _lock = held(&server, "build", "me");
-    let mut command = program_at(&patient(server.url()), &["ls", "--watch=0.05", "--json"]);
+    let mut command = program_at(&server.url(), &["ls", "--watch=0.05", "--json"]);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     for _ in 0..3 {
@@ -147,7 +146,7 @@ fn a_label_cannot_steer_the_terminal() {
     let server = Server::start();
     let _lock = held(&server, "build\u{1b}[2J", "\u{1b}]0;owned\u{7}");
     for args in [&["ls"][..], &["inspect", "build\u{1b}[2J"]] {
-        let shown = call(&patient(server.url()), args).code(0).stdout;
+        let shown = call(&server.url(), args).code(0).stdout;
         assert!(shown.contains("owned") && !shown.contains(['\u{1b}', '\u{7}']), "{shown:?}");
     }
 }
@@ -169,12 +168,12 @@ mod cluster {
     #[test]
     fn ls_shows_the_other_shards_and_fails_if_one_is_dead() {
         let cluster = redismutex_testkit::Cluster::start();
-        let mutex = redismutex::blocking::RedisMutex::connect(patient(cluster.url())).unwrap();
+        let mutex = redismutex::blocking::RedisMutex::connect(cluster.url()).unwrap();
         let key = cluster.key_at(&cluster.servers()[1]);
         let _guard = mutex.with_expiry(LONG_LEASE).with_block_time(PATIENCE).acquire(&key).unwrap();
         let dead = &cluster.servers()[0];
         dead.kill9();
-        let output = call(&patient(cluster.url()), &["ls"]);
+        let output = call(&cluster.url(), &["ls"]);
         assert!(output.code == 69 && output.stdout.contains(&key), "{output:?}");
         assert!(output.stderr.contains("incomplete"), "{output:?}");
         assert!(output.stderr.contains(&dead.address().to_string()), "{output:?}");

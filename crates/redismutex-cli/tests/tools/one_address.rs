@@ -28,7 +28,7 @@ fn new_client_pauses_at_a_promoted_replica_that_missed_a_grant() {
     let guard = held(&old, KEY, "holder");
     let _hangs = old.pause();
     new.promote();
-    assert_eq!(run(&new.url()), PAUSED);
+    assert_eq!(run(&new.bare_url()), PAUSED);
     assert!(guard.is_valid());
 }
 
@@ -37,7 +37,7 @@ fn young_replica_does_not_prevent_the_pause_and_doctor_does_not_begin_it() {
     let new = promoted();
     let _replica = Server::replica_of(&new);
     doctor_without_a_trace(&new.url(), std::slice::from_ref(&new));
-    assert_eq!(run(&format!("{}?after_failover=grant_at_once", new.url())), 0);
+    assert_eq!(run(&format!("{}&after_failover=grant_at_once", new.url())), 0);
     assert_eq!(run(&new.url()), PAUSED);
 }
 
@@ -51,7 +51,7 @@ fn failover_of_long_ago_pauses_neither_a_first_lock_nor_a_rare_job() {
             .any(|field| field.strip_prefix("age=").is_some_and(|it| !"012".contains(it)))
     });
     for _ in 0..2 {
-        assert_eq!(run(&format!("{}?longest_lease=2", new.url())), 0);
+        assert_eq!(run(&format!("{}&longest_lease=2", new.url())), 0);
         assert!(!new.admin().exists("redismutex:{0}:era"));
     }
 }
@@ -61,7 +61,7 @@ fn user_without_client_list_pauses_only_with_longest_lease_and_is_denied_nothing
     let new = promoted();
     let url = url_of(&new, "app", &["~*", "&*", "+@all", "-@dangerous", "+info", "+client|info"]);
     assert_eq!(run(&url), 0);
-    assert_eq!(run(&format!("{url}?longest_lease=60")), PAUSED);
+    assert_eq!(run(&format!("{url}&longest_lease=60")), PAUSED);
     assert_nothing_was_denied(&new);
 }
 

@@ -4,7 +4,7 @@ use crate::support::{CommandOutput, Terminal, call, keyspace, plant_foreign_era,
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::era_of;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, PATIENCE, Release, Sentinels, Server, patient};
+use redismutex_testkit::{Cluster, PATIENCE, Release, Sentinels, Server};
 use serde_json::Value;
 
 const ERA: &str = "redismutex:{0}:era";
@@ -63,7 +63,7 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
     succeeds(&url, &["pause", "--end", "--yes"]);
     assert!(grants(&url, "key"));
     assert!(!released_client_pauses(primary, ERA));
-    assert!(grants(&format!("{url}?longest_lease=3000d"), "key"));
+    assert!(grants(&format!("{url}&longest_lease=3000d"), "key"));
 
     plant_foreign_era(primary, ERA);
     assert!(released_client_pauses(primary, ERA));
@@ -80,7 +80,7 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
     });
 
     primary.admin().cmd(&["FLUSHALL"]);
-    let output = call(&format!("{url}?acknowledged_by=1"), &["pause"]);
+    let output = call(&format!("{url}&acknowledged_by=1"), &["pause"]);
     assert!(
         output.stdout.contains("cause   flush") && output.stdout.contains("next acquire"),
         "{output:?}"
@@ -201,7 +201,7 @@ fn slots_of_a_cluster_are_shown_ended_and_given_the_length() {
 fn pause_of_a_new_shard_is_not_blamed_on_a_restart_alone() {
     let mut cluster = Cluster::start();
     cluster.add_shard();
-    let (url, key) = (patient(cluster.url()), cluster.key_at(&cluster.servers()[0]));
+    let (url, key) = (cluster.url(), cluster.key_at(&cluster.servers()[0]));
     let mutex = RedisMutex::connect(&url).unwrap();
     mutex.acquire(&key).unwrap().release().unwrap();
     let migration = cluster.begin_move(cluster.slot(&key), &cluster.servers()[3]);

@@ -73,7 +73,7 @@ fn doctor_names_the_full_pause_and_the_manual_says_when_snapshots_cause_it() {
         assert!(page.contains(fact), "{fact}");
     }
     // With `longest_lease`, every pause is full anyway.
-    assert!(!doctor(&format!("{}?longest_lease=15", server.url())).contains(FULL_PAUSE));
+    assert!(!doctor(&format!("{}&longest_lease=15", server.url())).contains(FULL_PAUSE));
     assert!(!doctor(&Server::builder().persist(true).start().url()).contains(REMEDY));
 }
 
@@ -81,7 +81,7 @@ fn doctor_names_the_full_pause_and_the_manual_says_when_snapshots_cause_it() {
 fn replica_makes_a_pause_full_only_without_an_append_only_file() {
     for has_aof in [false, true] {
         let server = Server::builder().persist(has_aof).start();
-        let mutex = RedisMutex::builder(patient(server.url())).expiry(LONG_LEASE).build().unwrap();
+        let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).build().unwrap();
         mutex.acquire("before").unwrap().release().unwrap();
         drop(Server::replica_of(&server));
         server.admin().cmd(&["SAVE"]);

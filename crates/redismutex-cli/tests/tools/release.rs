@@ -17,14 +17,14 @@ fn quorum_url(urls: [String; 3]) -> String {
 fn quorum_with_a_stray_vote() -> ([Server; 3], String) {
     let servers = [(); 3].map(|()| Server::start());
     servers[0].admin().cmd(&["SET", "job", "stray"]);
-    let urls = quorum_url(servers.each_ref().map(Server::url));
+    let urls = quorum_url(servers.each_ref().map(Server::bare_url));
     (servers, urls)
 }
 
 #[test]
 fn release_by_force_is_meant_or_does_not_happen() {
     let server = Server::start();
-    let url = patient(server.url());
+    let url = server.url();
     let lock = held(&server, "build", "web-1:7 make");
     assert_eq!(call(&url, &["release", "build"]).code, 2, "without --force");
     let unasked = call(&url, &["release", "--force", "build"]);
@@ -43,14 +43,14 @@ fn release_by_force_is_meant_or_does_not_happen() {
 fn terminal_is_told_that_the_holder_was_not_stopped() {
     let server = Server::start();
     let _lock = held(&server, "job", "web-1:7 make");
-    let terminal = Terminal::call(&patient(server.url()), &FORCE);
+    let terminal = Terminal::call(&server.url(), &FORCE);
     terminal.shows(r#"the holder of lock "job" was not stopped"#);
 }
 
 #[test]
 fn library_takes_a_stray_vote_for_no_holder() {
     let (servers, _) = quorum_with_a_stray_vote();
-    let [first, second, third] = servers.each_ref().map(|it| patient(it.url()));
+    let [first, second, third] = servers.each_ref().map(|it| it.url());
     let mutex = RedisMutex::builder(first).node(second).node(third).connect().unwrap();
     // The library stops at a majority that shows no holder. It may meet the vote before that.
     assert!(!mutex.release_by_force("job").unwrap());
@@ -61,7 +61,7 @@ fn stray_vote_is_removed_after_confirmation() {
     let (servers, urls) = quorum_with_a_stray_vote();
     call(&urls, &["release", "--force", "job"]).code(2).stderr_has("--yes");
     assert!(servers[0].admin().exists("job"));
-    call(&urls, &FORCE).code(0).stdout_has(&servers[0].url());
+    call(&urls, &FORCE).code(0).stdout_has(&servers[0].bare_url());
     assert!(!servers[0].admin().exists("job"));
     assert!(servers.iter().all(|it| it.admin().keys_matching("*:era").is_empty()));
     call(&urls, &FORCE).code(1).stdout_has("nobody holds");
@@ -72,7 +72,7 @@ fn stray_vote_is_removed_beside_a_far_or_a_dead_server() {
     let (servers, _) = quorum_with_a_stray_vote();
     let far = Proxy::start(servers[2].address());
     far.delay_all(Duration::from_millis(100));
-    let urls = quorum_url([servers[0].url(), servers[1].url(), far.url()]);
+    let urls = quorum_url([servers[0].bare_url(), servers[1].bare_url(), far.bare_url()]);
     call(&urls, &FORCE).code(0);
     assert!(!servers[0].admin().exists("job"));
 
@@ -89,7 +89,8 @@ fn forced_release_reaches_a_far_server() {
     let servers = [(); 3].map(|()| Server::start());
     let far = Proxy::start(servers[2].address());
     far.delay_all(Duration::from_millis(700));
-    let urls = [servers[0].url(), servers[1].url(), far.url()].map(patient).join(" ");
+    let urls =
+        [servers[0].bare_url(), servers[1].bare_url(), far.bare_url()].map(patient).join(" ");
     for server in &servers {
         server.admin().cmd(&["SET", "job", "token", "PX", "3600000"]);
     }

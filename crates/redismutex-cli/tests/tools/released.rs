@@ -3,7 +3,7 @@
 use crate::support::{call, client, plant_foreign_era, program_at, ran_once};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually, patient};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -144,7 +144,7 @@ fn add_interrupted_wait(url: &str, facts: &mut BTreeSet<String>) {
 
 fn interface() -> BTreeSet<String> {
     let (server, mut facts) = (Server::start(), BTreeSet::new());
-    let url = patient(server.url());
+    let url = server.url();
     let help = call(&url, &["--help"]).stdout;
     let commands = help.split("\n\n").find(|part| part.starts_with("Commands:")).unwrap();
     let commands = commands.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
@@ -176,11 +176,11 @@ fn interface() -> BTreeSet<String> {
 
     let server = Server::start();
     plant_foreign_era(&server, "redismutex:{0}:era");
-    let url = patient(format!("{}?longest_lease=1h", server.url()));
+    let url = format!("{}&longest_lease=1h", server.url());
     add_calls(&url, "in a pause, ", CALLS_IN_PAUSE, &mut facts);
 
     let server = Server::start();
-    let url = patient(format!("{}?longest_lease=1h&after_restart=always_pause", server.url()));
+    let url = format!("{}&longest_lease=1h&after_restart=always_pause", server.url());
     add_calls(&url, "at a young server, ", CALLS_IN_PAUSE, &mut facts);
     facts
 }

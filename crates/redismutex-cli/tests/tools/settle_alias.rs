@@ -7,7 +7,8 @@ use redismutex_testkit::Server;
 fn both_policies_take_both_words_and_the_error_names_pause() {
     let server = Server::start();
     for setting in ["after_restart", "after_failover"] {
-        let run = |word| call(&format!("{}?{setting}={word}", server.url()), &["run", "k", "true"]);
+        let run =
+            |word| call(&format!("{}?{setting}={word}", server.bare_url()), &["run", "k", "true"]);
         for word in ["pause", "settle", "PAUSE", "grant_at_once"] {
             let output = run(word);
             assert_eq!(output.code, 0, "{setting}={word}: {output:?}");
@@ -22,7 +23,7 @@ fn both_policies_take_both_words_and_the_error_names_pause() {
 fn every_message_about_a_pause_says_pause() {
     let server = Server::start();
     plant_foreign_era(&server, "redismutex:{0}:era");
-    let url = format!("{}?longest_lease=1h&after_failover=settle", server.url());
+    let url = format!("{}&longest_lease=1h&after_failover=settle", server.url());
     for line in ["run -n k true", "ls", "inspect k", "doctor", "pause"] {
         let output = call(&url, &line.split(' ').collect::<Vec<_>>());
         let text = format!("{}{}", output.stdout, output.stderr).to_lowercase();

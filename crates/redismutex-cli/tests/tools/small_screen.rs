@@ -42,7 +42,7 @@ fn doctor_wraps_between_words_and_gives_an_ok_one_line() {
         terminal.shows("Locks work.");
         let shown = terminal.shown();
         assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
-        assert!(shown.contains(&bench.server.url()), "{shown}");
+        assert!(shown.contains(&bench.server.bare_url()), "{shown}");
         for (line, next) in shown.lines().zip(shown.lines().skip(1)) {
             let has_url = line.split_whitespace().nth(1) == Some("url");
             let is_wrapped = next.starts_with(' ');

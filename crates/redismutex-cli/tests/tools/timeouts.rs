@@ -11,7 +11,7 @@ const BUSY: &str = "redismutex: could not acquire lock \"k\", so the command did
 #[test]
 fn run_tells_a_long_queue_from_a_long_hold() {
     let server = Server::start();
-    let (url, mutex) = (patient(server.url()), client(&server, "worker"));
+    let (url, mutex) = (server.url(), client(&server, "worker"));
     let first = held(&server, "k", "hung");
     let said = call(&url, &["run", "-w", "0.5", "k", "true"]).stderr;
     assert!(said.contains(&format!("{BUSY} hung. ")) && said.contains("whole wait"), "{said}");
@@ -36,7 +36,7 @@ fn run_tells_a_long_queue_from_a_long_hold() {
 #[test]
 fn run_says_if_a_plain_key_has_no_expiry() {
     let server = Server::start();
-    let run = || call(&patient(server.url()), &["run", "-w", "0.2", "k", "true"]).stderr;
+    let run = || call(&server.url(), &["run", "-w", "0.2", "k", "true"]).stderr;
     server.admin().cmd(&["SET", "k", "token"]);
     assert_eq!(run(), format!("{BUSY} another program. It has no expiry\n"));
     server.admin().cmd(&["EXPIRE", "k", "600"]);
@@ -46,7 +46,7 @@ fn run_says_if_a_plain_key_has_no_expiry() {
 #[test]
 fn ls_shows_a_plain_key_on_which_a_client_waits() {
     let server = Server::start();
-    let url = patient(server.url());
+    let url = server.url();
     server.admin().cmd(&["SET", "unwanted", "token"]);
     for key in ["legacy", "{eu}legacy"] {
         behind_plain_key(&server, key, || {

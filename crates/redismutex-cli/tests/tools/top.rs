@@ -29,7 +29,7 @@ struct Screen {
 
 impl Screen {
     fn open(server: &Server, args: &[&str]) -> Self {
-        Self::on("xterm-256color", &server.url(), args)
+        Self::on("xterm-256color", &server.bare_url(), args)
     }
 
     fn on(kind: &str, url: &str, args: &[&str]) -> Self {
@@ -118,7 +118,7 @@ fn top_says_that_it_scans_until_it_knows_the_locks() {
     let proxy = Proxy::start(server.address());
     let delay = Action::DelayReply(Duration::from_secs(600));
     proxy.rule(Rule::when(Matcher::command("SCAN")).then(delay));
-    let screen = Screen::on("xterm", &proxy.url(), &["top"]);
+    let screen = Screen::on("xterm", &proxy.bare_url(), &["top"]);
     until("it is drawn", || screen.shows("Quit"));
     assert!(screen.shows("scanning") && !screen.shows("found"));
     until("the reason is shown", || screen.shows("answer"));
@@ -156,11 +156,11 @@ fn slow_ls_shows_progress_only_on_a_terminal_and_erases_it() {
     let proxy = Proxy::start(server.address());
     let delay = Action::DelayReply(Duration::from_millis(300));
     proxy.rule(Rule::when(Matcher::command("SCAN")).then(delay));
-    let mut piped = program_at(&proxy.url(), &["ls"]);
+    let mut piped = program_at(&proxy.bare_url(), &["ls"]);
     piped.env("TERM", "xterm").stdout(Stdio::piped()).stderr(Stdio::piped());
     let piped = piped.spawn().unwrap();
-    let json = Screen::on("xterm", &proxy.url(), &["ls", "--json"]);
-    let plain = Screen::on("xterm", &proxy.url(), &["ls"]);
+    let json = Screen::on("xterm", &proxy.bare_url(), &["ls", "--json"]);
+    let plain = Screen::on("xterm", &proxy.bare_url(), &["ls"]);
     until("progress is shown", || plain.shows("000 keys scanned"));
     proxy.clear_rules();
     until("the list replaces it", || plain.shows("\r\x1b[KKEY") && plain.shows("build"));

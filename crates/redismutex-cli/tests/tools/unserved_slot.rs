@@ -49,7 +49,7 @@ fn grantable_is_zero_while_a_node_that_knows_all_slots_is_cut_off() {
     let cluster = Cluster::builder().arg(READS_WHEN_DOWN, "yes").start();
     // This URL leads to one node only, so the exporter does not meet the silent ones.
     let node = cluster.owner_of_key("0");
-    let exporter = Exporter::start(&patient(node.url()));
+    let exporter = Exporter::start(&node.url());
     becomes(&exporter, 1, "the cluster is sound");
     cluster.servers().iter().filter(|it| it.port() != node.port()).for_each(Server::kill9);
     becomes(&exporter, 0, "the node is in a minority");
@@ -62,7 +62,7 @@ fn doctor_fails_if_any_node_lacks_a_slot() {
         let (owner, slot) = (cluster.owner(slot).admin(), slot.to_string());
         // The other nodes go on believing that this one serves the slot.
         owner.cmd(&["CLUSTER", "DELSLOTS", &slot]);
-        let said = call(&patient(cluster.url()), &["doctor"]).code(1);
+        let said = call(&cluster.url(), &["doctor"]).code(1);
         assert_eq!(level(&said, "slots"), "remedy", "{said:?}");
         owner.cmd(&["CLUSTER", "ADDSLOTS", &slot]);
     }
@@ -73,7 +73,7 @@ fn doctor_finds_an_unserved_slot_without_cluster_info() {
     let node = one_shard(Flavor::Any);
     node.admin().config_set(READS_WHEN_DOWN, "yes");
     let rules = ["~*", "&*", "+@all", "-cluster", "+cluster|slots", "+cluster|nodes"];
-    let url = patient(url_of(&node, "app", &rules).replace("redis:", "redis+cluster:"));
+    let url = url_of(&node, "app", &rules).replace("redis:", "redis+cluster:");
     for (coverage, state) in [("no", "ok"), ("yes", "fail")] {
         node.admin().config_set(FULL_COVERAGE, coverage);
         node.admin().cmd(&["CLUSTER", "DELSLOTS", SLOT]);

@@ -17,7 +17,7 @@ fn pause(url: &str, lease: &str, forget: impl FnOnce()) {
 #[test]
 fn one_of_two_hosts_runs_the_job_after_an_unproved_failover() {
     let sentinels = Sentinels::start();
-    let url = format!("{}?longest_lease={SHORT_LEASE}", sentinels.url());
+    let url = format!("{}&longest_lease={SHORT_LEASE}", sentinels.url());
     pause(&url, SHORT_LEASE, || {
         let old = sentinels.primary();
         sentinels.replicas()[0].wait_until_linked(old);
@@ -39,7 +39,7 @@ fn one_of_two_hosts_runs_the_job_after_an_unproved_failover() {
 #[test]
 fn timeout_runs_only_after_the_pause() {
     let server = Server::start();
-    let url = format!("{}?longest_lease={ENDLESS}", server.url());
+    let url = format!("{}&longest_lease={ENDLESS}", server.url());
     pause(&url, ENDLESS, || server.restart_empty());
     let began = Instant::now();
     let args = ["once", "--every", "1h", "-w", "2", "--wait-out-pause", "job", "true"];

@@ -2,7 +2,7 @@
 
 use crate::support::{call, eventually, level, one_shard, program_at, read, row, url_of};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Cluster, Flavor, Proxy, RealProxy, Server, patient};
+use redismutex_testkit::{Cluster, Flavor, Proxy, RealProxy, Server};
 
 const REMEDY: &str = "redis+cluster://";
 
@@ -86,8 +86,8 @@ fn plain_url_stays_recommended_behind_a_proxy_that_refuses_several_slots() {
     });
     let refusal = Action::Refuse("CROSSSLOT Keys in request don't hash to the same slot");
     proxy.rule(Rule::when(spans_slots).then(refusal));
-    let said = call(&patient(proxy.url()), &["doctor"]).code(0);
+    let said = call(&proxy.url(), &["doctor"]).code(0);
     assert!(row(&said, "fallback").contains("two holders"), "{said:?}");
     assert!(!said.stdout.contains(&format!("write {REMEDY}")), "{said:?}");
-    assert!(row(&said, "url").contains(&proxy.url()), "{said:?}");
+    assert!(row(&said, "url").contains(&proxy.bare_url()), "{said:?}");
 }

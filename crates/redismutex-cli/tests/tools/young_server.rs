@@ -6,7 +6,7 @@ use crate::support::{
     program_at, until, url_of,
 };
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Cluster, ManualSentinel, Proxy, Server, patient};
+use redismutex_testkit::{Cluster, ManualSentinel, Proxy, Server};
 use std::time::{Duration, Instant};
 
 const CAUSE: &str = "the server has just started, and the URL has after_restart=always_pause";
@@ -22,7 +22,7 @@ fn with_info(server: &Server, info: &'static str) -> Proxy {
 
 /// With this URL, the server stays young for longer than any wait of a test.
 fn always_pausing(url: &str) -> String {
-    patient(format!("{url}?longest_lease={ENDLESS}&after_restart=always_pause"))
+    format!("{url}&longest_lease={ENDLESS}&after_restart=always_pause")
 }
 
 /// `urls` have one entry for each voter. `state` is that of `pause --json`.
@@ -106,7 +106,7 @@ fn doctor_shows_the_wait_to_a_user_without_the_era_record() {
 #[test]
 fn wait_lasts_a_minute_without_longest_lease_whatever_is_stored() {
     let server = Server::start();
-    let url = patient(server.url() + "?after_restart=always_pause");
+    let url = server.url() + "&after_restart=always_pause";
     call(&server.url(), &["pause", "--set-length", "1"]).code(0);
     let said = call(&url, &["pause"]).code(1);
     said.stdout_has("until the server is older than 1m 00s")
@@ -140,10 +140,10 @@ fn negative_uptime_counts_as_a_start_only_with_always_pause() {
     let proxy = with_info(&server, SET_BACK);
     let said = call(&always_pausing(&proxy.url()), &["run", "-n", "key", "true"]).code(69);
     said.stderr_has("clock").stderr_has("--wait-out-pause").stderr_has("restart the server");
-    let plain = patient(format!("{}?longest_lease={ENDLESS}", proxy.url()));
+    let plain = format!("{}&longest_lease={ENDLESS}", proxy.url());
     call(&plain, &["run", "-n", "key", "true"]).code(0);
 
-    let url = patient(proxy.url() + "?longest_lease=6&after_restart=always_pause");
+    let url = proxy.url() + "&longest_lease=6&after_restart=always_pause";
     let began = Instant::now();
     output(program_at(&url, &["run", "-n", "--wait-out-pause", "other", "true"])).code(0);
     assert!(began.elapsed() >= Duration::from_secs(6));

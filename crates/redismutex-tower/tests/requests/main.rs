@@ -130,7 +130,7 @@ async fn request_that_loses_its_lock_is_stopped() {
 #[tokio::test]
 async fn request_holds_the_lease_of_the_url() {
     let (server, job) = (Server::start(), Job::default());
-    let mutex = RedisMutex::builder(server.url() + "?expiry=10min").build().unwrap();
+    let mutex = RedisMutex::builder(server.url() + "&expiry=10min").build().unwrap();
     let _request = sending(&with_layer(&job, MutexLayer::new(mutex, path_of as Key)), "/a");
     job.begun.notified().await;
     assert!(server.admin().pttl("/a") > 300_000);

@@ -148,7 +148,7 @@ fn ask(address: &str, request: &str) -> io::Result<String> {
 /// Returns the times of the hand-overs after SIGTERM.
 fn on_one_server(rounds: usize) -> Vec<Duration> {
     let server = Server::builder().persist(true).start();
-    let mut fleet = Fleet::start(&server.url());
+    let mut fleet = Fleet::start(&server.bare_url());
     let round = |_| {
         fleet.kill_and_stop_leaders();
         server.restart();
@@ -163,7 +163,7 @@ fn on_one_server(rounds: usize) -> Vec<Duration> {
 
 fn through_failovers(rounds: usize) {
     let sentinels = Sentinels::start();
-    let fleet = Fleet::start(&sentinels.url());
+    let fleet = Fleet::start(&sentinels.bare_url());
     for _ in 0..rounds {
         fleet.recovers();
         let old = sentinels.primary();
@@ -201,7 +201,7 @@ fn replicas_for_long() {
 #[test]
 fn replicas_share_the_rate() {
     let server = Server::start();
-    let fleet = Fleet::start(&server.url());
+    let fleet = Fleet::start(&server.bare_url());
     let post = |replica, path| ask(&fleet.address(replica), &format!("POST {path}")).unwrap();
     assert!(post(0, "/users/7/export").contains("exported 7 under the fence Some"));
     let statuses = [0, 1, 2, 0, 1, 2].map(|replica| post(replica, "/search")[9..12].to_owned());

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Extension, Router};
 use redismutex::{Lease, RedisMutex};
-use redismutex_testkit::{PATIENCE, Proxy, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server};
 use redismutex_tower::{MutexLayer, OnUnavailable};
 use std::time::{Duration, Instant};
 
@@ -55,7 +55,7 @@ mod timed {
         let server = Server::start();
         let url = server.url();
         let wrong_login = url.replace("://", "://nobody:wrong@");
-        for url in [wrong_login, format!("{url}?acknowledged_by=1")] {
+        for url in [wrong_login, format!("{url}&acknowledged_by=1")] {
             let app = telling(optional(RedisMutex::builder(&url).build().unwrap()));
             assert!(send(&app, "/a").await.status().is_server_error(), "{url}");
         }
@@ -73,7 +73,8 @@ mod timed {
     #[tokio::test]
     async fn only_the_first_request_of_a_stall_waits_and_the_rate_applies_again() {
         let server = Server::start();
-        let rate = mutex(&server).with_limit(1).with_min_hold(Duration::from_secs(50));
+        let mutex = RedisMutex::builder(server.bare_url()).expiry(LONG_LEASE).build().unwrap();
+        let rate = mutex.with_limit(1).with_min_hold(Duration::from_secs(50));
         let app = telling(optional(rate).wait(Duration::from_millis(100)));
         assert_eq!(send(&app, "/a").await.status(), StatusCode::OK);
         assert_eq!(send(&app, "/a").await.status(), StatusCode::CONFLICT);
@@ -91,7 +92,7 @@ mod timed {
     async fn clients_that_hang_up_do_not_get_the_next_one_past_the_limit() {
         let server = Server::start();
         let proxy = Proxy::start(server.address());
-        let app = telling(optional(RedisMutex::connect(proxy.url()).await.unwrap()));
+        let app = telling(optional(RedisMutex::connect(proxy.bare_url()).await.unwrap()));
         let _guard = mutex(&server).acquire("/a").await.unwrap();
         proxy.delay_all(Duration::from_millis(150));
         let began = Instant::now();

@@ -25,7 +25,7 @@ struct Bench {
 impl Bench {
     fn new() -> Self {
         let server = Server::start();
-        let mutex = mutex(server.url());
+        let mutex = mutex(server.bare_url());
         Self { admin: server.admin(), mutex, runtime: runtime(), server }
     }
 
@@ -189,7 +189,7 @@ fn ends_while_holding(role: &str, slowness: Duration) {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     proxy.delay_all(slowness);
-    let holder = child::spawn("dropped::worker", role, &[("URL", &proxy.url())]);
+    let holder = child::spawn("dropped::worker", role, &[("URL", &proxy.bare_url())]);
     assert!(holder.heard("holding", PATIENCE));
     assert!(holder.wait(LONG_LEASE / 2).expect("its end is not held up for long").success());
     let admin = server.admin();
@@ -216,7 +216,7 @@ fn a_process_that_ends_after_many_drops_leaves_no_lock() {
     let left = ["many, exits", "many, returns", "many, in a task"].map(|role| {
         let server = Server::start();
         let file = server.dir().join("paused");
-        let env = [("URL", &*server.url()), ("PAUSED", file.to_str().unwrap())];
+        let env = [("URL", &*server.bare_url()), ("PAUSED", file.to_str().unwrap())];
         let holder = child::spawn("dropped::worker", role, &env);
         assert!(holder.heard("holding", PATIENCE));
         let paused = server.pause();

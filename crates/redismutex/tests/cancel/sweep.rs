@@ -54,7 +54,7 @@ impl Bench {
 
     /// Not connected yet.
     fn slow(&self) -> RedisMutex {
-        RedisMutex::builder(self.proxy.url())
+        RedisMutex::builder(self.proxy.bare_url())
             .expiry(LONG_LEASE)
             .block_time(PATIENCE)
             .build()
@@ -62,7 +62,7 @@ impl Bench {
     }
 
     fn fast(&self) -> RedisMutex {
-        RedisMutex::builder(self.server.url())
+        RedisMutex::builder(self.server.bare_url())
             .expiry(LONG_LEASE)
             .block_time(LONG_LEASE / 2)
             .build()
@@ -180,7 +180,7 @@ async fn release_dropped_at_every_poll_is_done_all_the_same() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extend_dropped_at_every_poll_guarantees_the_shorter_lease() {
     let bench = Bench::new();
-    let (mutex, server) = (bench.slow().with_renew(false), bench.server.url());
+    let (mutex, server) = (bench.slow().with_renew(false), bench.server.bare_url());
     bench
         .sweep(move |key, polls, pause| {
             let (mutex, server) = (mutex.clone(), server.clone());

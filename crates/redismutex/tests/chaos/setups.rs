@@ -51,10 +51,10 @@ impl Setup {
 
     pub(crate) fn urls(&self) -> Vec<String> {
         match self {
-            Self::One(server) => vec![server.url()],
-            Self::Sentinel(sentinels) => vec![sentinels.url() + ACKNOWLEDGED],
-            Self::Cluster(cluster) => vec![cluster.url() + ACKNOWLEDGED],
-            Self::Quorum(servers) => servers.iter().map(Server::url).collect(),
+            Self::One(server) => vec![server.bare_url()],
+            Self::Sentinel(sentinels) => vec![sentinels.bare_url() + ACKNOWLEDGED],
+            Self::Cluster(cluster) => vec![cluster.bare_url() + ACKNOWLEDGED],
+            Self::Quorum(servers) => servers.iter().map(Server::bare_url).collect(),
         }
     }
 

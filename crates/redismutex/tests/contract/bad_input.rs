@@ -1,6 +1,6 @@
 //! Invalid keys, URLs and settings give an error that names the value and the remedy.
 
-use crate::any_api::Setting;
+use crate::setting::Setting;
 use redismutex::{Error, RedisMutex};
 use redismutex_testkit::{Server, random_key};
 use std::time::Duration;

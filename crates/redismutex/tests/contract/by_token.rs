@@ -1,6 +1,6 @@
 //! Locks without a guard, which are extended and released by their owner token.
 
-use crate::any_api::{Setting, eventually};
+use crate::setting::{Setting, eventually};
 use redismutex::Error;
 use redismutex_testkit::{LONG_LEASE, random_key};
 
@@ -11,7 +11,7 @@ fn is_lost(outcome: Result<(), Error>) -> bool {
 pub(crate) async fn only_the_owner_token_extends_and_releases(setting: &Setting) {
     let (key, mutex) = (random_key(), setting.mutex().await);
     let guard = mutex.acquire(&key).await.unwrap();
-    let (token, seen) = (guard.value(), setting.at(&key));
+    let (token, seen) = (guard.value().to_owned(), setting.at(&key));
     guard.leak();
     let other = setting.mutex().await;
     for expiry in [LONG_LEASE * 4, LONG_LEASE * 2] {
@@ -34,7 +34,7 @@ pub(crate) async fn only_the_owner_token_extends_and_releases(setting: &Setting)
 pub(crate) async fn release_by_token_hands_the_lock_on(setting: &Setting) {
     let (key, mutex) = (random_key(), setting.mutex().await);
     let guard = mutex.acquire(&key).await.unwrap();
-    let token = guard.value();
+    let token = guard.value().to_owned();
     guard.leak();
     let waiter = tokio::spawn({
         let (key, mutex) = (key.clone(), setting.mutex().await);

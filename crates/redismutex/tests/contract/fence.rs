@@ -1,6 +1,6 @@
 //! Fencing tokens.
 
-use crate::any_api::Setting;
+use crate::setting::Setting;
 use redismutex_testkit::{LONG_LEASE, random_key};
 
 pub(crate) async fn fences_grow(setting: &Setting) {
@@ -8,8 +8,12 @@ pub(crate) async fn fences_grow(setting: &Setting) {
     let mut last = None;
     for turn in 0..20 {
         let guard = mutex.acquire(&key).await.unwrap();
-        assert!(Some(guard.fence()) > last, "turn {turn}: {:?} after {last:?}", guard.fence());
-        last = Some(guard.fence());
+        assert!(
+            Some(guard.fence().unwrap()) > last,
+            "turn {turn}: {:?} after {last:?}",
+            guard.fence().unwrap()
+        );
+        last = Some(guard.fence().unwrap());
         if turn % 2 == 0 { guard.release().await.unwrap() } else { drop(guard) }
     }
 }
@@ -18,11 +22,11 @@ pub(crate) async fn fences_grow(setting: &Setting) {
 pub(crate) async fn fences_grow_after_flushall(setting: &Setting) {
     let (key, mutex) = (random_key(), setting.mutex().await);
     let guard = mutex.acquire(&key).await.unwrap();
-    let before = guard.fence();
+    let before = guard.fence().unwrap();
     for name in setting.at(&key).keys_matching(&format!("*{key}*")) {
         setting.at(&key).del(&name);
     }
     let next = mutex.with_block_time(LONG_LEASE / 2).acquire(&key).await.unwrap();
-    assert!(next.fence() > before, "{:?} after {before:?}", next.fence());
+    assert!(next.fence().unwrap() > before, "{:?} after {before:?}", next.fence().unwrap());
     drop(guard);
 }

@@ -1,6 +1,6 @@
 //! Single flight: one caller computes a result for all.
 
-use crate::any_api::Setting;
+use crate::setting::Setting;
 use redismutex::Error;
 use redismutex_testkit::{LONG_LEASE, random_key};
 

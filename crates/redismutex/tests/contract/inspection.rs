@@ -1,12 +1,12 @@
 //! A lock as other clients see it: the stored record, `inspect` and `release_by_force`.
 
-use crate::any_api::{RENEWED_LEASE, Setting};
+use crate::setting::{RENEWED_LEASE, Setting};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 
 pub(crate) async fn the_record_is_the_plain_token(setting: &Setting) {
     let (key, mutex) = (random_key(), setting.mutex().await);
     let guard = mutex.acquire(&key).await.unwrap();
-    assert_eq!(setting.at(&key).get(&key), Some(guard.value()));
+    assert_eq!(setting.at(&key).get(&key), Some(guard.value().to_owned()));
     assert_eq!(setting.at(&key).cmd(&["TYPE", &key]).text().as_deref(), Some("string"));
     for name in setting.at(&key).keys_matching(&format!("*{key}*")) {
         assert!(setting.at(&key).pttl(&name) > 0, "{name} lives forever");
@@ -32,7 +32,7 @@ pub(crate) async fn odd_keys_are_kept_verbatim(setting: &Setting) {
     ] {
         let key = format!("{odd}{base}");
         let guard = mutex.acquire(&key).await.unwrap();
-        assert_eq!(setting.at(&key).get(&key), Some(guard.value()), "{key:?}");
+        assert_eq!(setting.at(&key).get(&key), Some(guard.value().to_owned()), "{key:?}");
         assert!(mutex.try_acquire(&key).await.unwrap().is_none());
         let waiter = tokio::spawn({
             let (mutex, key) = (mutex.clone(), key.clone());
@@ -63,7 +63,10 @@ pub(crate) async fn holder_and_waiters_are_seen(setting: &Setting) {
     }
     let seen = mutex.inspect(&key).await;
     let holder = seen.holder.expect("a holder");
-    assert_eq!((holder.value, holder.fence), (guard.value(), Some(guard.fence())));
+    assert_eq!(
+        (holder.value, holder.fence),
+        (guard.value().to_owned(), Some(guard.fence().unwrap()))
+    );
     assert_eq!(holder.label.as_deref(), Some("the first"));
     assert!(holder.remaining.is_some_and(|left| left <= LONG_LEASE));
     let labels: Vec<_> = seen.waiters.iter().map(|waiter| waiter.label.as_deref()).collect();
@@ -86,6 +89,6 @@ pub(crate) async fn release_by_force_hands_on(setting: &Setting) {
     assert!(mutex.release_by_force(&key).await);
     let next = waiter.await.unwrap();
     assert!(guard.lost_within(PATIENCE).await, "the old holder learns of it");
-    assert_eq!(setting.at(&key).get(&key), Some(next.value()));
+    assert_eq!(setting.at(&key).get(&key), Some(next.value().to_owned()));
     next.release().await.unwrap();
 }

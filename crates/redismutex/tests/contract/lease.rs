@@ -1,6 +1,7 @@
 //! Expiry, renewal, extension and release of a lease, and how a holder learns of a loss.
 
-use crate::any_api::{AnyGuard, RENEWED_LEASE, Setting, eventually, ms, until_renewed};
+use crate::any_api::AnyGuard;
+use crate::setting::{RENEWED_LEASE, Setting, eventually, ms, until_renewed};
 use redismutex::Error;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 use std::time::Instant;
@@ -41,7 +42,7 @@ pub(crate) async fn renewal_outlives_expiry(setting: &Setting) {
     };
     eventually("the server keeps it beyond its expiry", kept).await;
     assert!(guard.is_valid());
-    assert_eq!(setting.at(&key).get(&key), Some(guard.value()));
+    assert_eq!(setting.at(&key).get(&key), Some(guard.value().to_owned()));
     guard.release().await.unwrap();
     assert_eq!(setting.at(&key).get(&key), None);
 }
@@ -132,11 +133,11 @@ pub(crate) async fn lost_comes_before_the_next_holder(setting: &Setting) {
     let second = mutex.with_expiry(LONG_LEASE).acquire(&key).await.unwrap();
     assert!(!first.is_valid(), "two at once");
     assert!(first.lost_within(PATIENCE).await);
-    assert!(second.fence() > first.fence());
+    assert!(second.fence().unwrap() > first.fence().unwrap());
     drop(first);
     assert_eq!(
         setting.at(&key).get(&key),
-        Some(second.value()),
+        Some(second.value().to_owned()),
         "the late release touched nothing"
     );
     second.release().await.unwrap();
@@ -154,15 +155,15 @@ pub(crate) async fn leak_leaves_it_to_the_expiry(setting: &Setting) {
 pub(crate) async fn lock_is_handed_over_to_one(setting: &Setting) {
     let (key, mutex) = (random_key(), setting.mutex().await);
     let giver = mutex.clone().with_expiry(RENEWED_LEASE).acquire(&key).await.unwrap();
-    let value = giver.value();
+    let value = giver.value().to_owned();
     let worker = mutex.adopt(&key, &value).await.unwrap();
-    assert!(worker.fence() > giver.fence());
+    assert!(worker.fence().unwrap() > giver.fence().unwrap());
     let is_refused = async || is_lost(&mutex.adopt(&key, &value).await);
     assert!(is_refused().await);
     assert!(giver.lost_within(PATIENCE).await);
     assert!(is_lost(&giver.release().await));
     assert!(worker.is_valid());
-    assert_eq!(setting.at(&key).get(&key), Some(worker.value()));
+    assert_eq!(setting.at(&key).get(&key), Some(worker.value().to_owned()));
     worker.release().await.unwrap();
     assert_eq!(setting.at(&key).get(&key), None);
     assert!(is_refused().await, "it never makes a lock that is gone");

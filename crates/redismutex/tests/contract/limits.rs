@@ -30,7 +30,10 @@ fn a_failover_may_grant_twice_and_the_fences_tell() {
         .acquire(&key)
         .unwrap();
     assert!(first.is_valid() && second.is_valid(), "two holders without acknowledged_by");
-    assert!(second.fence() > first.fence(), "but a store that checks fences refuses the first");
+    assert!(
+        second.fence().unwrap() > first.fence().unwrap(),
+        "but a store that checks fences refuses the first"
+    );
 }
 
 #[test]
@@ -55,5 +58,5 @@ fn an_evicted_lock_may_be_granted_twice() {
     admin.cmd(&["CONFIG", "SET", "maxmemory", "0"]);
     let second = mutex.acquire(&key).unwrap();
     assert!(first.is_valid() && second.is_valid(), "two holders, until the first one's renewal");
-    assert!(second.fence() > first.fence());
+    assert!(second.fence().unwrap() > first.fence().unwrap());
 }

@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test ends where something is missing")]
 
+#[allow(dead_code, reason = "other test programs use the rest")]
+#[path = "../support/any_api.rs"]
 mod any_api;
 mod bad_input;
 mod by_token;
@@ -16,11 +18,13 @@ mod limits;
 mod min_hold;
 mod queue;
 mod runtimes;
+mod setting;
 mod setups;
 mod several_keys;
 mod shares;
 
-use any_api::{Kind, Setting};
+use any_api::Kind;
+use setting::Setting;
 use setups::Setup;
 
 /// Makes a test of every behaviour for every setup, through both APIs.

@@ -1,6 +1,7 @@
 //! `min_hold`: a lock ends no sooner than this after its caller got it.
 
-use crate::any_api::{AnyMutex, Setting, eventually, ms};
+use crate::any_api::AnyMutex;
+use crate::setting::{Setting, eventually, ms};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 use std::time::Instant;
 

@@ -1,6 +1,6 @@
 //! Mutual exclusion, `block_time`, and the order in which waiters get the lock.
 
-use crate::any_api::{RENEWED_LEASE, Setting, eventually, ms};
+use crate::setting::{RENEWED_LEASE, Setting, eventually, ms};
 use redismutex::Error;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 use std::sync::Arc;
@@ -122,7 +122,7 @@ pub(crate) async fn the_next_has_it_when_release_returns(setting: &Setting) {
         async move { mutex.acquire(&key).await.unwrap() }
     });
     setting.until_waiting(&mutex, &key, 1).await;
-    let before = guard.value();
+    let before = guard.value().to_owned();
     guard.release().await.unwrap();
     let record = setting.at(&key).get(&key).expect("never free in between");
     assert_ne!(record, before);

@@ -1,6 +1,6 @@
 //! Mutexes and guards outlive the runtime that created them, and work on any executor.
 
-use crate::any_api::{RENEWED_LEASE, ms, until_released, until_renewed};
+use crate::setting::{RENEWED_LEASE, ms, until_released, until_renewed};
 use redismutex::RedisMutex;
 use redismutex_testkit::proxy::Direction;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, random_key};
@@ -90,7 +90,7 @@ async fn guard_dropped_on_dead_connection_is_released_on_another() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     let key = random_key();
-    let builder = RedisMutex::builder(proxy.url()).expiry(LONG_LEASE).block_time(PATIENCE);
+    let builder = RedisMutex::builder(proxy.bare_url()).expiry(LONG_LEASE).block_time(PATIENCE);
     let mutex = builder.connect().await.unwrap();
     let guard = mutex.acquire(&key).await.unwrap();
     proxy.blackhole(Direction::Both);

@@ -1,6 +1,6 @@
 //! Acquiring several keys at once.
 
-use crate::any_api::{Setting, ms};
+use crate::setting::{Setting, ms};
 use redismutex::Error;
 use redismutex_testkit::{LONG_LEASE, random_key};
 
@@ -28,7 +28,7 @@ pub(crate) async fn all_keys_are_taken_or_none(setting: &Setting) {
             for _ in 0..3 {
                 let guards = mutex.acquire_all(wanted.to_vec()).await.unwrap();
                 assert_eq!(guards.len(), 3);
-                assert_eq!(seen.get(&keys[1]), Some(guards[1].value()));
+                assert_eq!(seen.get(&keys[1]), Some(guards[1].value().to_owned()));
                 for guard in guards {
                     guard.release().await.unwrap();
                 }

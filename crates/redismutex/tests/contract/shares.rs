@@ -1,6 +1,7 @@
 //! Semaphores and read-write locks.
 
-use crate::any_api::{AnyGuard, AnyMutex, RENEWED_LEASE, Setting, eventually, ms};
+use crate::any_api::{AnyGuard, AnyMutex};
+use crate::setting::{RENEWED_LEASE, Setting, eventually, ms};
 use redismutex::Error;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 use std::sync::Arc;
@@ -116,7 +117,10 @@ pub(crate) async fn the_smallest_limit_counts(setting: &Setting) {
     assert_eq!((shares.count, shares.permits, shares.limit), (2, 2, Some(2)));
     for (guard, label) in [(&old, "old"), (&new, "new")] {
         let holder = shares.holders.iter().find(|holder| holder.value == guard.value()).unwrap();
-        assert_eq!((holder.label.as_deref(), holder.fence), (Some(label), Some(guard.fence())));
+        assert_eq!(
+            (holder.label.as_deref(), holder.fence),
+            (Some(label), Some(guard.fence().unwrap()))
+        );
     }
     assert_all_keys_expire(setting, &key);
 
@@ -155,7 +159,7 @@ pub(crate) async fn light_waiters_do_not_overtake_a_heavy_one(setting: &Setting)
     let mut fences = Vec::new();
     for waiter in waiters {
         let guard = waiter.await;
-        fences.push(guard.fence());
+        fences.push(guard.fence().unwrap());
         guard.release().await.unwrap();
     }
     // A waiter that asks again gets a new fence, so only the last one's rank is certain.
@@ -202,7 +206,7 @@ pub(crate) async fn readers_enter_together_and_do_not_starve_a_writer(setting: &
     let second_writer = enqueue(setting, &writer, &key).await;
     let late_reader = enqueue(setting, &other_reader, &key).await;
 
-    let first_fence = first_writer.fence();
+    let first_fence = first_writer.fence().unwrap();
     first_writer.release().await.unwrap();
     let mut readers = Vec::new();
     for waiter in waiters {
@@ -210,14 +214,18 @@ pub(crate) async fn readers_enter_together_and_do_not_starve_a_writer(setting: &
     }
     assert_eq!(usage(&writer, &key).await, (3, 3, 2));
     assert!(is_refused(&reader, &key).await, "a new reader does not pass the waiting writer");
-    let read_fences: Vec<_> = readers.iter().map(AnyGuard::fence).collect();
+    let read_fences: Vec<_> = readers.iter().map(|it| it.fence().unwrap()).collect();
     for guard in readers {
         assert_eq!(writer.inspect(&key).await.waiting, 2, "the writer waits for every reader");
         guard.release().await.unwrap();
     }
 
     let second_writer = second_writer.await;
-    assert!(read_fences.iter().all(|fence| first_fence < *fence && *fence < second_writer.fence()));
+    assert!(
+        read_fences
+            .iter()
+            .all(|fence| first_fence < *fence && *fence < second_writer.fence().unwrap())
+    );
     assert_eq!(usage(&writer, &key).await, (0, 0, 1), "no earlier reader is left on record");
     second_writer.release().await.unwrap();
     let late_reader = late_reader.await;
@@ -244,7 +252,7 @@ pub(crate) async fn each_share_has_its_own_lease(setting: &Setting) {
     let_expire(&mutex, &key, &mut dead, ms(300)).await;
     let mut heir = heavy.acquire(&key).await.unwrap();
     assert!(!dead.is_valid() && dead.lost_within(PATIENCE).await);
-    assert!(survivor.is_valid() && heir.fence() > dead.fence());
+    assert!(survivor.is_valid() && heir.fence().unwrap() > dead.fence().unwrap());
     assert!(matches!(dead.release().await, Err(Error::Lost { .. })));
     assert!(is_refused(&light, &key).await, "the late release has freed no permit");
 
@@ -336,9 +344,9 @@ pub(crate) async fn a_downgrade_admits_readers_and_no_writer(setting: &Setting) 
     let reader = enqueue(setting, &client(setting).await.shared(), &key).await;
     let next_writer = enqueue(setting, &writer, &key).await;
 
-    let write_fence = guard.fence();
+    let write_fence = guard.fence().unwrap();
     let mut downgraded = guard.downgrade().await.unwrap();
-    assert!(downgraded.fence() > write_fence);
+    assert!(downgraded.fence().unwrap() > write_fence);
     assert_eq!(usage(&writer, &key).await, (2, 2, 1));
     reader.await.release().await.unwrap();
     downgraded.extend(LONG_LEASE).await.unwrap();

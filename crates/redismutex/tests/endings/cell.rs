@@ -61,7 +61,7 @@ impl Cell {
         let operator = blocking::RedisMutex::connect(patient(format!("redis://{server}"))).unwrap();
         let (work, cancel) = (Arc::new(Work::new(self.ending)), CancellationToken::new());
         let holder = thread::spawn({
-            let (url, work, cancel) = (patient(proxy.url()), work.clone(), cancel.clone());
+            let (url, work, cancel) = (proxy.url(), work.clone(), cancel.clone());
             move || self.hold(url, &work, cancel)
         });
         wait("the work begins", || work.lease.get().is_some());

@@ -18,7 +18,7 @@ mod ways;
 
 use cell::Cell;
 use redismutex::{Error, RedisMutex};
-use redismutex_testkit::{PATIENCE, RENEWED_LEASE, Server, child, patient};
+use redismutex_testkit::{PATIENCE, RENEWED_LEASE, Server, child};
 use std::thread;
 use support::Kind;
 use ways::Way;
@@ -129,7 +129,7 @@ fn freeze_longer_than_the_lease_is_a_loss() {
 async fn work_that_ends_in_an_outage_after_its_lease_is_a_loss() {
     for way in ["blocking", "one key", "several keys"] {
         let server = Server::start();
-        let builder = RedisMutex::builder(patient(server.url())).expiry(RENEWED_LEASE);
+        let builder = RedisMutex::builder(server.url()).expiry(RENEWED_LEASE);
         let work = || {
             server.kill9();
             thread::sleep(RENEWED_LEASE);

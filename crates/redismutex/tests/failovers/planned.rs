@@ -77,7 +77,7 @@ fn planned_maintenance_with_the_recommended_url() {
     const FAILOVERS: usize = 30;
     let stage = Stage::of_cluster(Cluster::builder().replicas(2).start());
     let (cluster, shards) = (stage.as_cluster(), stage.shards());
-    let url = format!("{}?longest_lease=15&acknowledged_by=1", cluster.url());
+    let url = format!("{}?longest_lease=15&acknowledged_by=1", cluster.bare_url());
     let clients = [(); 2].map(|()| RedisMutex::connect(&url).unwrap());
     for shard in shards {
         // The first use of `acknowledged_by` begins a pause.

@@ -168,8 +168,8 @@ impl Stage {
 
     pub(crate) fn url(&self, shard: &Shard) -> String {
         match &self.setup {
-            Setup::Cluster(cluster) => cluster.url(),
-            Setup::Services(services) => services[shard.number].url(),
+            Setup::Cluster(cluster) => cluster.bare_url(),
+            Setup::Services(services) => services[shard.number].bare_url(),
         }
     }
 

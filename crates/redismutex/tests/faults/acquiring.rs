@@ -144,7 +144,7 @@ fn the_late_twin_of_a_repeated_acquire_leaves_no_key_behind(kind: Kind) {
 #[tokio::test]
 async fn acquire_that_is_cancelled_leaves_no_key_behind() {
     let bench = Bench::new(Kind::Async);
-    let mutex = RedisMutex::connect(bench.proxy.url()).await.unwrap();
+    let mutex = RedisMutex::connect(bench.proxy.bare_url()).await.unwrap();
     let mutex = mutex.with_expiry(LONG_LEASE).with_block_time(PATIENCE);
     bench.proxy.delay_all(ms(3));
     for step in 0..24 {

@@ -71,7 +71,7 @@ mod timed {
     async fn extension_or_adoption_that_fails_or_is_cancelled_releases_nothing() {
         for ending in [Ending::Fails, Ending::IsCancelled] {
             let bench = Bench::new(Kind::Async);
-            let mutex = builder(bench.proxy.url()).build().unwrap();
+            let mutex = builder(bench.proxy.bare_url()).build().unwrap();
             take(&mutex).await;
             let rule = bench.proxy.rule(Rule::when(Matcher::any()).then(Action::DropReply));
             let same_token = mutex.clone().with_value(OWNER);
@@ -92,7 +92,7 @@ mod timed {
     async fn release_that_fails_or_is_cancelled_is_not_sent_again() {
         for ending in [Ending::Fails, Ending::IsCancelled] {
             let bench = Bench::new(Kind::Async);
-            let mutex = builder(bench.proxy.url()).build().unwrap();
+            let mutex = builder(bench.proxy.bare_url()).build().unwrap();
             take(&mutex).await;
             let rule = bench.proxy.rule(Rule::when(release_requests()).then(Action::DropRequest));
             ending.of(mutex.release_by_token("k", OWNER), &rule).await;
@@ -106,7 +106,7 @@ mod timed {
     #[tokio::test(flavor = "multi_thread")]
     async fn clean_up_of_a_failed_try_never_frees_the_next_lock_of_its_token() {
         let bench = Bench::new(Kind::Async);
-        let mutex = builder(bench.proxy.url()).connect().await.unwrap();
+        let mutex = builder(bench.proxy.bare_url()).connect().await.unwrap();
         let rule = bench.proxy.rule(Rule::when(acquire_requests()).then(Action::DropReply));
         assert!(try_once(&mutex.clone().with_expiry(ms(3000))).await.is_err());
         rule.remove();
@@ -117,7 +117,9 @@ mod timed {
     #[tokio::test(flavor = "multi_thread")]
     async fn outvoted_release_is_not_written_after_the_call() {
         let (bench, others) = (Bench::new(Kind::Async), [Server::start(), Server::start()]);
-        let quorum = || builder(bench.proxy.url()).node(others[0].url()).node(others[1].url());
+        let quorum = || {
+            builder(bench.proxy.bare_url()).node(others[0].bare_url()).node(others[1].bare_url())
+        };
         let admins = [bench.server.admin(), others[0].admin(), others[1].admin()];
         admins.iter().for_each(|admin| drop(admin.cmd(&["SET", "k", OWNER, "EX", "600"])));
         bench.proxy.delay_all(ms(100));
@@ -132,7 +134,7 @@ mod timed {
         let primary = Server::start();
         let replica = Server::replica_of(&primary);
         replica.wait_until_linked(&primary);
-        let mutex = builder(primary.url()).acknowledged_by(1).longest_lease(ms(1000));
+        let mutex = builder(primary.bare_url()).acknowledged_by(1).longest_lease(ms(1000));
         let mutex = mutex.build().unwrap();
         take(&mutex).await;
         mutex.extend_by_token("k", OWNER, LONG_LEASE * 2).await.unwrap();

@@ -126,7 +126,7 @@ fn a_guard_that_says_it_is_valid_is_right() {
         for worker in 0..4 {
             let kind = [Kind::Async, Kind::Blocking][worker % 2];
             scope.spawn(move || {
-                let mutex = Mutex::new(kind, bench.proxy.url()).expiry(ms(300)).delay(ms(1));
+                let mutex = Mutex::new(kind, bench.proxy.bare_url()).expiry(ms(300)).delay(ms(1));
                 let dice = Dice(seed ^ (worker as u64 + 1) << 32);
                 contend(&mutex, Eye(&bench.server, bench.server.admin()), dice, over, held);
             });

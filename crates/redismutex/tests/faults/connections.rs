@@ -94,7 +94,7 @@ const TRIES_A_SECOND: u64 = 25;
 
 fn assert_few_connections(bench: &Bench) {
     // The server has just started, so the outage looks like a restart, which would begin a pause.
-    let url = format!("{}?after_restart=grant_at_once", bench.proxy.url());
+    let url = format!("{}?after_restart=grant_at_once", bench.proxy.bare_url());
     let mutex = Mutex::new(bench.kind, url).block(ms(2000));
     let begun = Instant::now();
     let waiters: Vec<_> = (0..50).map(|_| mutex.acquiring("k")).collect();
@@ -222,7 +222,7 @@ fn impatient_callers_get_a_connection_in_the_end() {
     let bench = Bench::new(Kind::Async);
     bench.proxy.delay_all(ms(40));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let mutex = RedisMutex::builder(bench.proxy.url()).build().unwrap();
+    let mutex = RedisMutex::builder(bench.proxy.bare_url()).build().unwrap();
     let patience = ms(150);
     let acquired = within(PATIENCE, || {
         runtime.block_on(async { tokio::time::timeout(patience, mutex.acquire("k")).await.is_ok() })

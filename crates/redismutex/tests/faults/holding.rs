@@ -156,7 +156,7 @@ fn a_slow_network_loses_no_lease_to_a_forgotten_script(kind: Kind) {
 
 /// Otherwise the holder would keep its lock after a restart without data.
 fn grants_at_once(bench: &Bench, kind: Kind) -> Mutex {
-    Mutex::new(kind, format!("{}?after_restart=grant_at_once", bench.proxy.url())).patient()
+    Mutex::new(kind, format!("{}&after_restart=grant_at_once", bench.proxy.url())).patient()
 }
 
 fn loss_is_reported_early_after_a_broken_connection(kind: Kind) {
@@ -262,7 +262,7 @@ fn renewal_whose_reply_comes_after_the_lease_proves_nothing(kind: Kind) {
 fn lost_comes_at_max_hold_when_the_server_is_out_of_reach(kind: Kind) {
     let bench = Bench::new(kind);
     let hold = ms(1200);
-    let mutex = bench.mutex().with(|it| it.with_max_hold(hold), |it| it.with_max_hold(hold));
+    let mutex = bench.mutex().with(|it| it.with_max_hold(hold));
     let guard = mutex.acquire("k").unwrap();
     assert!(guard.remaining() <= hold);
     let begun = Instant::now();
@@ -278,7 +278,7 @@ fn nothing_is_renewed_after_max_hold(kind: Kind) {
     let bench = Bench::new(kind);
     let hold = ms(2500);
     let mutex = bench.mutex().expiry(ms(1800));
-    let mutex = mutex.with(|it| it.with_max_hold(hold), |it| it.with_max_hold(hold));
+    let mutex = mutex.with(|it| it.with_max_hold(hold));
     let guard = mutex.acquire("k").unwrap();
     assert!(guard.lost_within(PATIENCE));
     let before = bench.proxy.requests_matching(&renewals());

@@ -268,7 +268,7 @@ fn worker() {
 fn waiter_killed_after_its_grant_costs_one_lease_at_most() {
     let bench = Bench::new(Kind::Blocking);
     let guard = bench.mutex().expiry(RENEWED_LEASE).acquire("k").unwrap();
-    let process = child::spawn("waiting::worker", "waiter", &[("URL", &bench.server.url())]);
+    let process = child::spawn("waiting::worker", "waiter", &[("URL", &bench.server.bare_url())]);
     bench.queued("k", 1);
     let behind = bench.mutex().acquiring("k");
     bench.queued("k", 2);
@@ -286,7 +286,7 @@ fn waiter_killed_after_its_grant_costs_one_lease_at_most() {
 #[test]
 fn is_valid_is_false_after_a_stop_past_the_lease() {
     let bench = Bench::new(Kind::Blocking);
-    let process = child::spawn("waiting::worker", "holder", &[("URL", &bench.server.url())]);
+    let process = child::spawn("waiting::worker", "holder", &[("URL", &bench.server.bare_url())]);
     assert!(process.heard("holding", PATIENCE));
     let paused = process.pause();
     let stopped = Instant::now();

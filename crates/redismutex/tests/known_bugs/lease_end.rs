@@ -1,13 +1,13 @@
 //! What a lease says about its end, and what watching it costs.
 
 use redismutex::{Error, Loss, RedisMutex};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, patient};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
 use std::pin::{Pin, pin};
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
 async fn connect(server: &Server) -> RedisMutex {
-    let mutex = RedisMutex::connect(patient(server.url())).await.unwrap();
+    let mutex = RedisMutex::connect(server.url()).await.unwrap();
     mutex.with_expiry(LONG_LEASE).with_block_time(PATIENCE)
 }
 

@@ -1,11 +1,11 @@
 //! `run`: the work knows its fence, stops on loss, and ends with a release.
 
 use redismutex::{Error, RedisMutex};
-use redismutex_testkit::{LONG_LEASE, Server, patient};
+use redismutex_testkit::{LONG_LEASE, Server};
 use std::future::ready;
 
 fn mutex(server: &Server) -> RedisMutex {
-    RedisMutex::builder(patient(server.url())).expiry(LONG_LEASE).build().unwrap()
+    RedisMutex::builder(server.url()).expiry(LONG_LEASE).build().unwrap()
 }
 
 #[tokio::test]

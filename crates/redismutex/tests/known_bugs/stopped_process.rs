@@ -2,7 +2,7 @@
 
 mod timed {
     use redismutex::{Error, Lease, RedisMutex};
-    use redismutex_testkit::{PATIENCE, Server, child, eventually, patient};
+    use redismutex_testkit::{PATIENCE, Server, child, eventually};
     use std::task::Poll;
     use std::time::Duration;
 
@@ -43,7 +43,7 @@ mod timed {
     #[tokio::test]
     async fn work_takes_no_step_under_the_next_holders_lock() {
         let server = Server::start();
-        let url = patient(server.url());
+        let url = server.url();
         let mutex = RedisMutex::connect(&url).await.unwrap().with_block_time(PATIENCE);
         let keys: Vec<_> = (0..6).flat_map(|n| [format!("run{n}"), format!("select{n}")]).collect();
         let holders: Vec<_> = keys.iter().map(|_| std::cell::OnceCell::new()).collect();
@@ -80,7 +80,7 @@ mod timed {
     #[test]
     fn holder_that_resumes_within_its_lease_renews_at_once() {
         let server = Server::start();
-        let url = patient(server.url());
+        let url = server.url();
         let holder = child::spawn("stopped_process::timed::idle_holder", "k", &[("URL", &url)]);
         assert!(holder.heard("holding", PATIENCE));
         let (pause, left) = (holder.pause(), || server.admin().pttl("k"));

@@ -125,7 +125,7 @@ fn waiters_of_a_stopped_process_cost_a_lease_each_at_most(kind: Kind) {
     let bench = Bench::new(kind);
     let mutex = bench.direct();
     let guard = mutex.clone().expiry(RENEWED_LEASE).acquire("k").unwrap();
-    let crowd = child::spawn("waiting::worker", "crowd", &[("URL", &bench.server.url())]);
+    let crowd = child::spawn("waiting::worker", "crowd", &[("URL", &bench.server.bare_url())]);
     bench.queued("k", 3);
     let live = mutex.acquiring("k");
     bench.queued("k", 4);

@@ -112,7 +112,7 @@ async fn without_expiry(mutex: &RedisMutex) -> Result<Inspection, Error> {
 #[tokio::test]
 async fn expiry_of_the_url_counts_unless_an_option_names_one() {
     let server = redismutex_testkit::Server::start();
-    let mutex = RedisMutex::builder(server.url() + "?expiry=10min").build().unwrap();
+    let mutex = RedisMutex::builder(server.url() + "&expiry=10min").build().unwrap();
     let lease = |seen: Inspection| seen.holder.unwrap().remaining.unwrap();
     let named = Duration::from_secs(30);
     assert!(lease(without_expiry(&mutex).await.unwrap()) > 10 * named);

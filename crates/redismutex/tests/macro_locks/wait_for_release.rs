@@ -40,7 +40,7 @@ async fn the_macro_does_not_read_the_reply() {
 fn release_returns_while_its_reply_is_held_back() {
     let (server, proxy) = proxied();
     let builder =
-        blocking::RedisMutex::builder(proxy.url()).expiry(LONG_LEASE).block_time(PATIENCE);
+        blocking::RedisMutex::builder(proxy.bare_url()).expiry(LONG_LEASE).block_time(PATIENCE);
     let mutex = builder.wait_for_release(false).connect().unwrap();
     let guard = mutex.acquire("key").unwrap();
     let held = on_next_script(&proxy, Action::HoldReply);
@@ -55,9 +55,9 @@ fn release_returns_while_its_reply_is_held_back() {
 fn another_mutex_waits_for_a_release_that_it_has_overtaken() {
     let (server, proxy) = proxied();
     let builder =
-        blocking::RedisMutex::builder(proxy.url()).expiry(LONG_LEASE).block_time(PATIENCE);
+        blocking::RedisMutex::builder(proxy.bare_url()).expiry(LONG_LEASE).block_time(PATIENCE);
     let mutex = builder.wait_for_release(false).connect().unwrap();
-    let other = blocking::RedisMutex::builder(server.url())
+    let other = blocking::RedisMutex::builder(server.bare_url())
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
         .connect()

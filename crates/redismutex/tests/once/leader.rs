@@ -69,7 +69,7 @@ async fn candidate_waits_for_a_server_that_is_absent_at_the_start() {
     let proxy = Proxy::start(server.address());
     proxy.refuse();
     // After an outage, a server that has just started would pause for a lease.
-    let mutex = candidate(proxy.url() + "?after_failover=grant_at_once");
+    let mutex = candidate(proxy.url() + "&after_failover=grant_at_once");
     let (sender, mut terms) = unbounded_channel();
     let _leader = stand(&mutex, &sender);
     eventually(|| mutex.wait_trouble("k").is_some());
@@ -90,7 +90,7 @@ async fn lead_returns_the_value_of_its_work_and_releases() {
 async fn flush_tells_whether_the_releases_were_confirmed() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
-    let mutex = candidate(proxy.url());
+    let mutex = candidate(proxy.bare_url());
     let (held, dropped) = (mutex.acquire("held").await.unwrap(), mutex.acquire("k").await.unwrap());
     proxy.blackhole(Direction::ToServer);
     drop(dropped);
@@ -110,7 +110,7 @@ fn stop_flag_ends_a_standby_but_not_the_release_of_a_leader() {
     let stop = || STOP.load(Ordering::Relaxed);
     let server = Server::start();
     let proxy = Proxy::start(server.address());
-    let leader = redismutex::blocking::RedisMutex::builder(patient(proxy.url()));
+    let leader = redismutex::blocking::RedisMutex::builder(proxy.url());
     let leader = leader.expiry(LONG_LEASE).wait_for_release(true).connect().unwrap();
     let led = interruptible(stop, || {
         leader.lead("k", |_| {
@@ -131,7 +131,7 @@ fn next_holder_does_not_believe_one_poll_that_finds_the_lock_free() {
     let server = Server::start();
     let _leader = mutex(&server).acquire("k").unwrap();
     let proxy = Proxy::start(server.address());
-    let follower = redismutex::blocking::RedisMutex::connect(patient(proxy.url())).unwrap();
+    let follower = redismutex::blocking::RedisMutex::connect(proxy.url()).unwrap();
     let seen = follower.next_holder("k", None).unwrap();
     // As after a restart, before the leader has restored its lock.
     server.admin().del("k");
@@ -167,7 +167,7 @@ async fn leader_stands_again_after_an_error_of_its_work() {
     let began = std::time::Instant::now();
     let mutex = candidate(server.url());
     assert_eq!(mutex.lead_with_retry("k", ms(300), async |_| work()).await.unwrap(), 7);
-    let blocking = redismutex::blocking::RedisMutex::connect(patient(server.url())).unwrap();
+    let blocking = redismutex::blocking::RedisMutex::connect(server.url()).unwrap();
     assert_eq!(blocking.lead_with_retry("k", ms(300), |_| work()).unwrap(), 7);
     assert!(began.elapsed() >= ms(600) && !server.admin().exists("k"));
 }
@@ -177,7 +177,7 @@ async fn outage_of_a_repeating_job_shows_in_wait_trouble() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     proxy.refuse();
-    let mutex = candidate(proxy.url() + "?after_restart=grant_at_once");
+    let mutex = candidate(proxy.url() + "&after_restart=grant_at_once");
     let mut turns = mutex.repeat("k", LONG_LEASE);
     let job = tokio::spawn(async move { (turns.next().await.unwrap(), turns) });
     eventually(|| mutex.wait_trouble("k").is_some());

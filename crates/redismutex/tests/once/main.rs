@@ -24,7 +24,7 @@ use support::{ms, within};
 const AGE: Duration = Duration::from_secs(9 * 365 * 24 * 3600);
 
 fn mutex(server: &Server) -> RedisMutex {
-    RedisMutex::builder(server.url())
+    RedisMutex::builder(server.bare_url())
         .label("here")
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const LEASE: Duration = RENEWED_LEASE;
 
 fn builder(server: &Server) -> Builder {
-    let builder = RedisMutex::builder(server.url()).acknowledged_by(1);
+    let builder = RedisMutex::builder(server.bare_url()).acknowledged_by(1);
     builder.expiry(LEASE).longest_lease(LEASE).block_time(PATIENCE)
 }
 
@@ -108,7 +108,7 @@ fn missing_replicas_are_named_however_long_the_lease() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     proxy.delay_all(Duration::from_millis(40));
-    let builder = RedisMutex::builder(proxy.url()).acknowledged_by(1);
+    let builder = RedisMutex::builder(proxy.bare_url()).acknowledged_by(1);
     let builder = builder.expiry(LEASE * 10).longest_lease(LEASE * 10);
     let error =
         || builder.clone().connect().unwrap().try_until_answered("key").unwrap_err().to_string();
@@ -122,7 +122,7 @@ fn missing_replicas_are_named_however_long_the_lease() {
 fn acquire_goes_on_when_the_primary_is_demoted_before_wait() {
     let old = Server::start();
     let (new, proxy) = (Server::replica_of(&old), Proxy::start(old.address()));
-    let builder = RedisMutex::builder(proxy.url()).acknowledged_by(1).longest_lease(LEASE);
+    let builder = RedisMutex::builder(proxy.bare_url()).acknowledged_by(1).longest_lease(LEASE);
     let mutex = builder.expiry(LEASE).block_time(PATIENCE).connect().unwrap();
     mutex.acquire("before").unwrap().release().unwrap();
     let wait = proxy.rule(Rule::when(Matcher::command("WAIT")).first(1).then(Action::HoldRequest));

@@ -68,7 +68,7 @@ fn young_server_grants_no_kind_of_lock_and_stores_nothing() {
 #[test]
 fn only_grant_at_once_cancels_the_value_of_the_url() {
     let server = Server::start();
-    let with_value = || builder(format!("{}?after_restart=always_pause", server.url()));
+    let with_value = || builder(format!("{}&after_restart=always_pause", server.url()));
     let try_with = |builder: Builder| builder.connect().unwrap().try_acquire("key").map(drop);
     assert_too_young(try_with(with_value()));
     assert_too_young(try_with(with_value().after_restart(AfterRestart::Pause)));

@@ -23,7 +23,11 @@ fn start(builder: redismutex_testkit::sentinels::Builder) -> Sentinels {
 }
 
 fn connect(sentinels: &Sentinels) -> RedisMutex {
-    RedisMutex::builder(sentinels.url()).expiry(LONG_LEASE).block_time(PATIENCE).connect().unwrap()
+    RedisMutex::builder(sentinels.bare_url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .connect()
+        .unwrap()
 }
 
 /// Stops the replica and the Sentinel of `hosts` hosts, which looks like a partition.
@@ -40,7 +44,8 @@ fn is_unconfirmed(error: &Error) -> bool {
 fn isolated_primary_grants_renews_and_hands_on_nothing() {
     let sentinels = start(Sentinels::builder());
     let (mutex, other) = (connect(&sentinels), connect(&sentinels));
-    let at_once = RedisMutex::builder(sentinels.url()).after_failover(AfterFailover::GrantAtOnce);
+    let at_once =
+        RedisMutex::builder(sentinels.bare_url()).after_failover(AfterFailover::GrantAtOnce);
     let at_once = at_once.block_time(PATIENCE).connect().unwrap();
     let (guard, mut kept) = (mutex.acquire("held").unwrap(), mutex.acquire("kept").unwrap());
     let admin = sentinels.primary().admin();

@@ -3,7 +3,7 @@
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::failover::ERA;
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, patient};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server};
 use std::time::Duration;
 
 use crate::{TryUntilAnswered, connect};
@@ -37,7 +37,7 @@ fn second_promotion_from_the_same_primary_is_noticed() {
     let former = || server.admin().info("replication", "master_replid2");
     let first = former();
     // The first promotion may cost a pause too, which is as long as this lease.
-    let mutex = RedisMutex::builder(patient(server.url())).expiry(Duration::from_secs(1));
+    let mutex = RedisMutex::builder(server.url()).expiry(Duration::from_secs(1));
     let mutex = mutex.block_time(PATIENCE).connect().unwrap();
     drop(mutex.acquire("first").unwrap());
     fail_back(&server, &other);

@@ -5,7 +5,7 @@ use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{ManualSentinel, Server, eventually};
 
 fn strict(sentinel: &ManualSentinel) -> RedisMutex {
-    crate::connect(format!("{}?acknowledged_by=2", sentinel.url()))
+    crate::connect(format!("{}?acknowledged_by=2", sentinel.bare_url()))
 }
 
 /// Lets a client with `acknowledged_by=2` begin the pause of `primary`, and makes it pass.

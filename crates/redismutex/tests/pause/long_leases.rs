@@ -25,7 +25,8 @@ fn pause(mutex: &RedisMutex, key: &str) -> Duration {
 fn forgotten_long_lease_is_invalid_before_the_cluster_grants_it_again() {
     let cluster = Cluster::builder().replicas(1).start();
     let old = &cluster.servers()[0];
-    let builder = RedisMutex::builder(cluster.url()).longest_lease(LONGEST).block_time(PATIENCE);
+    let builder =
+        RedisMutex::builder(cluster.bare_url()).longest_lease(LONGEST).block_time(PATIENCE);
     let batch = builder.clone().expiry(LONG).renew(false).connect().unwrap();
     batch.acquire(cluster.key_at(old)).unwrap().release().unwrap();
     let key = cluster.key_at(old);
@@ -85,7 +86,7 @@ fn long_lease_is_confirmed_but_not_lengthened_without_renewal() {
 #[test]
 fn long_lease_is_lost_when_the_server_stops_answering() {
     let server = Server::start();
-    let builder = RedisMutex::builder(server.url()).expiry(LONG).longest_lease(LONGEST);
+    let builder = RedisMutex::builder(server.bare_url()).expiry(LONG).longest_lease(LONGEST);
     let guard = builder.renew(false).connect().unwrap().acquire("key").unwrap();
     let _hangs = server.pause();
     assert!(guard.lease().lost_within(PATIENCE));

@@ -40,7 +40,7 @@ impl Failover {
     }
 
     fn strict(&self) -> RedisMutex {
-        crate::connect(format!("{}?acknowledged_by=2", self.sentinel.url()))
+        crate::connect(format!("{}&acknowledged_by=2", self.sentinel.url()))
     }
 
     fn last_replica_comes(&self) {
@@ -51,7 +51,7 @@ impl Failover {
 
 #[test]
 fn pause_of_an_outsider_begins_again_when_the_last_replica_has_come() {
-    for query in ["", "?after_failover=grant_at_once", "?acknowledged_by=1"] {
+    for query in ["", "&after_failover=grant_at_once", "&acknowledged_by=1"] {
         let failover = Failover::with_outsider(query);
         failover.last_replica_comes();
         assert_paused(&failover.strict(), "key");
@@ -102,7 +102,7 @@ fn pause_begins_again_under_the_documented_acl() {
     let rules = page.find(|line| line.starts_with("ACL SETUSER ")).unwrap();
     failover.new.admin().cmd(&rules.split(' ').collect::<Vec<_>>());
     let url = failover.sentinel.url().replacen("://", "://app:PASSWORD@", 1);
-    assert_paused(&crate::connect(format!("{url}?acknowledged_by=2")), "app:key");
+    assert_paused(&crate::connect(format!("{url}&acknowledged_by=2")), "app:key");
 }
 
 #[test]
@@ -138,10 +138,10 @@ fn operator_sees_the_mix_also_after_a_new_length_has_moved_the_start() {
 
 #[test]
 fn replica_that_reconnects_causes_no_pause_where_all_agree() {
-    let failover = Failover::with_outsider("?acknowledged_by=1");
+    let failover = Failover::with_outsider("&acknowledged_by=1");
     failover.new.admin().cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
     failover.last_replica_comes();
-    let url = format!("{}?acknowledged_by=1", failover.sentinel.url());
+    let url = format!("{}&acknowledged_by=1", failover.sentinel.url());
     takes_a_free_lock(&crate::connect(url), "key");
 }
 
@@ -162,7 +162,7 @@ fn slot_that_an_outsider_has_used_pauses_again_with_its_node() {
     takes_a_free_lock(&crate::connect(cluster.url()), &neighbour(&key));
     old.restart();
     old.wait_until_linked(new);
-    assert_paused(&crate::connect(format!("{}?acknowledged_by=1", cluster.url())), &key);
+    assert_paused(&crate::connect(format!("{}&acknowledged_by=1", cluster.url())), &key);
 }
 
 #[test]

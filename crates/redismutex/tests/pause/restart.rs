@@ -24,7 +24,7 @@ enum Back {
 }
 
 fn connect(server: &Server) -> RedisMutex {
-    crate::connect(server.url())
+    crate::connect(server.bare_url())
 }
 
 /// A mutex for a test that waits for the end of a lease or of the pause, which is as long.
@@ -174,8 +174,8 @@ fn waiter_waits_for_the_lease_of_a_holder_that_showed_itself_and_no_longer() {
 fn newcomer_brings_no_lock_to_anybody_while_the_server_pauses() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
-    let far = connect_with(proxy.url(), LEASE);
-    let other = connect_with(server.url(), LEASE);
+    let far = connect_with(proxy.bare_url(), LEASE);
+    let other = connect_with(server.bare_url(), LEASE);
     let guard = far.acquire("key").unwrap();
     thread::scope(|scope| {
         let waiter = scope.spawn(|| other.acquire("key").unwrap());
@@ -183,7 +183,7 @@ fn newcomer_brings_no_lock_to_anybody_while_the_server_pauses() {
         proxy.accept_and_hang();
         server.restart_empty();
         eventually(|| other.inspect("key").unwrap().waiting == 1);
-        let newcomer = connect_with(server.url(), LEASE);
+        let newcomer = connect_with(server.bare_url(), LEASE);
         for key in ["key", "free"] {
             let tried = newcomer.try_until_answered(key);
             assert!(matches!(tried, Err(Error::Unavailable { .. })), "{key}: {tried:?}");
@@ -202,7 +202,7 @@ fn newcomer_asks_a_server_that_came_back_with_old_data() {
     let proxy = Proxy::start(server.address());
     let lease = LEASE / 2;
     let connect = |url| connect_with(url, lease);
-    let far = connect(proxy.url());
+    let far = connect(proxy.bare_url());
     far.acquire("key").unwrap().release().unwrap();
     server.restart_empty();
     eventually(|| {
@@ -213,7 +213,7 @@ fn newcomer_asks_a_server_that_came_back_with_old_data() {
     proxy.accept_and_hang();
     server.restart();
     // The holder is cut off, so only the full pause protects it.
-    let tried = crate::connect(server.url()).try_acquire("key");
+    let tried = crate::connect(server.bare_url()).try_acquire("key");
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
 }
 

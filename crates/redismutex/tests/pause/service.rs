@@ -25,7 +25,7 @@ impl Service {
     }
 
     pub(crate) fn connect(&self) -> RedisMutex {
-        crate::connect(self.sentinel.url())
+        crate::connect(self.sentinel.bare_url())
     }
 
     /// Promotes `second` without the grant of `key`, which is leaked. `first` stays a primary.

@@ -21,7 +21,7 @@ fn builder(url: String) -> Builder {
 
 /// A client that knows the server, and has had no grant.
 fn connect(server: &Server) -> RedisMutex {
-    builder(server.url()).connect().unwrap()
+    builder(server.bare_url()).connect().unwrap()
 }
 
 fn save(server: &Server) {
@@ -117,7 +117,8 @@ fn silence_before_a_restart_makes_the_full_pause_unless_the_host_accepts_connect
         if server.is_too_old(HIDES_SNAPSHOT) {
             return;
         }
-        let rival = builder(server.url()).reply_timeout(Duration::from_secs(1)).build().unwrap();
+        let rival =
+            builder(server.bare_url()).reply_timeout(Duration::from_secs(1)).build().unwrap();
         assert!(rival.try_until_answered("free").unwrap().is_some());
         save(&server);
         if !is_host_up {
@@ -139,7 +140,7 @@ fn holder_connects_again_beside_an_attempt_that_a_proxy_never_answers() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     save(&server);
-    let holder = builder(proxy.url()).connect().unwrap();
+    let holder = builder(proxy.bare_url()).connect().unwrap();
     holder.acquire("key").unwrap().leak();
     // The first command of the next connection is lost, and so is all that follows it there.
     let lost = proxy.rule(Rule::when(Matcher::command("HELLO")).first(1).then(Action::DropRequest));
@@ -159,7 +160,7 @@ fn slow_check_makes_the_pause_full_only_if_an_extension_is_lost() {
             return;
         }
         let proxy = Proxy::start(server.address());
-        let holder = builder(proxy.url()).connect().unwrap().with_expiry(lease);
+        let holder = builder(proxy.bare_url()).connect().unwrap().with_expiry(lease);
         let holder = limit.map_or(holder.clone(), |limit| holder.clone().with_limit(limit));
         let mut guard = holder.acquire("key").unwrap();
         save(&server);

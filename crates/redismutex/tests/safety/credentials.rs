@@ -86,13 +86,13 @@ fn login_that_has_ended_is_made_anew() {
 #[test]
 fn slow_step_of_connecting_is_named() {
     let server = Server::start();
-    let (slow, _) = mutex(server.url(), |_| {
+    let (slow, _) = mutex(server.bare_url(), |_| {
         thread::sleep(PATIENCE);
         Ok(())
     });
     let silent = Proxy::start(server.address());
     silent.accept_and_hang();
-    let (greeted, _) = mutex(silent.url(), |_| Ok(()));
+    let (greeted, _) = mutex(silent.bare_url(), |_| Ok(()));
     for (mutex, step) in [(slow, "credentials"), (greeted, "handshake")] {
         let error = runtime().block_on(mutex.with_block_time(ms(200)).acquire("k")).unwrap_err();
         assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
@@ -125,7 +125,8 @@ fn silent_server_is_suspected_before_tls() {
     let server = Server::start();
     let silent = Proxy::start(server.address());
     silent.accept_and_hang();
-    let builder = redismutex::blocking::RedisMutex::builder(silent.url()).reply_timeout(ms(300));
+    let builder =
+        redismutex::blocking::RedisMutex::builder(silent.bare_url()).reply_timeout(ms(300));
     let message = builder.connect().unwrap_err().to_string();
     let (facts, hint) = message.split_once("; hint: ").expect(&message);
     assert!(facts.contains("accepted the connection") && !facts.contains("TLS"), "{message}");

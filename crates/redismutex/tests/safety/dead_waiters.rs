@@ -3,7 +3,7 @@
 use crate::support::{Bench, Kind, Mutex, ms, on_both_apis, within};
 use redismutex::{Error, RedisMutex, blocking};
 use redismutex_core::protocol::{Delivery, waiter_entry};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child, patient};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child};
 use std::time::{Duration, Instant};
 
 on_both_apis! {
@@ -141,7 +141,7 @@ fn shortened_lease_is_told_to_the_first_waiter(kind: Kind) {
     let mut shortened = guard.extend(ms(1000));
     // In a stall, the guard's new lease can end before the request is sent. The old one then stays.
     if matches!(shortened, Err(Error::Lost { .. })) {
-        let mutex = blocking::RedisMutex::connect(patient(bench.server.url())).unwrap();
+        let mutex = blocking::RedisMutex::connect(bench.server.url()).unwrap();
         shortened = mutex.extend_by_token("k", guard.value(), ms(1000));
     }
     assert!(matches!(shortened, Ok(()) | Err(Error::Lost { .. })), "{shortened:?}");

@@ -35,7 +35,7 @@ impl Pair {
     }
 
     fn mutex(&self) -> Mutex {
-        Mutex::new(self.kind, self.proxy.url()).block(PATIENCE)
+        Mutex::new(self.kind, self.proxy.bare_url()).block(PATIENCE)
     }
 
     /// Nothing is lost, and no connection is cut.
@@ -129,7 +129,7 @@ fn late_grant_of_a_demoted_server_is_not_believed(kind: Kind) {
     use redismutex_testkit::proxy::{Action, Matcher, Rule};
     let pair = Pair::new(kind);
     let held = pair.proxy.rule(Rule::when(Matcher::push()).then(Action::HoldReply));
-    let direct = Mutex::new(kind, pair.old.url()).block(PATIENCE);
+    let direct = Mutex::new(kind, pair.old.bare_url()).block(PATIENCE);
     let guard = direct.acquire("k").unwrap();
     let waiter = pair.mutex().expiry(ms(1500)).acquiring("k");
     pair.queued(1);

@@ -21,7 +21,7 @@ impl Late {
     fn new() -> Self {
         let server = Server::start();
         let proxy = Proxy::start(server.address());
-        Self { admin: server.admin(), url: proxy.url(), proxy, server }
+        Self { admin: server.admin(), url: proxy.bare_url(), proxy, server }
     }
 
     /// On a server that does not run scripts for its user.

@@ -5,7 +5,7 @@ use crate::support::{Bench, Kind, RENEWED_LEASE, ms, on_both_apis, release_reque
 use redismutex::{RedisMutex, blocking};
 use redismutex_testkit::proxy::{Action, Rule};
 use redismutex_testkit::server::Profile;
-use redismutex_testkit::{Flavor, LONG_LEASE, PATIENCE, Proxy, Server, patient};
+use redismutex_testkit::{Flavor, LONG_LEASE, PATIENCE, Proxy, Server};
 use std::time::Instant;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -88,7 +88,7 @@ fn two_thousand_leases_without_scripts_are_kept() {
 fn try_of_a_busy_lock_is_one_script_call() {
     let server = Server::start();
     let admin = server.admin();
-    let mutex = blocking::RedisMutex::connect(patient(server.url())).unwrap();
+    let mutex = blocking::RedisMutex::connect(server.url()).unwrap();
     mutex.acquire("warm").unwrap().release().unwrap();
     admin.cmd(&["SET", "busy", "other"]);
     admin.cmd(&["CONFIG", "RESETSTAT"]);
@@ -104,7 +104,7 @@ fn release_time(waiters: usize) -> u64 {
     let (server, channel) = (Server::start(), "redismutex:many");
     let (admin, subscriber) = (server.admin(), server.admin());
     subscriber.cmd(&["SUBSCRIBE", channel]);
-    let mutex = blocking::RedisMutex::connect(patient(server.url())).unwrap();
+    let mutex = blocking::RedisMutex::connect(server.url()).unwrap();
     let spent = || {
         let scripts = admin.info("commandstats", "cmdstat_evalsha").unwrap_or_default();
         let spent = scripts.split_once("usec=").and_then(|(_, rest)| rest.split(',').next());

@@ -186,7 +186,7 @@ fn assert_held(held: usize) {
 #[test]
 fn no_two_guards_are_valid_at_once() {
     let server = Server::start();
-    assert_held(attack(&server, &server.url()));
+    assert_held(attack(&server, &server.bare_url()));
 }
 
 #[test]

@@ -17,7 +17,7 @@ async fn connect(url: String) -> RedisMutex {
 async fn one_of_many_requests_uploads_their_script() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
-    let semaphore = connect(proxy.url()).await.with_limit(1000);
+    let semaphore = connect(proxy.bare_url()).await.with_limit(1000);
     proxy.clear_log();
     proxy.delay_all(ms(50));
     let mut tries = JoinSet::new();
@@ -89,7 +89,7 @@ async fn reads_of_small_results_do_not_wait_for_each_other() {
     let server = Server::start();
     store_results(&server, READS, 100);
     let proxy = Proxy::start(server.address());
-    let mutex = connect(proxy.url()).await;
+    let mutex = connect(proxy.bare_url()).await;
     read_together(&mutex, READS).await;
     proxy.clear_log();
     let paused = server.pause();

@@ -46,7 +46,7 @@ fn await_waiters(admin: &Admin, count: i64) {
 /// Queues the waiters of a process, and cuts it off without closing its connections.
 fn vanish(server: &Server, kind: &str) -> (child::Process, Proxy) {
     let proxy = Proxy::start(server.address());
-    let host = child::spawn("vanished_host::host", kind, &[("URL", &proxy.url())]);
+    let host = child::spawn("vanished_host::host", kind, &[("URL", &proxy.bare_url())]);
     await_waiters(&server.admin(), WAITERS);
     proxy.blackhole(Direction::Both);
     (host, proxy)
@@ -72,7 +72,7 @@ fn for_each_kind(test: impl Fn(&Server, &str) + Sync) {
 #[test]
 fn vanished_host_costs_one_lease_after_its_block_time() {
     for_each_kind(|server, kind| {
-        let mutex = client(&server.url(), kind);
+        let mutex = client(&server.bare_url(), kind);
         let guard = mutex.acquire("k").unwrap();
         let _host = vanish(server, kind);
         guard.release().unwrap();
@@ -89,7 +89,7 @@ fn vanished_host_costs_one_lease_after_its_block_time() {
 #[test]
 fn release_skips_all_waiters_whose_block_time_has_passed() {
     for_each_kind(|server, kind| {
-        let mutex = client(&server.url(), kind);
+        let mutex = client(&server.bare_url(), kind);
         let guard = mutex.acquire("k").unwrap();
         let _host = vanish(server, kind);
         let_block_time_pass(&server.admin());

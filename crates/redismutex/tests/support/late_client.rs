@@ -34,12 +34,12 @@ pub(super) fn assert_full_pause(client: Builder) {
 pub(super) fn first_client_is_not_paused(client: impl Fn(String) -> Builder, after: Duration) {
     let sentinels = Sentinels::builder().replicas(2).start();
     let (old, replicas) = (sentinels.primary(), sentinels.replicas());
-    use_once(client(sentinels.url()), old, &replicas);
+    use_once(client(sentinels.bare_url()), old, &replicas);
     old.kill9();
     let new = sentinels.replacement_of(old);
     replicas.iter().filter(|it| it.port() != new.port()).for_each(|it| it.wait_until_linked(new));
     sleep(after);
-    let tried = client(sentinels.url()).connect().unwrap().try_until_answered("key");
+    let tried = client(sentinels.bare_url()).connect().unwrap().try_until_answered("key");
     assert!(matches!(tried, Ok(Some(_))), "{tried:?}");
 }
 
@@ -56,7 +56,7 @@ impl Migration {
     pub(super) fn prepare(client: impl Fn(String) -> Builder, wait: Duration) -> Self {
         let blue = Server::start();
         let (green, sentinel) = (Server::replica_of(&blue), ManualSentinel::start(blue.address()));
-        use_once(client(sentinel.url()), &blue, &[&green]);
+        use_once(client(sentinel.bare_url()), &blue, &[&green]);
         green.promote();
         let replica = Server::replica_of(&green);
         sleep(wait);

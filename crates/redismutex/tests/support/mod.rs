@@ -2,72 +2,79 @@
 
 #![allow(dead_code, unused_macros, unused_imports, reason = "no test program uses all of it")]
 
-use redismutex::{Error, Fence, blocking};
+mod any_api;
+
+pub(crate) use any_api::{AnyGuard, AnyMutex, Kind};
+use redismutex::{Builder, Error, RedisMutex};
 use redismutex_testkit::proxy::Matcher;
-use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Server, eventually, patient};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 pub(crate) use redismutex_testkit::{RENEWED_LEASE, ms, within};
+use std::ops::Deref;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind {
-    Async,
-    Blocking,
-}
-
-/// A mutex of either API.
+/// Runs the calls of [`AnyMutex`] and [`AnyGuard`] for a test without a runtime.
 #[derive(Clone)]
-pub(crate) enum Mutex {
-    Async(Arc<Runtime>, redismutex::RedisMutex),
-    Blocking(blocking::RedisMutex),
+pub(crate) enum Executor {
+    /// Has a thread of its own, as in a service: what runs in the background goes on between the
+    /// steps of a test.
+    Runtime(Arc<Runtime>),
+    /// The blocking API must work without a runtime.
+    CallersThread,
 }
 
-/// A guard of either API.
-pub(crate) enum Guard {
-    Async(Arc<Runtime>, redismutex::Guard),
-    Blocking(blocking::Guard),
-}
-
-macro_rules! of_either {
-    ($this:expr, $inner:ident => $body:expr) => {
-        match $this {
-            Self::Async(_, $inner) => $body,
-            Self::Blocking($inner) => $body,
+impl Executor {
+    fn of(kind: Kind) -> Self {
+        match kind {
+            Kind::Async => {
+                let mut runtime = tokio::runtime::Builder::new_multi_thread();
+                Self::Runtime(runtime.worker_threads(1).enable_all().build().unwrap().into())
+            }
+            Kind::Blocking => Self::CallersThread,
         }
-    };
+    }
+
+    pub(crate) fn block_on<T>(&self, call: impl Future<Output = T>) -> T {
+        match self {
+            Self::Runtime(runtime) => runtime.block_on(call),
+            Self::CallersThread => match pin!(call).poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(outcome) => outcome,
+                Poll::Pending => panic!("a blocking call has suspended"),
+            },
+        }
+    }
+}
+
+/// A mutex of either API, whose calls block.
+#[derive(Clone)]
+pub(crate) struct Mutex {
+    pub(crate) executor: Executor,
+    pub(crate) any: AnyMutex,
+}
+
+/// A guard of either API, whose calls block.
+pub(crate) struct Guard {
+    executor: Executor,
+    any: AnyGuard,
 }
 
 impl Mutex {
     /// Does not connect yet.
     pub(crate) fn new(kind: Kind, url: String) -> Self {
-        match kind {
-            Kind::Async => {
-                // Threads of its own, as in a service: what runs in the background goes on between
-                // the steps of a test.
-                let runtime = tokio::runtime::Builder::new_multi_thread()
-                    .worker_threads(1)
-                    .enable_all()
-                    .build()
-                    .unwrap();
-                let built =
-                    runtime.block_on(async { redismutex::RedisMutex::builder(url).build() });
-                Self::Async(Arc::new(runtime), built.unwrap())
-            }
-            Kind::Blocking => Self::Blocking(blocking::RedisMutex::builder(url).build().unwrap()),
-        }
+        Self::built(kind, RedisMutex::builder(url))
     }
 
-    pub(crate) fn with(
-        self,
-        change_async: impl FnOnce(redismutex::RedisMutex) -> redismutex::RedisMutex,
-        change_blocking: impl FnOnce(blocking::RedisMutex) -> blocking::RedisMutex,
-    ) -> Self {
-        match self {
-            Self::Async(runtime, mutex) => Self::Async(runtime, change_async(mutex)),
-            Self::Blocking(mutex) => Self::Blocking(change_blocking(mutex)),
-        }
+    pub(crate) fn built(kind: Kind, builder: Builder) -> Self {
+        let executor = Executor::of(kind);
+        Self { any: executor.block_on(async { AnyMutex::new(kind, builder) }), executor }
+    }
+
+    pub(crate) fn with(self, change: impl FnOnce(AnyMutex) -> AnyMutex) -> Self {
+        Self { any: change(self.any), ..self }
     }
 
     /// With a lease and a block time that no stall ends.
@@ -76,32 +83,35 @@ impl Mutex {
     }
 
     pub(crate) fn expiry(self, expiry: Duration) -> Self {
-        self.with(|it| it.with_expiry(expiry), |it| it.with_expiry(expiry))
+        self.with(|it| it.with_expiry(expiry))
     }
 
     pub(crate) fn block(self, block: Duration) -> Self {
-        self.with(|it| it.with_block_time(block), |it| it.with_block_time(block))
+        self.with(|it| it.with_block_time(block))
     }
 
     pub(crate) fn delay(self, delay: Duration) -> Self {
-        self.with(|it| it.with_delay(delay), |it| it.with_delay(delay))
+        self.with(|it| it.with_delay(delay))
     }
 
     pub(crate) fn no_renewal(self) -> Self {
-        self.with(|it| it.with_renew(false), |it| it.with_renew(false))
+        self.with(|it| it.with_renew(false))
     }
 
     pub(crate) fn wait_trouble(&self, key: &str) -> Option<String> {
-        of_either!(self, mutex => mutex.wait_trouble(key)).map(|cause| cause.to_string())
+        self.any.wait_trouble(key)
     }
 
     pub(crate) fn acquire(&self, key: &str) -> Result<Guard, Error> {
-        match self {
-            Self::Async(runtime, mutex) => runtime
-                .block_on(mutex.acquire(key))
-                .map(|guard| Guard::Async(runtime.clone(), guard)),
-            Self::Blocking(mutex) => mutex.acquire(key).map(Guard::Blocking),
-        }
+        self.executor.block_on(self.any.acquire(key)).map(|any| self.guard(any))
+    }
+
+    pub(crate) fn try_acquire(&self, key: &str) -> Result<Option<Guard>, Error> {
+        Ok(self.executor.block_on(self.any.try_acquire(key))?.map(|any| self.guard(any)))
+    }
+
+    fn guard(&self, any: AnyGuard) -> Guard {
+        Guard { executor: self.executor.clone(), any }
     }
 
     /// Acquires in a thread of its own.
@@ -133,23 +143,15 @@ impl Acquiring {
     }
 }
 
+impl Deref for Guard {
+    type Target = AnyGuard;
+
+    fn deref(&self) -> &AnyGuard {
+        &self.any
+    }
+}
+
 impl Guard {
-    pub(crate) fn value(&self) -> &str {
-        of_either!(self, guard => guard.value())
-    }
-
-    pub(crate) fn fence(&self) -> Option<Fence> {
-        of_either!(self, guard => guard.fence())
-    }
-
-    pub(crate) fn is_valid(&self) -> bool {
-        of_either!(self, guard => guard.is_valid())
-    }
-
-    pub(crate) fn remaining(&self) -> Duration {
-        of_either!(self, guard => guard.remaining())
-    }
-
     /// Waits until a renewal has moved the deadline. Panics if the lock is lost first.
     #[track_caller]
     pub(crate) fn await_renewal(&self) {
@@ -157,31 +159,19 @@ impl Guard {
     }
 
     pub(crate) fn lost_within(&self, patience: Duration) -> bool {
-        match self {
-            Self::Async(runtime, guard) => {
-                let lost = guard.lost();
-                runtime.block_on(async { tokio::time::timeout(patience, lost).await.is_ok() })
-            }
-            Self::Blocking(guard) => guard.lost_within(patience),
-        }
+        self.executor.block_on(self.any.lost_within(patience))
     }
 
     pub(crate) fn extend(&mut self, expiry: Duration) -> Result<(), Error> {
-        match self {
-            Self::Async(runtime, guard) => runtime.block_on(guard.extend(expiry)),
-            Self::Blocking(guard) => guard.extend(expiry),
-        }
+        self.executor.block_on(self.any.extend(expiry))
     }
 
     pub(crate) fn release(self) -> Result<(), Error> {
-        match self {
-            Self::Async(runtime, guard) => runtime.block_on(guard.release()),
-            Self::Blocking(guard) => guard.release(),
-        }
+        self.executor.block_on(self.any.release())
     }
 
     pub(crate) fn leak(self) {
-        of_either!(self, guard => guard.leak());
+        self.any.leak();
     }
 }
 
@@ -251,12 +241,12 @@ impl Bench {
 
     /// A patient mutex behind the proxy, which may be silent: `reply_timeout` has its default.
     pub(crate) fn mutex(&self) -> Mutex {
-        Mutex::new(self.kind, self.proxy.url()).patient()
+        Mutex::new(self.kind, self.proxy.bare_url()).patient()
     }
 
     /// A patient mutex that the proxy does not disturb.
     pub(crate) fn direct(&self) -> Mutex {
-        Mutex::new(self.kind, patient(self.server.url())).patient()
+        Mutex::new(self.kind, self.server.url()).patient()
     }
 
     /// Waits until `count` waiters stand in the queue of `key`.

@@ -71,7 +71,7 @@ fn lease_is_renewed_where_every_reply_takes_150_ms() {
     let proxy = Proxy::start(server.address());
     let (key, port) = (cluster.key_at(server), proxy.address().port().to_string());
     server.admin().config_set("cluster-announce-port", &port);
-    let mutex = connect(&proxy.url().replacen("redis://", "redis+cluster://", 1));
+    let mutex = connect(&proxy.bare_url().replacen("redis://", "redis+cluster://", 1));
     let mutex = mutex.with_expiry(RENEWED_LEASE);
     proxy.delay_all(ms(75));
     let guard = mutex.acquire(key).unwrap();
@@ -174,7 +174,7 @@ fn every_kind_of_failover_takes_guards_and_waiters_along() {
 fn stopped_shard_disturbs_no_lock_on_another() {
     let cluster = Cluster::builder().replicas(1).start();
     let [stopped, sound, ..] = cluster.servers() else { panic!("three primaries") };
-    let mutex = crate::impatient(&[cluster.url()]).expiry(LONG_LEASE / 2).connect().unwrap();
+    let mutex = crate::impatient(&[cluster.bare_url()]).expiry(LONG_LEASE / 2).connect().unwrap();
     let (there, here) = (cluster.key_at(stopped), cluster.key_at(sound));
     let moved = mutex.acquire(&there).unwrap();
     let stays = mutex.acquire(&here).unwrap();
@@ -213,7 +213,7 @@ fn stopped_shard_disturbs_no_lock_on_another() {
 #[test]
 fn waiter_leaves_a_stopped_primary_long_before_the_lease_ends() {
     let cluster = Cluster::builder().replicas(1).start();
-    let builder = crate::impatient(&[cluster.url()]);
+    let builder = crate::impatient(&[cluster.bare_url()]);
     let [holder, waiting] = [(); 2].map(|()| builder.clone().connect().unwrap());
     let guard = holder.acquire("key").unwrap();
     let waiter = Waiter::of(&waiting, "key");
@@ -284,7 +284,7 @@ fn host_that_has_left_the_cluster_is_passed_over() {
 #[test]
 fn stopped_shard_hides_no_lock_on_another() {
     let cluster = Cluster::start();
-    let mutex = crate::connect_impatient(&cluster.url());
+    let mutex = crate::connect_impatient(&cluster.bare_url());
     let keys = [0, 1, 2].map(|shard| cluster.key_at(&cluster.servers()[shard]));
     let _guards = keys.each_ref().map(|key| mutex.acquire(key).unwrap());
     let _paused = cluster.servers()[1].pause();

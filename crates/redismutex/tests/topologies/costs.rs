@@ -118,7 +118,7 @@ fn silent_voter_beside_a_healthy_quorum() {
     let proxied = || servers.each_ref().map(|server| Proxy::start(server.address()));
     let (healthy, silenced) = (proxied(), proxied());
     let connected = |name, proxies: &[Proxy; 3]| {
-        Tried::connected(name, &proxies.each_ref().map(Proxy::url), &runtime)
+        Tried::connected(name, &proxies.each_ref().map(Proxy::bare_url), &runtime)
     };
     let places = vec![connected("all healthy", &healthy), connected("one silent", &silenced)];
     silenced[0].blackhole(Direction::Both);

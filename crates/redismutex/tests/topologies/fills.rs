@@ -18,7 +18,7 @@ impl Contest {
     fn won_with(configure: fn(Builder) -> Builder) -> (Self, Guard) {
         let servers = start(3);
         let proxy = Proxy::start(servers[2].address());
-        let urls = [servers[0].url(), servers[1].url(), proxy.url()];
+        let urls = [servers[0].bare_url(), servers[1].bare_url(), proxy.bare_url()];
         let mutex = configure(builder(&urls).renew(false)).connect().unwrap();
         servers[2].admin().cmd(&["SET", "key", "rival"]);
         let held = mutex.acquire("key").unwrap();
@@ -32,7 +32,7 @@ impl Contest {
 
     /// The rival leaves, and its grant record has a greater fence than the holder's.
     fn free_last_vote(&self) {
-        connect(&self.servers[2].url()).adopt("key", "rival").unwrap().release().unwrap();
+        connect(&self.servers[2].bare_url()).adopt("key", "rival").unwrap().release().unwrap();
     }
 
     fn last_votes_for(&self, token: &str) -> bool {

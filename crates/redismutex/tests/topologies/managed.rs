@@ -58,7 +58,7 @@ fn servers_are_reached_over_ipv6() {
     // It names its servers by their addresses, also where it redirects.
     let cluster = Cluster::builder().arg("bind", "127.0.0.1 ::1");
     let cluster = cluster.arg("cluster-announce-ip", "::1").start();
-    let mutex = connect(&cluster.url());
+    let mutex = connect(&cluster.bare_url());
     let slots = cluster.servers().iter().filter(|server| server.is_primary());
     slots.for_each(|server| locks(&mutex, &cluster.key_at(server)));
 }

@@ -14,7 +14,7 @@ pub(crate) fn start(count: usize) -> Vec<Server> {
 }
 
 pub(crate) fn urls(servers: &[Server]) -> Vec<String> {
-    servers.iter().map(Server::url).collect()
+    servers.iter().map(Server::bare_url).collect()
 }
 
 /// The median time of an acquire for each mutex. They take turns, so that load slows both alike.
@@ -36,7 +36,9 @@ fn silent_server_costs_an_acquire_next_to_nothing() {
     let proxy = || servers.iter().map(|it| Proxy::start(it.address())).collect::<Vec<_>>();
     let proxies = [proxy(), proxy()];
     let [whole, mutex] = proxies.each_ref().map(|proxies| {
-        crate::impatient(&proxies.iter().map(Proxy::url).collect::<Vec<_>>()).connect().unwrap()
+        crate::impatient(&proxies.iter().map(Proxy::bare_url).collect::<Vec<_>>())
+            .connect()
+            .unwrap()
     });
     mutex.acquire("key").unwrap().release().unwrap();
     proxies[1][0].blackhole(Direction::Both);

@@ -120,7 +120,7 @@ mod timed {
                     Token | Rival | Free => &plain[at],
                 };
                 arrange(server, &key, case[at]);
-                server.url()
+                server.bare_url()
             });
             (crate::impatient(&urls).connect().unwrap(), key, case)
         };

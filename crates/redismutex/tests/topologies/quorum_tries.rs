@@ -14,7 +14,8 @@ mod timed {
     fn with_rival(votes: usize) -> (Vec<Server>, Vec<Proxy>, RedisMutex) {
         let servers = start(3);
         let proxies: Vec<_> = servers.iter().map(|it| Proxy::start(it.address())).collect();
-        let mutex = builder(&proxies.iter().map(Proxy::url).collect::<Vec<_>>()).connect().unwrap();
+        let mutex =
+            builder(&proxies.iter().map(Proxy::bare_url).collect::<Vec<_>>()).connect().unwrap();
         mutex.acquire("before").unwrap().release().unwrap();
         for (at, server) in servers.iter().enumerate() {
             server.admin().cmd(&["SCRIPT", "LOAD", Script::Inspect(Gate::Off).source()]);

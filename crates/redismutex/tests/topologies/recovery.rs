@@ -47,7 +47,7 @@ fn first_call_leaves_a_former_primary_that_was_reset() {
     let cluster = Cluster::builder().replicas(1).start();
     let former = &cluster.servers()[0];
     let key = cluster.key_at(former);
-    let url = format!("{}?after_failover=grant_at_once", cluster.url());
+    let url = format!("{}&after_failover=grant_at_once", cluster.url());
     let [used, unused] = [connect(&url), connect(&url)];
     lock(&used, &key).unwrap();
     cluster.failover(former, Failover::Takeover);
@@ -144,7 +144,7 @@ fn primary_that_refuses_writes_is_not_left_for_the_server_at_its_name() {
             continue;
         }
         let name = Proxy::start(old.address());
-        let mutex = builder(&[format!("{}?after_restart=grant_at_once", name.url())]);
+        let mutex = builder(&[format!("{}&after_restart=grant_at_once", name.url())]);
         let mutex = mutex.block_time(Duration::from_secs(5)).connect().unwrap();
         name.turn_to(new.address());
         old.admin().config_set(setting, "1");
@@ -163,7 +163,7 @@ fn node_behind_a_plain_url_is_not_left_while_its_cluster_is_down() {
     let new = Server::start();
     let key = cluster.key_at(old);
     let name = Proxy::start(old.address());
-    let mutex = builder(&[format!("{}?after_restart=grant_at_once", name.url())]);
+    let mutex = builder(&[format!("{}&after_restart=grant_at_once", name.url())]);
     let mutex = mutex.block_time(Duration::from_secs(5)).connect().unwrap();
     name.turn_to(new.address());
     old.admin().cmd(&["CLUSTER", "DELSLOTS", &cluster.slot(&key).to_string()]);
@@ -177,7 +177,7 @@ fn attempt_that_hangs_holds_up_no_request_to_a_refusing_server() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     silent.set_nonblocking(true).unwrap();
     let name = Proxy::start(server.address());
-    let mutex = builder(&[name.url()]).reply_timeout(PATIENCE * 2).connect().unwrap();
+    let mutex = builder(&[name.bare_url()]).reply_timeout(PATIENCE * 2).connect().unwrap();
     let raw = mutex.servers().unwrap().remove(0);
     name.turn_to(silent.local_addr().unwrap());
     server.follow(&successor);
@@ -198,7 +198,7 @@ fn raw_commands_leave_a_server_that_was_replaced() {
     for fate in ["demoted", "frozen"] {
         let [old, new] = [Server::start(), Server::start()];
         let name = Proxy::start(old.address());
-        let server = connect_impatient(&name.url()).servers().unwrap().remove(0);
+        let server = connect_impatient(&name.bare_url()).servers().unwrap().remove(0);
         name.turn_to(new.address());
         old.follow(&new);
         let _paused = (fate == "frozen").then(|| old.pause());

@@ -62,7 +62,7 @@ fn reply_that_fits_no_request_grants_no_held_lock() {
         "%1\r\n+proto\r\n:3\r\n",
     ];
     let server = Server::start();
-    let _held = crate::connect_impatient(&server.url()).acquire("held").unwrap();
+    let _held = crate::connect_impatient(&server.bare_url()).acquire("held").unwrap();
     for (round, stray) in strays.into_iter().enumerate() {
         let pending = Arc::new(Mutex::new(None));
         let inject = pending.clone();
@@ -91,7 +91,7 @@ fn reply_that_fits_no_request_grants_no_held_lock() {
 fn messages_sent_as_arrays_hand_the_lock_on() {
     let server = Server::start();
     let (url, connections) = relay(&server, |text| text.replace(">3\r\n", "*3\r\n"));
-    let guard = connect(&server.url()).acquire("key").unwrap();
+    let guard = connect(&server.bare_url()).acquire("key").unwrap();
     let mutex = builder(&[url]).delay(PATIENCE).connect().unwrap();
     let waiter = Waiter::of(&mutex, "key");
     // Closes the callers' connection if the array is taken for a reply.
@@ -115,7 +115,7 @@ fn subscribe_as_a_plain_command_shifts_no_replies() {
 fn server_that_answers_hello_3_with_proto_2_is_polled() {
     let server = Server::start();
     let (url, _) = relay(&server, |text| text.replace("HELLO\r\n$1\r\n3", "HELLO\r\n$1\r\n2"));
-    let guard = connect(&server.url()).acquire("key").unwrap();
+    let guard = connect(&server.bare_url()).acquire("key").unwrap();
     hand_on(guard, Waiter::of(&connect(&url), "key"));
     let stats = server.admin().cmd(&["INFO", "commandstats"]).text().unwrap();
     assert!(!stats.contains("cmdstat_subscribe"), "{stats}");
@@ -153,7 +153,7 @@ fn connection_that_closes_by_chance_leads_to_no_simpler_handshake() {
         let proxy = Proxy::start(server.address());
         proxy.rule(Rule::when(Matcher::any()).first(closed).then(Action::CloseBefore));
         // After the failed attempts, the young server would look restarted.
-        let mutex = builder(&[proxy.url() + "?after_restart=grant_at_once"]).build().unwrap();
+        let mutex = builder(&[proxy.url() + "&after_restart=grant_at_once"]).build().unwrap();
         let _guard = mutex.acquire(format!("key:{closed}")).unwrap();
         let info = mutex.servers().unwrap()[0].command(&["HELLO"]).unwrap();
         assert_eq!(info.list().unwrap()[5].int(), Some(3), "{info:?}");

@@ -59,7 +59,7 @@ fn planned_failover_takes_guards_and_waiters_along() {
 /// listens there, and a holder knows that its key is another's.
 fn times_after_the_message(fail: impl FnOnce(&Sentinels)) -> [Duration; 3] {
     let sentinels = Sentinels::start();
-    let [mutex, other] = [(); 2].map(|()| crate::connect_impatient(&sentinels.url()));
+    let [mutex, other] = [(); 2].map(|()| crate::connect_impatient(&sentinels.bare_url()));
     let (kept, gone) = (mutex.acquire("kept").unwrap(), mutex.acquire("gone").unwrap());
     let waiter = Waiter::of(&other, "kept");
     let new = sentinels.replicas()[0];
@@ -113,7 +113,7 @@ fn stopped_primary_that_resumes_is_not_believed() {
     let sentinels = Sentinels::builder().login("app", "secret").sentinel_login("look", "word");
     let sentinels = sentinels.start();
     let with_login = |sentinel_login| {
-        let url = sentinels.url().replacen("://", "://app:secret@", 1);
+        let url = sentinels.bare_url().replacen("://", "://app:secret@", 1);
         format!("{url}?sentinel_user=look&sentinel_password={sentinel_login}")
     };
     let refused = RedisMutex::connect(with_login("wrong")).unwrap_err();
@@ -150,7 +150,7 @@ fn killed_primary_is_left_though_a_sentinel_is_silent() {
     let sentinels = Sentinels::start();
     let _silent = sentinels.sentinels()[0].pause();
     let begun = Instant::now();
-    let [mutex, other] = [(); 2].map(|()| crate::connect_impatient(&sentinels.url()));
+    let [mutex, other] = [(); 2].map(|()| crate::connect_impatient(&sentinels.bare_url()));
     assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
     let held = mutex.acquire("held").unwrap();
     let waiter = Waiter::of(&other, "held");

@@ -81,7 +81,7 @@ fn lock_that_all_servers_granted_outlives_each_of_them() {
 #[test]
 fn renewal_brings_the_vote_that_was_missing() {
     let (servers, cluster) = (start(3), Cluster::start());
-    let with_cluster = [urls(&servers[..2]), vec![cluster.url()]].concat();
+    let with_cluster = [urls(&servers[..2]), vec![cluster.bare_url()]].concat();
     for (urls, key, last) in [
         (with_cluster, "of a cluster", cluster.owner_of_key("of a cluster")),
         (urls(&servers), "of a server", &servers[2]),
@@ -185,8 +185,8 @@ fn quorum_may_grant_twice_when_a_server_forgets() {
 #[test]
 fn server_with_two_names_has_one_vote() {
     let servers = start(2);
-    let other_name = servers[0].url().replace("127.0.0.1", "localhost");
-    let urls = [servers[0].url(), other_name, servers[1].url()];
+    let other_name = servers[0].bare_url().replace("127.0.0.1", "localhost");
+    let urls = [servers[0].bare_url(), other_name, servers[1].bare_url()];
     // `connect` waits only for a majority, which must consist of the two names.
     let paused = servers[1].pause();
     let refused = crate::impatient(&urls).connect().unwrap_err();
@@ -208,7 +208,7 @@ fn server_with_two_names_has_one_vote() {
 fn late_extension_of_an_outvoted_server_makes_no_majority() {
     let servers = start(3);
     let proxy = Proxy::start(servers[2].address());
-    let urls = [servers[0].url(), servers[1].url(), proxy.url()];
+    let urls = [servers[0].bare_url(), servers[1].bare_url(), proxy.bare_url()];
     let mutex = crate::impatient(&urls).renew(false).connect().unwrap();
     eventually(|| {
         let _before = mutex.acquire("before").unwrap();

@@ -1,10 +1,9 @@
 //! The servers of each topology, which clients reach through relays, with or without TLS.
 
 use crate::certificates::certificates;
-use crate::relay::Relay;
 use redismutex::{Builder, RedisMutex};
 use redismutex_testkit::server::Port;
-use redismutex_testkit::{Admin, Cluster, Flavor, Server, eventually};
+use redismutex_testkit::{Admin, Cluster, Flavor, Relay, Server, eventually};
 use std::sync::LazyLock;
 
 /// The user of all clients, whose password is the same word.
@@ -93,7 +92,8 @@ impl Deployment {
             admin.acl_setuser(USER, &["on", &format!(">{USER}"), "~*", "&*", "+@all"]);
         }
         let ports = servers.all().iter().zip(&tls_ports);
-        let relays = ports.map(|(server, tls)| Relay::start(server.port(), tls.number())).collect();
+        let relays =
+            ports.map(|(server, tls)| Relay::with_tls(server.address(), tls.number())).collect();
         let this = Self { topology, tag, servers, relays, _tls_ports: tls_ports };
         match topology {
             Topology::Sentinel => this.monitor_primary(),
@@ -121,20 +121,10 @@ impl Deployment {
     }
 
     fn announce_relays(&self) {
-        let admins: Vec<_> = self.nodes().iter().map(|(server, _)| server.admin()).collect();
-        for (admin, relay) in admins.iter().zip(&self.relays) {
-            admin.config_set("cluster-announce-port", &relay.address().port().to_string());
+        Relay::announce(&self.relays, self.servers.all());
+        for server in self.servers.all() {
+            server.admin().config_set("cluster-node-timeout", NODE_TIMEOUT_MS);
         }
-        for admin in &admins {
-            eventually(|| {
-                let nodes = admin.cmd(&["CLUSTER", "NODES"]);
-                let is_named =
-                    |it: &Relay| nodes.text().unwrap().contains(&it.address().to_string());
-                let is_ok = admin.cmd(&["CLUSTER", "INFO"]).text().unwrap().contains("state:ok");
-                is_ok && self.relays.iter().all(is_named)
-            });
-        }
-        admins.iter().for_each(|admin| admin.config_set("cluster-node-timeout", NODE_TIMEOUT_MS));
     }
 
     pub(crate) fn nodes(&self) -> Vec<Node<'_>> {

@@ -13,7 +13,6 @@ mod calls;
 mod certificates;
 mod deployment;
 mod manual;
-mod relay;
 mod stalls;
 mod states;
 

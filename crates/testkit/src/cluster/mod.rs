@@ -12,7 +12,7 @@ use nodes::Node;
 pub use start::Builder;
 
 use crate::server::named_by_all;
-use crate::wait::until;
+use crate::wait::{patient, until};
 use crate::{Server, random_key};
 
 const SLOTS: u16 = 16384;
@@ -58,9 +58,15 @@ impl Cluster {
         Builder::default()
     }
 
-    /// `redis+cluster://host1,host2,…` with all nodes.
+    /// [`bare_url`](Self::bare_url), made [`patient`]. Further parameters follow with `&`.
     #[must_use]
     pub fn url(&self) -> String {
+        patient(self.bare_url())
+    }
+
+    /// `redis+cluster://host1,host2,…` with all nodes.
+    #[must_use]
+    pub fn bare_url(&self) -> String {
         let hosts: Vec<_> = self.servers.iter().map(|one| one.address().to_string()).collect();
         format!("redis+cluster://{}", hosts.join(","))
     }

@@ -24,6 +24,7 @@ pub use rule::{Action, Matcher, Rule, RuleBuilder};
 pub use shared::Direction;
 
 use crate::server::Port;
+use crate::wait::patient;
 use link::{ConnectionList, ProxiedConnection};
 use rule::ActiveRule;
 use shared::SharedState;
@@ -53,9 +54,15 @@ impl Proxy {
         Self { shared, links, address, listener: Some(listener), _port: port }
     }
 
-    /// `redis://127.0.0.1:port/0`.
+    /// [`bare_url`](Self::bare_url), made [`patient`]. Further parameters follow with `&`.
     #[must_use]
     pub fn url(&self) -> String {
+        patient(self.bare_url())
+    }
+
+    /// `redis://127.0.0.1:port/0`.
+    #[must_use]
+    pub fn bare_url(&self) -> String {
         format!("redis://{}/0", self.address)
     }
 

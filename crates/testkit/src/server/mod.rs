@@ -30,6 +30,7 @@ pub(crate) use spawn::{bound_command, spawn};
 
 use crate::Admin;
 use crate::process::{OwnedProcess, PauseGuard};
+use crate::wait::patient;
 
 /// A private server, on a unix socket and on a loopback port.
 ///
@@ -57,9 +58,15 @@ impl Server {
         Builder::default()
     }
 
-    /// `redis://127.0.0.1:port/0`, with user and password where the server asks for them.
+    /// [`bare_url`](Self::bare_url), made [`patient`]. Further parameters follow with `&`.
     #[must_use]
     pub fn url(&self) -> String {
+        patient(self.bare_url())
+    }
+
+    /// `redis://127.0.0.1:port/0`, with user and password where the server asks for them.
+    #[must_use]
+    pub fn bare_url(&self) -> String {
         let login = self.login.as_ref().map(Login::in_url).unwrap_or_default();
         format!("redis://{login}{}/0", self.address())
     }

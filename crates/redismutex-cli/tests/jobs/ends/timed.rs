@@ -29,7 +29,7 @@ fn silent_at_the_end(name: &str, options: &[&str]) -> (Bench, Proxy, Logged) {
     );
     let mut command = bench.run(options, &["sh", "-c", &script]);
     // The default would end the wait for a reply within the patience.
-    command.env("REDISMUTEX_URL", format!("{}?longest_lease={ENDLESS}", proxy.url()));
+    command.env("REDISMUTEX_URL", format!("{}?longest_lease={ENDLESS}", proxy.bare_url()));
     let running = Logged::start(command);
     assert!(eventually(|| up.exists()));
     proxy.blackhole(Direction::Both);

@@ -3,7 +3,7 @@
 use super::calls::Calls;
 use super::{LOCKING, TAGS};
 use crate::dice::Dice;
-use crate::support::{Guard, Kind, Mutex, RENEWED_LEASE, ms};
+use crate::support::{AnyMutex, Executor, Guard, Kind, Mutex, RENEWED_LEASE, ms};
 use redismutex::{Error, RedisMutex, blocking};
 use redismutex_testkit::{PATIENCE, child};
 use std::path::Path;
@@ -76,12 +76,12 @@ fn mutex(kind: Kind, urls: &str) -> Mutex {
         .longest_lease(RENEWED_LEASE)
         .block_time(BLOCK_TIME)
         .reply_timeout(REPLY_TIMEOUT);
-    match kind {
-        Kind::Async => {
-            Mutex::Async(tokio::runtime::Runtime::new().unwrap().into(), builder.build().unwrap())
-        }
-        Kind::Blocking => Mutex::Blocking(builder.into_blocking().build().unwrap()),
-    }
+    let executor = match kind {
+        // Its tasks should meet on several threads.
+        Kind::Async => Executor::Runtime(tokio::runtime::Runtime::new().unwrap().into()),
+        Kind::Blocking => Executor::CallersThread,
+    };
+    Mutex { executor, any: AnyMutex::new(kind, builder) }
 }
 
 struct Caller {
@@ -119,12 +119,12 @@ impl Caller {
         let term = ms(dice.below(1000));
         let end = Instant::now() + CAMPAIGN;
         let led =
-            self.calls.within("lead", CAMPAIGN + term + REQUEST_BOUND, || match &self.mutex {
-                Mutex::Async(runtime, mutex) => runtime.block_on(async {
+            self.calls.within("lead", CAMPAIGN + term + REQUEST_BOUND, || match &self.mutex.any {
+                AnyMutex::Async(mutex) => self.mutex.executor.block_on(async {
                     let leading = mutex.lead(&key, |_| tokio::time::sleep(term));
                     tokio::time::timeout(CAMPAIGN, leading).await.unwrap_or(Err(Error::Interrupted))
                 }),
-                Mutex::Blocking(mutex) => blocking::interruptible(
+                AnyMutex::Blocking(mutex) => blocking::interruptible(
                     move || Instant::now() >= end,
                     || mutex.lead(&key, |guard| _ = guard.lost_within(term)),
                 ),

@@ -1,7 +1,7 @@
 //! `Guard::downgrade`, which turns an exclusive lock into a shared one.
 
 use super::connect;
-use crate::any_api::RENEWED_LEASE;
+use crate::setting::RENEWED_LEASE;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Loss};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
@@ -132,7 +132,7 @@ fn downgrade_in_a_failover_pause_admits_readers() {
 async fn cancelled_downgrade_releases_the_read_lock_that_the_server_has_made() {
     let server = Server::start();
     let (proxy, admin) = (Proxy::start(server.address()), server.admin());
-    let builder = redismutex::RedisMutex::builder(proxy.url());
+    let builder = redismutex::RedisMutex::builder(proxy.bare_url());
     let mutex = builder.block_time(PATIENCE).expiry(LONG_LEASE * 2).connect().await.unwrap();
     let warm = mutex.acquire("warm").await.unwrap().downgrade().await.unwrap();
     warm.release().await.unwrap();

@@ -73,7 +73,7 @@ async fn process_with_the_newest_caller_computes_although_it_queued_first() {
 #[tokio::test]
 async fn outage_is_noticed_although_every_caller_gives_up_before_the_timeout() {
     let server = Server::start();
-    let builder = redismutex::RedisMutex::builder(server.url());
+    let builder = redismutex::RedisMutex::builder(server.bare_url());
     let mutex = builder.on_unavailable(OnUnavailable::Compute).connect().await.unwrap();
     let (_frozen, begun) = (server.pause(), Instant::now());
     let call = || mutex.get_or_compute("key", TTL, async || "value");
@@ -152,9 +152,9 @@ fn ttl_may_depend_on_the_result() {
 #[test]
 fn frozen_server_costs_no_value_and_few_waits() {
     let server = Server::start();
-    let builder = RedisMutex::builder(server.url()).block_time(PATIENCE).expiry(LONG_LEASE);
+    let builder = RedisMutex::builder(server.bare_url()).block_time(PATIENCE).expiry(LONG_LEASE);
     let mutex = builder.on_unavailable(OnUnavailable::Compute).connect().unwrap();
-    connect(&server.url()).get_or_compute("kept", TTL, || "stored").unwrap();
+    connect(&server.bare_url()).get_or_compute("kept", TTL, || "stored").unwrap();
     let (begun, mut frozen) = (Instant::now(), None);
     let freeze = || {
         frozen = Some(server.pause());

@@ -1,6 +1,6 @@
 //! Calls to an unreachable server end in time, and a release is retried until it returns.
 
-use crate::any_api::{RENEWED_LEASE, ms};
+use crate::setting::{RENEWED_LEASE, ms};
 use redismutex::{Error, RedisMutex, blocking};
 use redismutex_testkit::{PATIENCE, Proxy, Server, random_key};
 use std::time::Instant;
@@ -27,7 +27,7 @@ fn a_renewed_lock_is_given_back_after_an_outage() {
 #[tokio::test]
 async fn holder_times_out_at_a_silent_server_before_any_acquire() {
     let server = Server::start();
-    let mutex = RedisMutex::connect(server.url()).await.unwrap();
+    let mutex = RedisMutex::connect(server.bare_url()).await.unwrap();
     let paused = server.pause();
     let looking = tokio::time::timeout(PATIENCE, mutex.holder("key")).await;
     assert!(matches!(looking, Ok(Err(Error::Unavailable { .. }))), "{looking:?}");
@@ -39,7 +39,8 @@ fn block_time_is_kept_while_connecting() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     proxy.accept_and_hang();
-    let builder = blocking::RedisMutex::builder(proxy.url()).block_time(ms(200)).delay(ms(100));
+    let builder =
+        blocking::RedisMutex::builder(proxy.bare_url()).block_time(ms(200)).delay(ms(100));
     let mutex = builder.reply_timeout(ms(1000)).build().unwrap();
     let begun = Instant::now();
     let outcome = mutex.acquire("key");

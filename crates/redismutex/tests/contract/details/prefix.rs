@@ -2,7 +2,7 @@
 
 use super::connect;
 use redismutex::{Error, Once};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, patient};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
 use std::time::Duration;
 
 /// So long that no test sees two periods.
@@ -11,7 +11,7 @@ const AGE: Duration = Duration::from_secs(9 * 365 * 24 * 3600);
 /// Calls each method that takes a key. `$wait` is `.await`, or nothing for the blocking API.
 macro_rules! check_each_method {
     ($server:ident, $api:ty, $compute:expr, $($wait:tt)*) => {
-        let builder = <$api>::builder(patient($server.url())).expiry(LONG_LEASE);
+        let builder = <$api>::builder($server.url()).expiry(LONG_LEASE);
         let shop = builder.block_time(PATIENCE).prefix("shop:").label("me").build().unwrap();
         let plain = shop.clone().with_prefix("");
 

@@ -1,6 +1,6 @@
 //! The queue with dead waiters, a dead holder, or a value of another type under its key.
 
-use crate::any_api::{eventually, ms};
+use crate::setting::{eventually, ms};
 use redismutex::{Error, RedisMutex, blocking};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, random_key};
 use std::time::Instant;

@@ -1,7 +1,7 @@
 //! `acquire_all`, which locks several keys at once.
 
 use super::connect;
-use crate::any_api::RENEWED_LEASE;
+use crate::setting::RENEWED_LEASE;
 use redismutex::{Error, Loss};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Cluster, LONG_LEASE, PATIENCE, Proxy, Server, eventually};
@@ -13,7 +13,7 @@ use std::time::Duration;
 fn keys_are_sorted_and_free_ones_are_requested_before_any_reply() {
     let server = Server::start();
     let (proxy, admin) = (Proxy::start(server.address()), server.admin());
-    let mutex = connect(&proxy.url());
+    let mutex = connect(&proxy.bare_url());
     mutex.acquire_all(["warm", "up"]).unwrap().release().unwrap();
     let names = |key: &'static [u8]| Matcher::test(move |words| words.iter().any(|it| it == key));
     let held = proxy.rule(Rule::when(names(b"B")).then(Action::HoldReply));

@@ -46,7 +46,7 @@ fn locks_go_on(url: String, fault: impl FnOnce() + Send) {
 #[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
 fn one_host_is_down() {
     let service = start();
-    locks_go_on(service.url(), || {
+    locks_go_on(service.bare_url(), || {
         let _silent = [service.replicas()[0].pause(), service.sentinels()[0].pause()];
         // Until after the other Sentinels have flagged both as down.
         sleep(FAULT * 3);
@@ -58,7 +58,7 @@ fn one_host_is_down() {
 fn sentinels_restart_in_turn_while_a_dead_replica_is_listed() {
     let service = start();
     service.replicas()[0].kill9();
-    locks_go_on(service.url(), || {
+    locks_go_on(service.bare_url(), || {
         for sentinel in service.sentinels() {
             sentinel.kill9();
             sleep(DOWNTIME);
@@ -72,7 +72,7 @@ fn sentinels_restart_in_turn_while_a_dead_replica_is_listed() {
 #[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
 fn all_sentinels_are_down_while_the_replicas_follow() {
     let service = start();
-    locks_go_on(service.url(), || {
+    locks_go_on(service.bare_url(), || {
         service.sentinels().iter().for_each(Server::kill9);
         sleep(FAULT * 3);
     });
@@ -83,7 +83,7 @@ fn all_sentinels_are_down_while_the_replicas_follow() {
 fn first_try_after_a_stall_of_the_primary_succeeds() {
     for dead_replicas in [0, 1] {
         let service = start();
-        let mutex = connect(service.url());
+        let mutex = connect(service.bare_url());
         service.replicas().into_iter().take(dead_replicas).for_each(Server::kill9);
         let stall = service.primary().pause();
         sleep(Duration::from_secs(18));
@@ -96,7 +96,7 @@ fn first_try_after_a_stall_of_the_primary_succeeds() {
 #[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
 fn sentinels_are_600_ms_away_while_a_dead_replica_is_listed() {
     let service = start();
-    let (mut url, mut links) = (service.url(), Vec::new());
+    let (mut url, mut links) = (service.bare_url(), Vec::new());
     for sentinel in service.sentinels() {
         let link = Proxy::start(sentinel.address());
         // In each direction.
@@ -114,7 +114,7 @@ fn sentinels_are_600_ms_away_while_a_dead_replica_is_listed() {
     eventually(|| {
         let words: Vec<Vec<String>> = service.sentinels().iter().map(peers_of).collect();
         let is_port = |it: &&[String]| it[0] == "port";
-        let is_link = |it: &[String]| links.iter().any(|link| link.url().contains(&it[1]));
+        let is_link = |it: &[String]| links.iter().any(|link| link.bare_url().contains(&it[1]));
         words.concat().chunks(2).filter(is_port).all(is_link)
     });
     locks_go_on(url, || {
@@ -127,7 +127,7 @@ fn sentinels_are_600_ms_away_while_a_dead_replica_is_listed() {
 #[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
 fn idle_client_outlives_all_sentinels_of_its_url() {
     let service = start();
-    let (mutex, replica) = (connect(service.url()), service.replicas()[0]);
+    let (mutex, replica) = (connect(service.bare_url()), service.replicas()[0]);
     let _new = [(); 3].map(|()| service.another_sentinel());
     sleep(FAULT);
     service.sentinels().iter().chain([replica]).for_each(Server::kill9);

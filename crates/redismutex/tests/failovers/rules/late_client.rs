@@ -26,7 +26,7 @@ fn service<const REPLICAS: usize>() -> (ManualSentinel, Server, [Server; REPLICA
     let primary = Server::start();
     let replicas = [(); REPLICAS].map(|()| Server::replica_of(&primary));
     let sentinel = ManualSentinel::start(primary.address());
-    use_once(client(sentinel.url()), &primary, &replicas.each_ref());
+    use_once(client(sentinel.bare_url()), &primary, &replicas.each_ref());
     (sentinel, primary, replicas)
 }
 
@@ -54,7 +54,7 @@ fn promotion_of_long_ago_starts_no_pause_with_acknowledged_by() {
 fn holder_restores_its_lock_after_a_blue_green_migration() {
     let client = |url| client(url).expiry(RENEWED_LEASE).longest_lease(RENEWED_LEASE);
     let migration = Migration::prepare(client, LONG_AGO + RENEWED_LEASE);
-    let connect = || client(migration.sentinel.url()).connect().unwrap();
+    let connect = || client(migration.sentinel.bare_url()).connect().unwrap();
     let guard = connect().acquire("key").unwrap();
     migration.switch();
     let tried = connect().try_until_answered("key");
@@ -71,13 +71,13 @@ fn restart_from_a_file_starts_a_full_pause() {
     let (sentinel, primary, [replica]) = service();
     primary.admin().cmd(&["SAVE"]);
     sleep(LONG_AGO);
-    leak(client(sentinel.url()));
+    leak(client(sentinel.bare_url()));
     primary.restart();
     replica.wait_until_linked(&primary);
     assert!(!primary.admin().exists("key"));
     // Clients refuse the server until the Sentinel has read its new run id.
-    eventually(|| client(sentinel.url()).connect().is_ok());
-    assert_full_pause(client(sentinel.url()));
+    eventually(|| client(sentinel.bare_url()).connect().is_ok());
+    assert_full_pause(client(sentinel.bare_url()));
 }
 
 /// The era record names neither the primary's replication id nor its previous one.
@@ -90,7 +90,7 @@ fn two_failovers_without_a_client_between_start_a_full_pause() {
     second.kill9();
     promote(&sentinel, &third, &[&replica]);
     sleep(LONG_AGO);
-    assert_full_pause(client(sentinel.url()));
+    assert_full_pause(client(sentinel.bare_url()));
 }
 
 #[test]
@@ -100,9 +100,9 @@ fn flushall_long_after_a_promotion_starts_a_full_pause() {
     old.kill9();
     promote(&sentinel, &new, &[&replica]);
     sleep(LONG_AGO);
-    leak(client(sentinel.url()));
+    leak(client(sentinel.bare_url()));
     new.admin().flush_all();
-    assert_full_pause(client(sentinel.url()));
+    assert_full_pause(client(sentinel.bare_url()));
 }
 
 /// The old primary gets leases acknowledged until its last replica leaves, so the youngest replica
@@ -113,9 +113,9 @@ fn replica_that_stayed_on_the_old_primary_starts_a_full_pause() {
     let (sentinel, old, [new, early, late]) = service();
     promote(&sentinel, &new, &[&early]);
     sleep(LONG_AGO);
-    leak(acknowledged(old.url()));
+    leak(acknowledged(old.bare_url()));
     late.follow(&new);
-    assert_full_pause(acknowledged(sentinel.url()));
+    assert_full_pause(acknowledged(sentinel.bare_url()));
 }
 
 /// `CLIENT LIST` shows such a connection as an old replica, but it acknowledges nothing.
@@ -128,9 +128,9 @@ fn old_connection_that_sends_sync_shortens_no_pause() {
     sleep(LONG_AGO);
     backup.send(&["SYNC"]).unwrap();
     eventually(|| new.admin().info("replication", "connected_slaves").as_deref() == Some("1"));
-    let tried = acknowledged(sentinel.url()).connect().unwrap().try_until_answered("key");
+    let tried = acknowledged(sentinel.bare_url()).connect().unwrap().try_until_answered("key");
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
-    leak(acknowledged(old.url()));
+    leak(acknowledged(old.bare_url()));
     late.follow(&new);
-    assert_full_pause(acknowledged(sentinel.url()));
+    assert_full_pause(acknowledged(sentinel.bare_url()));
 }

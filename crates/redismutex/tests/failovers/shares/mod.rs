@@ -23,7 +23,7 @@ const HOLDS: &[Duration] = &[ms(20), ms(20), ms(20), ms(100), ms(100), ms(500), 
 /// A load on the slot of `tag`, with leases that last through any failover on a busy machine.
 fn short_load(cluster: &Cluster, tag: &str) -> Load {
     const SHORT_HOLDS: &[Duration] = &[ms(20)];
-    let targets = vec![(cluster.url(), tag.to_owned())];
+    let targets = vec![(cluster.bare_url(), tag.to_owned())];
     Load { targets, lease: LONG_LEASE, holds: SHORT_HOLDS }
 }
 
@@ -38,7 +38,7 @@ fn shares_survive_a_slot_move() {
     // Slot 3300 belongs to the first primary, and is no server's home slot, whose move may pause.
     let (tag, target) = ("b".to_owned(), &cluster.servers()[1]);
     let (load, own) = (short_load(&cluster, &tag), key(&tag, "own"));
-    let semaphore = load.client(&cluster.url()).with_limit(2);
+    let semaphore = load.client(&cluster.bare_url()).with_limit(2);
     let counts = load.run(|run| {
         await_holders(&semaphore, &key(&tag, RESIDENTS), 3);
         let mut guards = [(); 2].map(|()| semaphore.acquire(&own).unwrap());
@@ -68,7 +68,7 @@ fn shares_survive_a_failover_that_forgets_them() {
     let old = &cluster.servers()[0];
     let tag = cluster.key_at(old);
     let (load, own) = (short_load(&cluster, &tag), key(&tag, "own"));
-    let semaphore = load.client(&cluster.url()).with_limit(9);
+    let semaphore = load.client(&cluster.bare_url()).with_limit(9);
     let counts = load.run(|run| {
         await_holders(&semaphore, &key(&tag, RESIDENTS), 3);
         let [known, gone] = [(); 2].map(|()| semaphore.acquire(&own).unwrap());
@@ -151,7 +151,7 @@ fn under_sentinel_failovers() {
 #[ignore = "takes minutes: cargo xtask failovers --shares"]
 fn under_restarts() {
     let server = Server::start();
-    let targets = ["a", "b", "c"].map(|tag| (server.url(), tag.to_owned())).into();
+    let targets = ["a", "b", "c"].map(|tag| (server.bare_url(), tag.to_owned())).into();
     measure(
         "restarts, empty or with old data",
         &Load { targets, lease: LEASE, holds: HOLDS },

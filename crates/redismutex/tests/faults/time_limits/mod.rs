@@ -3,7 +3,6 @@
 //! The URLs are built from addresses, so that the library's default applies.
 
 mod deadlines;
-mod relay;
 mod silent;
 mod slow;
 
@@ -27,13 +26,7 @@ fn connected(mutex: Mutex) -> Mutex {
 
 /// Tries a key that is free.
 fn try_acquire(mutex: &Mutex, key: &str) -> Result<Guard, Error> {
-    let guard = match mutex {
-        Mutex::Async(runtime, mutex) => {
-            runtime.block_on(mutex.try_acquire(key))?.map(|it| Guard::Async(runtime.clone(), it))
-        }
-        Mutex::Blocking(mutex) => mutex.try_acquire(key)?.map(Guard::Blocking),
-    };
-    Ok(guard.expect("the key is free"))
+    Ok(mutex.try_acquire(key)?.expect("the key is free"))
 }
 
 /// Runs all rows on both APIs at the same time, since they mostly wait. Names those that fail.

@@ -1,7 +1,7 @@
 //! How long a silent server keeps a caller waiting, and what must not wait for it.
 
 use super::{connected, each_row, mutex_at, try_acquire};
-use crate::support::{Bench, Kind, Mutex, ms};
+use crate::support::{AnyMutex, Bench, Kind, Mutex, ms};
 use redismutex::{Error, OnUnavailable, blocking};
 use redismutex_testkit::proxy::Direction;
 use redismutex_testkit::{LONG_LEASE, Server};
@@ -125,17 +125,8 @@ fn hung_voter_delays_no_call() {
         let voters = [(); 3].map(|()| Server::start());
         let [first, second, third] =
             voters.each_ref().map(|it| format!("redis://{}{LONG}", it.address()));
-        let mutex = match Mutex::new(kind, first.clone()) {
-            Mutex::Async(runtime, _) => {
-                let builder = redismutex::RedisMutex::builder(first).node(second).node(third);
-                let mutex = runtime.block_on(async { builder.build() }).unwrap();
-                Mutex::Async(runtime, mutex)
-            }
-            Mutex::Blocking(_) => {
-                let builder = blocking::RedisMutex::builder(first).node(second).node(third);
-                Mutex::Blocking(builder.build().unwrap())
-            }
-        };
+        let builder = redismutex::RedisMutex::builder(first).node(second).node(third);
+        let mutex = Mutex::built(kind, builder);
         let mutex = if when == "later" { connected(mutex.patient()) } else { mutex.patient() };
         let _hung = voters[0].pause();
         takes(Duration::ZERO..PROMPT, || try_acquire(&mutex, "k").unwrap().release().unwrap());
@@ -149,12 +140,13 @@ fn computing_without_the_server_waits_about_a_second() {
         let mutex = mutex_at(kind, server.address(), LONG);
         let mutex = if call == "later call" { connected(mutex) } else { mutex };
         let _stall = server.pause();
-        let value = takes(Duration::ZERO..DEFAULT, || match mutex {
-            Mutex::Async(runtime, mutex) => {
+        let Mutex { executor, any } = mutex;
+        let value = takes(Duration::ZERO..DEFAULT, || match any {
+            AnyMutex::Async(mutex) => {
                 let mutex = mutex.with_on_unavailable(OnUnavailable::Compute);
-                runtime.block_on(mutex.get_or_compute("k", LONG_LEASE, async || "value"))
+                executor.block_on(mutex.get_or_compute("k", LONG_LEASE, async || "value"))
             }
-            Mutex::Blocking(mutex) => {
+            AnyMutex::Blocking(mutex) => {
                 let mutex = mutex.with_on_unavailable(OnUnavailable::Compute);
                 mutex.get_or_compute("k", LONG_LEASE, || "value")
             }

@@ -1,10 +1,9 @@
 //! Calls that must succeed: the server answers, but late or only on a new connection.
 
-use super::relay::Relay;
 use super::{connected, each_row, mutex_at, try_acquire};
-use crate::support::{Bench, Kind, Mutex, RENEWED_LEASE, acquire_requests, ms};
+use crate::support::{AnyMutex, Bench, Kind, Mutex, RENEWED_LEASE, acquire_requests, ms};
 use redismutex_testkit::proxy::{Action, Rule};
-use redismutex_testkit::{Cluster, Sentinels, Server, random_key};
+use redismutex_testkit::{Cluster, Relay, Sentinels, Server, random_key};
 use std::time::Duration;
 
 const ROUND_TRIP: Duration = ms(300);
@@ -38,7 +37,7 @@ fn cold_tries_succeed_over_a_slow_link_with_tls() {
     let relay = Relay::start(([127, 0, 0, 1], port.number()).into(), ROUND_TRIP);
     cold_tries_succeed(&format!(
         "rediss://{}?ssl_ca_certs={}",
-        relay.address,
+        relay.address(),
         certificate.display()
     ));
 }
@@ -46,18 +45,19 @@ fn cold_tries_succeed_over_a_slow_link_with_tls() {
 #[test]
 fn cold_tries_succeed_over_a_slow_link_with_sentinel() {
     let (primary, sentinel) = (Server::start(), Server::builder().sentinel().start());
-    let port = Relay::start(primary.address(), ROUND_TRIP).address.port().to_string();
+    let to_primary = Relay::start(primary.address(), ROUND_TRIP);
+    let port = to_primary.address().port().to_string();
     let monitor = ["SENTINEL", "MONITOR", Sentinels::SERVICE, "127.0.0.1", &port, "1"];
     assert!(!sentinel.admin().cmd(&monitor).is_error());
     let relay = Relay::start(sentinel.address(), ROUND_TRIP);
-    cold_tries_succeed(&format!("redis+sentinel://{}/{}/0", relay.address, Sentinels::SERVICE));
+    cold_tries_succeed(&format!("redis+sentinel://{}/{}/0", relay.address(), Sentinels::SERVICE));
 }
 
 #[test]
 fn cold_tries_succeed_over_a_slow_link_on_a_cluster() {
     let cluster = Cluster::start();
-    let relays = Relay::before_each(&cluster, ROUND_TRIP);
-    cold_tries_succeed(&format!("redis+cluster://{}", relays[0].address));
+    let relays = relay_before_each(&cluster, ROUND_TRIP);
+    cold_tries_succeed(&format!("redis+cluster://{}", relays[0].address()));
 }
 
 /// TCP's retransmissions turn a lost packet into such a delay.
@@ -88,11 +88,11 @@ enum Call {
 /// Makes `call` just after `forget` has silenced the open connections.
 fn succeeds_after(forget: impl Fn(), call: &Call, mutex: &Mutex) {
     let key = &random_key();
-    match (call, mutex) {
-        (Call::EndOfWith, Mutex::Async(runtime, it)) => {
-            runtime.block_on(it.with(key, async || forget())).unwrap();
+    match (call, &mutex.any) {
+        (Call::EndOfWith, AnyMutex::Async(it)) => {
+            mutex.executor.block_on(it.with(key, async || forget())).unwrap();
         }
-        (Call::EndOfWith, Mutex::Blocking(it)) => it.with(key, |_| forget()).unwrap(),
+        (Call::EndOfWith, AnyMutex::Blocking(it)) => it.with(key, |_| forget()).unwrap(),
         _ => {
             let guard = mutex.acquire(key).unwrap();
             forget();
@@ -108,11 +108,7 @@ fn succeeds_after(forget: impl Fn(), call: &Call, mutex: &Mutex) {
 }
 
 fn is_held(mutex: &Mutex, key: &str) -> bool {
-    let seen = match mutex {
-        Mutex::Async(runtime, mutex) => runtime.block_on(mutex.inspect(key)),
-        Mutex::Blocking(mutex) => mutex.inspect(key),
-    };
-    seen.unwrap().holder.is_some()
+    mutex.executor.block_on(mutex.any.inspect(key)).holder.is_some()
 }
 
 #[test]
@@ -120,17 +116,17 @@ fn calls_succeed_after_a_nat_has_forgotten_the_connection() {
     let server = Server::start();
     each_row(&[Call::Try, Call::Release, Call::EndOfWith, Call::Inspect], |kind, call| {
         let nat = Relay::start(server.address(), Duration::ZERO);
-        succeeds_after(|| nat.forget_flows(), call, &mutex_at(kind, nat.address, ""));
+        succeeds_after(|| nat.forget_flows(), call, &mutex_at(kind, nat.address(), ""));
     });
 }
 
 #[test]
 fn calls_succeed_after_a_nat_has_forgotten_the_connections_to_a_cluster() {
     let cluster = Cluster::start();
-    let nats = Relay::before_each(&cluster, Duration::ZERO);
+    let nats = relay_before_each(&cluster, Duration::ZERO);
     // In turn, because the calls share the relays.
     for (kind, call) in [(Kind::Async, Call::EndOfWith), (Kind::Blocking, Call::Try)] {
-        let mutex = Mutex::new(kind, format!("redis+cluster://{}", nats[0].address)).patient();
+        let mutex = Mutex::new(kind, format!("redis+cluster://{}", nats[0].address())).patient();
         succeeds_after(|| nats.iter().for_each(Relay::forget_flows), &call, &mutex);
     }
 }
@@ -140,10 +136,17 @@ fn holder_behind_a_forgetful_nat_keeps_its_lock_whatever_the_reply_timeout() {
     let server = Server::start();
     each_row(&["", "?reply_timeout=60"], |kind, query| {
         let nat = Relay::start(server.address(), Duration::ZERO);
-        let mutex = mutex_at(kind, nat.address, query).expiry(RENEWED_LEASE);
+        let mutex = mutex_at(kind, nat.address(), query).expiry(RENEWED_LEASE);
         let guard = mutex.acquire(&random_key()).unwrap();
         guard.await_renewal();
         nat.forget_flows();
         guard.await_renewal();
     });
+}
+
+fn relay_before_each(cluster: &Cluster, round_trip: Duration) -> Vec<Relay> {
+    let nodes = cluster.servers();
+    let relays: Vec<_> = nodes.iter().map(|it| Relay::start(it.address(), round_trip)).collect();
+    Relay::announce(&relays, nodes);
+    relays
 }

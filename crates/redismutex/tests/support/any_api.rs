@@ -1,99 +1,13 @@
 //! Wraps the async and the blocking API in one interface, so that each test is written once.
 
-use crate::setups::{Running, Seen, Setup};
-use redismutex::{Error, Fence, Inspection, RedisMutex, blocking};
-use redismutex_testkit::{LONG_LEASE, PATIENCE};
-pub(crate) use redismutex_testkit::{RENEWED_LEASE, ms};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use redismutex::{Builder, Error, Fence, Inspection, RedisMutex, blocking};
+use std::time::Duration;
+use tokio::runtime::Handle;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     Async,
     Blocking,
-}
-
-/// Where the locks are, and the API to try them through.
-pub(crate) struct Setting {
-    running: Arc<Running>,
-    kind: Kind,
-}
-
-impl Setting {
-    /// `None`, with a notice, if this machine has no such server.
-    pub(crate) fn on(setup: Setup, kind: Kind, behaviour: &str) -> Option<Self> {
-        let running = Running::at(setup, behaviour)?;
-        Some(Self { running, kind })
-    }
-
-    /// The servers that have a say about a key, as others see them.
-    pub(crate) fn at(&self, key: &str) -> Seen {
-        self.running.seen(key)
-    }
-
-    pub(crate) fn is_quorum(&self) -> bool {
-        matches!(*self.running, Running::Quorum(_))
-    }
-
-    /// A mutex with a lease, a block time and a reply timeout that no stall ends.
-    pub(crate) async fn mutex(&self) -> AnyMutex {
-        self.mutex_with(LONG_LEASE, PATIENCE).await
-    }
-
-    pub(crate) async fn mutex_with(&self, expiry: Duration, block_time: Duration) -> AnyMutex {
-        let urls = self.running.urls();
-        let delay = ms(100).min(block_time.max(ms(1)));
-        match self.kind {
-            Kind::Async => {
-                let builder = RedisMutex::builder(&urls[0]);
-                let builder = urls[1..].iter().fold(builder, |builder, url| builder.node(url));
-                let builder = builder.expiry(expiry).block_time(block_time).delay(delay);
-                let builder = builder.reply_timeout(PATIENCE);
-                AnyMutex::Async(builder.connect().await.unwrap())
-            }
-            Kind::Blocking => {
-                let builder = blocking::RedisMutex::builder(&urls[0]);
-                let builder = urls[1..].iter().fold(builder, |builder, url| builder.node(url));
-                let builder = builder.expiry(expiry).block_time(block_time).delay(delay);
-                let builder = builder.reply_timeout(PATIENCE);
-                AnyMutex::Blocking(aside(move || builder.connect()).await.unwrap())
-            }
-        }
-    }
-
-    /// A mutex whose lease only its URLs name.
-    pub(crate) fn mutex_with_url_expiry(&self, expiry: Duration) -> AnyMutex {
-        let query = format!("?expiry={}&reply_timeout={}", expiry.as_secs(), PATIENCE.as_secs());
-        let mut urls = self.running.urls().into_iter().map(|url| url + &query);
-        let first = urls.next().unwrap();
-        match self.kind {
-            Kind::Async => {
-                let builder = urls.fold(RedisMutex::builder(first), redismutex::Builder::node);
-                AnyMutex::Async(builder.block_time(PATIENCE).build().unwrap())
-            }
-            Kind::Blocking => {
-                let builder = blocking::RedisMutex::builder(first);
-                let builder = urls.fold(builder, blocking::Builder::node);
-                AnyMutex::Blocking(builder.block_time(PATIENCE).build().unwrap())
-            }
-        }
-    }
-
-    /// Waits until `key` is free, which must be long before a `LONG_LEASE` would end.
-    pub(crate) async fn until_released(&self, key: &str) {
-        until_released(|| self.at(key).get(key)).await;
-    }
-
-    /// Waits until this many are in the queue. Without a queue: until they have very likely asked.
-    pub(crate) async fn until_waiting(&self, mutex: &AnyMutex, key: &str, count: u64) {
-        if !self.running.has_queue() {
-            return tokio::time::sleep(ms(150)).await;
-        }
-        eventually(&format!("{count} wait for {key}"), async || {
-            mutex.inspect(key).await.waiting == count
-        })
-        .await;
-    }
 }
 
 #[derive(Clone)]
@@ -108,9 +22,12 @@ pub(crate) enum AnyGuard {
     Blocking(blocking::Guard),
 }
 
-/// Runs what blocks where it may.
+/// Runs what blocks where it may: outside a runtime, that is the caller's thread.
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    tokio::task::spawn_blocking(work).await.unwrap()
+    match Handle::try_current() {
+        Ok(runtime) => runtime.spawn_blocking(work).await.unwrap(),
+        Err(_) => work(),
+    }
 }
 
 /// Changes a setting of either.
@@ -128,12 +45,38 @@ macro_rules! changed {
 impl AnyMutex {
     changed!(with_block_time, Duration);
     changed!(with_expiry, Duration);
+    changed!(with_delay, Duration);
     changed!(with_renew, bool);
     changed!(with_max_hold, Duration);
     changed!(with_min_hold, Duration);
     changed!(with_label, &str);
     changed!(with_limit, u32);
     changed!(with_permits, u32);
+
+    /// Does not connect yet.
+    pub(crate) fn new(kind: Kind, builder: Builder) -> Self {
+        match kind {
+            Kind::Async => Self::Async(builder.build().unwrap()),
+            Kind::Blocking => Self::Blocking(builder.into_blocking().build().unwrap()),
+        }
+    }
+
+    pub(crate) async fn connect(kind: Kind, builder: Builder) -> Self {
+        match kind {
+            Kind::Async => Self::Async(builder.connect().await.unwrap()),
+            Kind::Blocking => {
+                Self::Blocking(aside(move || builder.into_blocking().connect()).await.unwrap())
+            }
+        }
+    }
+
+    pub(crate) fn wait_trouble(&self, key: &str) -> Option<String> {
+        let cause = match self {
+            Self::Async(mutex) => mutex.wait_trouble(key),
+            Self::Blocking(mutex) => mutex.wait_trouble(key),
+        };
+        cause.map(|cause| cause.to_string())
+    }
 
     pub(crate) fn shared(self) -> Self {
         match self {
@@ -249,25 +192,18 @@ macro_rules! looks {
     ($name:ident -> $value:ty) => {
         pub(crate) fn $name(&self) -> $value {
             match self {
-                Self::Async(guard) => guard.$name().into(),
-                Self::Blocking(guard) => guard.$name().into(),
+                Self::Async(guard) => guard.$name(),
+                Self::Blocking(guard) => guard.$name(),
             }
         }
     };
 }
 
 impl AnyGuard {
-    looks!(value -> String);
+    looks!(value -> &str);
     looks!(is_valid -> bool);
     looks!(remaining -> Duration);
-
-    pub(crate) fn fence(&self) -> Fence {
-        match self {
-            Self::Async(guard) => guard.fence(),
-            Self::Blocking(guard) => guard.fence(),
-        }
-        .expect("servers with scripts give fences")
-    }
+    looks!(fence -> Option<Fence>);
 
     pub(crate) async fn release(self) -> Result<(), Error> {
         match self {
@@ -311,31 +247,4 @@ impl AnyGuard {
             Self::Blocking(guard) => tokio::task::block_in_place(|| guard.lost_within(patience)),
         }
     }
-}
-
-/// Waits, for long enough on a busy machine, until it is so.
-pub(crate) async fn eventually(what: &str, mut so: impl AsyncFnMut() -> bool) {
-    let begun = Instant::now();
-    while !so().await {
-        assert!(begun.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
-        tokio::time::sleep(ms(10)).await;
-    }
-}
-
-/// Waits until the lock `record` is gone, which must be long before a `LONG_LEASE` would end.
-pub(crate) async fn until_released(record: impl Fn() -> Option<String>) {
-    let begun = Instant::now();
-    eventually("the lock is free", async || record().is_none()).await;
-    assert!(begun.elapsed() < LONG_LEASE / 2, "the lock has expired, and was not released");
-}
-
-/// Waits until the `remaining` time of a lease grows. Panics if the lease ends first.
-pub(crate) async fn until_renewed(remaining: impl Fn() -> Duration) {
-    let mut before = remaining();
-    eventually("the lease is renewed", async || {
-        let now = remaining();
-        assert!(!now.is_zero(), "the lease has ended without a renewal");
-        now > std::mem::replace(&mut before, now)
-    })
-    .await;
 }
