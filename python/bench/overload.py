@@ -215,7 +215,7 @@ async def measure(name: str, seed: int) -> str:
     """Runs one library with a server, a relay and a process of its own, and returns its row."""
     loop = asyncio.get_running_loop()
     with contextlib.ExitStack() as stack:
-        server = Server("--logfile", os.devnull)
+        server = Server("--logfile", os.devnull, patient=False)
         stack.callback(server.end)
         relay = Relay(server.port)
         listener = await asyncio.start_server(relay.serve, HOST, 0, backlog=1024)

@@ -60,7 +60,7 @@ def pytest_sessionstart() -> None:
 
 @pytest.fixture(scope="session")
 def server() -> Iterator[Server]:
-    server = Server(patient=True)
+    server = Server()
     yield server
     server.end()
 
@@ -75,10 +75,12 @@ def own_servers() -> Iterator[dict[int, Server]]:
 
 
 @pytest.fixture
-def own_server(own_servers: dict[int, Server]) -> Callable[..., Server]:
-    """Starts servers that one test alone may kill or stop. Their clients have the default limits."""
+def own_server(own_servers: dict[int, Server], request: pytest.FixtureRequest) -> Callable[..., Server]:
+    """Starts servers that one test alone may kill or stop. A test whose subject is silence asks for
+    the default limits by `patient=False`. A busy machine reaches those, so it must be `timed`."""
 
-    def start(*options: str, patient: bool = False) -> Server:
+    def start(*options: str, patient: bool = True) -> Server:
+        assert patient or request.node.get_closest_marker("timed"), "patient=False needs @pytest.mark.timed"
         server = Server(*options, patient=patient)
         own_servers[server.port] = server
         return server
@@ -99,7 +101,7 @@ def conn(server: Server) -> Iterator[redis.StrictRedis]:
 def quiet_server(own_server: Callable[..., Server]) -> Server:
     """For tests that count a server's requests or connections. On the shared server, earlier tests
     still release in the background: an interrupted request is released until its lease ends."""
-    return own_server(patient=True)
+    return own_server()
 
 
 @pytest.fixture

@@ -148,7 +148,7 @@ def wrapped(text: str, indent: str = "") -> list[str]:
 
 
 def server_name() -> str:
-    server = cases.Server()
+    server = cases.Server(patient=False)
     try:
         about = server.client(decode_responses=True).info("server")
         return (

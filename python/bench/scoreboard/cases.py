@@ -95,7 +95,7 @@ class Testbed:
 
     def __init__(self, command: list[str], environment: dict[str, str]) -> None:
         self._command, self._environment = command, environment
-        self.server = Server()
+        self.server = Server(patient=False)
         self.admin: redis.StrictRedis = self.server.client(decode_responses=True)
         self.said: queue.Queue[OutputLine] = queue.Queue()
         self._started: list[Holder] = []
@@ -290,7 +290,7 @@ def order(testbed: Testbed) -> Outcome:
 
 def stopped_server(testbed: Testbed) -> Outcome:
     """With three servers that vote, one that hangs delays nobody for more than two seconds"""
-    servers = [Server() for _ in range(3)]
+    servers = [Server(patient=False) for _ in range(3)]
     try:
         holder = testbed.holder(20, 5, url=",".join(server.url for server in servers))
         os.kill(servers[0].process.pid, signal.SIGSTOP)

@@ -44,6 +44,7 @@ def queue_at_once(took):
     return sorted(took)[-2] < 1.8
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("kind", [redis.StrictRedis, Subclassed])
 def test_client_waiters_are_served_in_order(server, conn, key, kind):
     holder, served, threads, took = RedisMutex(conn, **PATIENT), [], [], []
@@ -65,6 +66,7 @@ def test_client_waiters_are_served_in_order(server, conn, key, kind):
     assert leftovers(conn, key) == []
 
 
+@pytest.mark.timed
 async def test_asyncio_client_waiters_are_served_in_order(server, conn, key):
     guard, served, tasks, took = RedisMutex(conn, **PATIENT).acquire(key), [], [], []
 

@@ -132,7 +132,7 @@ async def refused(cell, cause):
 
 @pytest.mark.parametrize("name", SETUPS)
 def test_each_interface_works_or_is_refused(name, own_server, request):
-    setup = SETUPS[name](partial(own_server, patient=True), request, PATIENCE)
+    setup = SETUPS[name](own_server, request, PATIENCE)
     rival = redismutex.RedisMutex(setup.urls, expiry=10 * LONG_LEASE, block_time=PATIENCE, delay=0.1)
 
     async def check(interface, way, api, flow):

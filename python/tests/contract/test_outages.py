@@ -79,7 +79,7 @@ async def lock_once(interface, caller):
 @pytest.mark.parametrize("outage", ["SIGKILL", "SIGSTOP"])
 @pytest.mark.parametrize("name", SETUPS)
 def test_outcome_of_an_outage_is_that_of_the_interface(name, outage, is_optional, own_server, own_servers, request):
-    setup = SETUPS[name](partial(own_server, patient=True), request, SOCKET_TIMEOUT)
+    setup = SETUPS[name](own_server, request, SOCKET_TIMEOUT)
     exceptions = BEHIND_A_PROXY if name == "twemproxy" else {}
 
     def begin_outage():

@@ -79,6 +79,7 @@ def test_scheduler_outlives_a_killed_process(workers: Workers) -> None:
     assert workers.who_runs() in workers.running
 
 
+@pytest.mark.timed
 def test_scheduler_pauses_when_the_lock_is_lost(workers: Workers) -> None:
     workers.start(1, expiry=1)
     workers.who_runs()

@@ -169,6 +169,7 @@ def test_delay_has_jitter_and_outlasts_a_pause(own_server, key, caplog, kind, st
     assert f"requeued {task.name}[{key}]" in caplog.text
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("kind", [based, decorated])
 @pytest.mark.parametrize(("min_hold", "least", "most"), [(200, 200 - PATIENCE, 201), (HOUR, 299, 300)])
 def test_task_whose_permit_is_far_off_is_requeued_at_once_until_then(
@@ -344,6 +345,7 @@ def proxied(own_server, tmp_path):
             proxy.kill()
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("state", ["stalled", "down"])
 def test_requeue_loses_no_task_in_an_outage_that_a_proxy_reports(proxied, sent, transport, state, caplog):
     server, port = proxied

@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.timed, pytest.mark.usefixtures("no_dropped_guard")]
 
 @pytest.fixture(scope="module")
 def locks():
-    server = Server(patient=True)
+    server = Server()
     yield server
     server.end()
 
@@ -230,7 +230,7 @@ def test_call_is_sent_after_a_worker_was_killed_in_the_body(site, job, conn, loc
 
 @pytest.mark.parametrize("fault", ["SIGKILL", "SIGSTOP"])
 def test_calls_are_sent_while_the_lock_server_is_unavailable(site, job, own_server, key, fault, caplog):
-    server = own_server(patient=True)
+    server = own_server()
     job.mutex_conn = server.url
     results = [job.delay(key)]
     server.signal(fault)

@@ -206,7 +206,7 @@ def test_task_is_requeued_after_its_option_was_removed(server, conn, key):
 
 @pytest.mark.parametrize("fault", ["SIGKILL", "SIGSTOP"])
 def test_calls_are_merged_promptly_while_the_result_backend_is_down(server, own_server, fault, caplog):
-    results = own_server(patient=True)
+    results = own_server()
     task = unique_task(server.url, results.url, ignore_result=True)
     task.app.conf.update(result_backend_always_retry=True, redis_retry_on_timeout=True)
     first = task.delay()
@@ -316,7 +316,7 @@ PRODUCTION = {"expiry": 15, "longest_lease": 15, "after_restart": "always_pause"
     ids=["short pause", "full pause", "production"],
 )
 def test_markers_do_not_lengthen_the_pause_of_another_lock(own_server, parameters, keeps_data, usual_pause):
-    server = own_server(patient=True)
+    server = own_server()
     url = server.url_with(**parameters)
     other = RedisMutex(url)
 

@@ -82,8 +82,8 @@ class Site:
         # The Redis recipe has no commit: its write is its last step.
         self.last_point = "read" if caller == "redis" else "commit"
         self.database = database
-        self.locks = own_server(patient=True)
-        self.store = own_server(patient=True)
+        self.locks = own_server()
+        self.store = own_server()
         self.workers = []
         (fence_table,) = re.findall("CREATE TABLE .*", (ROOT / "docs" / PAGE).read_text())
         database.execute(

@@ -278,7 +278,7 @@ async def test_own_settings_are_keywords(make, conn, key):
 
 
 def test_outage_raises_and_a_failover_pause_is_busy(own_server, key):
-    server = own_server(patient=True)
+    server = own_server()
     lock = Lock(server.client(), key, HOUR, longest_lease=600)
     with lock:
         pass
@@ -373,7 +373,7 @@ async def test_grant_that_is_read_late_is_extended(server, conn, key):
 
 @pytest.mark.parametrize("timeout", [None, 5, 60])
 async def test_dead_server_fails_a_new_wait_but_not_a_queued_one(own_server, key, call, timeout):
-    server = own_server(patient=True)
+    server = own_server()
     conn, lock = server.client(), call.kind(server.url, key, timeout, thread_local=False, longest_lease=3)
     conn.set(key, "other")
     waiting = asyncio.ensure_future(call(lock.acquire, blocking_timeout=PATIENCE))

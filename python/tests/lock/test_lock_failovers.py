@@ -69,12 +69,12 @@ def client_at(port):
 
 @pytest.fixture
 def forgetful_single(own_server):
-    return Restart([own_server(patient=True)])
+    return Restart([own_server()])
 
 
 @pytest.fixture
 def forgetful_quorum(own_server):
-    return Restart([own_server(patient=True) for _ in range(3)])
+    return Restart([own_server() for _ in range(3)])
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ class LockWithoutGuard(Lock):
 @pytest.mark.parametrize("kind", [Lock, LockWithoutGuard])
 @pytest.mark.parametrize("ending", ["release", "renewed", "min_hold", "shorten"])
 def test_lock_raises_the_last_fence_of_a_slower_server(own_server, kind, ending):
-    fast, slow, taken = clients = [own_server(patient=True).client() for _ in range(3)]
+    fast, slow, taken = clients = [own_server().client() for _ in range(3)]
     fast.set(RECORD, f"{AHEAD} 0 ")
     taken.set("key", "rival")
     options = {"min_hold": 30} if ending == "min_hold" else {}

@@ -31,7 +31,7 @@ def lasts(conn, key, seconds):
 
 
 async def test_pause_raises_on_request_and_a_holder_does_not(own_server, key):
-    server = own_server(patient=True)
+    server = own_server()
     lock = Lock(server.client(), key, HOUR, longest_lease=600, on_pause="raise")
     with lock:
         assert not lock.acquire(blocking=False)
@@ -195,7 +195,7 @@ def test_reacquire_with_a_timeout_of_0_keeps_the_lock(conn, key, token):
 @pytest.mark.parametrize("fault", ["outage", "loss"])
 async def test_failed_release_does_not_replace_a_cancellation(own_server, key, fault, monkeypatch):
     monkeypatch.setattr("redismutex._calls.RETRY_SECONDS", 0.0)
-    server = own_server(patient=True)
+    server = own_server()
 
     async def work():
         async with aio.Lock(server.url, key, HOUR):

@@ -205,7 +205,7 @@ def test_release_that_meets_a_restart_is_retried(own_server, monkeypatch):
     monkeypatch.setattr("redismutex._calls.RETRY_SECONDS", 0.0)
     variants = [(kind, transport) for kind in (Lock, aio.Lock) for transport in ("native", "client")]
     with ThreadPoolExecutor(len(variants)) as pool:
-        plays = {it: pool.submit(asyncio.run, play_cases(own_server(patient=True), *it)) for it in variants}
+        plays = {it: pool.submit(asyncio.run, play_cases(own_server(), *it)) for it in variants}
     failures = {variant: play.exception() for variant, play in plays.items() if play.exception()}
     if failures:
         raise AssertionError(failures) from next(iter(failures.values()))

@@ -48,6 +48,7 @@ async def test_call_outlasts_an_outage_if_its_client_would(
         start.join()
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize(
     ("retry", "settings"), [(Retry(ConstantBackoff(0.5), 2), {}), (ENDLESS, {"reply_timeout": 1})]
 )

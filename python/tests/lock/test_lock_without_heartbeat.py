@@ -52,7 +52,7 @@ async def block_of(lock):
 
 @pytest.fixture
 def restarted_quorum(own_server):
-    servers = [own_server(patient=True) for _ in range(3)]
+    servers = [own_server() for _ in range(3)]
     return [server.url for server in servers], servers
 
 
@@ -138,7 +138,7 @@ def test_holder_warns_after_a_failover(sentinel, sentinel_failover, own_servers,
 
 @unix_only
 def test_clean_restart_and_released_lock_cause_no_warning(own_server, caplog):
-    server = own_server("--appendonly", "yes", patient=True)
+    server = own_server("--appendonly", "yes")
     lock = Lock(server.url, "key", HALF_AN_HOUR)
     assert lock.acquire()
     end(server.process)

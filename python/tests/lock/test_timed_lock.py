@@ -105,6 +105,7 @@ async def test_outside_a_block_nothing_is_undone(quiet_server, quiet_conn, kind)
     assert quiet_conn.ttl("shortened") <= 100
 
 
+@pytest.mark.timed
 async def test_idle_lock_sends_nothing_and_outlives_its_guard(quiet_server, quiet_conn, kind):
     lock = await held(kind(quiet_server.url, "key", HOUR, longest_lease=2))
     quiet_conn.expire("key", 100)
@@ -184,6 +185,7 @@ async def test_end_of_the_guard_is_no_loss_and_logs_nothing(server, conn, key, k
     assert key not in caplog.text
 
 
+@pytest.mark.timed
 @unix_only
 @pytest.mark.parametrize("timeout", [HOUR, 1.9], ids=["long", "extended"])
 async def test_stall_beyond_longest_lease_is_no_loss_but_warns_once(
@@ -212,6 +214,7 @@ for _ in range(2):
     assert run_script(script, server.url, key).returncode == 0
 
 
+@pytest.mark.timed
 async def test_late_heartbeat_warns_once(server, key, kind, caplog):
     beating, bare = [await held(kind(server.url, key + name, HOUR, longest_lease=2)) for name in ("beat", "bare")]
     await asyncio.sleep(2.1)
@@ -249,6 +252,7 @@ async def test_heartbeat_in_an_outage_fails_early_and_restores_later(quiet_serve
     assert await done(lock.reacquire()) and quiet_conn.get("key") == lock.local.token
 
 
+@pytest.mark.timed
 def test_unanswered_heartbeat_does_not_limit_a_later_extension(server, conn, key):
     with Relay(server.port) as relay, Lock(relay.url, key, 60) as lock:
         relay.hold_next(key.encode(), closes=True)
@@ -259,9 +263,10 @@ def test_unanswered_heartbeat_does_not_limit_a_later_extension(server, conn, key
         assert conn.ttl(key) > 60 and lock.local.grant.guard.remaining() > 60
 
 
+@pytest.mark.timed
 async def test_heartbeat_without_its_replica_is_an_outage(own_server):
-    primary = own_server("--repl-diskless-sync-delay", "0")
-    replica = own_server("--replicaof", f"127.0.0.1 {primary.port}")
+    primary = own_server("--repl-diskless-sync-delay", "0", patient=False)
+    replica = own_server("--replicaof", f"127.0.0.1 {primary.port}", patient=False)
     await eventually_async(lambda: follows(replica.client()))
     await eventually_async(lambda: primary.client().pipeline(False).set("a", 1).wait(1, 100).execute()[1])
     lock = await held(Lock(primary.url, "key", HOUR, acknowledged_by=1, longest_lease=3))

@@ -21,7 +21,7 @@ LEASE = 3
 
 @unix_only
 def test_failed_release_is_logged_once_and_retried(own_server, key, transport, caplog):
-    server = own_server("--appendonly", "yes", "--appendfsync", "always", patient=True)
+    server = own_server("--appendonly", "yes", "--appendfsync", "always")
     conn = redis.from_url(server.url)
     mutex = RedisMutex(conn, transport=transport, **PATIENT)
     with mutex.acquire(key):

@@ -56,6 +56,7 @@ def test_mutex_works_after_a_failed_release(mutex: RedisMutex, conn: redis.Stric
     assert (mutex.key, mutex.value) == (None, None)
 
 
+@pytest.mark.timed
 def test_release_that_meets_no_server_goes_on(own_server: Any, key: str, transport: str) -> None:
     server = own_server()
     client = server.client(socket_timeout=0.2)

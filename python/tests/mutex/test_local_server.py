@@ -72,6 +72,7 @@ def test_no_second_server_where_the_files_of_the_first_are_gone(key: str, place:
     assert not server_pids(place)
 
 
+@pytest.mark.timed
 @linux
 def test_no_second_server_where_the_first_stands_still(key: str, place: Path) -> None:
     guard = RedisMutex.local(**PATIENT).acquire(key)

@@ -60,6 +60,7 @@ def test_the_log_tells_of_a_loss_once(
     assert [level for level, line in lines(caplog) if key in line] == ["WARNING"]
 
 
+@pytest.mark.timed
 def test_the_log_tells_of_renewals_that_fail_before_the_loss(
     own_server: Callable[..., Server], key: str, transport: str, caplog: pytest.LogCaptureFixture
 ) -> None:

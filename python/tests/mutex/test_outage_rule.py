@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from redismutex import RedisMutex
 
 OUTAGE = 4
@@ -10,8 +12,9 @@ OUTAGE = 4
 KEPT = {(15, 15): True, (60, 15): True, (60, 3): False, (3, 60): False}
 
 
+@pytest.mark.timed
 def test_smaller_of_expiry_and_longest_lease_decides(own_server):
-    server = own_server(patient=True)
+    server = own_server()
     guards = {}
     for db, (expiry, longest_lease) in enumerate(KEPT):
         url = f"redis://127.0.0.1:{server.port}/{db}?longest_lease={longest_lease}"

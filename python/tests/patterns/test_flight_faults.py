@@ -176,6 +176,7 @@ def kill(server):
     server.kill()
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("fault", [fill, freeze, kill])
 def test_value_that_cannot_be_stored_is_returned_with_on_lost_log(own_server, key, transport, fault, caplog):
     server = own_server()
@@ -184,6 +185,7 @@ def test_value_that_cannot_be_stored_is_returned_with_on_lost_log(own_server, ke
     assert "not stored" in caplog.text
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("fault", [fill, freeze, kill])
 def test_callers_share_a_computation_without_the_server(own_server, key, transport, fault, caplog):
     server, computed, finish = own_server(), [], threading.Event()

@@ -73,7 +73,7 @@ def unless_stalled(server, round_trip=0.0):
 
 
 def server_with_holder(own_server, *options):
-    server = own_server(*options)
+    server = own_server(*options, patient=False)
     server.client().set("key", "somebody")
     return server
 
@@ -145,8 +145,8 @@ async def test_full_server_does_not_let_a_waiter_past_a_holder(own_server, work)
 
 
 async def test_voter_that_is_down_does_not_hide_a_wrong_password(own_server, work):
-    voters = [own_server("--requirepass", "new") for _ in range(2)] + [own_server()]
-    watched = own_server()
+    voters = [own_server("--requirepass", "new", patient=False) for _ in range(2)] + [own_server(patient=False)]
+    watched = own_server(patient=False)
     voters[2].kill()
     call = optional([voter.url.replace("://", "://:old@") for voter in voters], work)
     with unless_stalled(watched):
@@ -163,7 +163,7 @@ def set_password(server, password):
 
 
 async def test_single_flight_computes_after_a_change_of_the_password_but_other_work_does_not_run(own_server, work):
-    server = own_server()
+    server = own_server(patient=False)
     set_password(server, "old")
     url = server.url.replace("://", "://app:old@")
     call = single_flight(url, lambda name: name, ttl=60, block_time=0.5, on_unavailable="compute")(work)

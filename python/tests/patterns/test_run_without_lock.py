@@ -113,7 +113,7 @@ async def test_outage_does_not_hide_a_wrong_password(own_server, optional):
 
 
 async def test_full_server_lets_the_work_run_unless_a_key_is_busy(own_server, optional):
-    server = own_server(patient=True)
+    server = own_server()
     server.client().set("b", "somebody")
     server.client().config_set("maxmemory", 1)
     assert await done(optional(server)()) == "done"
@@ -124,7 +124,7 @@ async def test_full_server_lets_the_work_run_unless_a_key_is_busy(own_server, op
 
 @pytest.mark.parametrize("transport", ["native"])
 async def test_pause_is_not_waited_for(own_server, optional):
-    server = own_server(patient=True)
+    server = own_server()
     pause(server)
     call = optional(server, lambda: server.client().exists("key"), blocking=True, block_time=PATIENCE)
     with Stopwatch() as watch:
@@ -193,7 +193,7 @@ def test_busy_key_of_a_living_shard_decides_and_free_ones_are_released(own_serve
 
 @pytest.mark.timed
 def test_quorum_without_a_majority_is_skipped_until_it_has_one(own_server):
-    servers = [own_server() for _ in range(3)]
+    servers = [own_server(patient=False) for _ in range(3)]
     conn = servers[0].client()
     # A request that a stopped server delays for more than a lease leaves its vote behind (P12).
     optional = with_redismutex([it.url for it in servers], "key", on_unavailable="run", expiry=LONG_LEASE)
@@ -217,7 +217,7 @@ def test_quorum_without_a_majority_is_skipped_until_it_has_one(own_server):
 @pytest.mark.timed
 @pytest.mark.parametrize("fault", ["stall", "kill"])
 def test_quorum_with_a_full_voter_does_not_wait_for_one_that_is_down(own_server, fault):
-    servers = [own_server() for _ in range(3)]
+    servers = [own_server(patient=False) for _ in range(3)]
     urls = [server.url for server in servers]
     call = with_redismutex(urls, lambda key: key, blocking=False, on_unavailable="run")(lambda key: key)
     eventually(lambda: call("warm"))

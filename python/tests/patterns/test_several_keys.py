@@ -143,6 +143,7 @@ def test_earlier_keys_are_renewed_only_during_the_wait(server, conn, keys, other
     eventually(lambda: conn.exists(*ends) == 0)
 
 
+@pytest.mark.timed
 def test_max_hold_runs_during_the_wait(mutex, conn, keys):
     conn.set(keys[1], "other")
     mutex.max_hold = 1

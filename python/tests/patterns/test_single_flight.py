@@ -213,6 +213,7 @@ mutex.get_or_compute(sys.argv[2], lambda: os.kill(os.getpid(), signal.SIGSTOP) o
 """
 
 
+@pytest.mark.timed
 @unix_only
 def test_stalled_caller_stores_nothing_and_learns_why(server, conn, key):
     with subprocess.Popen(

@@ -120,7 +120,7 @@ async def main(server):
     print(json.dumps(outcomes))
 
 
-server = Server(patient=True)
+server = Server()
 try:
     asyncio.run(main(server))
 finally:

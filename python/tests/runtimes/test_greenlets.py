@@ -154,6 +154,7 @@ os.kill(server, signal.SIGCONT)
 """
 
 
+@pytest.mark.timed
 def test_timeout_of_gevent_waits_for_no_silent_server(own_server, key, transport):
     server = own_server()
     script = PATCH["gevent"] + MAKE + TIMEOUT

@@ -266,6 +266,7 @@ assert waits_of(lambda name: optional.get_or_compute(name, bytes, ttl=1)) == []
 """
 
 
+@pytest.mark.timed
 def test_first_try_adds_no_time_when_server_is_silent(server, key):
     with Relay(server.port) as relay:
         relay.fall_silent()
@@ -282,7 +283,7 @@ for way, acquire in ways(**PATIENT).items():
 
 
 def test_call_waits_when_first_try_meets_a_fault(own_server, key):
-    run(WAYS + REFUSED, own_server(patient=True), key, "gevent", "time")
+    run(WAYS + REFUSED, own_server(), key, "gevent", "time")
 
 
 DELAYED = """
@@ -297,7 +298,7 @@ with mutex.acquire(key, block_time=3):
 
 @pytest.mark.timed
 def test_block_time_begins_after_first_try_when_that_is_delayed(own_server, key):
-    run(WAYS + DELAYED, own_server(patient=True), key, "gevent", "time")
+    run(WAYS + DELAYED, own_server(), key, "gevent", "time")
 
 
 OVERTAKING = """
@@ -311,7 +312,7 @@ for way in ("token", "all"):
 
 
 def test_no_try_overtakes_waiters_of_a_quorum_when_call_has_a_token_or_several_keys(server, own_server, key):
-    voters = [f"{own_server().url}?reply_timeout={PATIENCE}" for _ in range(3)]
+    voters = [own_server().url for _ in range(3)]
     run(f"{WAYS}voters = {voters}{OVERTAKING}", server, key, "gevent", "time")
 
 

@@ -176,6 +176,7 @@ def test_an_extension_to_less_is_renewed_in_time(conn: redis.StrictRedis, key: s
     guard.release()
 
 
+@pytest.mark.timed
 def test_no_renewal_waits_for_a_server_that_is_out_of_reach(
     own_server: Callable[..., Server], conn: redis.StrictRedis, key: str
 ) -> None:
@@ -268,9 +269,10 @@ def test_a_leaked_guard_is_not(conn: redis.StrictRedis, key: str, transport: str
     assert time.monotonic() - begin >= 0.59
 
 
+@pytest.mark.timed
 def test_a_release_ends_an_extension_of_another_thread(own_server: Callable[..., Server], key: str) -> None:
     """Else it would last as long as the lease, and nobody would hear Ctrl-C."""
-    server = own_server()
+    server = own_server(patient=False)
     guard = RedisMutex(server.url, **PATIENT).acquire(key)
     refused: list[BaseException] = []
 

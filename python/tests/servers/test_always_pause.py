@@ -140,14 +140,14 @@ async def test_optional_work_runs_at_a_young_server_only_if_its_lock_is_free(qui
 
 def test_waiter_gets_its_lock_when_the_server_is_old_enough(own_server, key):
     began = time.monotonic()
-    server = own_server(patient=True)
+    server = own_server()
     with RedisMutex(server.url, after_restart="always_pause", longest_lease=2, **PATIENT).acquire(key):
         assert time.monotonic() - began >= 2
 
 
 @pytest.mark.timed
 def test_first_lock_succeeds_if_the_program_starts_together_with_its_server(own_server, key):
-    server = own_server(patient=True)
+    server = own_server()
     server.kill()
 
     def start_late():

@@ -51,7 +51,7 @@ ALWAYS_PAUSE = [Failover(longest_lease=LONG_LEASE, after_restart="always_pause")
 @pytest.fixture
 def start_server(own_server: Callable[..., Server]) -> Callable[..., Server]:
     def start(*options: str) -> Server:
-        server = own_server(*SERVER_OPTIONS, *options, patient=True)
+        server = own_server(*SERVER_OPTIONS, *options)
         with server.client() as conn:
             conn.set("data", 1)
         return server

@@ -4,6 +4,8 @@ import subprocess
 import sys
 import time
 
+import pytest
+
 from support import busy_mutexes
 from support.clusters import NODE_OPTIONS, add_replica, cluster_command, fail_over, form_cluster
 from support.waiting import PATIENCE, eventually
@@ -12,6 +14,7 @@ MUTEXES = 12
 ROUNDS = 8
 
 
+@pytest.mark.timed
 def test_mutexes_keep_locking_through_planned_failovers(own_server):
     nodes = [own_server(*NODE_OPTIONS, "--cluster-replica-no-failover", "yes") for _ in range(6)]
     primaries, replicas = nodes[:3], nodes[3:]

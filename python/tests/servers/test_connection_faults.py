@@ -51,7 +51,7 @@ with lock: pass
 
 @pytest.mark.timed
 def test_tries_outlast_a_write_pause_that_replaces_their_connection_twice(own_server, key):
-    server = own_server()
+    server = own_server(patient=False)
     mutex = RedisMutex(server.url, reply_timeout=18, **PATIENT)
     mutex.acquire(key).release()
     server.client().client_pause(14_000, all=False)

@@ -167,7 +167,7 @@ class Cell:
 
 
 async def test_deadline_near_a_time_limit_does_not_prolong_a_stall(own_server):
-    cells = [Cell(own_server(), limit + offset) for limit in LIMITS for offset in (-NEAR, 0, NEAR)]
+    cells = [Cell(own_server(patient=False), limit + offset) for limit in LIMITS for offset in (-NEAR, 0, NEAR)]
     for cell in cells:
         await cell.connect()
     # The longest cells begin first.

@@ -17,6 +17,7 @@ from support.servers import Server
 from support.waiting import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually
 
 
+@pytest.mark.timed
 def test_lease_counts_once_the_replicas_have_it(own_server: Callable[..., Server], key: str) -> None:
     """Here there is none. The server waits for a tenth of the expiry until it says so, and then the
     last attempt ends in time."""
@@ -29,6 +30,7 @@ def test_lease_counts_once_the_replicas_have_it(own_server: Callable[..., Server
             with_redismutex(connection, key, block_time=1, expiry=2, acknowledged_by=1)(lambda: None)()
 
 
+@pytest.mark.timed
 async def test_lease_counts_in_asyncio_once_the_replicas_have_it(
     own_server: Callable[..., Server], key: str
 ) -> None:
@@ -37,8 +39,8 @@ async def test_lease_counts_in_asyncio_once_the_replicas_have_it(
         pass
     with pytest.raises(MutexUnavailableError, match="replica"):
         await aio.RedisMutex(server.url, block_time=1, expiry=2, acknowledged_by=1).acquire(key)
-    primary = own_server("--repl-diskless-sync-delay", "0", patient=True)
-    replica = own_server("--replicaof", f"127.0.0.1 {primary.port}", patient=True).client()
+    primary = own_server("--repl-diskless-sync-delay", "0")
+    replica = own_server("--replicaof", f"127.0.0.1 {primary.port}").client()
     mutex = aio.RedisMutex(primary.url, longest_lease=SHORT_LEASE, acknowledged_by=1, **PATIENT)
     async with mutex.acquire(key) as guard:
         assert replica.get(key) == guard.value.encode()
@@ -54,6 +56,7 @@ def test_lease_beyond_the_longest_lease_keeps_its_time(server: Server, conn: red
         assert guard.remaining() > 800
 
 
+@pytest.mark.timed
 def test_failing_confirmation_of_a_long_lease_is_logged(
     own_server: Callable[..., Server], key: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -32,7 +32,7 @@ def new_mutex(server, transport, block_time):
 
 
 def test_once_waits_for_the_load_and_then_obeys_the_last_run(own_server, transport):
-    server = own_server("--rdbcompression", "no", patient=True)
+    server = own_server("--rdbcompression", "no")
     mutex = new_mutex(server, transport, PATIENCE)
     with mutex.once("done", DAYS):
         pass
@@ -53,7 +53,7 @@ def test_once_waits_for_the_load_and_then_obeys_the_last_run(own_server, transpo
 
 
 def test_once_gives_up_a_load_after_its_block_time(own_server, transport):
-    server = own_server("--rdbcompression", "no", patient=True)
+    server = own_server("--rdbcompression", "no")
     restart_and_load(server)
     mutex = new_mutex(server, transport, 0.5)
     began = time.monotonic()

@@ -29,7 +29,7 @@ def test_waiters_of_a_lock_notice_each_del_in_turn(conn, key, transport):
 
 
 def test_waiters_poll_with_one_warning_if_scripts_cannot_publish(own_server, key, transport, caplog):
-    client = own_server(patient=True).client()
+    client = own_server().client()
     client.execute_command("ACL SETUSER default -publish")
     mutex = RedisMutex(client, expiry=60, block_time=60, transport=transport)
     guard = mutex.acquire(key)

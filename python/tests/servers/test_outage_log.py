@@ -12,7 +12,7 @@ LOCKS = 30
 
 
 def test_redirects_of_many_slots_are_one_outage(own_server, caplog):
-    owner, successor = (own_server(*NODE_OPTIONS, patient=True) for _ in range(2))
+    owner, successor = (own_server(*NODE_OPTIONS) for _ in range(2))
     form_cluster([owner])
     cluster_command(successor, "MEET", owner.host, owner.port)
     eventually(lambda: is_ready(successor))

@@ -12,7 +12,7 @@ from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE
 def voters(own_server):
     """Three servers, of which the last gives no vote for "key". So a try would lose if another
     of them were slow."""
-    servers = [own_server(patient=True) for _ in range(3)]
+    servers = [own_server() for _ in range(3)]
     servers[2].client().set("key", "rival")
     return servers
 

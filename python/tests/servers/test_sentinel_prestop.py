@@ -266,6 +266,7 @@ def test_preferred_replica_that_lacks_writes_is_not_promoted(start, fault):
     assert (result.returncode, service.failovers(), service.state["blocked_clients"]) == (1, 0, 0)
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize(("fault", "priority"), [(stall_link, 100), (freeze, 1)])
 def test_silent_replica_does_not_prevent_the_hand_over(start, fault, priority):
     service = start(replicas=["", f"replica-priority {priority}"])

@@ -170,9 +170,10 @@ def test_passing_refusal_costs_no_lock(
     kept.release()
 
 
+@pytest.mark.timed
 @unix_only
 def test_silent_server_costs_no_lock_of_another(own_server: Callable[..., Server], key: str, make: Make) -> None:
-    silent, well = own_server(), own_server()
+    silent, well = own_server(patient=False), own_server(patient=False)
     lost = make(silent, expiry=2, renew=True).acquire(key)
     kept = make(well, expiry=SHORT_LEASE, renew=True).acquire(key)
     silent.signal("SIGSTOP")

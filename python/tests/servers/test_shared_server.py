@@ -77,7 +77,7 @@ def warned_servers(*urls):
 
 @pytest.fixture
 def cache(own_server):
-    server = own_server(patient=True)
+    server = own_server()
     make_cache(server.admin())
     return server
 
@@ -98,7 +98,7 @@ def test_primary_of_sentinels_is_warned_of(sentinel):
 
 @pytest.mark.parametrize("topology", ["cluster", "quorum"])
 def test_only_the_nodes_that_evict_are_warned_of(own_server, topology):
-    nodes = [own_server(*(NODE_OPTIONS if topology == "cluster" else ()), patient=True) for _ in range(3)]
+    nodes = [own_server(*(NODE_OPTIONS if topology == "cluster" else ())) for _ in range(3)]
     urls = [node.url for node in nodes]
     if topology == "cluster":
         form_cluster(nodes)
@@ -114,7 +114,7 @@ def test_only_the_nodes_that_evict_are_warned_of(own_server, topology):
 
 @pytest.mark.parametrize(("policy", "limit"), [("noeviction", "100mb"), ("allkeys-lru", "0")])
 def test_server_that_evicts_nothing_causes_no_line(own_server, policy, limit):
-    server = own_server("--maxmemory-policy", policy, "--maxmemory", limit, patient=True)
+    server = own_server("--maxmemory-policy", policy, "--maxmemory", limit)
     assert log_of(LOCKS["threads"], server.url) == []
 
 
@@ -190,8 +190,9 @@ def test_crontab_of_the_manual_keeps_a_rare_job_running_and_mails_nothing(cache_
     cron(down.url)
 
 
+@pytest.mark.timed
 def test_holder_with_one_connection_warns_once(own_server, caplog):
-    server = own_server(patient=True)
+    server = own_server()
     admin = server.admin()
     admin.config_set("maxclients", 2)
     mutex = redismutex.RedisMutex(server.url, expiry=4, block_time=4, renew=True)

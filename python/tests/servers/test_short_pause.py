@@ -83,7 +83,7 @@ def worker_in(runtime: str, server: Server) -> Iterator[Worker]:
 @pytest.fixture
 def durable(own_server: Callable[..., Server]) -> Server:
     """A server that saves at a clean shutdown, and otherwise only on request."""
-    server = own_server("--save", "3600 1000000", patient=True)
+    server = own_server("--save", "3600 1000000")
     server.client().set("data", 1)
     return server
 

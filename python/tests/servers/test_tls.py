@@ -158,6 +158,7 @@ async def test_certificates_that_only_the_client_accepts(
             assert conn.exists(key)
 
 
+@pytest.mark.timed
 @unix_only
 async def test_first_call_falls_back_after_a_stall(encrypted: Encrypted, key: str) -> None:
     (encrypted.place / "plain").write_text("basicConstraints=CA:FALSE\nauthorityKeyIdentifier=keyid\n")

@@ -63,8 +63,8 @@ def note_ending(task, state, retval, **_):
 class Site:
     def __init__(self, recipe, own_server, place, stack):
         self.recipe = recipe
-        self.locks = own_server(patient=True)
-        self._broker = own_server(patient=True)
+        self.locks = own_server()
+        self._broker = own_server()
         self._conn = self._broker.client()
         self._place = place
         self._stack = stack

@@ -90,11 +90,12 @@ def reason(case: ElementTree.Element) -> str:
     return "unlisted"
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("library", URL_OPTIONS)
 def test_only_listed_tests_fail(own_server: Callable[..., Server], tmp_path: Path, library: str) -> None:
     source, report = fetch(library, tmp_path), tmp_path / "report.xml"
     (source / "switch_locks.py").write_text(PLUGIN.format(library=library))
-    url = f"{library}://127.0.0.1:{own_server().port}/0"
+    url = f"{library}://127.0.0.1:{own_server(patient=False).port}/0"
     urls = [f"{option}={url}" for option in URL_OPTIONS[library]]
     # `python -m` puts `source` first on the path, before the installed version of the library.
     command = [sys.executable, "-m", "pytest", "-q", "-p", "switch_locks", f"--junitxml={report}"]

@@ -56,6 +56,7 @@ def start_site(stack: ExitStack, lock: str, server: Server, place: Path, options
     return f"http://127.0.0.1:{port}"
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
 @pytest.mark.parametrize("persistence", PERSISTENCE)
 def test_clean_restart_fails_only_what_redis_py_fails(
@@ -63,7 +64,7 @@ def test_clean_restart_fails_only_what_redis_py_fails(
 ) -> None:
     # The delay for each key makes the server answer LOADING for a while.
     loading = ("--key-load-delay", "500", "--loading-process-events-interval-bytes", "1024")
-    server = own_server(*PERSISTENCE[persistence], *loading)
+    server = own_server(*PERSISTENCE[persistence], *loading, patient=False)
     server.client().mset({f"data:{number}": os.urandom(200) for number in range(100)})
     (tmp_path / "shop.py").write_text(SITE)
 

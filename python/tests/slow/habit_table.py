@@ -50,7 +50,7 @@ def main() -> int:
     cells = [cell for cell in CELLS if re.search(options.only, cell.name)]
     if not cells:
         parser.error(f"no cell matches {options.only!r}")
-    server = Server(patient=True)
+    server = Server()
     try:
         wrong = run_cells(cells, server.url, options.show)
     finally:

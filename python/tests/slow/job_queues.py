@@ -17,7 +17,7 @@ from support.documents import example
 from support.processes import read_program, run_program
 from support.waiting import LONG_LEASE, SHORT_LEASE, eventually
 
-pytestmark = pytest.mark.usefixtures("no_dropped_guard")
+pytestmark = [pytest.mark.timed, pytest.mark.usefixtures("no_dropped_guard")]
 
 ARQ_SENDER = """
 import arq, asyncio
@@ -82,8 +82,8 @@ class Site:
         self.sender = self.queue.sender
         self.directory = directory
         self.log = directory / "log"
-        self.locks = own_server()
-        self.broker = own_server()
+        self.locks = own_server(patient=False)
+        self.broker = own_server(patient=False)
         self.worker = None
 
     def turn_on_retries(self):

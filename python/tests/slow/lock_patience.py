@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from subprocess import PIPE
 from typing import Any, Callable
@@ -142,7 +143,7 @@ def ask(server: Server, *words: object) -> Any:
 
 @pytest.fixture
 def outages(own_server: Callable[..., Server]) -> Outages:
-    return Outages(own_server)
+    return Outages(partial(own_server, patient=False))
 
 
 @pytest.fixture
@@ -169,6 +170,7 @@ def installed(requirement: str, tmp_path: Path) -> Path:
     return directory
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("requirement", CLIENTS)
 def test_lock_is_as_patient_as_its_client(
     outages: Outages, sentinel_port: int, tmp_path: Path, requirement: str

@@ -102,7 +102,7 @@ class Project:
 
 @pytest.fixture
 def project(own_server: Callable[..., Server], tmp_path: Path) -> Iterator[Project]:
-    project = Project(own_server(patient=True), tmp_path)
+    project = Project(own_server(), tmp_path)
     yield project
     for process in project.processes:
         process.kill()

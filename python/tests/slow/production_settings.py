@@ -29,7 +29,7 @@ both_faults = pytest.mark.parametrize("downtime", [RESTART, OUTAGE])
 @pytest.fixture
 def locks():
     config = TEXT.split("```text\n")[1].split("```")[0]
-    server = Server(*(word for line in config.splitlines() for word in f"--{line}".split()))
+    server = Server(*(word for line in config.splitlines() for word in f"--{line}".split()), patient=False)
     yield server
     server.end()
 
@@ -44,9 +44,10 @@ def crash(server, downtime):
     server.start()
 
 
+@pytest.mark.timed
 @both_faults
 def test_laptop(own_server, downtime):
-    server, names = own_server(), {}
+    server, names = own_server(patient=False), {}
     exec(replaced(example(PAGE, "On a laptop"), "6379", str(server.port)), names)
     ending = pytest.raises(LockLost) if downtime == OUTAGE else contextlib.nullcontext()
     with ending, names["mutex"].acquire("report"):

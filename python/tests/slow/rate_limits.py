@@ -20,7 +20,7 @@ from support.processes import end
 from support.servers import free_port, listens
 from support.waiting import PATIENCE, eventually
 
-pytestmark = pytest.mark.usefixtures("no_dropped_guard")
+pytestmark = [pytest.mark.timed, pytest.mark.usefixtures("no_dropped_guard")]
 
 SERVICES = {
     "FastAPI": [sys.executable, "-m", "uvicorn", "--log-level", "error", "fastapi_rate_limit:app", "--port"],
@@ -46,7 +46,7 @@ def fetch(port):
 
 @pytest.mark.parametrize("service", SERVICES)
 def test_every_request_is_answered_and_the_limit_returns(own_server, record_property, service):
-    server, port, is_over = own_server(), free_port(), threading.Event()
+    server, port, is_over = own_server(patient=False), free_port(), threading.Event()
 
     def send(pool):
         sent = []

@@ -12,7 +12,7 @@ from support.recipe_site import ASYNC_CHECKPOINT, replaced, serve
 from support.waiting import LONG_LEASE, SHORT_LEASE, eventually
 from support.web_recipes import PATH, STREAMS, VIEWS, command_for, stream_site, view_site
 
-pytestmark = pytest.mark.usefixtures("no_dropped_guard")
+pytestmark = [pytest.mark.timed, pytest.mark.usefixtures("no_dropped_guard")]
 
 URL = "redis://localhost:6379/1"
 
@@ -34,7 +34,7 @@ SITES = {
 
 @pytest.fixture
 def lock_server(own_server):
-    return own_server("--appendonly", "yes", "--appendfsync", "always")
+    return own_server("--appendonly", "yes", "--appendfsync", "always", patient=False)
 
 
 @pytest.fixture

@@ -74,11 +74,12 @@ class Server:
 
     The clients and the URL of a `patient` server wait for PATIENCE for a reply. They say so by
     `socket_timeout`, which both transports obey, whereas `reply_timeout` needs the native one.
+    With `patient=False` they have the default limits, which a busy machine can reach.
     """
 
     host = "127.0.0.1"
 
-    def __init__(self, *options: str, patient: bool = False) -> None:
+    def __init__(self, *options: str, patient: bool = True) -> None:
         self.options = options
         self.timeouts: dict[str, Any] = {"socket_timeout": PATIENCE} if patient else {}
         self.dir = tempfile.mkdtemp(prefix="redismutex-test-")
