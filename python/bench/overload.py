@@ -51,7 +51,10 @@ TABLE_HEAD = """\
 
 
 class Relay:
-    """Forwards a limited number of requests a second. Its connections take turns."""
+    """Forwards a limited number of requests a second. Its connections take turns.
+
+    The relay of the tests passes bytes in a thread for each connection. This one must parse the
+    requests to count them, and serves all connections from one queue."""
 
     def __init__(self, server_port: int) -> None:
         self._server_port = server_port

@@ -99,7 +99,7 @@ class Testbed:
         self.admin: redis.StrictRedis = self.server.client(decode_responses=True)
         self.said: queue.Queue[OutputLine] = queue.Queue()
         self._started: list[Holder] = []
-        self._proxies: list[Proxy] = []
+        self._proxies = contextlib.ExitStack()
 
     def holder(
         self, lease: Optional[float], wait: Optional[float] = 5, task: str = "hold", url: str = "", key: str = KEY
@@ -137,8 +137,7 @@ class Testbed:
         return self.lock() is not None
 
     def proxy(self) -> Proxy:
-        self._proxies.append(Proxy(self.server.port))
-        return self._proxies[-1]
+        return self._proxies.enter_context(Proxy(self.server.port))
 
     def load_scripts(self) -> None:
         """Loads the library's scripts, so that the next acquire succeeds at its first request."""
@@ -151,8 +150,7 @@ class Testbed:
     def end(self) -> None:
         for holder in self._started:
             holder.kill()
-        for proxy in self._proxies:
-            proxy.end()
+        self._proxies.close()
         self.admin.close()
         self.server.end()
 

@@ -4,22 +4,18 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import threading
 import time
 from collections.abc import Callable
 from typing import Optional
 
-from support.servers import free_port
+from support.relay import Relay
 
 
-class Proxy:
-    """Forwards all traffic, until a fault is set up."""
+class Proxy(Relay):
+    """The relay of the tests, with the faults that only the scoreboard has."""
 
     def __init__(self, port: int) -> None:
-        self._to = port
-        self._listener = socket.create_server(("127.0.0.1", free_port()))
-        self.url = f"redis://127.0.0.1:{self._listener.getsockname()[1]}/1"
-        self._connections: list[socket.socket] = []
+        super().__init__(port)
         #: Checked for each reply. The first time it is true, the reply and connection are dropped.
         self.loses_reply_if: Optional[Callable[[], bool]] = None
         #: Checked for each reply. The first time it is true, the reply waits for `reply_delay`.
@@ -31,75 +27,41 @@ class Proxy:
         self.error = b""
         self._forgotten: set[socket.socket] = set()
         self._is_cut = False
-        threading.Thread(target=self._accept, daemon=True).start()
 
     def cut(self, seconds: float) -> None:
         """Closes all connections, and closes new ones for `seconds`."""
         self._is_cut = True
-        for connection in self._connections:
-            close(connection)
+        for connection in self._sockets:
+            if connection is not self._listener:
+                with contextlib.suppress(OSError):
+                    connection.shutdown(socket.SHUT_RDWR)
         time.sleep(seconds)
         self._is_cut = False
 
     def forget_connections(self) -> None:
-        """Drops the requests of all open connections in silence. New connections work."""
-        self._forgotten.update(self._connections)
+        """Drops the requests of all open connections in silence. Unlike after `forget_flows`, what
+        the server sends still passes. New connections work."""
+        self._forgotten.update(self._sockets)
 
-    def end(self) -> None:
-        for connection in [self._listener, *self._connections]:
-            close(connection)
-            connection.close()
+    def _connect(self, client: socket.socket) -> None:
+        if self._is_cut:
+            client.close()
+        else:
+            super()._connect(client)
 
-    def _accept(self) -> None:
-        while True:
-            try:
-                client, _ = self._listener.accept()
-            except OSError:
-                return
-            if self._is_cut:
-                client.close()
-                continue
-            server = socket.create_connection(("127.0.0.1", self._to))
-            self._connections += [client, server]
-            threading.Thread(target=self._requests, args=(client, server), daemon=True).start()
-            threading.Thread(target=self._replies, args=(client, server), daemon=True).start()
-
-    def _requests(self, client: socket.socket, server: socket.socket) -> None:
-        while data := read(client):
-            try:
-                if self.error:
-                    # Each command of a pipeline begins with `*`.
-                    client.sendall(self.error * (data.count(b"\r\n*") + 1))
-                elif client not in self._forgotten:
-                    server.sendall(data)
-            except OSError:
-                break
-        close(server)
-
-    def _replies(self, client: socket.socket, server: socket.socket) -> None:
-        while data := read(server):
-            if self.loses_reply_if and self.loses_reply_if():
-                self.loses_reply_if = None
-                break
-            if self.delays_reply_if and self.delays_reply_if():
-                self.delays_reply_if = None
-                time.sleep(self.reply_delay)
-            time.sleep(self.round_trip)
-            try:
-                client.sendall(data)
-            except OSError:
-                break
-        close(client)
-        close(server)
-
-
-def read(connection: socket.socket) -> bytes:
-    try:
-        return connection.recv(65536)
-    except OSError:
-        return b""
-
-
-def close(connection: socket.socket) -> None:
-    with contextlib.suppress(OSError):
-        connection.shutdown(socket.SHUT_RDWR)
+    def _intercept(self, client: socket.socket, data: bytes, is_request: bool) -> bool:
+        if is_request:
+            if error := self.error:
+                # Each command of a pipeline begins with `*`.
+                client.sendall(error * (data.count(b"\r\n*") + 1))
+                return True
+            return client in self._forgotten
+        if self.loses_reply_if and self.loses_reply_if():
+            self.loses_reply_if = None
+            client.shutdown(socket.SHUT_RDWR)
+            return True
+        if self.delays_reply_if and self.delays_reply_if():
+            self.delays_reply_if = None
+            time.sleep(self.reply_delay)
+        time.sleep(self.round_trip)
+        return False

@@ -90,12 +90,19 @@ class Relay:
         with contextlib.suppress(OSError):
             while True:
                 client, _ = self._listener.accept()
-                self._sockets.append(client)
-                server = socket.create_connection(("127.0.0.1", self._port))
-                self._sockets.append(server)
-                self._flows.append(Flow(established=time.monotonic() + self._connect_time))
-                spawn(self._forward, self._flows[-1], client, server, True)
-                spawn(self._forward, self._flows[-1], server, client, False)
+                self._connect(client)
+
+    def _connect(self, client: socket.socket) -> None:
+        self._sockets.append(client)
+        server = socket.create_connection(("127.0.0.1", self._port))
+        self._sockets.append(server)
+        self._flows.append(Flow(established=time.monotonic() + self._connect_time))
+        spawn(self._forward, self._flows[-1], client, server, True)
+        spawn(self._forward, self._flows[-1], server, client, False)
+
+    def _intercept(self, client: socket.socket, data: bytes, is_request: bool) -> bool:
+        """Returns whether these bytes are dropped. A subclass adds its own faults here."""
+        return self._is_silent
 
     def _forward(self, flow: Flow, source: socket.socket, target: socket.socket, is_request: bool) -> None:
         chunks: queue.SimpleQueue[Optional[tuple[float, bytes]]] = queue.SimpleQueue()
@@ -103,7 +110,7 @@ class Relay:
         with contextlib.suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(65536):
-                if self._is_silent:
+                if self._intercept(source if is_request else target, data, is_request):
                     continue
                 self.forwarded_bytes += len(data)
                 if self._bytes_per_second:
