@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
+import gc
 import logging
 import subprocess
 import sys
@@ -56,6 +58,21 @@ def pytest_sessionstart() -> None:
     # pytest-asyncio 1.2 asks for the current loop, which would create one that nobody closes.
     if sys.version_info < (3, 11):
         asyncio.set_event_loop(None)
+    # redis-py parses its package's metadata for each new client, which is most of a client's cost.
+    if hasattr(redis.utils, "get_lib_version"):
+        redis.utils.get_lib_version = functools.cache(redis.utils.get_lib_version)
+
+
+def pytest_collection_finish() -> None:
+    # The test modules and their frameworks stay to the end, and each collection would visit them.
+    gc.collect()
+    gc.freeze()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_sessionfinish() -> None:
+    # Hypothesis, which its plugin imports for the summary, warns if it finds no referrer of an object.
+    gc.unfreeze()
 
 
 @pytest.fixture(scope="session")

@@ -387,6 +387,8 @@ def test_locks_of_a_cache_keep_one_connection(quiet_server, quiet_conn, tmp_path
     script = f"""{LIMITS}
 import gc, threading
 from redismutex.django import cache_lock, with_cache_lock
+# The collections below need not visit the imports.
+gc.freeze()
 settings = dict(using={using!r}, **PATIENT)
 decorated = with_cache_lock("key", **settings)(int)
 for _ in range(30):

@@ -14,7 +14,7 @@ import redismutex
 from redismutex import MutexConfigError
 from support.host import unix_only
 from support.locks import pause
-from support.processes import read_program, run_script
+from support.processes import frozen, read_program, run_script
 from support.servers import port_of
 from support.waiting import LIMITS, PATIENCE
 
@@ -49,7 +49,7 @@ def run(server, key):
     """Runs a script after `PRELUDE`, and returns its log."""
 
     def run(script, url=server.url, first=""):
-        ended = run_script(f"{first}{PRELUDE}{script}", url, key)
+        ended = run_script(frozen(first + PRELUDE) + script, url, key)
         assert ended.returncode == 0, ended.stderr
         return ended.stdout
 

@@ -76,7 +76,8 @@ def test_exporter_checks_released_locks_within_a_budget(quiet_server, quiet_conn
 
     def shows(prefix, count):
         with contextlib.suppress(httpx.TransportError):
-            text = httpx.get(f"http://{address}/metrics", trust_env=False).text
+            # To verify, each call would load all root certificates, even without TLS.
+            text = httpx.get(f"http://{address}/metrics", trust_env=False, verify=False).text
             return f'redismutex_locks_held{{prefix="{prefix}"}} {count}' in text
 
     guard = mutex.acquire("job")

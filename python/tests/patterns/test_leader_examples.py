@@ -58,7 +58,8 @@ def test_one_leader_works_or_the_service_says_why_not(own_server, tmp_path, requ
 
     def health(port):
         with contextlib.suppress(httpx.TransportError):
-            return httpx.get(f"http://127.0.0.1:{port}/health", trust_env=False).text
+            # To verify, each call would load all root certificates, even without TLS.
+            return httpx.get(f"http://127.0.0.1:{port}/health", trust_env=False, verify=False).text
         return ""
 
     def logged(pattern):

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from support.locks import leftovers
-from support.processes import read_program, run_program
+from support.processes import frozen, read_program, run_program
 from support.relay import Relay
 from support.waiting import LIMITS, PATIENCE, eventually
 
@@ -47,8 +47,8 @@ def until_waiting(count, name=key):
 TAKES_TURNS = read_program("partial_patch_turns")
 
 
-def run(script, server, key, library, parts):
-    program = PATCHED + script + "print('done')"
+def run(script, server, key, library, parts, tests_exit=False):
+    program = (PATCHED if tests_exit else frozen(PATCHED)) + script + "print('done')"
     ran = run_program([sys.executable, "-c", program, server.url, key, library, parts], PATIENCE)
     assert ran.stdout == "done\n", ran.stderr
 
@@ -356,7 +356,7 @@ with mutex.acquire(key):
 
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_exit_beside_waiting_greenlets_leaves_the_lock_free(server, key, library):
-    run(EXITS_BESIDE_WAITERS, server, key, library, "select thread time")
+    run(EXITS_BESIDE_WAITERS, server, key, library, "select thread time", tests_exit=True)
     assert not server.client().exists(key, f"redismutex:{{{key}}}:queue")
 
 
@@ -376,7 +376,7 @@ join(waiters)
 
 
 def test_waiter_that_a_later_exit_hook_joins_gets_its_lock(server, key):
-    run(JOINS_AFTER_EXIT_HOOKS, server, key, "gevent", "select thread time")
+    run(JOINS_AFTER_EXIT_HOOKS, server, key, "gevent", "select thread time", tests_exit=True)
 
 
 MOCKS_SLEEP = """

@@ -272,6 +272,8 @@ class Rivals:
     def __init__(self, cells: list[Cell]) -> None:
         _set_up_django(cells)
         redismutex.patch_redis_py(**cells[0].failover)
+        # Some rivals collect garbage in each attempt. No client exists yet, so this hides none.
+        gc.freeze()
         threading.Thread(target=_loop.run_forever, daemon=True).start()
         self._rivals = [Rival(cell) for cell in cells]
 

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from support.processes import run_program
+from support.processes import frozen, run_program
 from support.waiting import PATIENCE
 
 MANAGE = """
@@ -85,7 +85,7 @@ class Project:
         return process.returncode, out, err
 
     def script(self, text: str) -> str:
-        script = f"import manage, django\ndjango.setup()\n{text}"
+        script = frozen("import manage, django\ndjango.setup()") + text
         command = [sys.executable, "-W", "error", "-c", script]
         ran = run_program(command, cwd=self.place, env=self.environment)
         assert ran.returncode == 0, ran.stderr

@@ -38,8 +38,8 @@ def forbid_dropped_guards(folder: Path) -> Iterator[None]:
     (folder / "sitecustomize.py").write_text(SITECUSTOMIZE.format(log=str(log)))
     logger = logging.getLogger("redismutex.dropped")
     with contextlib.closing(logging.FileHandler(log)) as handler, pytest.MonkeyPatch.context() as patch:
-        # The garbage of earlier tests must not count, and freezing it is faster than collecting it.
-        gc.freeze()
+        # The garbage of earlier tests must not count.
+        gc.collect()
         try:
             logger.addHandler(handler)
             patch.setenv("PYTHONPATH", str(folder), prepend=os.pathsep)
@@ -49,5 +49,4 @@ def forbid_dropped_guards(folder: Path) -> Iterator[None]:
             gc.collect()
         finally:
             logger.removeHandler(handler)
-            gc.unfreeze()
     assert not log.read_text(), log.read_text()

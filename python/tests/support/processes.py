@@ -26,6 +26,14 @@ def read_program(name: str) -> str:
     return (PROGRAMS / f"{name}.py").read_text(encoding="utf-8")
 
 
+def frozen(imports: str) -> str:
+    """The beginning of a script, changed so that the garbage collector never visits what `imports`
+    makes. That saves the collections during the imports and most of the work at exit.
+
+    The script's globals are then not finalized, so this is not for a test of a program's exit."""
+    return f"import gc; gc.disable()\n{imports}\ngc.freeze(); gc.enable()\n"
+
+
 def run_program(
     command: list[Any], timeout: float = 4 * PATIENCE, **kwargs: Any
 ) -> subprocess.CompletedProcess[str]:
