@@ -125,8 +125,14 @@ pub(crate) fn other_tests() -> Result {
     // This writes the bytecode, which each worker would otherwise compile at the same time. The
     // run below reports any error.
     run::output(venv.command("pytest -q --collect-only").args(Suite::Rest.pytest_files()))?;
-    pytest(&mut venv.suite_command(Suite::Rest)?, false)?;
-    venv.test_with(&[APSCHEDULER_4], WITH_APSCHEDULER_4)?;
+    pytest(venv.suite_command(Suite::Rest)?.args(["-m", "not timed"]), false)?;
+    venv.test_with(&[APSCHEDULER_4], WITH_APSCHEDULER_4)
+}
+
+pub(crate) fn other_timed_tests() -> Result {
+    let venv = Venv::with_package(Suite::Rest)?;
+    pytest(venv.suite_command(Suite::Rest)?.args(["-m", "timed"]), false)?;
+    // Their files have some timed tests too.
     OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(&[client], WITH_OLDER))
 }
 

@@ -23,25 +23,27 @@ pub(crate) use stress::{Options as StressOptions, command as stress};
 use crate::run::{self, Result, WORKSPACE, cargo};
 use crate::{check, demo, generics, python, recovery, servers, site, slow, toolchain};
 use binaries::{Batch, TestBinary};
+use partition::Load;
 use steps::Lane::{self, Background, Foreground};
 use steps::{Step, run_lanes};
 
-/// Lanes that run at the same time. The next stage begins when all of them have passed.
+/// Lanes that run at the same time. The next stage begins when all of them have ended.
 type Stage = &'static [Lane<'static>];
 
 static PREPARE_TEST: Stage = &[Foreground(&[&MAIN_BUILD]), Foreground(&[&MAIN_VENV])];
 static TEST: [Stage; 2] = [PREPARE_TEST, &[Foreground(&[&MAIN_RUST]), Foreground(&[&MAIN_PYTHON])]];
 
-/// The tests on real servers mostly wait, and the background uses that time to compile. Python's
-/// tests come first, because they need the least compiling.
-static CI: [Stage; 2] = [
-    &[Foreground(&[&LINT, &WHEEL, &TUTORIAL]), Foreground(&[&TOOLS, &SERVERS])],
-    &[
-        Foreground(&[&PYTHON, &RUST, &CHAOS, &DEMO, &RECOVERY]),
-        Background(&[&BUILD, &CHECK, &GENERICS, &DOC]),
-        Background(&[&SIMULATION, &OLDEST_RUST]),
-    ],
+static CI: [Stage; 3] = [PREPARE_CI, BUSY, QUIET];
+static PREPARE_CI: Stage =
+    &[Foreground(&[&LINT, &WHEEL, &TUTORIAL]), Foreground(&[&TOOLS, &SERVERS])];
+/// The steps that no load can fail, and all compiling.
+static BUSY: Stage = &[
+    Foreground(&[&PYTHON]),
+    Background(&[&BUILD, &CHECK, &GENERICS, &DOC]),
+    Background(&[&SIMULATION, &OLDEST_RUST]),
 ];
+/// The steps with short leases or time limits. Each has the machine to itself.
+static QUIET: Stage = &[Foreground(&[&RUST, &RUST_HEAVY, &PYTHON_TIMED, &CHAOS, &DEMO, &RECOVERY])];
 
 static MAIN_BUILD: Step =
     Step::new("build", "compile the Python extension and the main tests", &[], || {
@@ -65,19 +67,31 @@ static SERVERS: Step = Step::new("servers", "fetch the servers", &[&TOOLS], serv
 static BUILD: Step = Step::new("build", "compile all tests", &[], || build(Suite::Rest));
 static PYTHON: Step = Step::new(
     "python",
-    "frameworks, older clients and the other tests of Python",
+    "frameworks and the other tests of Python",
     &[&SERVERS, &WHEEL, &TUTORIAL],
     python::other_tests,
+);
+static PYTHON_TIMED: Step = Step::new(
+    "python-timed",
+    "Python's tests with the mark `timed`, and older clients",
+    &[&SERVERS, &WHEEL, &TUTORIAL],
+    python::other_timed_tests,
 );
 static RUST: Step = Step::new(
     "rust",
     "other topologies and servers, faults, the rest of the command line",
     &[&SERVERS, &BUILD],
-    || other_rust_tests(|binary| !binary.only_computes()),
+    || binaries::run_all(&other_batches(Load::Light)?),
+);
+static RUST_HEAVY: Step = Step::new(
+    "rust-heavy",
+    "crowds of locks and clients, one test at a time",
+    &[&SERVERS, &BUILD],
+    || binaries::run_alone(&other_batches(Load::Heavy)?),
 );
 static SIMULATION: Step =
     Step::new("simulation", "the simulation, and the macro's errors", &[&TOOLS, &BUILD], || {
-        other_rust_tests(TestBinary::only_computes)
+        binaries::run_all(&other_batches(Load::OnlyComputes)?)
     });
 static CHAOS: Step =
     Step::new("chaos", "holders killed at random, short", &[&SERVERS, &BUILD], short_chaos);
@@ -113,13 +127,13 @@ pub(crate) fn command(suite: Suite, only: Option<&str>) -> Result {
     // A missing Python or server should not have to wait for minutes of compiling.
     python::check_interpreter(suite)?;
     servers::main_server()?;
-    let outcome = stages(suite).into_iter().try_for_each(run_lanes);
+    let outcome = run_stages(stages(suite), run_lanes);
     if outcome.is_ok() {
         println!("passed in {} s", start.elapsed().as_secs());
     }
     if suite == Suite::Main {
         println!("\nLeft to `cargo xtask ci`:");
-        steps(Suite::Rest).for_each(|step| println!("  {:<11} {}", step.name, step.about));
+        steps(Suite::Rest).for_each(|step| println!("  {:<12} {}", step.name, step.about));
     }
     outcome.map_err(|failures| format!("{failures}\nTo repeat one step, add --only STEP."))
 }
@@ -137,21 +151,26 @@ pub(crate) fn main_tests_of(cargo_test: &mut Command) -> Result {
     binaries::run_all(&batches_of(Suite::Main, binaries.leak())?)
 }
 
-fn stages(suite: Suite) -> [Stage; 2] {
+fn stages(suite: Suite) -> &'static [Stage] {
     match suite {
-        Suite::Main => TEST,
-        Suite::Rest => CI,
+        Suite::Main => &TEST,
+        Suite::Rest => &CI,
     }
 }
 
-fn steps(suite: Suite) -> impl Iterator<Item = &'static Step> {
-    stages(suite).into_iter().flatten().flat_map(|lane| lane.steps()).copied()
+/// The first stage prepares the others. Those all run, so that one run shows every failure.
+fn run_stages(stages: &[Stage], run_stage: impl Fn(Stage) -> Result) -> Result {
+    let (preparation, others) = stages.split_first().expect("a suite has stages");
+    run_stage(preparation)?;
+    run::all_passed(others.iter().filter_map(|stage| run_stage(stage).err()).collect())
 }
 
-fn other_rust_tests(is_selected: fn(&TestBinary) -> bool) -> Result {
-    let mut batches = batches(Suite::Rest)?;
-    batches.retain(|batch| is_selected(batch.binary));
-    binaries::run_all(&batches)
+fn steps(suite: Suite) -> impl Iterator<Item = &'static Step> {
+    stages(suite).iter().copied().flatten().flat_map(|lane| lane.steps()).copied()
+}
+
+fn other_batches(load: Load) -> Result<Vec<Batch>> {
+    batches(Suite::Rest).map(|batches| load.select(&batches))
 }
 
 fn build(suite: Suite) -> Result {
@@ -172,7 +191,7 @@ fn batches(suite: Suite) -> Result<Vec<Batch>> {
 }
 
 fn batches_of(suite: Suite, binaries: &'static [TestBinary]) -> Result<Vec<Batch>> {
-    partition::check(binaries)?;
+    partition::check(suite, binaries)?;
     let batch = |binary: &'static TestBinary| {
         let tests = binary.tests.iter().filter(|test| Suite::of(binary, test) == suite);
         Batch { binary, suite, tests: tests.map(String::as_str).collect(), with_stops: false }

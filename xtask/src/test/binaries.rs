@@ -22,7 +22,6 @@ const SLOWEST: &[&str] = &[
     "topologies",
     "pause",
     "jobs",
-    "hygiene",
     "chaos",
     "safety",
     "subscribers",
@@ -74,6 +73,15 @@ pub(super) fn build(cargo_test: &mut Command) -> Result<Vec<TestBinary>> {
 
 /// Runs all batches, even after a failure.
 pub(super) fn run_all(batches: &[Batch]) -> Result {
+    run_side_by_side(batches, JOBS, THREADS)
+}
+
+/// As [`run_all`], but one test at a time.
+pub(super) fn run_alone(batches: &[Batch]) -> Result {
+    run_side_by_side(batches, 1, "1")
+}
+
+fn run_side_by_side(batches: &[Batch], jobs: usize, threads: &str) -> Result {
     // Without any name, a binary would run all its tests.
     let batches = batches.iter().filter(|batch| !batch.tests.is_empty());
     let queue = Mutex::new(batches);
@@ -81,10 +89,10 @@ pub(super) fn run_all(batches: &[Batch]) -> Result {
     let next = || queue.lock().expect("no worker panics").next();
     let meter = Meter::current();
     std::thread::scope(|scope| {
-        for _ in 0..JOBS {
+        for _ in 0..jobs {
             scope.spawn(|| {
                 while let Some(batch) = next() {
-                    if let Err(why) = meter.during(|| batch.run()) {
+                    if let Err(why) = meter.during(|| batch.run(threads)) {
                         failed.lock().expect("no worker panics").push(why);
                     }
                 }
@@ -110,11 +118,6 @@ impl TestBinary {
         })
     }
 
-    /// Whether its tests use neither a real server nor the clock, so that no load can fail them.
-    pub(super) fn only_computes(&self) -> bool {
-        ["simulation", "macro_errors"].contains(&self.name.as_str())
-    }
-
     /// The binary in the directory and environment that `cargo test` would give it.
     pub(super) fn command(&self) -> Command {
         let mut command = program(self.launcher.as_ref().unwrap_or(&self.executable));
@@ -127,11 +130,11 @@ impl TestBinary {
 }
 
 impl Batch {
-    fn run(&self) -> Result {
+    fn run(&self, threads: &str) -> Result {
         let mut command = self.binary.command();
         let start = Instant::now();
         command.args(["--show-output", "--exact"]).args(&self.tests);
-        self.suite.choose_server(command.env("RUST_TEST_THREADS", THREADS))?;
+        self.suite.choose_server(command.env("RUST_TEST_THREADS", threads))?;
         self.suite.forbid_tools(&mut command);
         let package = self.binary.package.file_name().unwrap_or_default().display();
         let name = format!("{package} {}", self.binary.name);

@@ -5,7 +5,8 @@
 use clap::ValueEnum;
 
 use super::steps::{Lane, Step, run_lanes};
-use super::{CHAOS, CI, DEMO, PYTHON, RECOVERY, RUST, Suite, signals};
+use super::{CHAOS, CI, DEMO, PYTHON, PYTHON_TIMED, RECOVERY, RUST, RUST_HEAVY};
+use super::{Suite, run_stages, signals};
 use crate::run::Result;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -31,7 +32,7 @@ pub(crate) fn command(job: Option<Job>) -> Result {
         Some(Job::Main) => super::command(Suite::Main, None),
         Some(job) => {
             signals::reset_for_children()?;
-            CI.iter().try_for_each(|stage| job.run_its_part_of(stage))
+            run_stages(&CI, |stage| job.run_its_part_of(stage))
         }
     }
 }
@@ -39,9 +40,9 @@ pub(crate) fn command(job: Option<Job>) -> Result {
 impl Job {
     fn of(step: &Step) -> Self {
         let is_among = |steps: &[&Step]| steps.iter().any(|it| it.name == step.name);
-        if is_among(&[&PYTHON, &RECOVERY]) {
+        if is_among(&[&PYTHON, &PYTHON_TIMED, &RECOVERY]) {
             Self::Python
-        } else if is_among(&[&RUST, &CHAOS, &DEMO]) {
+        } else if is_among(&[&RUST, &RUST_HEAVY, &CHAOS, &DEMO]) {
             Self::Rust
         } else {
             Self::Others

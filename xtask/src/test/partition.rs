@@ -5,7 +5,7 @@
 
 use std::process::Command;
 
-use super::binaries::TestBinary;
+use super::binaries::{Batch, TestBinary};
 use crate::run::Result;
 use crate::servers;
 
@@ -17,6 +17,20 @@ pub(crate) enum Suite {
     Rest,
 }
 
+/// How a Rust test uses the machine, and so what may run beside it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Load {
+    /// It uses neither a real server nor the clock, so no load can fail it.
+    OnlyComputes,
+    /// It mostly waits.
+    Light,
+    /// It keeps a core busy. That would break the time limits of other tests, and theirs its own.
+    Heavy,
+}
+
+/// Cargo's test targets, each with prefixes of the names of its tests.
+type List = &'static [(&'static str, &'static [&'static str])];
+
 const ALL: &[&str] = &[""];
 
 /// The simulation is compiled with optimization, which takes too long for the main tests. It must
@@ -24,8 +38,8 @@ const ALL: &[&str] = &[""];
 const SIMULATION: &str = "redismutex-simulation";
 const SIMULATION_DIRECTORY: &str = "crates/simulation";
 
-/// The main tests besides the unit tests: Cargo's test targets, and prefixes of test names.
-const RUST: &[(&str, &[&str])] = &[
+/// The main tests besides the unit tests.
+const RUST: List = &[
     // The library.
     ("contract", &["one_server::"]),
     ("contract", &["sentinel::queue::", "sentinel::fence::", "sentinel::several_keys::"]),
@@ -36,6 +50,13 @@ const RUST: &[(&str, &[&str])] = &[
     ("jobs", &["busy::", "ends::", "shares::"]),
     ("tools", &["ls::", "inspect::", "wait::", "release::", "released::"]),
 ];
+
+/// The tests of [`Load::Heavy`].
+const HEAVY: List =
+    &[("faults", &["time_limits::deadlines::"]), ("hygiene", ALL), ("without_lock", ALL)];
+
+/// The test targets of [`Load::OnlyComputes`].
+const ONLY_COMPUTE: &[&str] = &["simulation", "macro_errors"];
 
 /// The test targets and modules in which all or most tests have `cfg(target_os = "linux")`.
 const LINUX_ONLY: &[&str] =
@@ -63,9 +84,8 @@ const PYTHON_PACKAGES: &str = "apscheduler celery django eventlet flask flask-re
 
 impl Suite {
     pub(super) fn of(binary: &TestBinary, test: &str) -> Self {
-        let is_listed = rust_prefixes().any(|(target, it)| is_match(target, it, binary, test));
         let is_main_unit = binary.is_unit && !binary.package.ends_with(SIMULATION_DIRECTORY);
-        if is_main_unit || is_listed { Self::Main } else { Self::Rest }
+        if is_main_unit || is_listed(RUST, binary, test) { Self::Main } else { Self::Rest }
     }
 
     /// The arguments with which Cargo builds this suite's binaries.
@@ -107,33 +127,64 @@ impl Suite {
     }
 }
 
+impl Load {
+    /// The tests of `batches` that have this load.
+    pub(super) fn select(self, batches: &[Batch]) -> Vec<Batch> {
+        let select = |batch: &Batch| {
+            let tests = batch.tests.iter().filter(|test| Self::of(batch.binary, test) == self);
+            Batch { tests: tests.copied().collect(), ..*batch }
+        };
+        batches.iter().map(select).collect()
+    }
+
+    fn of(binary: &TestBinary, test: &str) -> Self {
+        if ONLY_COMPUTE.contains(&binary.name.as_str()) {
+            Self::OnlyComputes
+        } else if is_listed(HEAVY, binary, test) {
+            Self::Heavy
+        } else {
+            Self::Light
+        }
+    }
+}
+
 /// The arguments that select the targets with main tests, but no packages.
 pub(super) fn main_targets() -> impl Iterator<Item = &'static str> {
     let listed = RUST.iter().flat_map(|(target, _)| ["--test", target]);
     ["--lib", "--bins"].into_iter().chain(listed)
 }
 
-/// Fails if an entry of [`RUST`] selects nothing, as after a module was renamed. Names the tests
-/// that do not apply to this system.
-pub(super) fn check(binaries: &[TestBinary]) -> Result {
+/// Fails if an entry of [`RUST`] or [`HEAVY`] selects nothing, as after a module was renamed. Names
+/// the tests that do not apply to this system.
+pub(super) fn check(suite: Suite, binaries: &[TestBinary]) -> Result {
     let absent = if cfg!(target_os = "linux") { &[] } else { LINUX_ONLY };
     if !absent.is_empty() {
         println!("  left out wholly or mostly, as they need Linux: {}", absent.join(", "));
     }
-    check_entries(absent, |target, prefix| {
+    let selects = |target: &str, prefix: &str| {
         binaries.iter().any(|it| it.tests.iter().any(|test| is_match(target, prefix, it, test)))
-    })
+    };
+    check_entries(RUST, absent, selects)?;
+    match suite {
+        // Its binaries have no heavy test.
+        Suite::Main => Ok(()),
+        Suite::Rest => check_entries(HEAVY, absent, selects),
+    }
 }
 
-fn check_entries(absent: &[&str], selects: impl Fn(&str, &str) -> bool) -> Result {
+fn check_entries(list: List, absent: &[&str], selects: impl Fn(&str, &str) -> bool) -> Result {
     let is_stale = |&(target, prefix): &_| !absent.contains(&target) && !selects(target, prefix);
-    rust_prefixes().find(is_stale).map_or(Ok(()), |(target, prefix)| {
+    entries(list).find(is_stale).map_or(Ok(()), |(target, prefix)| {
         Err(format!("no test of `{target}` begins with `{prefix}`: correct {}", file!()))
     })
 }
 
-fn rust_prefixes() -> impl Iterator<Item = (&'static str, &'static str)> {
-    RUST.iter().flat_map(|(target, prefixes)| prefixes.iter().map(move |it| (*target, *it)))
+fn is_listed(list: List, binary: &TestBinary, test: &str) -> bool {
+    entries(list).any(|(target, prefix)| is_match(target, prefix, binary, test))
+}
+
+fn entries(list: List) -> impl Iterator<Item = (&'static str, &'static str)> {
+    list.iter().flat_map(|(target, prefixes)| prefixes.iter().map(move |it| (*target, *it)))
 }
 
 fn is_match(target: &str, prefix: &str, binary: &TestBinary, test: &str) -> bool {
@@ -142,12 +193,12 @@ fn is_match(target: &str, prefix: &str, binary: &TestBinary, test: &str) -> bool
 
 #[cfg(test)]
 mod tests {
-    use super::{LINUX_ONLY, check_entries};
+    use super::{LINUX_ONLY, RUST, check_entries};
 
     #[test]
     fn only_a_target_for_another_system_may_be_empty() {
-        assert_eq!(check_entries(LINUX_ONLY, |target, _| target != "jobs"), Ok(()));
-        assert!(check_entries(&[], |target, _| target != "jobs").is_err());
-        assert!(check_entries(LINUX_ONLY, |target, _| target != "tools").is_err());
+        assert_eq!(check_entries(RUST, LINUX_ONLY, |target, _| target != "jobs"), Ok(()));
+        assert!(check_entries(RUST, &[], |target, _| target != "jobs").is_err());
+        assert!(check_entries(RUST, LINUX_ONLY, |target, _| target != "tools").is_err());
     }
 }

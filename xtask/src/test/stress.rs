@@ -3,6 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use super::binaries::{self, Batch};
+use super::partition::Load;
 use super::selection::Selector;
 use super::steps::{Lane, Step, run_lanes};
 use super::{BUILD, PREPARE_TEST, SERVERS, Suite, TUTORIAL, WHEEL};
@@ -135,7 +136,13 @@ fn run_with_stops(batches: &[Batch]) -> Result {
         let (stopped, exempt) = batch.tests.iter().partition(is_stopped);
         [Batch { tests: stopped, with_stops: true, ..*batch }, Batch { tests: exempt, ..*batch }]
     };
-    binaries::run_all(&batches.iter().flat_map(split).collect::<Vec<_>>())
+    let batches: Vec<_> = batches.iter().flat_map(split).collect();
+    let outcomes = [
+        binaries::run_all(&Load::OnlyComputes.select(&batches)),
+        binaries::run_all(&Load::Light.select(&batches)),
+        binaries::run_alone(&Load::Heavy.select(&batches)),
+    ];
+    run::all_passed(outcomes.into_iter().filter_map(Result::err).collect())
 }
 
 fn is_exempt(test: &str) -> bool {
