@@ -6,6 +6,7 @@ mod fences;
 mod long_queues;
 mod overdue;
 mod released;
+mod stalls;
 
 use redismutex_core::protocol::{
     AcquireReply, Batch, Command, Delivery, Gate, LockKeys, Push, Request, Script, Share, Value,

@@ -138,8 +138,9 @@ fn score_text(score: f64) -> Reply {
     Reply::Bulk(format!("{score}").into_bytes())
 }
 
-fn time(keys: &Keyspace) -> Reply {
+fn time(keys: &mut Keyspace) -> Reply {
     let (seconds, us) = (keys.now_us / 1_000_000, keys.now_us % 1_000_000);
+    keys.now_us += std::mem::take(&mut keys.stall_us);
     Reply::Array([seconds, us].map(|part| Reply::Bulk(part.to_string().into_bytes())).into())
 }
 

@@ -31,6 +31,8 @@ pub(super) struct WrongType;
 #[derive(Default)]
 pub(super) struct Keyspace {
     pub(super) now_us: u64,
+    /// How far the clock advances after the next `TIME`.
+    pub(super) stall_us: u64,
     pub(super) started_us: u64,
     pub(super) run_id: String,
     /// How many keys the server has loaded at its start.

@@ -68,6 +68,12 @@ impl SimulatedServer {
         self.state.borrow_mut().now_us = us;
     }
 
+    /// Advances the clock just after the next `TIME`. Before Redis 7.2, the clock runs on while a
+    /// script does, so a script sees a stall of its server.
+    pub fn stall_after_time(&self, us: u64) {
+        self.state.borrow_mut().stall_us = us;
+    }
+
     /// The server's clock, in milliseconds.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
@@ -78,7 +84,7 @@ impl SimulatedServer {
         LoadedScript(self.scripts.load(source))
     }
 
-    /// Runs a script. The clock does not advance meanwhile.
+    /// Runs a script. Only [`Self::stall_after_time`] advances the clock meanwhile.
     #[must_use]
     pub fn run(&self, script: LoadedScript, keys: &[Vec<u8>], args: &[Vec<u8>]) -> Reply {
         self.begin(Caller::Script);

@@ -23,6 +23,7 @@
 --   needs_hint               whether the first waiters may sleep past the end of a lease
 --   former_first             the argument for `hint_first`, or nil
 
+--#include clock.lua
 --#include keys.lua
 --#include last_grant.lua
 --#include publish.lua
@@ -54,6 +55,13 @@ local function close_if_empty(group)
   group.holder, group.is_group, group.stored_weights = false, false, {}
 end
 
+-- The ms from `group.now` until the lock key expires, or a negative reply of PTTL. Before Redis 7.2,
+-- the clock runs on during a script, so PTTL alone is too short after a stall of the server.
+local function lock_left(group)
+  local left = call('PTTL', lock)
+  return left < 0 and left or left + string.sub(read_clock(), 1, -4) - group.now
+end
+
 -- Reads the holders, and drops the expired ones. `holder` is the value of the lock key.
 local function load_group(holder, now_us)
   local now_ms = string.sub(now_us, 1, -4)
@@ -68,7 +76,9 @@ local function load_group(holder, now_us)
   -- Scores can be too low after a slot has moved: share_only.lua has lengthened the lock key alone
   -- and marked it with "!", or this server's clock is ahead. Only the key's TTL is right then.
   local key_end = group.now + call('PTTL', lock)
-  local is_marked, outlives_scores = string.sub(holder, -1) == '!', key_end > highest + 1
+  local is_marked = string.sub(holder, -1) == '!'
+  if is_marked or math.abs(key_end - highest) > 1 then key_end = group.now + lock_left(group) end
+  local outlives_scores = key_end > highest + 1
   -- If this server's clock is behind, the key expires before the scores, and `save` lengthens it.
   if key_end < highest - 1 then group.stored_end = key_end end
   if is_marked or outlives_scores then
@@ -142,7 +152,7 @@ end
 local function open_group(group)
   -- An earlier group's keys remain if its lock key has expired, or was released by force.
   call('DEL', shares, labels)
-  local first, left = group.holder, call('PTTL', lock)
+  local first, left = group.holder, lock_left(group)
   group.holder, group.is_group, group.ends, group.stored_end = GROUP .. group.now_us, true, 0, nil
   if not first then return end
   lengthen(group, first, left < 0 and '$FENCE_RETENTION_MS' or left)
