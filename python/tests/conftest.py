@@ -71,7 +71,8 @@ def pytest_collection_finish() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_sessionfinish() -> None:
-    # Hypothesis, which its plugin imports for the summary, warns if it finds no referrer of an object.
+    # Hypothesis, which its plugin imports for the summary, warns if it finds no referrer of an
+    # object.
     gc.unfreeze()
 
 

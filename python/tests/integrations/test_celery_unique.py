@@ -200,7 +200,9 @@ def test_failed_publish_frees_the_marker(site, job, locks, own_server, key):
     broker.kill()
     before = set(locks.client().keys("redismutex-queued:*"))
     # Kombu refuses the `socket_timeout` in `broker.url`.
-    with site.app.connection(f"redis://{broker.host}:{broker.port}/1", transport_options={"max_retries": 0}) as dead:
+    with site.app.connection(
+        f"redis://{broker.host}:{broker.port}/1", transport_options={"max_retries": 0}
+    ) as dead:
         with pytest.raises(OperationalError):
             job.apply_async([key], producer=site.app.amqp.Producer(dead, auto_declare=False))
     assert set(locks.client().keys("redismutex-queued:*")) <= before

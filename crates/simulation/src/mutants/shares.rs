@@ -65,8 +65,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "renewal in a moving slot leaves no mark",
         Slots,
         "protocol/kinds/share/group.lua",
-        "if is_marked or ",
-        "if ",
+        "if is_marked or outlives",
+        "if outlives",
     ),
     share_script(
         "group trusts a clock that is ahead",

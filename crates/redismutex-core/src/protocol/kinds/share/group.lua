@@ -55,8 +55,8 @@ local function close_if_empty(group)
   group.holder, group.is_group, group.stored_weights = false, false, {}
 end
 
--- The ms from `group.now` until the lock key expires, or a negative reply of PTTL. Before Redis 7.2,
--- the clock runs on during a script, so PTTL alone is too short after a stall of the server.
+-- The ms from `group.now` until the lock key expires, or a negative reply of PTTL. Before Redis
+-- 7.2, the clock runs on during a script, so PTTL alone is too short after a stall of the server.
 local function lock_left(group)
   local left = call('PTTL', lock)
   return left < 0 and left or left + string.sub(read_clock(), 1, -4) - group.now
