@@ -1,5 +1,6 @@
 //! `cargo xtask check`: the static checks.
 
+mod floors;
 mod layers;
 mod packages;
 pub(crate) mod tree;
@@ -9,6 +10,7 @@ use std::path::Path;
 
 use crate::run::{self, Result, WORKSPACE, cargo, root};
 use crate::{lock_order, notices, python, site};
+use floors::Floors;
 
 /// The checks that take seconds and compile nothing.
 pub(crate) fn lint() -> Result {
@@ -64,13 +66,14 @@ fn run_cargo(line: &str) -> Result {
 
 fn check_files() -> Result {
     println!("  import direction, line width, local paths, URLs");
+    let floors = Floors::of_page(&run::read_text(&root().join(floors::PAGE))?);
     let mut broken = 0;
     for file in tree::files(&root()) {
         // Skip binary files.
         let Ok(text) = fs::read_to_string(root().join(&file)) else {
             continue;
         };
-        broken += check_file(&file, &text);
+        broken += check_file(&file, &text) + check_engine_file(&file, &text, &floors);
     }
     match broken {
         0 => Ok(()),
@@ -104,15 +107,27 @@ fn check_file(file: &Path, text: &str) -> usize {
     for (line, module) in &upward {
         eprintln!("{shown}:{line}: imports `{module}` from a layer above: move what it needs down");
     }
-    let is_engine = file.starts_with("crates/redismutex-core/src/engine")
-        && !file.to_string_lossy().ends_with("tests.rs");
-    let details = if is_engine { layers::protocol_details(text) } else { Vec::new() };
-    for (line, name) in &details {
-        eprintln!("{shown}:{line}: the engine names `{name}`: use the request's effect or verdict");
-    }
     let unranked = lock_order::unranked_mutexes(file, text);
     for line in &unranked {
         eprintln!("{shown}:{line}: use the `Mutex` of `engine::sync`, whose order the tests check");
     }
-    machine.len() + urls.len() + wide.len() + upward.len() + details.len() + unranked.len()
+    machine.len() + urls.len() + wide.len() + upward.len() + unranked.len()
+}
+
+/// As [`check_file`], for the rules of the engine.
+fn check_engine_file(file: &Path, text: &str, floors: &Floors) -> usize {
+    let Ok(inside) = file.strip_prefix(floors::ENGINE) else { return 0 };
+    if file.ends_with("tests.rs") {
+        return 0;
+    }
+    let shown = file.display();
+    let details = layers::protocol_details(text);
+    for (line, name) in &details {
+        eprintln!("{shown}:{line}: the engine names `{name}`: use the request's effect or verdict");
+    }
+    let imports = floors.faults(inside, text);
+    for (line, remedy) in &imports {
+        eprintln!("{shown}:{line}: {remedy}");
+    }
+    details.len() + imports.len()
 }

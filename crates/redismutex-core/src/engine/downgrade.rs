@@ -1,8 +1,11 @@
 //! Turns a write lock into a read lock, with no moment at which the lock is free.
 
-use super::acquire::{FailureEvent, acquire_from};
-use super::extend::send_extension;
-use super::{AcquireError, Env, EventKind, HeldLock, Lease};
+use crate::engine::acquire::{AcquireError, FailureEvent, acquire_from};
+use crate::engine::env::Env;
+use crate::engine::event::EventKind;
+use crate::engine::extend::send_extension;
+use crate::engine::holding::held_lock::HeldLock;
+use crate::engine::lease::Lease;
 use crate::machine::{ExtensionResult, LeaseState, LossReason};
 use crate::protocol::plain::Dialect;
 use crate::protocol::{Fault, Share, ShareSettings};

@@ -1,8 +1,13 @@
 //! Drives the extension of a held lock.
 
-use super::failover::restorable_lease::RestorableLease;
-use super::{Dispatch, Env, EventKind, HeldLock, Lane, Lease, Servers};
-use crate::engine::lease::FailureReport;
+use crate::engine::connection::Lane;
+use crate::engine::env::Env;
+use crate::engine::event::EventKind;
+use crate::engine::holding::held_lock::HeldLock;
+use crate::engine::lease::restorable::RestorableLease;
+use crate::engine::lease::{FailureReport, Lease};
+use crate::engine::servers::Servers;
+use crate::engine::servers::dispatch::Dispatch;
 use crate::machine::{Extension, ExtensionResult, Response};
 use crate::protocol::Fault;
 use crate::{DEFAULT_REPLY_TIMEOUT, Instant};

@@ -4,17 +4,24 @@
 //! Everything is generic over [`Env`], which provides the clock, the timer and the connections. The
 //! library runs the engine over sockets; the simulation runs the same engine in virtual time. The
 //! engine uses no threads and no executor.
+//!
+//! The engine's parts stand on floors, and import only from parts below them.
+//! `docs/internals/architecture.md` has the order. The re-exports here are for code outside the
+//! engine.
 
 mod acquire;
+mod connection;
 mod downgrade;
 mod env;
 mod event;
 mod extend;
-mod failover;
+mod failover_checks;
+mod failover_state;
+mod failover_tasks;
 pub mod handshake;
 mod holding;
+mod inbox;
 mod lease;
-mod quorum;
 mod reconnect_schedule;
 mod release;
 mod reply;
@@ -31,30 +38,30 @@ mod write;
 
 pub use acquire::flight::{Flight, join_flight};
 pub use acquire::{AcquireError, acquire, acquire_if_free, adopt};
+pub use connection::{AbortCause, CallMode, Connection, Lane, Promotion, ServerFacts};
 pub use downgrade::{DowngradeFailure, downgrade};
-pub use env::{
-    AbortCause, CallMode, ConnectOptions, Connection, DialStage, Env, Lane, Promotion, ServerFacts,
-};
+pub use env::{ConnectOptions, DialStage, Env};
 pub use event::{Event, EventKind};
 pub use extend::{ExtendOutcome, extend};
-pub use failover::operator::{PauseStatus, Primary, ReplicaSurvey};
-pub use failover::prover::prove_failovers;
+pub use failover_tasks::operator::{PauseStatus, Primary, ReplicaSurvey};
+pub use failover_tasks::prover::prove_failovers;
 pub use holding::claim::Claim;
 pub use holding::held_lock::HeldLock;
 pub use holding::watchdog::Watchdog;
+pub use inbox::Inbox;
 pub use lease::background::JobSchedule;
+pub use lease::hold_mode::HoldMode;
 pub use lease::{Ending, FailureReport, Lease, Lost, Observer};
 pub use release::{leak, release};
 pub use reply::{Reply, ReplySlot};
 pub use servers::Servers;
 pub use servers::dispatch::Dispatch;
-pub use timed::{HoldMode, extend_timed};
+pub use timed::extend_timed;
 pub use timeout::within;
 pub use transport::exchange::Exchange;
 pub use transport::node::Node;
 pub use transport::route::{Discovery, Route};
 pub use waiting::faults::WaitFaults;
 pub use waiting::flights::{LocalCaller, LocalFlights, Role};
-pub use waiting::inbox::Inbox;
 pub use waiting::mailboxes::{Mail, MailboxGuard, Mailboxes};
 pub use write::write;

@@ -1,6 +1,10 @@
 //! An `Env` for unit tests: the test moves the clock and fills the replies.
 
-use super::{CallMode, ConnectOptions, Connection, Env, Event, Lease, Reply, ReplySlot};
+use crate::engine::connection::{CallMode, Connection};
+use crate::engine::env::{ConnectOptions, Env};
+use crate::engine::event::Event;
+use crate::engine::lease::Lease;
+use crate::engine::reply::{Reply, ReplySlot};
 use crate::engine::sync::{Mutex, lock};
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Request, Script, Value};

@@ -4,23 +4,14 @@
 //! released lock from a forgotten one. So it is restored only while its holder shows that it still
 //! wants the lock: inside a block, or by an extension.
 
-use super::extend::ExtensionInFlight;
-use super::failover::restorable_lease::RestorableLease;
-use super::{Env, HeldLock, Lane};
+use crate::engine::connection::Lane;
+use crate::engine::env::Env;
+use crate::engine::extend::ExtensionInFlight;
+use crate::engine::holding::held_lock::HeldLock;
+use crate::engine::lease::restorable::RestorableLease;
 use crate::external::{Error, RetriedWrite, Step};
 use crate::protocol::Fault;
 use std::time::Duration;
-
-/// What a [`HeldLock`] does without being asked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HoldMode {
-    /// The watchdog looks after the lease, and a drop releases the lock.
-    Guard,
-    /// A timed lock inside a block. The watchdog looks after the lease, and a drop leaves the lock.
-    InBlock,
-    /// A timed lock outside a block. Nothing is sent, not even at a drop.
-    Idle,
-}
 
 /// Sets the lease to `expiry` from now, as [`RetriedWrite::set_lease`] does. While the lease is
 /// valid, this also restores a lock that the server has forgotten.

@@ -1,7 +1,7 @@
 //! A timeout on the clock of an [`Env`].
 
-use super::Env;
 use crate::Instant;
+use crate::engine::env::Env;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::task::Poll;

@@ -1,6 +1,8 @@
 //! Drives a write that needs no guard.
 
-use super::{Env, Lane, Servers};
+use crate::engine::connection::Lane;
+use crate::engine::env::Env;
+use crate::engine::servers::Servers;
 use crate::external::{Error, Operation, RetriedWrite, Step};
 use crate::machine::PendingRelease;
 use std::time::Duration;

@@ -14,7 +14,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     source(
         "fill that is overtaken keeps its vote",
         Quorum,
-        "engine/quorum/fill.rs",
+        "engine/holding/fill.rs",
         "(lock_stays && lease.ends_at() != self.lease_end)",
         "true",
     ),

@@ -3,8 +3,8 @@
 use crate::mutant::{Mutant, source};
 use crate::plan::FaultMix::{Failovers, Quorum, Restarts, Slots};
 
-const YOUNG: &str = "engine/failover/young.rs";
-const STATE: &str = "engine/failover/server_state.rs";
+const YOUNG: &str = "engine/failover_state/young.rs";
+const STATE: &str = "engine/failover_state/server_state.rs";
 
 pub(super) const MUTANTS: &[Mutant] = &[
     source(
@@ -17,7 +17,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     source(
         "arrival: voter grants while it is young",
         Quorum,
-        "engine/failover/protection.rs",
+        "engine/failover_state/protection.rs",
         "always_pauses.then_some(YoungRule::ClientWaits)",
         "None",
     ),
@@ -52,7 +52,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     source(
         "arrival: young primary is told of no restart",
         Failovers,
-        "engine/failover/eras.rs",
+        "engine/failover_state/eras.rs",
         "last_history.is_none() && self.presumes_restart(now)",
         "false",
     ),
@@ -87,7 +87,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     source(
         "arrival: outage counts for one node only",
         Slots,
-        "engine/failover/eras.rs",
+        "engine/failover_state/eras.rs",
         "self.shared.outages.since(expected_since)",
         "None",
     ),
@@ -108,7 +108,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     source(
         "first start counts as a restart",
         Restarts,
-        "engine/failover/eras.rs",
+        "engine/failover_state/eras.rs",
         "self.server.has_brief_outage(now)",
         "false",
     ),

@@ -158,8 +158,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "slot without a record has forgotten nothing",
         Slots,
         "protocol/failover/inherit.lua",
-        "return inherit(node, nil, node)",
-        "return { since = node.since, state = PRISTINE }",
+        "if not recorded then return inherit(node, nil, node)",
+        "if not recorded then return { since = node.since, state = PRISTINE }",
     ),
     script(
         "server heeds only those who come first",
@@ -201,8 +201,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "proof ends the own pause of a slot",
         Slots,
         "protocol/failover/inherit.lua",
-        "local is_later = own.state ~= PRISTINE",
-        "local is_later = false",
+        "if not is_own_later(own, node) then",
+        "if true then",
     ),
     script(
         "primary that was a replica counts as never replaced",
@@ -279,8 +279,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "slot leaves its pause behind when it moves",
         Slots,
         "protocol/failover/inherit.lua",
-        "if record.state == PRISTINE or is_over then",
-        "if record.state ~= UNCONFIRMED then",
+        "if recorded.state == PRISTINE or is_over then",
+        "if recorded.state ~= UNCONFIRMED then",
     ),
     script(
         "longer lease does not lengthen the pause",
@@ -362,7 +362,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     source(
         "slot keeps another client's shorter pause",
         Slots,
-        "engine/failover/preflight.rs",
+        "engine/failover_checks/preflight.rs",
         "node_pauses()",
         "false",
     ),

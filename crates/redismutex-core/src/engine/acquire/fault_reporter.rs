@@ -1,7 +1,9 @@
 //! Reports why an acquisition gets no reply.
 
 use crate::Instant;
-use crate::engine::{Env, Event, EventKind, Servers};
+use crate::engine::env::Env;
+use crate::engine::event::{Event, EventKind};
+use crate::engine::servers::Servers;
 use crate::machine::WaiterId;
 use crate::protocol::{Fault, LockKeys};
 use std::sync::Arc;

@@ -1,7 +1,12 @@
 //! Drives the acquisition of a single flight, which ends with the lock or with the result.
 
-use super::{AcquireCall, AcquireError, FailureEvent, acquire_error, acquire_in_one_round};
-use crate::engine::{Env, HeldLock, Role, Servers, within};
+use crate::engine::acquire::round::acquire_in_one_round;
+use crate::engine::acquire::{AcquireCall, AcquireError, FailureEvent, acquire_error};
+use crate::engine::env::Env;
+use crate::engine::holding::held_lock::HeldLock;
+use crate::engine::servers::Servers;
+use crate::engine::timeout::within;
+use crate::engine::waiting::flights::Role;
 use crate::machine::Failure;
 use crate::protocol::LockKeys;
 use crate::{OnUnavailable, Settings};

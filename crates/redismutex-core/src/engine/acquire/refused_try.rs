@@ -6,7 +6,9 @@
 
 use super::AcquireCall;
 use crate::Instant;
-use crate::engine::{Env, Lane, within};
+use crate::engine::connection::Lane;
+use crate::engine::env::Env;
+use crate::engine::timeout::within;
 use crate::machine::Jitter;
 use crate::protocol::{Inspection, Request};
 use crate::quorum::Question;

@@ -1,7 +1,8 @@
-use super::super::sync::lock;
-use super::super::test_env::TestEnv;
-use super::super::{Connection, Route};
 use super::*;
+use crate::engine::connection::Connection;
+use crate::engine::sync::lock;
+use crate::engine::test_env::TestEnv;
+use crate::engine::transport::route::Route;
 use crate::protocol::Value;
 use std::future::Future as _;
 use std::pin::pin;

@@ -5,7 +5,8 @@
 
 use super::command;
 use super::replies::sent;
-use crate::engine::{Connection, Reply};
+use crate::engine::connection::Connection;
+use crate::engine::reply::Reply;
 use crate::protocol::Fault;
 use crate::protocol::plain::RawCommand;
 

@@ -3,7 +3,8 @@
 
 use super::command;
 use super::replies::{field, sent, text};
-use crate::engine::{Connection, Promotion, Reply};
+use crate::engine::connection::{Connection, Promotion};
+use crate::engine::reply::Reply;
 use crate::protocol::failover::promotion::ages;
 use crate::protocol::{Fault, Value};
 

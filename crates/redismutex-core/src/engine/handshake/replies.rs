@@ -1,6 +1,6 @@
 //! Awaits and reads the replies to the commands that set up a connection.
 
-use crate::engine::Reply;
+use crate::engine::reply::Reply;
 use crate::protocol::{Fault, FaultKind, Value};
 
 /// Looks up `name` in a map reply, such as the reply to `HELLO`.

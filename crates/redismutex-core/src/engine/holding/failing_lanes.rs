@@ -1,7 +1,9 @@
 //! Tracks the nodes whose background connection fails while spare renewals succeed on the callers'
 //! one, as at `maxclients`. Otherwise each renewal would report a failure and a recovery.
 
-use crate::engine::{Env, Node, Servers};
+use crate::engine::env::Env;
+use crate::engine::servers::Servers;
+use crate::engine::transport::node::Node;
 use crate::protocol::LockKeys;
 use std::sync::Arc;
 

@@ -1,9 +1,12 @@
 //! The inner state of every guard.
 
-use crate::engine::lease::background::Job;
-use crate::engine::quorum::fill::FIRST_FILL_DELAY;
+use crate::engine::env::Env;
+use crate::engine::holding::claim::Claim;
+use crate::engine::holding::fill::FIRST_FILL_DELAY;
+use crate::engine::lease::Lease;
+use crate::engine::lease::background::{Job, JobSchedule};
+use crate::engine::lease::hold_mode::HoldMode;
 use crate::engine::waiting::mailboxes::MailboxGuard;
-use crate::engine::{Claim, Env, HoldMode, JobSchedule, Lease};
 use crate::{Fence, Instant};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};

@@ -2,6 +2,7 @@
 
 pub(super) mod claim;
 mod failing_lanes;
+mod fill;
 pub(super) mod held_lock;
 mod repeats;
 mod restart_check;

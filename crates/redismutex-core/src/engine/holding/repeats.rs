@@ -2,7 +2,9 @@
 //! of cancelled calls would otherwise build the backlog that makes them fail.
 
 use crate::Instant;
-use crate::engine::{Env, Node, Servers};
+use crate::engine::env::Env;
+use crate::engine::servers::Servers;
+use crate::engine::transport::node::Node;
 use crate::machine::PendingRelease;
 use std::collections::VecDeque;
 use std::sync::Arc;

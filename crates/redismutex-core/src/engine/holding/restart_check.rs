@@ -1,9 +1,13 @@
 //! The watchdog's check of a server at which a lease runs, after a connection has closed.
 
 use crate::Instant;
-use crate::engine::failover::lease_watch::{LeaseWatch, PendingCheck};
+use crate::engine::connection::{Connection as _, Lane};
+use crate::engine::env::Env;
+use crate::engine::event::EventKind;
+use crate::engine::failover_state::lease_watch::{LeaseWatch, PendingCheck};
 use crate::engine::lease::background::LeaseSelection;
-use crate::engine::{Connection as _, Env, EventKind, Exchange, Lane, Servers};
+use crate::engine::servers::Servers;
+use crate::engine::transport::exchange::Exchange;
 use crate::protocol::LockKeys;
 use std::sync::Arc;
 

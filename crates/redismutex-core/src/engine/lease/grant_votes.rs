@@ -1,6 +1,6 @@
 //! Tracks which servers of a quorum have voted for a grant, and which votes are still to be filled.
 
-use crate::engine::HoldMode;
+use crate::engine::lease::hold_mode::HoldMode;
 use crate::engine::sync::{Mutex, lock};
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,9 +1,10 @@
 //! Connects to the servers of a mutex in advance.
 
-use crate::engine::quorum::same_server::find_duplicate;
+use crate::engine::connection::Lane;
+use crate::engine::env::Env;
+use crate::engine::servers::quorum::same_server::find_duplicate;
 use crate::engine::transport::node::Node;
 use crate::engine::transport::route::Route;
-use crate::engine::{Env, Lane};
 use crate::protocol::Fault;
 use crate::quorum;
 use std::future::{Future, poll_fn};

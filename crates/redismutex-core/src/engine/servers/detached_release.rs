@@ -3,9 +3,11 @@
 use super::Servers;
 use super::dispatch::{DetachedRequest, Dispatch};
 use crate::Instant;
+use crate::engine::connection::{Connection as _, Lane};
+use crate::engine::env::Env;
+use crate::engine::event::{Event, EventKind};
 use crate::engine::sync::lock;
 use crate::engine::transport::route::Route;
-use crate::engine::{Connection as _, Env, Event, EventKind, Lane};
 use crate::machine::{AFTER_LEASE, Doubt, LossReason, PendingRelease, Response};
 use crate::protocol::{Fault, Key};
 use std::future::Future;

@@ -1,11 +1,13 @@
 //! One request to all servers that vote on it.
 
-use crate::engine::failover::restorable_lease::RestorableLease;
-use crate::engine::quorum::split_wait::SplitWait;
-use crate::engine::quorum::votes::QuorumRequest;
+use crate::engine::env::Env;
+use crate::engine::lease::Lease;
+use crate::engine::lease::background::JobSchedule;
+use crate::engine::lease::restorable::RestorableLease;
+use crate::engine::servers::quorum::split_wait::SplitWait;
+use crate::engine::servers::quorum::votes::QuorumRequest;
 use crate::engine::sync::{Mutex, lock};
 use crate::engine::transport::exchange::Exchange;
-use crate::engine::{Env, JobSchedule, Lease};
 use crate::machine::{Doubt, Extension, PendingRelease, Response};
 use crate::protocol::Fault;
 use crate::quorum::{Question, Refusals};

@@ -3,7 +3,9 @@
 use super::Servers;
 use super::dispatch::DetachedRequest;
 use crate::Instant;
-use crate::engine::{Env, Lane, Node};
+use crate::engine::connection::Lane;
+use crate::engine::env::Env;
+use crate::engine::transport::node::Node;
 use crate::protocol::{Fault, LockKeys, Request};
 use crate::quorum::majority;
 use std::sync::Arc;

@@ -16,7 +16,7 @@ mod wakers;
 /// Users' builds check nothing.
 #[cfg(not(all(any(test, feature = "check-lock-order"), debug_assertions)))]
 mod order {
-    use super::rank::Rank;
+    use crate::engine::sync::rank::Rank;
 
     pub(super) struct Held;
 

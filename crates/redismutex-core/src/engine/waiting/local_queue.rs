@@ -3,7 +3,7 @@
 //! The servers of a quorum keep no queue. Only the first local waiter reacts to a release, so the
 //! load does not grow with the number of waiters in a process.
 
-use crate::engine::Reply;
+use crate::engine::reply::Reply;
 use crate::engine::sync::{Mutex, lock, replace_waker, wake};
 use crate::machine::WaiterId;
 use crate::protocol::Key;

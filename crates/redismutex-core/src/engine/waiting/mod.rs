@@ -2,6 +2,5 @@
 
 pub(super) mod faults;
 pub(super) mod flights;
-pub(super) mod inbox;
 pub(super) mod local_queue;
 pub(super) mod mailboxes;

@@ -1,6 +1,7 @@
 use super::*;
+use crate::engine::inbox::Inbox;
 use crate::engine::test_env::TestEnv;
-use crate::engine::{Inbox, Route};
+use crate::engine::transport::route::Route;
 use crate::machine::LeaseState;
 use crate::protocol::LockKeys;
 use std::sync::mpsc;

@@ -2,9 +2,11 @@
 //! beside a silent one, and gives up at the deadline.
 
 use super::{Exchange, Phase};
-use crate::engine::failover::phase::CheckPhase;
+use crate::engine::connection::Connection;
+use crate::engine::env::{DialStage, Env};
+use crate::engine::failover_checks::phase::CheckPhase;
 use crate::engine::transport::node::Connecting;
-use crate::engine::{Connection, DialStage, Env, Route};
+use crate::engine::transport::route::Route;
 use crate::machine::Response;
 use crate::{Instant, ReplyDeadline};
 use std::pin::Pin;

@@ -1,7 +1,7 @@
 //! One attempt to connect, and the spare attempt that a holder begins beside a silent one.
 
 use crate::Instant;
-use crate::engine::{ConnectOptions, DialStage, Env};
+use crate::engine::env::{ConnectOptions, DialStage, Env};
 use crate::protocol::Fault;
 use std::pin::Pin;
 use std::sync::Arc;

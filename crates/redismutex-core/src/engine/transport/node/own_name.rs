@@ -2,9 +2,11 @@
 //!
 //! No server redirects to itself, so the name has passed to the slot's new owner.
 
-use super::{Connecting, Node};
+use crate::engine::connection::{Connection, Lane};
+use crate::engine::env::Env;
 use crate::engine::sync::lock;
-use crate::engine::{Connection, Env, Lane};
+use crate::engine::transport::node::Node;
+use crate::engine::transport::node::connecting::Connecting;
 use crate::{ConnectionId, Instant};
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,9 +6,11 @@
 use super::Cluster;
 use super::failed_routes::{FailedRoute, Finding};
 use crate::Instant;
+use crate::engine::connection::{Connection, Lane};
+use crate::engine::env::Env;
+use crate::engine::reply::Reply;
 use crate::engine::shared_reply::SharedReply;
-use crate::engine::transport::node::Connecting;
-use crate::engine::{Connection, Env, Lane, Node, Reply};
+use crate::engine::transport::node::{Connecting, Node};
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Value};
 use std::collections::VecDeque;

@@ -21,7 +21,7 @@ use super::failed_routes::{FailedRoute, Finding};
 use super::owner_query::OwnerQuery;
 use super::{Cluster, Route};
 use crate::Instant;
-use crate::engine::Env;
+use crate::engine::env::Env;
 use crate::engine::shared_reply::SharedReply;
 use crate::protocol::Fault;
 use crate::sort;

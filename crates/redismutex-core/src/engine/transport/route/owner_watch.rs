@@ -5,8 +5,8 @@
 
 use super::Cluster;
 use super::failed_routes::Finding;
-use crate::engine::transport::node::Connecting;
-use crate::engine::{Env, Node};
+use crate::engine::env::Env;
+use crate::engine::transport::node::{Connecting, Node};
 use crate::protocol::{Fault, LockKeys};
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The seeds of a cluster, and the server that is asked about a slot without a known owner.
 
-use crate::engine::Env;
+use crate::engine::env::Env;
 
 pub(super) struct SeedList<E> {
     /// Never empty.

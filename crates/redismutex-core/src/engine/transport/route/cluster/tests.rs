@@ -1,9 +1,13 @@
 //! The slot map and the `LeaseWatch` each lead to the other. These tests take both ways on one
 //! thread, so that the check of the order of mutexes sees them whatever the timing.
 
+use crate::engine::env::Env as _;
+use crate::engine::inbox::Inbox;
+use crate::engine::lease::Lease;
 use crate::engine::sync::lock;
 use crate::engine::test_env::TestEnv;
-use crate::engine::{Env as _, Inbox, Lease, Node, Route};
+use crate::engine::transport::node::Node;
+use crate::engine::transport::route::Route;
 use crate::machine::LeaseState;
 use crate::protocol::{LockKeys, Value};
 use crate::{Deployment, Instant};

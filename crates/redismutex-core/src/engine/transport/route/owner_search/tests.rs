@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::Deployment;
+use crate::engine::connection::Lane;
 use crate::engine::test_env::TestEnv;
-use crate::engine::{Exchange, Lane};
+use crate::engine::transport::exchange::Exchange;
 use crate::protocol::{LockKeys, Request, Value};
 use std::pin::Pin;
 use std::task::Waker;

@@ -1,0 +1,77 @@
+//! When a request has to wait for replicas, and for how long.
+
+use crate::engine::connection::Connection;
+use crate::engine::failover_checks::attempt::RequestAttempt;
+use crate::engine::failover_checks::phase::CheckPhase;
+use crate::engine::failover_state::acknowledgements::ReplicaCheck;
+use crate::engine::failover_state::eras::EraTracker;
+use crate::protocol::failover::WaitReply;
+use crate::protocol::{Effect, Fault, FaultKind, Verdict};
+use std::sync::Arc;
+use std::time::Duration;
+
+const WAIT_TIMEOUT_DIVISOR: u32 = 10;
+/// WAIT must time out before the acquire does, so that the error can name the missing replicas.
+const MAX_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Used to compute the timeout of WAIT if the request has no lease.
+const ASSUMED_LEASE: Duration = Duration::from_secs(1);
+
+/// Whether the caller will rely on a write that a failover could undo.
+pub(super) fn needs_acknowledgement(effect: Effect, verdict: Verdict) -> bool {
+    match effect {
+        Effect::Takes => verdict == Verdict::Granted,
+        Effect::Lengthens | Effect::Replaces | Effect::Records => match verdict {
+            Verdict::Granted | Verdict::Done | Verdict::Unexpected => true,
+            Verdict::Busy | Verdict::Paused | Verdict::NotOurs | Verdict::Data => false,
+        },
+        Effect::Releases | Effect::Reads => false,
+    }
+}
+
+/// Sends WAIT, or shares a WAIT whose sequence number is at least `first_wait`.
+pub(super) fn wait(
+    attempt: &impl RequestAttempt,
+    connection: &impl Connection,
+    eras: &EraTracker,
+    first_wait: u64,
+) -> Arc<ReplicaCheck> {
+    let lease = attempt.request().lease().map_or(ASSUMED_LEASE, |(_, expiry)| expiry);
+    let timeout = (lease / WAIT_TIMEOUT_DIVISOR).min(MAX_WAIT_TIMEOUT);
+    let lane = attempt.lane();
+    let sent = attempt.sent();
+    eras.acknowledgements.ask(lane, connection, first_wait, eras.protection.replicas, timeout, sent)
+}
+
+/// Sends WAIT if replicas have not yet confirmed the replication id that is stored for `slot`.
+pub(super) fn confirm(
+    attempt: &impl RequestAttempt,
+    connection: &impl Connection,
+    slot: u16,
+) -> Option<CheckPhase> {
+    let eras = attempt.eras().filter(|eras| eras.protection.replicas > 0)?;
+    let report = eras.cache.get(attempt.lane(), connection.id(), slot)?.report?;
+    report.is_unconfirmed().then(|| {
+        CheckPhase::Confirming(wait(attempt, connection, eras, eras.acknowledgements.next()), slot)
+    })
+}
+
+/// Whether `reply` counts enough replicas. If that stays false, the connections are closed now and
+/// then: the server may have been replaced behind its address, and WAIT keeps any server safe.
+pub(super) fn has_enough(attempt: &impl RequestAttempt, reply: &WaitReply) -> bool {
+    let Some(eras) = attempt.eras() else { return true };
+    let has_enough = reply.replicas >= eras.protection.replicas.into();
+    if !eras.protection.is_by_slot()
+        && eras.acknowledgements.should_reconnect(has_enough, attempt.now())
+    {
+        attempt.leave("too few replicas follow its server");
+    }
+    has_enough
+}
+
+pub(super) fn wait_failed(fault: Fault) -> Fault {
+    match fault.kind {
+        // Only WAIT was not sent: the request itself was executed.
+        FaultKind::NotSent => Fault { kind: FaultKind::Unknown, ..fault },
+        _ => fault.at("acknowledged_by needs WAIT and INFO"),
+    }
+}

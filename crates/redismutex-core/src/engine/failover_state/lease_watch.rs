@@ -1,0 +1,191 @@
+//! The leases that a client relies on, and the check for which it returns to their servers.
+//!
+//! A server that has lost its data looks new, so only a client that knew it can begin the pause.
+//! Nothing renews some leases, and their holders would come too late. So whenever a connection
+//! closes, the watchdog checks each server at which a lease still runs.
+
+use crate::Instant;
+use crate::engine::failover_state::write_log::WriteLog;
+use crate::engine::failover_state::young;
+use crate::engine::lease::Lease;
+use crate::engine::lease::background::JobSchedule;
+use crate::engine::sync::{Mutex, MutexGuard, lock, rank};
+use crate::protocol::failover::EraReport;
+use crate::protocol::failover::short_pause::PastWrite;
+use crate::protocol::{Effect, LockKeys, Request, Verdict};
+use crate::sort;
+use std::sync::Arc;
+
+/// The leases of one mutex, on all its servers.
+pub(crate) struct LeaseWatch {
+    background: Arc<JobSchedule>,
+    state: Mutex<WatchState, { rank::ABOVE_LEAF }>,
+    /// Shared with each [`PendingCheck`].
+    pending_checks: Arc<()>,
+}
+
+/// Exists while the check of one server has no outcome.
+pub(crate) struct PendingCheck {
+    _count: Arc<()>,
+}
+
+#[derive(Default)]
+struct WatchState {
+    writes: WriteLog,
+    last_close: Instant,
+    /// Whether the watchdog has to look for a restart.
+    is_check_due: bool,
+    /// The writes have to go with a `check_era.lua` that is sent at this time or later.
+    reports_from: Option<Instant>,
+}
+
+impl LeaseWatch {
+    pub(crate) fn new(background: Arc<JobSchedule>) -> Self {
+        Self { background, state: Mutex::default(), pending_checks: Arc::default() }
+    }
+
+    pub(crate) fn on_close(&self, now: Instant) {
+        let mut state = lock(&self.state);
+        state.last_close = now;
+        self.check_soon(state);
+    }
+
+    pub(super) fn last_close(&self) -> Instant {
+        lock(&self.state).last_close
+    }
+
+    fn check_soon(&self, mut state: MutexGuard<'_, WatchState>) {
+        state.is_check_due = true;
+        drop(state);
+        self.background.check_now();
+    }
+
+    /// Logs the outcome of a request that was sent at `sent`. If a connection has closed since, the
+    /// check that followed may have missed this write.
+    fn log(&self, sent: Instant, write: impl FnOnce(&mut WriteLog)) {
+        let mut state = lock(&self.state);
+        write(&mut state.writes);
+        if sent <= state.last_close {
+            self.check_soon(state);
+        }
+    }
+
+    /// Whether this client has leases to check at a server that has not answered yet. The answer of
+    /// one voter or node says nothing of the others.
+    pub(crate) fn is_checking(&self) -> bool {
+        Arc::strong_count(&self.pending_checks) > 1 || lock(&self.state).reports_from.is_some()
+    }
+
+    pub(crate) fn pending_check(&self) -> PendingCheck {
+        PendingCheck { _count: self.pending_checks.clone() }
+    }
+
+    pub(crate) fn take_due_check(&self) -> bool {
+        std::mem::take(&mut lock(&self.state).is_check_due)
+    }
+
+    /// The requests for whose leases the watchdog checks the servers: one for each value of
+    /// `server_of` among the leases that run.
+    pub(crate) fn begin_check<S: Ord>(
+        &self,
+        now: Instant,
+        server_of: impl Fn(&LockKeys) -> S,
+    ) -> Vec<Request> {
+        let mut state = lock(&self.state);
+        if !state.writes.has_running(now) {
+            return Vec::new();
+        }
+        state.reports_from = Some(now);
+        // `server_of` locks a cluster's slot map, so it gets a copy of the log.
+        let writes = state.writes.clone();
+        drop(state);
+        let longest = writes.longest_running(now, server_of);
+        longest.into_iter().map(|(keys, length)| Request::stand_in_renewal(keys, length)).collect()
+    }
+
+    /// Makes a `check_era.lua` that is sent at `from` or later report the writes.
+    pub(super) fn report_from(&self, from: Instant) {
+        lock(&self.state).reports_from = Some(from);
+    }
+
+    /// Notes that a check which began at `asked` is done.
+    pub(crate) fn on_checked(&self, asked: Instant) {
+        lock(&self.state).reports_from.take_if(|from| *from <= asked);
+    }
+
+    /// Whether a `check_era.lua` that was sent at `sent` lacks writes that are to be reported.
+    pub(super) fn outdates(&self, sent: Instant) -> bool {
+        lock(&self.state).reports_from.is_some_and(|from| sent < from)
+    }
+
+    /// The writes that a `check_era.lua` reports at `now`; `None` if some are no longer known.
+    pub(super) fn writes_to_report(&self, now: Instant) -> Option<Vec<PastWrite>> {
+        let state = lock(&self.state);
+        match state.reports_from {
+            Some(_) => state.writes.past_writes(now),
+            None => Some(Vec::new()),
+        }
+    }
+
+    /// The leases that the pause in `report` leaves without protection: they are older than it,
+    /// outlast it, and nothing restores them. Each is returned once for a pause. `is_here` selects
+    /// the locks of the server that has reported.
+    pub(crate) fn take_unprotected(
+        &self,
+        report: &EraReport,
+        now: Instant,
+        is_here: impl Fn(&LockKeys) -> bool,
+    ) -> Vec<Arc<Lease>> {
+        // A pause is short only if the server has all writes that this client has reported.
+        if !young::is_pause(report.state) || report.is_short() {
+            return Vec::new();
+        }
+        let Ok(since_us) = report.since.parse() else { return Vec::new() };
+        let mut leases = lock(&self.state).writes.held_after(now + report.left);
+        leases.retain(|lease| is_here(&lease.keys) && lease.is_idle_through(since_us));
+        // The first stands for all, so it must be one that has an observer.
+        sort::by_key(&mut leases, |lease| !lease.is_observed());
+        leases
+    }
+
+    /// Logs a grant that was last requested at `sent`. `giver` is the owner token that an adoption
+    /// has replaced.
+    pub(crate) fn on_grant(&self, lease: &Arc<Lease>, giver: Option<&Arc<str>>, sent: Instant) {
+        self.log(sent, |writes| {
+            giver.into_iter().for_each(|giver| writes.on_end(&lease.keys.lock, giver, sent));
+            writes.on_grant(lease, sent);
+        });
+    }
+
+    /// Lets the observer of `lease` hear of a restart even after the guard is dropped.
+    pub(crate) fn keep(&self, lease: &Arc<Lease>) {
+        lock(&self.state).writes.keep(lease);
+    }
+
+    pub(crate) fn on_written(&self, request: &Request, now: Instant) {
+        if let Some(token) = request.released_token() {
+            lock(&self.state).writes.on_end(&request.keys.lock, token, now);
+        }
+    }
+
+    /// Logs the outcome of a renewal or an extension that was sent at `sent`. `server_ms` is the
+    /// server's time, if the reply had it.
+    pub(crate) fn on_verdict(
+        &self,
+        request: &Request,
+        verdict: Verdict,
+        sent: Instant,
+        server_ms: Option<u64>,
+    ) {
+        let (Effect::Lengthens | Effect::Replaces, Some((token, _))) =
+            (request.effect(), request.lease())
+        else {
+            return;
+        };
+        match verdict {
+            Verdict::Done => self.log(sent, |writes| writes.on_extension(request, sent, server_ms)),
+            Verdict::NotOurs => lock(&self.state).writes.on_end(&request.keys.lock, token, sent),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,534 @@
+//! Reads and changes the failover pause of one primary, for `redismutex pause` and `doctor`.
+
+use crate::deployment::DEFAULT_LONGEST_LEASE;
+use crate::engine::connection::{Connection, Lane};
+use crate::engine::env::Env;
+use crate::engine::failover_checks::era_check::{FORMER_HOME_SLOTS, NO_REPLICATION_ID};
+use crate::engine::failover_checks::preflight::HISTORY_FRESH_FOR;
+use crate::engine::failover_state::eras::EraTracker;
+use crate::engine::failover_state::young;
+use crate::engine::failover_tasks::prover::{prove, replica_addresses, replica_status, status_of};
+use crate::engine::servers::Servers;
+use crate::engine::timeout::within;
+use crate::engine::transport::node::Node;
+use crate::engine::transport::route::Route;
+use crate::protocol::failover::operator::{Amendment, amend, get_record, send_source_once};
+use crate::protocol::failover::promotion::SoleGranter;
+use crate::protocol::failover::proof::ProvableFailover;
+use crate::protocol::failover::short_pause::ShortPauseRequest;
+use crate::protocol::failover::{
+    EraCall, EraRecord, EraReport, EraScope, KnownHistory, NeededReplicas, PauseCause, PauseLength,
+    ReplicaConfirmation, ScriptForm, WaitReply,
+};
+use crate::protocol::plain::RawCommand;
+use crate::protocol::{Fault, FaultKind, LockKeys, Value, era_of, slot_of};
+use crate::{DEFAULT_EXPIRY, Instant};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// An operator has no writes to report.
+static NEW_CLIENT: ShortPauseRequest = ShortPauseRequest::OF_NEW_CLIENT;
+
+/// How long clients may still copy a server's previous record into its slots, with a margin.
+const STALE_REPORTS_FOR: Duration = HISTORY_FRESH_FOR.saturating_mul(2);
+const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Small enough for a pipeline not to delay the requests of other clients noticeably.
+const SLOTS_PER_PIPELINE: usize = 256;
+
+/// One server that grants locks, as an operator sees it.
+pub struct Primary<E: Env> {
+    node: Arc<Node<E>>,
+    /// The slots that can have an era record. The first one's record describes the server.
+    slots: Vec<u16>,
+    declared: Duration,
+}
+
+/// The failover pause of one primary, as the next acquire would find it.
+#[derive(Clone, Debug)]
+pub struct PauseStatus {
+    history: String,
+    /// Whether `check_era.lua` would report a pause, even if clients have no reason to run it.
+    pauses_if_checked: bool,
+    /// For how long the server grants no new lock; zero if it does not pause.
+    pub left: Duration,
+    /// Whether the pause is the short one after a restart with data.
+    pub is_short: bool,
+    /// Whether the only reason for `left` is `after_restart=always_pause` at a server that has just
+    /// started. The server has no record of it, and only clients with that setting obey it. With
+    /// Sentinel or a cluster it `is_pending` too, and the next acquire records an ordinary pause.
+    pub is_young: bool,
+    /// Whether no client has noticed the new replication id yet. The next acquire begins the pause.
+    pub is_pending: bool,
+    /// Whether the pause begins only when enough replicas follow the server.
+    pub waits_for_replicas: bool,
+    /// Whether the previous primary is known, so that a proof may end the pause.
+    pub is_provable: bool,
+    /// `None` without a pause, or if a client of an older version began it.
+    pub cause: Option<PauseCause>,
+    /// The stored length of a pause; `None` if the server has no era record.
+    pub length: Option<Duration>,
+    /// The client that set `length`; `None` if it was of an older version.
+    pub setter: Option<String>,
+    /// The `acknowledged_by` with which the last pause began, if it is lower than the operator's.
+    pub begun_with: Option<u32>,
+    /// The cluster slots that pause for longer than the server, with their time left.
+    pub slots: BTreeMap<u16, Duration>,
+}
+
+impl PauseStatus {
+    /// Whether the server or one of its slots refuses free locks.
+    pub fn pauses(&self) -> bool {
+        !self.left.is_zero() || !self.slots.is_empty()
+    }
+}
+
+/// Whether the replicas of a primary could give the proof that a planned failover needs.
+#[derive(Clone, Debug, Default)]
+pub struct ReplicaSurvey {
+    /// How many replicas are connected to the primary.
+    pub connected: usize,
+    /// How many replicas the Sentinels list, if locks depend on a confirmed primary.
+    pub listed: Option<usize>,
+    /// For each replica that answered INFO and TIME, by `run_id`: the least amount by which its
+    /// clock differs from the primary's.
+    pub clock_offsets: BTreeMap<String, Duration>,
+    /// The address and the `replica-priority` of each replica that reports one.
+    pub priorities: Vec<(String, u64)>,
+    /// Each address that gave no answer, with the reason.
+    pub unreachable: Vec<(String, Fault)>,
+}
+
+impl<E: Env> Primary<E> {
+    /// The primary of each shard and each voter. `servers` must be connected. `longest_lease` is
+    /// the setting of the operator's URL.
+    pub fn all(servers: &Servers<E>, longest_lease: Option<Duration>) -> Vec<Self> {
+        let of = |route, node| Self::of(servers, route, node, longest_lease);
+        let voters = servers.voters().iter();
+        voters.flat_map(|route| route.owners().into_iter().map(move |it| of(route, it))).collect()
+    }
+
+    fn of(
+        servers: &Servers<E>,
+        route: &Route<E>,
+        node: Arc<Node<E>>,
+        longest_lease: Option<Duration>,
+    ) -> Self {
+        let slots = match route {
+            Route::Server(_) => vec![slot_of(b"0")],
+            Route::Cluster(_) => route.ranked_slots(&node).collect(),
+        };
+        let protection = node.eras().map(|eras| eras.protection);
+        // A server that has restarted is young, so `always_pause` asks for the longest lease.
+        let asks_for_longest = servers.is_quorum()
+            || protection.is_some_and(|it| it.fails_over || it.when_young.is_some());
+        let for_expiry = protection.map_or(DEFAULT_EXPIRY, |it| it.shortest_pause);
+        let default = if asks_for_longest { DEFAULT_LONGEST_LEASE } else { for_expiry };
+        Self { node, slots, declared: longest_lease.unwrap_or(default) }
+    }
+
+    /// For how long a free lock would be refused only because its server is young: see
+    /// [`PauseStatus::is_young`]. Sends nothing to an older server.
+    ///
+    /// # Errors
+    /// As [`status`](Self::status).
+    pub async fn young_wait(
+        servers: &Servers<E>,
+        keys: &LockKeys,
+    ) -> Result<Option<Duration>, Fault> {
+        let [route] = servers.voters() else { return Ok(servers.young_wait(keys)) };
+        let node = route.node(keys);
+        if !node.eras().is_some_and(|eras| eras.presumes_restart(node.env().now())) {
+            return Ok(servers.young_wait(keys));
+        }
+        let primary = Self::of(servers, route, node.clone(), None).with_home_slots();
+        let status = primary.status().await?;
+        Ok(status.is_young.then_some(status.left))
+    }
+
+    /// For how long a client with the operator's URL would wait at this server if no script could
+    /// obey a pause. Only a handshake shows that, so call this after a command. Sends nothing.
+    pub fn fallback_wait(&self) -> Option<Duration> {
+        self.node.eras()?.young.left(self.node.env().now())
+    }
+
+    /// For each voter, the `run_id` of the server process that has the lock of `keys`, as the last
+    /// handshake has shown it. `None` if that is unknown, or if the client skips pauses. Sends
+    /// nothing.
+    pub fn run_ids(servers: &Servers<E>, keys: &LockKeys) -> Vec<Option<Arc<str>>> {
+        let run_id = |route: &Route<E>| {
+            let node = route.node(keys);
+            node.eras().filter(|eras| !eras.protection.grants_at_once)?.server.run_id()
+        };
+        servers.voters().iter().map(run_id).collect()
+    }
+
+    /// Keeps only the slots that describe the server, so that frequent reads of its
+    /// [`status`](Self::status) cost little. They then miss the pauses of most single slots.
+    #[must_use]
+    pub fn with_home_slots(mut self) -> Self {
+        self.slots.truncate(FORMER_HOME_SLOTS);
+        self
+    }
+
+    /// The server's address without a password.
+    pub fn address(&self) -> String {
+        self.node.env().address()
+    }
+
+    /// Whether a replica may replace the server.
+    pub fn fails_over(&self) -> bool {
+        self.node.eras().is_some_and(|it| it.protection.fails_over)
+    }
+
+    /// Whether the server is a node of a cluster.
+    pub fn is_in_cluster(&self) -> bool {
+        self.node.eras().is_some_and(|it| it.protection.is_by_slot())
+    }
+
+    /// Whether a client with the operator's URL accepts the short pause after a restart.
+    pub fn has_short_pause(&self) -> bool {
+        self.node.eras().is_some_and(|it| it.protection.has_short_pause)
+    }
+
+    /// The pause length that a client with the operator's URL and no expiry in code asks for.
+    pub fn declared(&self) -> Duration {
+        self.declared
+    }
+
+    /// Reads the pause, and changes nothing.
+    ///
+    /// # Errors
+    /// The server does not answer, or refuses a command.
+    pub async fn status(&self) -> Result<PauseStatus, Fault> {
+        let stored = self.stored().await?;
+        let length = stored.as_ref().map(|era| era.longest);
+        let key = era_of(self.home()?);
+        let call = |longest| self.call(&key, PauseLength { longest, client: "" }, self.scope());
+        let young_length = self.length_when_young();
+        let asked = length.or(young_length).unwrap_or(self.declared);
+        let known = KnownHistory { id: "", has_restarted: false };
+        let if_old = self.report(EraCall { known, ..call(asked) }, ScriptForm::Preview).await?;
+        let report = match young_length {
+            Some(longest) => self.report(call(asked.max(longest)), ScriptForm::Preview).await?,
+            None => if_old.clone(),
+        };
+        let stored = stored.filter(|era| era.history == report.history);
+        let is_recorded = stored.is_some();
+        let left = if is_recorded || self.is_checked() { report.left } else { Duration::ZERO };
+        let pauses = !left.is_zero();
+        let has_recorded_pause = stored.is_some_and(|era| young::is_pause(era.state));
+        let is_presumed =
+            pauses && self.fails_over() && !has_recorded_pause && if_old.left.is_zero();
+        let young_wait = match self.node.eras() {
+            Some(eras) if !pauses && !has_recorded_pause => eras.young_wait(self.node.env().now()),
+            _ => None,
+        };
+        let lineage = &report.lineage;
+        let setter =
+            if_old.lineage.setter.filter(|(name, set)| !name.is_empty() && length == Some(*set));
+        Ok(PauseStatus {
+            left: young_wait.unwrap_or(left),
+            is_young: young_wait.is_some() || is_presumed,
+            is_short: pauses && report.is_short(),
+            is_pending: (pauses && !is_recorded) || is_presumed,
+            pauses_if_checked: !report.left.is_zero(),
+            waits_for_replicas: pauses && report.is_unconfirmed(),
+            is_provable: pauses && ProvableFailover::of(self.home()?, &report).is_some(),
+            cause: if pauses { lineage.cause } else { None },
+            length,
+            setter: setter.map(|(name, _)| name),
+            begun_with: lineage.mark_of(&report.since).filter(|mark| *mark < self.replicas()),
+            slots: self.pausing_slots(&report).await?,
+            history: report.history,
+        })
+    }
+
+    /// The pause that a client with the operator's URL asks for, if it finds the server young. Only
+    /// a handshake shows that, so call this after a command.
+    fn length_when_young(&self) -> Option<Duration> {
+        let eras = self.node.eras()?;
+        let now = self.node.env().now();
+        let is_awaited = eras.awaited_youth().is_some_and(|youth| youth.left(now).is_some());
+        (is_awaited || eras.presumes_restart(now)).then_some(eras.protection.longest.length)
+    }
+
+    async fn pausing_slots(&self, server: &EraReport) -> Result<BTreeMap<u16, Duration>, Fault> {
+        let scope = EraScope::Slot(server);
+        let command = |slot| {
+            self.call(&era_of(slot), server.longest.into(), scope).command(ScriptForm::Preview)
+        };
+        let replies = self.for_slots(&self.recorded_slots().await?, command).await?;
+        let left = |(slot, reply): (u16, Value)| {
+            let report = EraReport::parse(&reply)?;
+            let is_own = report.since != server.since || report.longest != server.longest;
+            (is_own && report.left > server.left).then_some((slot, report.left))
+        };
+        Ok(replies.into_iter().filter_map(left).collect())
+    }
+
+    /// Does what a client does after a failover: records the replication id, and seeks the proof
+    /// that no write was lost. Does not raise the stored length.
+    ///
+    /// # Errors
+    /// As [`status`](Self::status).
+    pub async fn prove(&self) -> Result<(), Fault> {
+        let longest = self.stored().await?.map_or(self.declared, |era| era.longest);
+        if !self.is_checked() {
+            return Ok(());
+        }
+        let report = self.check_era(longest).await?;
+        if let Some(failover) = ProvableFailover::of(self.home()?, &report) {
+            prove(self.node.clone(), failover, self.after(PROOF_TIMEOUT)).await;
+        }
+        Ok(())
+    }
+
+    /// Ends the pause of the server and of its slots, even if no client has noticed it yet.
+    /// Returns false if the replication id has changed since `seen` was read.
+    ///
+    /// # Errors
+    /// As [`status`](Self::status).
+    pub async fn end_pause(&self, seen: &PauseStatus) -> Result<bool, Fault> {
+        self.check_era(seen.length.unwrap_or(self.declared)).await?;
+        let change = Amendment::EndPause;
+        if !self.amend_home(seen, change).await? {
+            return Ok(false);
+        }
+        self.amend_slots(&self.recorded_slots().await?, seen, change).await
+    }
+
+    /// Stores the length of future pauses. Returns false if a pause or a new replication id
+    /// prevented that, for the server or for one of its slots.
+    ///
+    /// # Errors
+    /// As [`status`](Self::status).
+    pub async fn set_length(&self, seen: &PauseStatus, longest: Duration) -> Result<bool, Fault> {
+        if seen.pauses() || seen.pauses_if_checked {
+            return Ok(false);
+        }
+        let client = format!("{} pause --set-length", self.node.env().client_name());
+        let change = Amendment::SetLength(PauseLength { longest, client: &client });
+        // No record gets a greater length from `check_era.lua`, which could reopen a finished
+        // pause.
+        let lower = seen.length.unwrap_or(longest).min(longest);
+        let before = self.check_era(lower).await?;
+        // Clients copy a greater length from the server to its slots, so those get it first.
+        if longest > before.longest && !self.set_slots(&before, lower, seen, change).await? {
+            return Ok(false);
+        }
+        if !self.amend_home(seen, change).await? {
+            return Ok(false);
+        }
+        self.set_slots(&self.check_era(lower).await?, lower, seen, change).await
+    }
+
+    /// Brings each slot's record up to date with `server`, and amends it.
+    async fn set_slots(
+        &self,
+        server: &EraReport,
+        longest: Duration,
+        seen: &PauseStatus,
+        change: Amendment<'_>,
+    ) -> Result<bool, Fault> {
+        let slots = self.recorded_slots().await?;
+        let scope = EraScope::Slot(server);
+        let command =
+            |slot| self.call(&era_of(slot), longest.into(), scope).command(ScriptForm::Source);
+        self.for_slots(&slots, command).await?;
+        self.amend_slots(&slots, seen, change).await
+    }
+
+    async fn amend_home(&self, seen: &PauseStatus, change: Amendment<'_>) -> Result<bool, Fault> {
+        let reply = self.ask(amend(self.home()?, true, &seen.history, change)).await?;
+        if self.slots.len() > 1 {
+            self.node.env().sleep_until(self.after(STALE_REPORTS_FOR)).await;
+        }
+        Ok(reply.count() == Some(1))
+    }
+
+    async fn amend_slots(
+        &self,
+        slots: &[u16],
+        seen: &PauseStatus,
+        change: Amendment<'_>,
+    ) -> Result<bool, Fault> {
+        let replies = self.for_slots(slots, |slot| amend(slot, false, &seen.history, change));
+        Ok(replies.await?.iter().all(|(_, reply)| reply.count() == Some(1)))
+    }
+
+    /// Asks each replica what the proof of a failover would ask it.
+    ///
+    /// # Errors
+    /// The primary does not answer INFO and TIME.
+    pub async fn survey_replicas(&self) -> Result<ReplicaSurvey, Fault> {
+        let primary = self.in_time(self.node.connection(Lane::Background)).await?;
+        let status = || self.in_time(status_of(&*primary));
+        let first = status().await?;
+        let slot = self.is_in_cluster().then_some(self.home()?);
+        let addresses = async { Ok(replica_addresses(&*primary, &first, slot).await) };
+        let mut survey = ReplicaSurvey { connected: first.replicas().count(), ..<_>::default() };
+        if self.node.eras().is_some_and(|eras| eras.confirmation.is_some()) {
+            survey.listed =
+                primary.sentinel_readings().iter().flatten().map(|it| it.replicas).max();
+        }
+        for address in self.in_time(addresses).await? {
+            let before = status().await?;
+            match self.in_time(replica_status(self.node.env(), &address)).await {
+                Ok(replica) if replica.follows(&before) => {
+                    let offset = replica.clock_offset(&before, &status().await?);
+                    survey.clock_offsets.insert(replica.run_id().into(), offset);
+                    survey.priorities.extend(replica.priority().map(|it| (address, it)));
+                }
+                Ok(_) => {
+                    let fault = Fault::not_sent("the server there does not follow this primary");
+                    survey.unreachable.push((address, fault));
+                }
+                Err(fault) => survey.unreachable.push((address, fault)),
+            }
+        }
+        Ok(survey)
+    }
+
+    /// Runs `check_era.lua` for the server, and confirms its replicas if the URL asks for that.
+    async fn check_era(&self, longest: Duration) -> Result<EraReport, Fault> {
+        let era = era_of(self.home()?);
+        let client = self.node.env().client_name();
+        let length = PauseLength { longest, client: &client };
+        let replicas = NeededReplicas { count: self.replicas(), linked: Duration::ZERO };
+        let call = EraCall { replicas, ..self.call(&era, length, self.scope()) };
+        let report = self.report(call, ScriptForm::Source).await?;
+        if !report.is_unconfirmed() {
+            return Ok(report);
+        }
+        let mut replies = self.send(&WaitReply::ask(self.replicas(), WAIT_TIMEOUT)).await?;
+        let (Some(info), Some(wait)) = (replies.pop(), replies.pop()) else { return Ok(report) };
+        let followed = WaitReply::parse(wait, info)?;
+        if followed.replicas < self.replicas().into() {
+            return Ok(report);
+        }
+        let mut ages = None;
+        if report.is_early()
+            && let Ok([clients, info]) = <[_; 2]>::try_from(self.send(&SoleGranter::ask()).await?)
+        {
+            ages = SoleGranter::parse(clients, info, Duration::ZERO, self.replicas());
+        }
+        let history = followed.history.as_ref().unwrap_or(&report.history);
+        let linked = SoleGranter::linked_under(ages.as_ref(), Some(history));
+        let confirmed = ReplicaConfirmation::By(history);
+        let call = EraCall { confirmed, replicas: NeededReplicas { linked, ..replicas }, ..call };
+        self.report(call, ScriptForm::Source).await
+    }
+
+    /// Whether a new client checks this server for a pause. It checks a single server only if the
+    /// handshake shows a restart or a pause, so call this after a command.
+    fn is_checked(&self) -> bool {
+        self.node.eras().is_some_and(EraTracker::needs_gate)
+    }
+
+    fn replicas(&self) -> u32 {
+        self.node.eras().map_or(0, |eras| eras.protection.replicas)
+    }
+
+    /// The call of a new client with the operator's URL, before it has counted any replicas.
+    fn call<'a>(&self, key: &'a [u8], length: PauseLength<'a>, scope: EraScope<'a>) -> EraCall<'a> {
+        let eras = self.node.eras();
+        let confirmed = eras.map_or(ReplicaConfirmation::NotNeeded, |eras| eras.confirmed(None));
+        let inherits = matches!(scope, EraScope::Slot(_));
+        let is_young = eras.is_some_and(|eras| eras.presumes_restart(self.node.env().now()));
+        let known = KnownHistory { id: "", has_restarted: is_young && !inherits };
+        EraCall { known, confirmed, ..EraCall::new(key, length, scope) }
+    }
+
+    fn scope(&self) -> EraScope<'_> {
+        match self.node.eras() {
+            Some(eras) if eras.protection.is_by_slot() => {
+                EraScope::Shard(&self.slots[..self.slots.len().min(FORMER_HOME_SLOTS)])
+            }
+            Some(eras) if eras.protection.has_short_pause => EraScope::SingleServer(&NEW_CLIENT),
+            eras => eras.map_or(EraScope::Server, EraTracker::scope),
+        }
+    }
+
+    fn home(&self) -> Result<u16, Fault> {
+        let why = "the slots of this server are unknown: allow this user CLUSTER SLOTS";
+        self.slots.first().copied().ok_or_else(|| Fault::new(FaultKind::Denied, why))
+    }
+
+    async fn stored(&self) -> Result<Option<EraRecord>, Fault> {
+        Ok(self.ask(get_record(self.home()?)).await?.bytes().and_then(EraRecord::parse))
+    }
+
+    /// The slots that have an era record, except the one that describes the server.
+    async fn recorded_slots(&self) -> Result<Vec<u16>, Fault> {
+        let mut recorded = Vec::new();
+        for slots in self.slots.get(1..).unwrap_or_default().chunks(SLOTS_PER_PIPELINE) {
+            let commands: Vec<_> = slots.iter().copied().map(get_record).collect();
+            for (slot, reply) in slots.iter().zip(self.send(&commands).await?) {
+                match reply {
+                    Ok(reply) => {
+                        recorded.extend(reply.bytes().and_then(EraRecord::parse).map(|_| *slot));
+                    }
+                    // The slot is moving, and this server has no record of it.
+                    Err(fault) if fault.is_ask() => {}
+                    Err(fault) => return Err(fault),
+                }
+            }
+        }
+        Ok(recorded)
+    }
+
+    /// Runs the same script for each of `slots`.
+    async fn for_slots(
+        &self,
+        slots: &[u16],
+        command: impl Fn(u16) -> RawCommand,
+    ) -> Result<Vec<(u16, Value)>, Fault> {
+        let mut replies = Vec::new();
+        for slots in slots.chunks(SLOTS_PER_PIPELINE) {
+            let mut commands: Vec<_> = slots.iter().copied().map(&command).collect();
+            send_source_once(&mut commands);
+            for (slot, reply) in slots.iter().zip(self.send(&commands).await?) {
+                replies.push((*slot, reply?));
+            }
+        }
+        Ok(replies)
+    }
+
+    async fn report(&self, call: EraCall<'_>, form: ScriptForm) -> Result<EraReport, Fault> {
+        let report = EraReport::parse(&self.ask(call.command(form)).await?);
+        let unknown = || Fault::new(FaultKind::Denied, NO_REPLICATION_ID);
+        report.filter(|it| !it.history.is_empty()).ok_or_else(unknown)
+    }
+
+    async fn ask(&self, command: RawCommand) -> Result<Value, Fault> {
+        self.send(&[command]).await?.pop().unwrap_or(Ok(Value::Nil))
+    }
+
+    async fn send(&self, commands: &[RawCommand]) -> Result<Vec<Result<Value, Fault>>, Fault> {
+        let sent = self.node.env().now();
+        let replies = self.in_time(async {
+            let mut replies = Vec::new();
+            for reply in self.node.connection(Lane::Background).await?.send(commands) {
+                replies.push(reply.await.0);
+            }
+            Ok(replies)
+        });
+        replies.await.inspect_err(|_| {
+            if let Some(connection) = self.node.current(Lane::Background) {
+                self.node.suspect(&connection, sent, Duration::MAX);
+            }
+        })
+    }
+
+    async fn in_time<T>(&self, work: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
+        let env = self.node.env();
+        let answer = within(env, self.after(env.limits().reply_timeout), work).await;
+        answer.unwrap_or_else(|| Err(Fault::unknown("no answer in time")))
+    }
+
+    fn after(&self, time: Duration) -> Instant {
+        self.node.env().now() + time
+    }
+}

@@ -1,0 +1,12 @@
+//! Whether a held lock is a guard or a timed lock.
+
+/// What a [`HeldLock`](crate::engine::HeldLock) does without being asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HoldMode {
+    /// The watchdog looks after the lease, and a drop releases the lock.
+    Guard,
+    /// A timed lock inside a block. The watchdog looks after the lease, and a drop leaves the lock.
+    InBlock,
+    /// A timed lock outside a block. Nothing is sent, not even at a drop.
+    Idle,
+}

@@ -1,0 +1,74 @@
+//! Explains and reports a failover pause that an acquire has met.
+
+use crate::Instant;
+use crate::engine::connection::{Connection as _, Lane};
+use crate::engine::env::Env;
+use crate::engine::event::{Event, EventKind};
+use crate::engine::failover_state::eras::EraTracker;
+use crate::engine::transport::node::Node;
+use crate::protocol::failover::{self, EraReport, PauseCause, PauseOrigin};
+use crate::protocol::{Fault, Key, LockKeys};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Reports that `node` pauses for `left`, by its reply to a request of `sent`. Returns the fault
+/// that explains the pause. `keys` is needed only in a cluster.
+pub(crate) fn met<E: Env>(
+    node: &Node<E>,
+    keys: Option<&LockKeys>,
+    sent: Instant,
+    left: Duration,
+) -> Fault {
+    let reports = last_reports(node, keys);
+    let origin = reports.as_ref().map(|(server, slot)| PauseOrigin::of(server, slot.as_deref()));
+    let since = reports.filter(|(server, _)| !server.left.is_zero()).map(|it| it.0.since.clone());
+    let env = node.env();
+    let eras = node.eras();
+    let restart = eras.and_then(|eras| eras.restart.as_ref());
+    let may_evict = node.current(Lane::Callers).is_some_and(|it| it.facts().may_evict);
+    let full_pause = |origin| failover::fault_at(&env.address(), left, origin, may_evict);
+    let fault = match origin.unwrap_or(PauseOrigin::Unknown) {
+        _ if restart.is_some_and(|it| it.on_pause(sent, left)) => {
+            failover::short_fault_at(&env.address(), left)
+        }
+        PauseOrigin::Server(PauseCause::Restart) | PauseOrigin::Unknown
+            if eras.is_some_and(|it| it.is_young_by_clock(sent)) =>
+        {
+            failover::clock_fault_at(&env.address(), left)
+        }
+        PauseOrigin::Server(PauseCause::Restart) | PauseOrigin::Unknown
+            if eras.is_some_and(EraTracker::may_be_first_start) =>
+        {
+            failover::first_start_fault_at(&env.address(), left)
+        }
+        PauseOrigin::Server(PauseCause::Restart) | PauseOrigin::Unknown
+            if eras.is_some_and(|it| it.protection.has_short_pause) =>
+        {
+            full_pause(PauseOrigin::Server(PauseCause::Restart))
+        }
+        origin if eras.is_some_and(|it| it.protection.is_by_slot()) => {
+            full_pause(origin.in_cluster())
+        }
+        origin => full_pause(origin),
+    };
+    report(env, since, fault.clone());
+    fault
+}
+
+/// Reports the pause that `fault` explains. The event has no key, because it is about the server.
+pub(crate) fn report(env: &impl Env, since: Option<String>, fault: Fault) {
+    let kind = EventKind::Paused { server: env.address(), since, fault };
+    env.report(Event { key: Key::new(b""), label: "".into(), kind });
+}
+
+/// The last replies of `check_era.lua` about the server and, in a cluster, about the lock's slot.
+fn last_reports<E: Env>(
+    node: &Node<E>,
+    keys: Option<&LockKeys>,
+) -> Option<(Arc<EraReport>, Option<Arc<EraReport>>)> {
+    let eras = node.eras()?;
+    let connection = node.current(Lane::Callers)?.id();
+    let keys = if eras.protection.is_by_slot() { keys } else { None };
+    let slot = keys.and_then(|keys| eras.cache.get(Lane::Callers, connection, keys.slot())?.report);
+    Some((eras.cache.server_report(Lane::Callers, connection)?, slot))
+}
