@@ -7,48 +7,74 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
+/// The deadline of a lease that is lost. Every reading of the clock is later.
+const ALREADY_LOST: Instant = Instant(0);
+
 /// Polls `lost`, and returns when its lease ends unless `waker` is woken before.
 ///
 /// The caller compares that with the clock, because after a stall of the process it may run before
 /// the timer that completes `lost`.
 pub(super) fn poll_deadline(lost: &mut Lost, waker: &Waker) -> Instant {
-    let poll = |lost: &mut Lost| Pin::new(lost).poll(&mut Context::from_waker(waker)).is_ready();
-    if poll(lost) {
-        return Instant(0);
+    let is_lost = |lost: &mut Lost| Pin::new(lost).poll(&mut Context::from_waker(waker)).is_ready();
+    if is_lost(lost) {
+        return ALREADY_LOST;
     }
-    // The timer may have marked the lease as lost since that poll.
-    let deadline = lost.lease().held_until();
-    deadline.unwrap_or_else(|| if poll(lost) { Instant(0) } else { Instant::NEVER })
+    match lost.lease().held_until() {
+        Some(deadline) => deadline,
+        // The timer has marked the lease as lost since the first poll.
+        None if is_lost(lost) => ALREADY_LOST,
+        // A released lease is never lost.
+        None => Instant::NEVER,
+    }
 }
 
 /// Watches many leases, and reads them only after a change or at their earliest deadline.
 pub(super) struct MultiWatch {
     leases: Vec<Lost>,
+    /// The earliest deadline when the leases were last read.
     deadline: Instant,
     relay: Arc<Relay>,
 }
 
-/// The waker of the watching task. A wake-up takes it, so `None` means that a lease has changed.
+/// The waker of all leases, which passes a wake-up on to the watching task.
 #[derive(Default)]
-struct Relay(Mutex<Option<Waker>>);
+struct Relay(Mutex<Reading>);
+
+/// Whether [`MultiWatch`] has to read its leases.
+#[derive(Default)]
+enum Reading {
+    /// They were never read, or one has changed since.
+    #[default]
+    Outdated,
+    /// None has changed. The task is woken when one does.
+    Current { task: Waker },
+}
+
+impl Relay {
+    /// Returns the former reading, whose waker must be woken or dropped outside the mutex.
+    fn replace(&self, reading: Reading) -> Reading {
+        std::mem::replace(&mut lock(&self.0), reading)
+    }
+}
 
 impl Wake for Relay {
     fn wake(self: Arc<Self>) {
-        let task = lock(&self.0).take();
-        task.into_iter().for_each(Waker::wake);
+        if let Reading::Current { task } = self.replace(Reading::Outdated) {
+            task.wake();
+        }
     }
 }
 
 impl MultiWatch {
     pub(super) fn new(leases: Vec<Lost>) -> Self {
-        Self { leases, deadline: Instant(0), relay: Arc::default() }
+        Self { leases, deadline: Instant::NEVER, relay: Arc::default() }
     }
 
     /// As [`poll_deadline`], for the lease that ends first. Only a time that has passed at `now` is
     /// exact, since a renewal wakes nobody.
     pub(super) fn poll_deadline(&mut self, now: Instant, waker: &Waker) -> Instant {
-        let previous = lock(&self.relay.0).replace(waker.clone());
-        if previous.is_none() || self.deadline <= now {
+        let former = self.relay.replace(Reading::Current { task: waker.clone() });
+        if matches!(former, Reading::Outdated) || self.deadline <= now {
             let relay = Waker::from(self.relay.clone());
             let deadlines = self.leases.iter_mut().map(|lost| poll_deadline(lost, &relay));
             self.deadline = deadlines.min().unwrap_or(Instant::NEVER);

@@ -88,47 +88,56 @@ mod decode {
         fn sections<T: PemObject>(&self, kind: &str) -> Result<Vec<T>, String> {
             let bytes = self.read()?;
             let text = String::from_utf8_lossy(&bytes);
-            let name = kind.to_lowercase();
             let mut found = Vec::new();
-            let mut pieces = text.split("-----BEGIN ");
-            let mut is_comment = is_commented(pieces.next().unwrap_or_default());
-            for piece in pieces {
-                let is_skipped = std::mem::replace(&mut is_comment, is_commented(piece));
-                let Some((label, rest)) = piece.split_once("-----") else { continue };
-                if is_skipped || !label.ends_with(kind) {
-                    continue;
-                }
-                if label.starts_with("ENCRYPTED")
-                    || rest.contains("Proc-Type:") && kind != "CERTIFICATE"
-                {
-                    return Err(self.error(ENCRYPTED));
-                }
-                let Some((body, _)) = rest.split_once("-----END ") else {
-                    return Err(self.error(format!("a {name} has no END line: is it cut off?")));
-                };
-                let mut body = body.replace("\\n", "").replace("\\r", "");
-                body.retain(|sign| !sign.is_whitespace());
-                let clean = format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
-                let section = T::pem_slice_iter(clean.as_bytes()).next().transpose();
-                found.extend(
-                    section.map_err(|_| self.error(format!("a {name} is not valid base64")))?,
-                );
+            for (label, rest) in begun_sections(&text).filter(|(label, _)| label.ends_with(kind)) {
+                found.extend(decode(kind, label, rest).map_err(|cause| self.error(cause))?);
             }
-            if !found.is_empty() {
-                return Ok(found);
+            if found.is_empty() {
+                let name = kind.to_lowercase();
+                let hint = other_format(kind, &bytes, &text);
+                return Err(self.error(format!("no {name} in PEM form is in it{hint}")));
             }
-            let hint = match &*bytes {
-                [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02, ..] => {
-                    " (it looks like DER or PKCS #12: convert it with openssl)"
-                }
-                [b'L', b'S', b'0', b't', ..] => " (it is encoded once more: use `base64 -d`)",
-                _ if kind == "CERTIFICATE" && text.contains("BEGIN TRUSTED CERTIFICATE") => {
-                    " (it has OpenSSL's form TRUSTED CERTIFICATE: convert each certificate with \
-                     `openssl x509 -in FILE -out NEW_FILE`)"
-                }
-                _ => "",
-            };
-            Err(self.error(format!("no {name} in PEM form is in it{hint}")))
+            Ok(found)
+        }
+    }
+
+    /// The label of each BEGIN marker that is not commented out, and the text up to the next one.
+    fn begun_sections(text: &str) -> impl Iterator<Item = (&str, &str)> {
+        let pieces = text.split("-----BEGIN ");
+        let around_markers = pieces.clone().zip(pieces.skip(1));
+        let active = around_markers.filter(|(before, _)| !is_commented(before));
+        active.filter_map(|(_, after)| after.split_once("-----"))
+    }
+
+    /// Decodes a section from `rest`, the text after its BEGIN marker.
+    fn decode<T: PemObject>(kind: &str, label: &str, rest: &str) -> Result<Option<T>, String> {
+        let name = kind.to_lowercase();
+        let has_encryption_header = kind != "CERTIFICATE" && rest.contains("Proc-Type:");
+        if label.starts_with("ENCRYPTED") || has_encryption_header {
+            return Err(ENCRYPTED.to_owned());
+        }
+        let Some((body, _)) = rest.split_once("-----END ") else {
+            return Err(format!("a {name} has no END line: is it cut off?"));
+        };
+        let mut body = body.replace("\\n", "").replace("\\r", "");
+        body.retain(|sign| !sign.is_whitespace());
+        let clean = format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
+        let section = T::pem_slice_iter(clean.as_bytes()).next().transpose();
+        section.map_err(|_| format!("a {name} is not valid base64"))
+    }
+
+    /// A hint for input that has no section of `kind`, or an empty text.
+    fn other_format(kind: &str, bytes: &[u8], text: &str) -> &'static str {
+        match bytes {
+            [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02, ..] => {
+                " (it looks like DER or PKCS #12: convert it with openssl)"
+            }
+            [b'L', b'S', b'0', b't', ..] => " (it is encoded once more: use `base64 -d`)",
+            _ if kind == "CERTIFICATE" && text.contains("BEGIN TRUSTED CERTIFICATE") => {
+                " (it has OpenSSL's form TRUSTED CERTIFICATE: convert each certificate with \
+                 `openssl x509 -in FILE -out NEW_FILE`)"
+            }
+            _ => "",
         }
     }
 
