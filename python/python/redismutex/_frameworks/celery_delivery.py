@@ -24,7 +24,7 @@ from .celery_task import (
     requeue_later,
     time_limited_wait,
 )
-from .celery_unique import MARKER_HEADER, marker_of
+from .celery_unique import MARKER_HEADER, Markers, marker_of
 
 if TYPE_CHECKING:
     from ..celery import MutexTask
@@ -50,7 +50,15 @@ class _TaskDelivery:
     """One call of a task. It acquires the lock, and waits while a predecessor holds the lock: an
     earlier attempt of the task, or the task that sent it."""
 
-    def __init__(self, task: MutexTask, mutex: _TaggedMutex, key: str) -> None:
+    def __init__(
+        self,
+        task: MutexTask,
+        mutex: _TaggedMutex,
+        key: str,
+        markers: Markers,
+        mutex_with: Callable[..., _TaggedMutex],
+    ) -> None:
+        """`mutex_with` makes a mutex like `mutex`, but with the settings that it is given."""
         request = task.request
         self.mutex = mutex
         self.name = log_name(task)
@@ -62,6 +70,7 @@ class _TaskDelivery:
         self.guards: list[Guard] = []
         self._task = task
         self._key = key
+        self._markers = markers
         self._options = mutex._mutex_inner.options
         # Whether a finished marker is that of a duplicate, and not of earlier work under this id.
         self._heeds_marker = False
@@ -75,7 +84,7 @@ class _TaskDelivery:
         ids = [request.id] if task.mutex_on_busy == "retry" else [request.id, request.parent_id]
         self._predecessors = [f":{_digest(one)}:" for one in ids if one is not None]
         # The mutex of the claim and the marker, to which `min_hold` does not apply.
-        self._own_mutex = task._mutex(min_hold=0, max_hold=None) if self._options.min_hold else mutex
+        self._own_mutex = mutex_with(min_hold=0, max_hold=None) if self._options.min_hold else mutex
         self._tag = mutex._tag = self._own_mutex._tag = f":{_digest(request.id)}:{request.retries}"
         self._marker = f"redismutex-finished{self._tag}"
         # If a task sends itself under its own id, each delivery is new work, not a duplicate.
@@ -96,7 +105,7 @@ class _TaskDelivery:
             # The header decides, because `mutex_unique_for` may have been removed since the send.
             if self._from_broker and (queued := marker_of(self._task.request)):
                 try:
-                    self._task._queued_markers.free_before_body(queued)
+                    self._markers.free_before_body(queued)
                 except BaseException:
                     _release_unused(guard)
                     raise
@@ -156,7 +165,7 @@ class _TaskDelivery:
                 marker = self._own_mutex.try_acquire(self._marker, expiry=expiry, limit=None)
             except MutexPausedError:
                 # A failover pause protects holders of lost locks, and a marker is no lock.
-                marker = self._task._queued_markers.acquire_despite_pause(self._marker, expiry)
+                marker = self._markers.acquire_despite_pause(self._marker, expiry)
         except MutexError as error:
             logger.warning("a duplicate of %s would run again: %s", self.name, error)
             return
