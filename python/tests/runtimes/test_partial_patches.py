@@ -16,34 +16,7 @@ PARTS = ("socket", "select", "thread", "time")
 SUBSETS = [" ".join(it) for size in (1, 2, 3) for it in itertools.combinations(PARTS, size)]
 LIBRARIES = ["eventlet", "gevent"]
 
-PATCHED = (
-    LIMITS
-    + """
-import sys
-url, key, library, parts = sys.argv[1:]
-parts = parts.split()
-if library == "eventlet":
-    import eventlet as green
-    green.monkey_patch(**dict.fromkeys(parts, True))
-    join = lambda greenlets: [one.wait() for one in greenlets]
-    import redis._parsers.hiredis as parser; parser._HAS_POLL &= "select" not in parts
-else:
-    import gevent as green, gevent.monkey
-    [getattr(gevent.monkey, f"patch_{part}")() for part in parts]
-    join = lambda greenlets: green.joinall(greenlets, raise_error=True)
-import os, threading, time, redis
-from redismutex import BlockTimeExceedError, Lock, RedisMutex
-conn = redis.from_url(url)
-mutex = RedisMutex(conn, **PATIENT)
-
-def until_waiting(count, name=key):
-    until = time.monotonic() + PATIENCE / 3
-    while (waiting := conn.zcard(f"redismutex:{{{name}}}:queue")) != count:
-        assert time.monotonic() < until, f"{waiting} waiters, not {count}"
-        green.sleep(0.002)
-"""
-)
-
+PATCHED = LIMITS + read_program("partial_patch_setup")
 TAKES_TURNS = read_program("partial_patch_turns")
 
 
@@ -132,7 +105,8 @@ def test_first_sleeps_are_short_so_that_a_short_wait_is_quick(server, key):
     run(SLEEPS, server, key, "gevent", "time")
 
 
-WAYS = read_program("partial_patch_ways")
+# A thread that has never yielded has no hub, and so waits as any other thread does.
+STARTS_HUB = "green.sleep(0)\n"
 
 FREE = """
 from redismutex._transport import threaded_wait
@@ -157,7 +131,7 @@ assert not others
 def test_greenlet_does_not_yield_when_lock_is_free(server, key, library):
     with Relay(server.port, round_trip=0.05) as relay:
         relay.url += f"?socket_timeout={PATIENCE}"
-        run(WAYS + FREE, relay, key, library, "time")
+        run(STARTS_HUB + FREE, relay, key, library, "time")
 
 
 EXPIRED = """
@@ -239,7 +213,7 @@ except LockLost:
     "script", [EXPIRED, AGED, TOO_LATE, LOST_TURN], ids=["expired", "aged", "block time is over", "lost turn"]
 )
 def test_grant_is_checked_when_hub_was_blocked(server, key, library, script):
-    run(WAYS + script, server, key, library, "time")
+    run(STARTS_HUB + script, server, key, library, "time")
 
 
 OUTAGE = """
@@ -270,7 +244,7 @@ assert waits_of(lambda name: optional.get_or_compute(name, bytes, ttl=1)) == []
 def test_first_try_adds_no_time_when_server_is_silent(server, key):
     with Relay(server.port) as relay:
         relay.fall_silent()
-        run(WAYS + OUTAGE, relay, key, "gevent", "time")
+        run(STARTS_HUB + OUTAGE, relay, key, "gevent", "time")
 
 
 REFUSED = """
@@ -283,7 +257,7 @@ for way, acquire in ways(**PATIENT).items():
 
 
 def test_call_waits_when_first_try_meets_a_fault(own_server, key):
-    run(WAYS + REFUSED, own_server(), key, "gevent", "time")
+    run(STARTS_HUB + REFUSED, own_server(), key, "gevent", "time")
 
 
 DELAYED = """
@@ -298,7 +272,7 @@ with mutex.acquire(key, block_time=3):
 
 @pytest.mark.timed
 def test_block_time_begins_after_first_try_when_that_is_delayed(own_server, key):
-    run(WAYS + DELAYED, own_server(), key, "gevent", "time")
+    run(STARTS_HUB + DELAYED, own_server(), key, "gevent", "time")
 
 
 OVERTAKING = """
@@ -313,7 +287,7 @@ for way in ("token", "all"):
 
 def test_no_try_overtakes_waiters_of_a_quorum_when_call_has_a_token_or_several_keys(server, own_server, key):
     voters = [own_server().url for _ in range(3)]
-    run(f"{WAYS}voters = {voters}{OVERTAKING}", server, key, "gevent", "time")
+    run(f"{STARTS_HUB}voters = {voters}{OVERTAKING}", server, key, "gevent", "time")
 
 
 BURST = """
@@ -332,7 +306,7 @@ join(waiters)
 
 @pytest.mark.timed
 def test_burst_of_waiters_blocks_hub_only_once_when_they_have_tokens(server, key):
-    run(WAYS + BURST, server, key, "gevent", "time")
+    run(STARTS_HUB + BURST, server, key, "gevent", "time")
 
 
 EXITS_BESIDE_WAITERS = """

@@ -2,25 +2,64 @@ use super::*;
 use crate::net::config::{Login as ParsedLogin, Topology};
 use proptest::collection::vec;
 use proptest::prelude::*;
+use proptest::sample::select;
 
 const HAS_TLS: bool = cfg!(feature = "tls-rustls-no-provider");
+/// The port of the hosts that name none.
+const COMMON_PORT: u16 = 7;
 
 fn parsed(address: &Address) -> Result<Topology, String> {
     Topology::parse(&address.to_url()?)
 }
 
-/// The servers, the four parts of the logins, and the TLS names of the servers and the Sentinels.
-fn configuration(mut topology: Topology) -> (String, [String; 4], [Option<Vec<String>>; 2]) {
-    let sentinel = match &topology {
-        Topology::Sentinel { login, .. } => login.clone(),
-        _ => ParsedLogin::default(),
-    };
-    let (servers, is_sentinel) =
-        (topology.to_string(), matches!(topology, Topology::Sentinel { .. }));
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Kind {
+    Single,
+    Cluster,
+    Sentinel,
+    UnixSocket,
+}
+
+const KINDS: &[Kind] = if cfg!(unix) {
+    &[Kind::Single, Kind::Cluster, Kind::Sentinel, Kind::UnixSocket]
+} else {
+    &[Kind::Single, Kind::Cluster, Kind::Sentinel]
+};
+
+#[derive(Clone, Copy, Debug)]
+enum HostForm {
+    Bare,
+    WithPort,
+    Url,
+}
+
+/// The parts of a [`Topology`] that an address decides. A missing part of a login is empty.
+#[derive(Debug, PartialEq)]
+struct Configuration {
+    servers: String,
+    user: String,
+    password: String,
+    sentinel_user: String,
+    sentinel_password: String,
+    tls_names: Option<Vec<String>>,
+    sentinel_tls_names: Option<Vec<String>>,
+}
+
+fn configuration(mut topology: Topology) -> Configuration {
     let access = topology.access_mut().clone();
-    let logins = [access.login.user, access.login.password, sentinel.user, sentinel.password];
-    let tls = [access.tls, if is_sentinel { access.sentinel_tls } else { None }];
-    (servers, logins.map(Option::unwrap_or_default), tls.map(|it| Some(it?.names.to_vec())))
+    let (sentinel_login, sentinel_tls) = match &topology {
+        Topology::Sentinel { login, .. } => (login.clone(), access.sentinel_tls),
+        _ => (ParsedLogin::default(), None),
+    };
+    Configuration {
+        servers: topology.to_string(),
+        user: access.login.user.unwrap_or_default(),
+        password: access.login.password.unwrap_or_default(),
+        sentinel_user: sentinel_login.user.unwrap_or_default(),
+        sentinel_password: sentinel_login.password.unwrap_or_default(),
+        tls_names: access.tls.map(|tls| tls.names.to_vec()),
+        sentinel_tls_names: sentinel_tls.map(|tls| tls.names.to_vec()),
+    }
 }
 
 /// A host as a configuration has it, and as a URL does.
@@ -30,10 +69,11 @@ fn host() -> impl Strategy<Value = (String, String)> {
         any::<Ipv6Addr>().prop_map(|ip| (ip.to_string(), format!("[{ip}]"))),
         Just(("fe80::1%25".to_owned(), "[fe80::1%2525]".to_owned())),
     ];
-    (name, 1..=u16::MAX, 0..3).prop_map(|((bare, in_url), port, form)| match form {
-        0 => (bare, format!("{in_url}:7")),
-        1 => (format!("{in_url}:{port}"), format!("{in_url}:{port}")),
-        _ => (format!("redis://{in_url}:{port}/"), format!("{in_url}:{port}")),
+    let form = select(&[HostForm::Bare, HostForm::WithPort, HostForm::Url][..]);
+    (name, 1..=u16::MAX, form).prop_map(|((bare, in_url), port, form)| match form {
+        HostForm::Bare => (bare, format!("{in_url}:{COMMON_PORT}")),
+        HostForm::WithPort => (format!("{in_url}:{port}"), format!("{in_url}:{port}")),
+        HostForm::Url => (format!("redis://{in_url}:{port}/"), format!("{in_url}:{port}")),
     })
 }
 
@@ -45,22 +85,23 @@ proptest! {
     #[test]
     fn address_and_url_that_say_the_same_give_the_same_configuration(
         hosts in vec(host(), 1..4),
-        kind in 0..if cfg!(unix) { 4 } else { 3 },
+        kind in select(KINDS),
         logins in prop::array::uniform4("[@:/?#&%+=, \\\\\"'\n\0a-c0-9é😀]{0,8}"),
         name in "[a-c/?#%@ =é]{1,6}",
         database in any::<u32>(),
         (tls, sentinel_tls) in any::<(bool, bool)>(),
     ) {
-        let (tls, sentinel_tls) = (tls && HAS_TLS && kind != 3, sentinel_tls && HAS_TLS);
+        let tls = tls && HAS_TLS && kind != Kind::UnixSocket;
+        let sentinel_tls = sentinel_tls && HAS_TLS;
         let (fields, in_url): (Vec<_>, Vec<_>) = hosts.into_iter().unzip();
         let [user, password, sentinel_user, sentinel_password] = &logins;
         let scheme = if tls { "rediss" } else { "redis" };
         let login = format!("{}:{}@", in_hex(user), in_hex(password));
         let all = in_url.join(",");
         let (address, url) = match kind {
-            0 => (Address::single(&fields[0]), format!("{scheme}://{login}{}/{database}", in_url[0])),
-            1 => (Address::cluster(&fields), format!("{scheme}+cluster://{login}{all}/{database}")),
-            2 => (
+            Kind::Single => (Address::single(&fields[0]), format!("{scheme}://{login}{}/{database}", in_url[0])),
+            Kind::Cluster => (Address::cluster(&fields), format!("{scheme}+cluster://{login}{all}/{database}")),
+            Kind::Sentinel => (
                 Address::sentinel(&fields, &name)
                     .sentinel_login(&**sentinel_user, &**sentinel_password)
                     .sentinel_tls(sentinel_tls),
@@ -70,12 +111,13 @@ proptest! {
                     in_hex(&name), in_hex(sentinel_user), in_hex(sentinel_password),
                 ),
             ),
-            _ => (Address::unix(format!("/{name}x")), format!("unix://{login}/{}x?db={database}", in_hex(&name))),
+            Kind::UnixSocket => (Address::unix(format!("/{name}x")), format!("unix://{login}/{}x?db={database}", in_hex(&name))),
         };
-        let address = address.port(7).database(database).login(&**user, &**password).tls(tls);
+        let address = address.port(COMMON_PORT).database(database).login(&**user, &**password).tls(tls);
         let from_fields = configuration(parsed(&address).unwrap());
         prop_assert_eq!(&from_fields, &configuration(Topology::parse(&url).unwrap()));
-        prop_assert_eq!(&from_fields.1[..2], &logins[..2]);
+        prop_assert_eq!(&from_fields.user, user);
+        prop_assert_eq!(&from_fields.password, password);
     }
 }
 
