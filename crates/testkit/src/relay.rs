@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use crate::server::Port;
 use crate::{Server, eventually};
 
+const NO_PANIC: &str = "no thread panics with the lock";
+
 /// The first byte of a TLS handshake.
 const TLS_RECORD: u8 = 0x16;
 
@@ -93,7 +95,7 @@ impl Relay {
 
     /// Changes the latency of the data, but not that of TCP's handshake.
     pub fn set_round_trip(&self, round_trip: Duration) {
-        *self.link.round_trip.lock().unwrap() = round_trip;
+        *self.link.round_trip.lock().expect(NO_PANIC) = round_trip;
     }
 
     /// Discards all further traffic of the open connections, even a close. New ones work.
@@ -103,19 +105,20 @@ impl Relay {
 
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.listener.lock().unwrap().is_some()
+        self.listener.lock().expect(NO_PANIC).is_some()
     }
 
     /// Ends [`close`](Self::close).
     pub fn open(&self) {
         let (listener, link) = (self.port.listen().expect("a reserved port"), self.link.clone());
         link.is_closing.store(false, Ordering::SeqCst);
-        *self.listener.lock().unwrap() = Some(thread::spawn(move || link.accept_all(&listener)));
+        *self.listener.lock().expect(NO_PANIC) =
+            Some(thread::spawn(move || link.accept_all(&listener)));
     }
 
     /// Closes all connections, and lets the system refuse new ones.
     pub fn close(&self) {
-        let Some(listener) = self.listener.lock().unwrap().take() else { return };
+        let Some(listener) = self.listener.lock().expect(NO_PANIC).take() else { return };
         self.link.is_closing.store(true, Ordering::SeqCst);
         // Wakes the thread that waits for connections.
         let _ = TcpStream::connect(self.address());
@@ -133,14 +136,19 @@ impl Drop for Relay {
 
 impl Link {
     fn each_flow(&self, action: impl Fn(&Flow)) {
-        self.flows.lock().unwrap().iter().filter_map(Weak::upgrade).for_each(|it| action(&it));
+        self.flows
+            .lock()
+            .expect(NO_PANIC)
+            .iter()
+            .filter_map(Weak::upgrade)
+            .for_each(|it| action(&it));
     }
 
     fn accept_all(self: Arc<Self>, listener: &TcpListener) {
         let clients = listener.incoming().flatten();
         for client in clients.take_while(|_| !self.is_closing.load(Ordering::SeqCst)) {
             let flow = Arc::new(Flow { client, is_forgotten: AtomicBool::new(false) });
-            self.flows.lock().unwrap().push(Arc::downgrade(&flow));
+            self.flows.lock().expect(NO_PANIC).push(Arc::downgrade(&flow));
             let link = self.clone();
             // If the server is gone, the client's connection closes.
             thread::spawn(move || link.serve(&flow));
@@ -181,7 +189,8 @@ impl Link {
             let mut buffer = vec![0; 16 * 1024];
             loop {
                 let length = from.read(&mut buffer).unwrap_or(0);
-                let due = Instant::now().max(established) + *self.round_trip.lock().unwrap() / 2;
+                let due =
+                    Instant::now().max(established) + *self.round_trip.lock().expect(NO_PANIC) / 2;
                 if chunks.send((due, buffer[..length].to_vec())).is_err() || length == 0 {
                     break;
                 }

@@ -238,7 +238,7 @@ async fn let_expire(mutex: &AnyMutex, key: &str, guard: &mut AnyGuard, lease: Du
     let mut shortened = guard.extend(lease).await;
     // In a stall, the guard's new lease can end before the request is sent. The old one then stays.
     if matches!(shortened, Err(Error::Lost { .. })) {
-        shortened = mutex.extend_by_token(key, &guard.value(), lease).await;
+        shortened = mutex.extend_by_token(key, guard.value(), lease).await;
     }
     assert!(matches!(shortened, Ok(()) | Err(Error::Lost { .. })), "{shortened:?}");
 }
@@ -257,7 +257,7 @@ pub(crate) async fn each_share_has_its_own_lease(setting: &Setting) {
     assert!(is_refused(&light, &key).await, "the late release has freed no permit");
 
     // An adopted share keeps its permits, and its giver alone loses.
-    let mut adopted = mutex.adopt(&key, &heir.value()).await.unwrap();
+    let mut adopted = mutex.adopt(&key, heir.value()).await.unwrap();
     assert!(matches!(heir.extend(LONG_LEASE).await, Err(Error::Lost { .. })));
     survivor.extend(LONG_LEASE).await.unwrap();
     assert_eq!(usage(&mutex, &key).await, (2, 3, 0));
@@ -293,7 +293,7 @@ pub(crate) async fn waiters_do_not_poll_while_shares_are_renewed(setting: &Setti
     let share = enqueue(setting, &semaphore.with_label(labels[1]), &key).await;
 
     let (seen, shares) = (setting.at(&key), format!("redismutex:{{{key}}}:shares"));
-    let lease_end = || seen.cmd(&["ZSCORE", &shares, &holders[1].value()]).text().unwrap();
+    let lease_end = || seen.cmd(&["ZSCORE", &shares, holders[1].value()]).text().unwrap();
     let (monitor, begun, first_end) = (setting.at(&key).monitor(), Instant::now(), lease_end());
     let mut requests = Vec::new();
     while lease_end() == first_end {
