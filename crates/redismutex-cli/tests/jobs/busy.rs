@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{Bench, Running, eventually, output, patience, read, start};
+use redismutex_testkit::PATIENCE;
 use std::time::{Duration, Instant};
 
 #[test]
@@ -37,6 +38,21 @@ fn a_wait_ends_when_its_time_is_over_and_not_before() {
     assert!(started.elapsed() >= Duration::from_millis(390));
     // What gave up has left no place in the queue.
     assert!(bench.server.admin().keys_matching("*queue").is_empty());
+}
+
+/// The id in a queue entry begins with the waiter's block time in seconds.
+#[test]
+fn wait_reaches_the_server_less_the_time_to_connect() {
+    const ID_SECOND: u64 = 10u64.pow(14);
+    let bench = Bench::new("told");
+    let _held = bench.hold(&[]);
+    let _waiter = start(bench.run(&["--wait", "1000"], &["true"]));
+    let admin = bench.server.admin();
+    assert!(eventually(|| !admin.keys_matching("*queue").is_empty()));
+    let entries = admin.cmd(&["ZRANGE", &admin.keys_matching("*queue")[0], "0", "0"]);
+    let entry = entries.parts()[0].text().unwrap();
+    let id: u64 = entry.split(' ').nth(4).unwrap().parse().unwrap();
+    assert!((1000 - PATIENCE.as_secs()..=1000).contains(&(id / ID_SECOND)), "{entry}");
 }
 
 #[test]
