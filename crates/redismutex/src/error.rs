@@ -515,7 +515,7 @@ impl Error {
         match failure {
             AcquireError::Busy { waited } => Self::of_busy(key.as_bytes(), waited),
             AcquireError::Fault(fault) => {
-                Self::of_fault(Some(key), fault).during(Operation::Acquire)
+                Self::of_fault(Some(key), fault.of_acquisition()).during(Operation::Acquire)
             }
         }
     }

@@ -39,7 +39,7 @@ def test_skip_tells_of_a_failed_run_and_its_retry(conn, key, caplog):
     mutex = RedisMutex(conn, label="web-3", **PATIENT)
     turn = mutex.once(key, cron=YEARLY)
     assert not mutex.once(key, cron=YEARLY)
-    assert 'is still running on "web-3"' in caplog.text
+    assert 'began on "web-3" and has recorded no end' in caplog.text
     turn.finish(3)
     assert not mutex.once(key, cron=YEARLY)
     assert 'failed with exit code 3 on "web-3"; hint: another attempt needs retries=1' in caplog.text

@@ -41,7 +41,8 @@ pub(crate) enum Command {
     /// again. `lead` exits when the command exits by itself.
     ///
     /// Keep the service in the foreground: a daemon that forks keeps running without the lock, and
-    /// `lead` can only warn of that. There is a systemd unit for it in docs/integrations/cron.md.
+    /// `lead` can only warn of that. There is a systemd unit for it in
+    /// docs/integrations/systemd.md.
     ///
     /// When `lead` gets the lock after it has logged a wait, a loss or an outage, it logs a line
     /// such as `acquired lock "leader-scheduler" after 2h`. So a standby's log shows when it took
@@ -148,6 +149,10 @@ impl Command {
 /// It lists the last runs of `once` too, and changes nothing. docs/operations/slow-requests.md
 /// explains the output. Keys and labels are escaped, and are cut to 120 columns or to fit the
 /// terminal.
+///
+/// The exit code `died` means that a run's lock ended before the run had recorded a result. Its
+/// host may have died, or the run may have succeeded while Redis was down. `still running` means
+/// only that the lock has not expired.
 ///
 /// If a server or a shard does not answer, `ls` exits with 69 after 3 to 6 seconds, but still lists
 /// the locks of the other shards. With --watch it keeps running, and shows how old its data is. On

@@ -35,6 +35,8 @@ pub(crate) enum Event<'a> {
         obstacle: Option<String>,
         /// Whether the wait met a long hold, a long queue or a key without expiry.
         cause: Option<String>,
+        /// The rest of the holder's lease, if this command has `--min-hold`.
+        kept_for: Option<Duration>,
         quiet: bool,
     },
     /// The server is unavailable, and `--on-unavailable run` starts the command.
@@ -128,11 +130,18 @@ impl Event<'_> {
         let keys = locks.keys();
         let is_hold = env::is_background_hold();
         match self {
-            Self::Busy { key, holder, obstacle, cause, quiet: false } => {
+            Self::Busy { key, holder, obstacle, cause, kept_for, quiet: false } => {
                 let holder = holder.as_deref().unwrap_or("someone else");
                 let obstacle = obstacle.as_ref().map(|it| format!("{it}: ")).unwrap_or_default();
                 let cause = cause.as_ref().map(|it| format!(". It {it}")).unwrap_or_default();
-                let cause = format!("it is busy: {obstacle}held by {holder}{cause}");
+                let mut cause = format!("it is busy: {obstacle}held by {holder}{cause}");
+                if let Some(left) = kept_for {
+                    cause += &format!(
+                        ". With --min-hold, a holder may have finished; the lock expires in {} \
+                         unless it is renewed",
+                        text::span(*left)
+                    );
+                }
                 Some(not_acquired(&LockNames::of([key]), &cause))
             }
             Self::Acquired { quiet: false, .. } | Self::HadTurn { quiet: false, .. } => {

@@ -59,7 +59,9 @@ pub(super) fn skip_reason(run: &LastRun, retry: Retry) -> String {
     let state = match run.exit_code {
         Some(0) => format!("already succeeded on {host}"),
         Some(code) => format!("already failed with exit code {code} on {host}"),
-        None if run.is_running => format!("is still running on {host}"),
+        None if run.is_running => {
+            format!("began on {host} and has recorded no end, but its lock has not expired")
+        }
         None => format!("started on {host}, but lost its lock or died without recording a result"),
     };
     let has_failed = run.exit_code.map_or(!run.is_running, |code| code != 0);

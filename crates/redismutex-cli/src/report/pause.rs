@@ -11,6 +11,10 @@ use std::time::Duration;
 pub(crate) const JUST_STARTED: &str =
     "the server has just started, and the URL has after_restart=always_pause";
 
+/// Whom a pause concerns, if the URL has `after_failover=grant_at_once`.
+pub(crate) const SKIPPED: &str =
+    "only other clients wait, because this URL skips the pause with after_failover=grant_at_once";
+
 /// A time in which free locks are not granted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pause {

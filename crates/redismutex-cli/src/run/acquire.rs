@@ -355,5 +355,6 @@ fn busy(args: &RunArgs, key: &OsStr, cause: Option<String>, mutex: &RedisMutex, 
     let cause = if lease == Some(None) { Some("has no expiry".to_owned()) } else { cause };
     let wanted = args.share.share().ok().flatten();
     let obstacle = wanted.zip(inspection).and_then(|(wanted, it)| obstacle(wanted, &it));
-    report.emit(&Event::Busy { key, holder, obstacle, cause, quiet });
+    let kept_for = lease.flatten().filter(|_| args.min_hold.is_some_and(|it| !it.is_zero()));
+    report.emit(&Event::Busy { key, holder, obstacle, cause, kept_for, quiet });
 }

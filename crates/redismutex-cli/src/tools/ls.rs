@@ -11,7 +11,7 @@ use crate::exit::{Failure, print_error};
 use crate::report::last_run;
 use crate::server::connect;
 use crate::text;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 use terminal_size::{Width, terminal_size_of};
@@ -25,6 +25,7 @@ const SHORTEST_LABEL: usize = 12;
 const SHORTEST_KEY: usize = 10;
 /// Without a terminal, a lasting error is logged again at this interval.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+const DIED_LEGEND: &str = "died: the run recorded no result, and may still have succeeded";
 const PATTERN_HINT: &str = "another library's lock is listed only while a redismutex client waits \
                             for it. To see all, give a pattern such as 'jobs:*'";
 
@@ -143,6 +144,11 @@ impl ListPrinter {
             if !snapshot.runs.is_empty() {
                 writeln!(out)?;
                 write_table(out, last_runs(&snapshot.runs))?;
+            }
+            // A script may parse the table, so only a person gets the legend.
+            let has_no_result = |it: &RunRecord| it.last.exit_code.is_none() && !it.last.is_running;
+            if snapshot.runs.iter().any(has_no_result) && io::stdout().is_terminal() {
+                writeln!(out, "\n{DIED_LEGEND}")?;
             }
             snapshot.pause.iter().try_for_each(|pause| writeln!(out, "\n{pause}"))?;
             if snapshot.is_paced && self.in_place {

@@ -5,11 +5,12 @@ use super::json::{JsonRecord, cause_name};
 use super::output::Stdout;
 use crate::args::PauseArgs;
 use crate::exit::{BUSY, Failure, fault_of, print_error};
-use crate::report::pause::JUST_STARTED;
+use crate::report::pause::{JUST_STARTED, SKIPPED};
 use crate::server::{connect, deployment, summaries};
 use crate::text::{clean, span};
 use redismutex::Error;
 use redismutex::unstable::pause::{PauseStatus, Primary};
+use redismutex_core::AfterFailover;
 use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::failover::PauseCause;
 use std::io::{self, IsTerminal as _, Write};
@@ -23,7 +24,8 @@ const SENTINEL_TIMEOUT: Duration = Duration::from_secs(15);
 const SENTINEL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 const RISK: &str = "ending the pause is safe only if every holder from before the failover or \
-                    restart has stopped: otherwise two clients may hold the same lock";
+                    restart has stopped: otherwise two clients may hold the same lock. Do not end \
+                    it after a server's first start, or clients that move there later do not pause";
 
 /// The pause of one primary, or why it could not be read.
 type Reading = Result<PauseStatus, Error>;
@@ -147,6 +149,10 @@ pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
     let is_for_person = !args.json && io::stdout().is_terminal();
     if !has_action && is_for_person && survey.answers.len() > 1 {
         writeln!(text, "{}", survey.verdict(primaries.len()))?;
+    }
+    let is_skipped = deployment(&args.server)?.after_failover == Some(AfterFailover::GrantAtOnce);
+    if !has_action && is_for_person && survey.pauses() && is_skipped {
+        writeln!(text, "{SKIPPED}")?;
     }
     match &outcome {
         Ok(note) if !note.is_empty() && code == 0 && !args.json => writeln!(text, "{note}")?,
@@ -276,7 +282,9 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
     if !status.left.is_zero() {
         let remark = match status.cause {
             _ if status.is_young => &format!(": {JUST_STARTED}"),
-            _ if status.is_provable => "; --prove ends it if nothing was lost",
+            _ if status.is_provable => {
+                "; if it was planned and the former primary still runs, --prove can end it"
+            }
             // A slot that arrives brings another replication id too.
             Some(PauseCause::Restart | PauseCause::Failover) if primary.is_in_cluster() => {
                 ", or a slot move"

@@ -56,7 +56,10 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
             writeln!(out, "{name} has changed hands meanwhile")?;
             out.flush()?;
         }
-        let situation = format!("{name} is held by {owner}, which may still be working");
+        let situation = format!(
+            "{name} is held by {owner}, which may still be working, or may have ended and left the \
+             lock, as --min-hold does"
+        );
         if !args.yes && !confirm(&situation, "Take it away?")? {
             writeln!(out, "{name} stays with {owner}")?;
             return Ok(NOT_RELEASED);

@@ -25,6 +25,7 @@ mod help;
 mod hiding_proxy;
 mod inspect;
 mod json;
+mod known_facts;
 mod limits;
 mod long_wait;
 mod ls;

@@ -308,7 +308,7 @@ impl Acquisition {
                 Error::Busy { key, waited: self.started.until(now) }
             }
             Failure::Unavailable(fault) | Failure::Permanent(fault) => {
-                Error::Fault { key, fault, operation: Operation::Acquire }
+                Error::Fault { key, fault: fault.of_acquisition(), operation: Operation::Acquire }
             }
         }
     }

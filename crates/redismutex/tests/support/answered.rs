@@ -24,4 +24,5 @@ fn is_timeout(message: &str) -> bool {
     message.contains("no reply from")
         || message.ends_with("in time")
         || message.contains(" in time: ")
+        || message.contains(" in time; ")
 }

@@ -1,0 +1,52 @@
+//! The tools state no guess as a fact, and their advice heeds the user's URL.
+
+use crate::support::{Terminal, call, row, until};
+use redismutex::blocking::RedisMutex;
+use redismutex_testkit::{LONG_LEASE, Server};
+
+#[test]
+fn busy_lock_with_min_hold_may_have_a_finished_holder() {
+    let server = Server::start();
+    let job = ["run", "-n", "--min-hold", "10m", "k", "true"];
+    call(&server.url(), &job).code(0);
+    call(&server.url(), &job).code(1).stderr_has("With --min-hold, a holder may have finished");
+}
+
+#[test]
+fn ls_explains_a_run_without_a_result_only_on_a_terminal() {
+    let server = Server::start();
+    let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).connect().unwrap();
+    let _turn = mutex.once("k", 10_000 * LONG_LEASE).unwrap();
+    server.admin().del("k");
+    let for_script = call(&server.url(), &["ls"]).stdout_has("died").stdout;
+    assert!(!for_script.contains("no result"), "{for_script}");
+    Terminal::call(&server.url(), &["ls"]).shows("died: the run recorded no result");
+}
+
+#[test]
+fn url_that_skips_a_pause_is_not_told_to_wait() {
+    let server = Server::start();
+    let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).connect().unwrap();
+    mutex.acquire("k").unwrap().release().unwrap();
+    server.restart_empty();
+    until("it pauses", || {
+        let _ = mutex.try_acquire("k");
+        mutex.inspect("k").is_ok_and(|seen| seen.settles.is_some())
+    });
+    call(&server.url(), &["doctor"]).stdout_has("and wait");
+    let skipping = server.url() + "&after_failover=grant_at_once";
+    let said = call(&skipping, &["doctor"]).stdout_has("this URL skips the pause").stdout;
+    assert!(!said.contains("and wait"), "{said}");
+    Terminal::call(&skipping, &["pause"]).shows("this URL skips the pause");
+}
+
+#[test]
+fn doctor_promises_no_pause_to_a_user_without_info() {
+    let server = Server::start();
+    let promise = "each start of Redis pauses";
+    assert!(row(&call(&server.url(), &["doctor"]), "url").contains(promise));
+    server.admin().cmd(&["ACL", "SETUSER", "default", "-info"]);
+    let said = call(&server.url(), &["doctor"]);
+    assert!(!row(&said, "url").contains(promise), "{said:?}");
+    assert!(row(&said, "url").contains("mend the warning"), "{said:?}");
+}
