@@ -21,6 +21,7 @@ from support.waiting import PATIENCE, eventually
 
 PAGE = "operations/production.md"
 TEXT = (ROOT / "docs" / PAGE).read_text()
+CRON = (ROOT / "docs/integrations/cron.md").read_text()
 RESTART, OUTAGE = 0, 20
 NIGHTLY_PAUSE = 60
 both_faults = pytest.mark.parametrize("downtime", [RESTART, OUTAGE])
@@ -34,8 +35,8 @@ def locks():
     server.end()
 
 
-def documented_url(pattern, server):
-    return replaced(re.search(pattern, TEXT, re.MULTILINE)[1], "locks.internal:6379", f"127.0.0.1:{server.port}")
+def documented_url(pattern, text, server):
+    return replaced(re.search(pattern, text, re.MULTILINE)[1], "locks.internal:6379", f"127.0.0.1:{server.port}")
 
 
 def crash(server, downtime):
@@ -58,8 +59,9 @@ def test_laptop(own_server, downtime):
 
 @both_faults
 def test_web_service(locks, quiet_server, tmp_path, monkeypatch, downtime):
-    monkeypatch.setenv("REDISMUTEX_URL", documented_url("^export REDISMUTEX_URL='(.*)'", locks))
-    text = replaced(example(PAGE, "A web service"), '{"shipped": order}', "await asyncio.to_thread(checkpoint)")
+    monkeypatch.setenv("REDISMUTEX_URL", documented_url(r"^\| One server without .*`(.*)`", TEXT, locks))
+    recipe = example("integrations/web.md", "A request that waits")
+    text = replaced(recipe, '{"shipped": order}', "await asyncio.to_thread(checkpoint)")
     # `serve` would add the times of the tests after `renew=True`.
     with serve(replaced(text, "renew=True", "renew = True"), quiet_server, tmp_path) as site:
         running = site.begin("/orders/1/ship")
@@ -77,10 +79,10 @@ def test_web_service(locks, quiet_server, tmp_path, monkeypatch, downtime):
 @both_faults
 @pytest.mark.parametrize("moment", ["at its start", "while it runs"])
 def test_nightly_job_runs_once(locks, tmp_path, request, downtime, moment):
-    _, *options, _ = shlex.split(re.search(r"^5 3 \* \* \* (.*)", TEXT, re.MULTILINE)[1])
+    _, *options, _ = shlex.split(re.search(r"^5 3 \* \* \* (.*)", CRON, re.MULTILINE)[1])
     job = "echo began >> log; until [ -e end ]; do sleep 0.2; done; echo ended >> log"
     command = [Path(sys.executable).with_name("redismutex"), *options, "sh", "-c", job]
-    environment = {**os.environ, "REDISMUTEX_URL": documented_url("^REDISMUTEX_URL=(.*)", locks)}
+    environment = {**os.environ, "REDISMUTEX_URL": documented_url(r"^REDISMUTEX_URL=(.*)\n5 3 ", CRON, locks)}
     if moment == "at its start":
         locks.kill()
     hosts = [subprocess.Popen(command, cwd=tmp_path, env=environment) for _ in range(3)]

@@ -51,6 +51,28 @@ pub(super) fn for_readers(text: &str) -> String {
     text.replace("```rust,no_run\n", "```rust\n")
 }
 
+/// Puts each paragraph that begins with "For Python" or "For Rust", and the block after it, into a
+/// tab. The repository's Markdown has no tabs.
+pub(super) fn with_language_tabs(text: &str) -> String {
+    let mut page = String::new();
+    let mut is_in_tab = false;
+    let mut previous = "";
+    for (line, is_code) in lines(text) {
+        let begins = |language: &&str| line.starts_with(&format!("For {language}"));
+        let language = ["Python", "Rust"].into_iter().find(begins);
+        if let Some(language) = language.filter(|_| !is_code && previous.is_empty()) {
+            page += &format!("=== \"{language}\"\n\n");
+            is_in_tab = true;
+        }
+        let indent = if is_in_tab && !line.is_empty() { "    " } else { "" };
+        page += &format!("{indent}{line}\n");
+        let ends_block = line == "```";
+        is_in_tab &= !ends_block;
+        previous = line;
+    }
+    page
+}
+
 /// Each line, and whether it belongs to a fenced block.
 fn lines(text: &str) -> impl Iterator<Item = (&str, bool)> {
     text.lines().scan(false, |is_in_block, line| {
@@ -62,7 +84,7 @@ fn lines(text: &str) -> impl Iterator<Item = (&str, bool)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{anchors, for_readers, map_links, unlink_empty};
+    use super::{anchors, for_readers, map_links, unlink_empty, with_language_tabs};
 
     #[test]
     fn links_are_mapped_except_in_code() {
@@ -75,6 +97,13 @@ mod tests {
     fn a_link_without_a_target_becomes_its_text() {
         let text = "[a](x) [b\nc]() [`d`]()\n```\ne[0]()\n```\n";
         assert_eq!(unlink_empty(text), "[a](x) b\nc `d`\n```\ne[0]()\n```\n");
+    }
+
+    #[test]
+    fn paragraph_for_a_language_and_its_block_become_a_tab() {
+        let text = "For Rust:\n\n```sh\na\n```\n\nBoth.\n";
+        let tabs = "=== \"Rust\"\n\n    For Rust:\n\n    ```sh\n    a\n    ```\n\nBoth.\n";
+        assert_eq!(with_language_tabs(text), tabs);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::links::{anchors, for_readers, map_links, unlink_empty};
+use super::links::{anchors, for_readers, map_links, unlink_empty, with_language_tabs};
 use crate::check::tree;
 use crate::run::{self, Result, read};
 
@@ -33,6 +33,11 @@ pub(super) const RUSTDOC: &str = "rustdoc/";
 
 /// The folders of the site whose pages are reached by links, and not by the menu.
 const OUTSIDE_MENU: &[&str] = &["internals/", "changelog/", "examples/"];
+
+/// Pages that only lead on to their subject. A released message or README names their addresses.
+const FORWARDS: &[&str] = &["concepts/two-holders.md", "reference/rare-conditions.md"];
+
+const TUTORIAL: &str = "start/tutorial.md";
 
 /// A page that only the site has, because in the repository its links would be dead.
 const TO_RUSTDOC: &str = "# Rust API\n\nIf you have not taken a lock yet, begin with \
@@ -80,14 +85,20 @@ pub(super) fn all(root: &Path) -> Result<Vec<Page>> {
             })
         });
         let Some(place) = place(file) else { continue };
-        pages.push(Page { place, content: for_readers(&unlink_empty(&text)).into_bytes() });
+        let text = for_readers(&unlink_empty(&text));
+        let text = if place == TUTORIAL { with_language_tabs(&text) } else { text };
+        pages.push(Page { place, content: text.into_bytes() });
     }
     dead.extend(missing_in_menu(root, &pages)?);
     dead.extend(missing_in_index(&files, &documents[INDEX]));
     let pages_of_docs = documents.keys().filter(|file| file.starts_with("docs/") && *file != INDEX);
-    let orphans = pages_of_docs.filter(|file| !linked.contains(*file));
+    let orphans = pages_of_docs.filter(|file| !linked.contains(*file) && !is_forward(file));
     dead.extend(orphans.map(|file| format!("{file}: no other document links to it")));
     if dead.is_empty() { Ok(pages) } else { Err(format!("dead links:\n{}", dead.join("\n"))) }
+}
+
+fn is_forward(file: &str) -> bool {
+    FORWARDS.contains(&file.strip_prefix("docs/").unwrap_or(file))
 }
 
 /// Lists pages without a menu entry, and entries without a page.
@@ -98,7 +109,7 @@ fn missing_in_menu(root: &Path, pages: &[Page]) -> Result<Vec<String>> {
     let gone = menu.iter().filter(|place| !places.contains(place));
     let unlisted = places.iter().filter(|place| {
         let is_outside = OUTSIDE_MENU.iter().any(|folder| place.starts_with(folder));
-        place.ends_with(".md") && !is_outside && !menu.contains(place)
+        place.ends_with(".md") && !is_outside && !is_forward(place) && !menu.contains(place)
     });
     let gone = gone.map(|place| format!("docs/zensical.toml: {place}: there is no such page"));
     let unlisted = unlisted.map(|place| format!("docs/zensical.toml: {place} is not in `nav`"));

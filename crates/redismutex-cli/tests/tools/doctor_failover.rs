@@ -23,11 +23,11 @@ fn assert_verdict_is_bad(terminal: &Terminal) {
     assert!(!terminal.shown().contains("Locks work"), "{}", terminal.shown());
 }
 
-/// Compares the recommended parameters with the line of production.md that has this `start`.
+/// Compares the recommended parameters with the row of production.md that has this `start`.
 fn assert_recommends_the_documented_url(output: &CommandOutput, start: &str) {
     let page = include_str!("../../../../docs/operations/production.md");
     let documented = page.lines().find(|line| line.starts_with(start)).unwrap();
-    let query = |text: &str| text.split_once('?')?.1.split([' ', '\'']).next().map(str::to_owned);
+    let query = |text: &str| text.split_once('?')?.1.split([' ', '`']).next().map(str::to_owned);
     assert_eq!(query(row(output, "url")), query(documented), "{output:?}");
     assert!(row(output, "url").contains("need redismutex 2.8"), "{output:?}");
 }
@@ -37,15 +37,12 @@ fn doctor_recommends_the_settings_to_copy() {
     let primary = Server::start();
     assert_recommends_the_documented_url(
         &call(&primary.bare_url(), &["doctor"]),
-        "export REDISMUTEX_URL",
+        "| One server without",
     );
     let _replicas = [(); 2].map(|()| Server::replica_of(&primary));
-    assert_recommends_the_documented_url(&call(&primary.bare_url(), &["doctor"]), "redis://host");
+    assert_recommends_the_documented_url(&call(&primary.bare_url(), &["doctor"]), "| [A managed");
     let sentinel = ManualSentinel::start(primary.address());
-    assert_recommends_the_documented_url(
-        &call(&sentinel.bare_url(), &["doctor"]),
-        "redis+sentinel:",
-    );
+    assert_recommends_the_documented_url(&call(&sentinel.bare_url(), &["doctor"]), "| [Sentinel]");
 
     let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.bare_url());
     let output = call(&own, &["doctor"]);
@@ -167,7 +164,10 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
         recommended.ends_with("?expiry=15&longest_lease=27&after_restart=always_pause"),
         "{output:?}"
     );
-    assert!(row(&output, "margin").starts_with("warning"), "{output:?}");
+    // Only a `longest_lease` in the URL cuts the default expiry.
+    assert!(!output.stdout.contains("margin"), "{output:?}");
+    let cut = call(&format!("{url}?longest_lease=27"), &["doctor"]);
+    assert!(row(&cut, "margin").starts_with("warning"), "{cut:?}");
     let advised = call(recommended, &["doctor"]);
     assert!(row(&advised, "unplanned").contains("27s"));
     assert!(!advised.stdout.contains("margin"), "{advised:?}");

@@ -290,7 +290,7 @@ fn commands_of_the_units_succeed() {
 
 #[test]
 fn command_of_the_leader_in_a_container_is_that_of_the_unit() {
-    let blocks = blocks(&root().join("docs/integrations/cron.md"));
+    let blocks = blocks(&root().join("docs/integrations/systemd.md"));
     let recipe = blocks.iter().find(|block| block.text.starts_with("ExecStart=docker")).unwrap();
     let arguments = recipe.text.lines().nth(1).unwrap();
     let command = format!("redismutex {}", arguments.trim());

@@ -102,6 +102,8 @@ fn the_guide_names_no_option_that_is_not_there() {
     let pages = [
         "integrations/containers.md",
         "integrations/cron.md",
+        "integrations/systemd.md",
+        "integrations/ci.md",
         "operations/monitoring.md",
         "guides/once.md",
         "concepts/waiting.md",
@@ -138,7 +140,8 @@ fn cron_recipe_uses_an_absolute_path() {
     assert!(line.contains("/usr/local/bin/redismutex "), "{line}");
     let install = text.find("(../start/install.md#the-command-line)").unwrap();
     assert!(install < text.find("```cron").unwrap(), "how to get it comes first");
-    assert!(text.contains("- run: cargo install"), "a new CI runner does not have it");
+    let pipelines = document("integrations/ci.md");
+    assert!(pipelines.contains("- run: cargo install"), "a new CI runner does not have it");
 }
 
 #[test]
