@@ -208,3 +208,13 @@ def test_once_succeeds_if_only_its_release_fails(quiet_server, key, monkeypatch,
     with turn:
         pass
     assert "could not release lock" in caplog.text
+
+
+@pytest.mark.timed
+def test_once_that_ends_in_an_outage_says_that_only_its_record_is_missing(own_server, key, caplog):
+    server = own_server()
+    turn = RedisMutex(server.url, expiry=3).once(key, 10**8)
+    with pytest.raises(LockLost, match="ran to its end, but that is not recorded"), turn:
+        server.kill()
+    assert "had ended within the lease" in caplog.text
+    assert "not protected" not in caplog.text

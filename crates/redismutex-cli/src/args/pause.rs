@@ -27,6 +27,9 @@ use std::time::Duration;
 /// still take, and `doctor` says whether it applies. If the pause cannot be read, the same words go
 /// to standard error. This wait does not change the exit code, and `--end` does not end it.
 ///
+/// A new client also waits until a server that has restarted with its data is 3 seconds old. The
+/// command does not show that wait.
+///
 /// A node of a cluster cannot tell the arrival of a slot apart from a restart or a failover. So in
 /// a cluster the line adds "or a slot move", and `cause` in JSON is `restart` or `failover`.
 #[derive(Args)]

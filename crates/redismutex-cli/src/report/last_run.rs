@@ -93,6 +93,14 @@ pub(crate) fn took(run: &LastRun) -> Option<Duration> {
     Some(run.ended?.duration_since(run.started).unwrap_or_default())
 }
 
+/// Explains [`unfinished_state`] to a person. Scripts parse those words, so they stay.
+pub(crate) fn legend(run: &LastRun) -> Option<&'static str> {
+    run.exit_code.is_none().then_some(match run.is_running {
+        true => "still running: the run's lock has not expired, but its host may have died",
+        false => "died: the run recorded no result, and may still have succeeded",
+    })
+}
+
 /// The text shown for a run that has no exit code.
 pub(crate) fn unfinished_state(run: &LastRun) -> &'static str {
     if run.is_running { "still running" } else { "died" }

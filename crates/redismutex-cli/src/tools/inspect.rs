@@ -10,7 +10,7 @@ use crate::report::last_run;
 use crate::report::pause::LockState;
 use crate::server::connect;
 use crate::text::{ago, span};
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
 pub(crate) fn run(args: &InspectArgs) -> Result<u8, Failure> {
@@ -54,6 +54,8 @@ fn write_text(out: &mut dyn Write, key: &[u8], lock: &LockState) -> io::Result<(
     if let Some(run) = &inspection.last_run {
         let began = ago(run.started, inspection.server_time);
         lines.push(("last run", format!("{began} ago by {}", last_run::sentence(run))));
+        let legend = last_run::legend(run).filter(|_| io::stdout().is_terminal());
+        lines.extend(legend.map(|legend| ("note", legend.to_owned())));
     }
     write_fields(out, &lines)?;
 

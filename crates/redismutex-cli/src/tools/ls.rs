@@ -11,6 +11,7 @@ use crate::exit::{Failure, print_error};
 use crate::report::last_run;
 use crate::server::connect;
 use crate::text;
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
@@ -25,7 +26,6 @@ const SHORTEST_LABEL: usize = 12;
 const SHORTEST_KEY: usize = 10;
 /// Without a terminal, a lasting error is logged again at this interval.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-const DIED_LEGEND: &str = "died: the run recorded no result, and may still have succeeded";
 const PATTERN_HINT: &str = "another library's lock is listed only while a redismutex client waits \
                             for it. To see all, give a pattern such as 'jobs:*'";
 
@@ -145,10 +145,9 @@ impl ListPrinter {
                 writeln!(out)?;
                 write_table(out, last_runs(&snapshot.runs))?;
             }
-            // A script may parse the table, so only a person gets the legend.
-            let has_no_result = |it: &RunRecord| it.last.exit_code.is_none() && !it.last.is_running;
-            if snapshot.runs.iter().any(has_no_result) && io::stdout().is_terminal() {
-                writeln!(out, "\n{DIED_LEGEND}")?;
+            if io::stdout().is_terminal() {
+                let legends = snapshot.runs.iter().filter_map(|it| last_run::legend(&it.last));
+                BTreeSet::from_iter(legends).iter().try_for_each(|it| writeln!(out, "{it}"))?;
             }
             snapshot.pause.iter().try_for_each(|pause| writeln!(out, "\n{pause}"))?;
             if snapshot.is_paced && self.in_place {

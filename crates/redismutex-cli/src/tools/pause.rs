@@ -24,8 +24,9 @@ const SENTINEL_TIMEOUT: Duration = Duration::from_secs(15);
 const SENTINEL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 const RISK: &str = "ending the pause is safe only if every holder from before the failover or \
-                    restart has stopped: otherwise two clients may hold the same lock. Do not end \
-                    it after a server's first start, or clients that move there later do not pause";
+                    restart has stopped: otherwise two clients may hold the same lock. On a newly \
+                    installed server, wait instead: if it later replaces another, clients would \
+                    not pause";
 
 /// The pause of one primary, or why it could not be read.
 type Reading = Result<PauseStatus, Error>;
@@ -34,11 +35,13 @@ type Reading = Result<PauseStatus, Error>;
 struct Survey<'a> {
     answers: Vec<(&'a Primary, PauseStatus)>,
     failure: Option<u8>,
+    /// Whether the URL has `after_failover=grant_at_once`.
+    skips_pause: bool,
 }
 
 impl<'a> Survey<'a> {
-    fn of(primaries: &'a [Primary], readings: Vec<Reading>) -> Self {
-        let mut survey = Self { answers: Vec::new(), failure: None };
+    fn of(primaries: &'a [Primary], readings: Vec<Reading>, skips_pause: bool) -> Self {
+        let mut survey = Self { answers: Vec::new(), failure: None, skips_pause };
         primaries.iter().zip(readings).for_each(|(primary, status)| survey.add(primary, status));
         survey
     }
@@ -95,7 +98,7 @@ impl<'a> Survey<'a> {
     fn write(&self, out: &mut dyn Write, as_json: bool) -> io::Result<()> {
         self.answers.iter().try_for_each(|(primary, status)| match as_json {
             true => JsonRecord::pause(primary.address(), status).write(out),
-            false => describe(out, primary, status),
+            false => describe(out, primary, status, self.skips_pause),
         })
     }
 }
@@ -132,7 +135,8 @@ fn read(args: &PauseArgs) -> Result<(Vec<Primary>, Vec<Reading>), Failure> {
 
 pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
     let (primaries, readings) = read(args)?;
-    let mut survey = Survey::of(&primaries, readings);
+    let skips_pause = deployment(&args.server)?.after_failover == Some(AfterFailover::GrantAtOnce);
+    let mut survey = Survey::of(&primaries, readings, skips_pause);
     let outcome = match args.set_length {
         Some(length) => set_length(&mut survey, length, args.yes)?,
         None if args.end => end(&mut survey, args.yes)?,
@@ -149,10 +153,6 @@ pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
     let is_for_person = !args.json && io::stdout().is_terminal();
     if !has_action && is_for_person && survey.answers.len() > 1 {
         writeln!(text, "{}", survey.verdict(primaries.len()))?;
-    }
-    let is_skipped = deployment(&args.server)?.after_failover == Some(AfterFailover::GrantAtOnce);
-    if !has_action && is_for_person && survey.pauses() && is_skipped {
-        writeln!(text, "{SKIPPED}")?;
     }
     match &outcome {
         Ok(note) if !note.is_empty() && code == 0 && !args.json => writeln!(text, "{note}")?,
@@ -176,7 +176,7 @@ fn proved(survey: &Survey<'_>) -> Outcome {
     if !survey.pauses() {
         return Ok("no pause: a former primary may be restarted now".into());
     }
-    Err(match survey.answers.iter().any(|(_, status)| status.is_provable) {
+    let why = match survey.answers.iter().any(|(_, status)| status.is_provable) {
         true => {
             "no proof that the failover lost no writes, so new locks stay paused; hint: after a \
              crash or a plain SENTINEL FAILOVER, wait. After a planned failover, do not restart \
@@ -187,8 +187,8 @@ fn proved(survey: &Survey<'_>) -> Outcome {
             "no proof can end the wait for a server that has just started; hint: wait"
         }
         false => "no proof can end this pause; hint: wait until it is over",
-    }
-    .into())
+    };
+    Err(if survey.skips_pause { format!("{why}; {SKIPPED}") } else { why.into() })
 }
 
 /// Shows the servers and asks `question`. Returns false if the user declines.
@@ -207,8 +207,8 @@ fn end(survey: &mut Survey<'_>, is_confirmed: bool) -> Result<Outcome, Failure> 
         false => (
             format!("no pause is known, but a client from before a restart may begin one; {RISK}"),
             "Prevent it?",
-            "no pause was running. Recorded that an earlier restart or failover begins none when \
-             its clients return; a later one pauses as usual",
+            "no pause was running. Clients that return from an earlier restart or failover will \
+             begin none. A later restart or failover pauses as usual",
         ),
     };
     if !is_confirmed && !agrees(survey, &risk, question)? {
@@ -262,7 +262,12 @@ fn store_length(survey: &mut Survey<'_>, length: Duration) -> Outcome {
     ))
 }
 
-fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io::Result<()> {
+fn describe(
+    out: &mut dyn Write,
+    primary: &Primary,
+    status: &PauseStatus,
+    skips_pause: bool,
+) -> io::Result<()> {
     let address = primary.address();
     let left = span(status.left);
     let state = match status {
@@ -327,8 +332,10 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
         writeln!(out, "  wait    {wait}")?;
     }
     let is_running = !status.left.is_zero() && !status.is_pending && !status.waits_for_replicas;
-    // A server whose clock was set back stays young for each new process.
-    if is_running && !status.is_young {
+    if skips_pause && !status.left.is_zero() {
+        writeln!(out, "  hint    {SKIPPED}")?;
+    } else if is_running && !status.is_young {
+        // A server whose clock was set back stays young for each new process.
         writeln!(out, "  hint    wait: the pause ends by itself")?;
     }
     Ok(())
@@ -338,8 +345,9 @@ fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io:
 fn fallback_wait(primary: &Primary) -> Option<String> {
     let left = span(primary.fallback_wait()?);
     Some(format!(
-        "the server has just started, so if it refuses a client's scripts or a command in them, \
-         that client takes no free lock for {left} more; `pause --end` does not end this wait"
+        "only a client whose scripts or commands the server refuses takes no free lock for {left} \
+         more, because the server has just started; `pause --end` does not end this wait, and \
+         `doctor` says whether it applies to this user"
     ))
 }
 

@@ -13,10 +13,11 @@ fn busy_lock_with_min_hold_may_have_a_finished_holder() {
 }
 
 #[test]
-fn ls_explains_a_run_without_a_result_only_on_a_terminal() {
+fn run_without_a_result_is_explained_only_on_a_terminal() {
     let server = Server::start();
     let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).connect().unwrap();
     let _turn = mutex.once("k", 10_000 * LONG_LEASE).unwrap();
+    Terminal::call(&server.url(), &["inspect", "k"]).shows("its host may have died");
     server.admin().del("k");
     let for_script = call(&server.url(), &["ls"]).stdout_has("died").stdout;
     assert!(!for_script.contains("no result"), "{for_script}");
@@ -37,7 +38,8 @@ fn url_that_skips_a_pause_is_not_told_to_wait() {
     let skipping = server.url() + "&after_failover=grant_at_once";
     let said = call(&skipping, &["doctor"]).stdout_has("this URL skips the pause").stdout;
     assert!(!said.contains("and wait"), "{said}");
-    Terminal::call(&skipping, &["pause"]).shows("this URL skips the pause");
+    call(&skipping, &["pause"]).stdout_has("this URL skips the pause");
+    call(&skipping, &["pause", "--prove"]).stderr_has("this URL skips the pause");
 }
 
 #[test]

@@ -137,7 +137,9 @@ pub(super) fn advice(server: Option<&Server>, settings: &[(&str, &str)]) -> Stri
         each.collect::<Vec<_>>().join(", and ")
     };
     match server.and_then(|server| configured(server, settings.first()?.0)) {
-        Some(_) => format!("CONFIG SET {}", joined(" ")),
+        Some(_) => {
+            format!("CONFIG SET {}, and keep that in the server's configuration", joined(" "))
+        }
         None => format!(
             "set {} in your provider's settings, or in the server's configuration file",
             joined(" to ")

@@ -17,10 +17,10 @@ pub(super) fn examine(settings: &Deployment, has_short_pause: bool) -> Option<Fi
         "grant_at_once: a restart or failover can give two holders; hint: remove that setting, \
          unless running twice is harmless"
     } else if has_short_pause {
-        "your present URL can allow two holders after a crash; hint: use the URL of the check url"
+        "your present URL can allow two holders after a crash; hint: use the URL in the row `url`"
     } else if !protects_new_client(settings) {
         "your present URL can allow two holders after a crash, because a new client takes a \
-         server that has lost its data for a new one; hint: use the URL of the check url"
+         server that has lost its data for a new one; hint: use the URL in the row `url`"
     } else {
         return None;
     };

@@ -18,7 +18,7 @@ pub(super) fn examine(numbers: &[(String, u64)]) -> Vec<Finding> {
         let (_, number) = numbers.iter().find(|it| it.0 == name && looks_like_millis(it.1))?;
         let text = format!(
             "times in the URL are seconds, so with {name}={number} {cost} for {}; hint: write \
-             {name}={number}ms if you mean milliseconds, also in the URL of the check url",
+             {name}={number}ms if you mean milliseconds, also in the URL of the row `url`",
             span(Duration::from_secs(*number))
         );
         Some(Finding::warning(CHECK, text))

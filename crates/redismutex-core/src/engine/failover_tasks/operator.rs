@@ -498,7 +498,8 @@ impl<E: Env> Primary<E> {
 
     async fn report(&self, call: EraCall<'_>, form: ScriptForm) -> Result<EraReport, Fault> {
         let report = EraReport::parse(&self.ask(call.command(form)).await?);
-        let unknown = || Fault::new(FaultKind::Denied, NO_REPLICATION_ID);
+        let remedy = "allow this user +info, or connect to the server without a proxy";
+        let unknown = || Fault::new(FaultKind::Denied, NO_REPLICATION_ID).with_hint(remedy);
         report.filter(|it| !it.history.is_empty()).ok_or_else(unknown)
     }
 
