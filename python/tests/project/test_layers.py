@@ -14,9 +14,10 @@ from support.host import ROOT
 
 PACKAGE = ROOT / "python/python/redismutex"
 PAGE = (ROOT / "docs/internals/architecture.md").read_text(encoding="utf-8")
+SECTION = PAGE.split("## The layers of the Python package\n")[1]
 LAYERS = {
     module: int(layer)
-    for layer, modules in re.findall(r"^\| (\d+) \| (`.*?`) \|", PAGE, re.MULTILINE)
+    for layer, modules in re.findall(r"^\| (\d+) \| (`.*?`) \|", SECTION, re.MULTILINE)
     for module in re.findall(r"`(\w+)`", modules)
 }
 FILES = [file.relative_to(PACKAGE) for file in PACKAGE.rglob("*") if file.suffix in (".py", ".pyi")]
