@@ -1,12 +1,14 @@
 """Ends each kind of wait by one kind of time limit, and prints the outcomes as JSON."""
 
 import asyncio
+import collections
 import ctypes
 import json
 import signal
 import sys
 import threading
 import time
+import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 import redis
@@ -104,6 +106,30 @@ def comes_about(holds, seconds):
     return False
 
 
+def place_of_wait(thread):
+    """Where `thread` is, or `None` in code that may lose an exception or is not our wait."""
+    innermost = sys._current_frames().get(thread)
+    if innermost is None:
+        return None
+    frames = [frame for frame, _ in traceback.walk_stack(innermost)]
+    libraries = {frame.f_globals.get("__name__", "").partition(".")[0] for frame in frames}
+    starts_thread = any(frame.f_code is threading.Thread.start.__code__ for frame in frames)
+    if starts_thread or libraries & {"importlib", "_frozen_importlib", "logging", "redis"}:
+        return None
+    return innermost.f_code, innermost.f_lineno
+
+
+def let_wait_begin(thread, outcomes):
+    """Returns when `thread` has stayed in one place for the length of the limit, or has ended."""
+    places = collections.deque(maxlen=len(ticks(LIMIT_SECONDS)))
+
+    def is_at_rest():
+        places.append(place_of_wait(thread))
+        return places[0] is not None and places.count(places[0]) == places.maxlen
+
+    assert comes_about(lambda: outcomes or is_at_rest(), PATIENCE)
+
+
 def outcome_of(wait, key):
     try:
         return f"returned {wait(key)!r}"
@@ -117,14 +143,15 @@ def by_async_exception(wait, key):
     outcomes = []
     thread = threading.Thread(target=lambda: outcomes.append(outcome_of(wait, key)), daemon=True)
     thread.start()
-    comes_about(lambda: outcomes, LIMIT_SECONDS)
+    let_wait_begin(thread.ident, outcomes)
     ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread.ident), ctypes.py_object(TimeLimit))
     return outcomes[0] if comes_about(lambda: outcomes, GRACE_SECONDS) else "went on"
 
 
 def in_main_thread(interrupt, wait, key):
     def limit_wait():
-        if not comes_about(lambda: outcomes, LIMIT_SECONDS):
+        let_wait_begin(threading.main_thread().ident, outcomes)
+        if not outcomes:
             interrupt(threading.main_thread().ident)
         return comes_about(lambda: outcomes, GRACE_SECONDS)
 

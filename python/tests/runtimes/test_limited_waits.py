@@ -16,7 +16,7 @@ from support.runtimes import PATCH
 from support.servers import free_port
 from support.waiting import LIMITS, LONG_LEASE, PATIENCE, Stopwatch, eventually
 
-# A stall could deliver a limit before its wait has begun.
+# A limit must end its wait within two seconds.
 pytestmark = [unix_only, pytest.mark.timed]
 
 
