@@ -97,7 +97,7 @@ pub(crate) fn took(run: &LastRun) -> Option<Duration> {
 pub(crate) fn legend(run: &LastRun) -> Option<&'static str> {
     run.exit_code.is_none().then_some(match run.is_running {
         true => "still running: the run's lock has not expired, but its host may have died",
-        false => "died: the run recorded no result, and may still have succeeded",
+        false => "died is a guess: the run recorded no result, but it may have succeeded",
     })
 }
 

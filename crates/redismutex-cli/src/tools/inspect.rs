@@ -4,14 +4,17 @@ use super::json::JsonRecord;
 use super::output::Stdout;
 use super::table::{key_text, table};
 use crate::args::InspectArgs;
-use crate::exit::Failure;
+use crate::exit::{Failure, print_error};
 use crate::report::holders::{HolderView, share_rows, unlisted, usage, waiter_cells};
 use crate::report::last_run;
-use crate::report::pause::LockState;
+use crate::report::pause::{LockState, SKIPPED, is_skipped};
 use crate::server::connect;
 use crate::text::{ago, span};
 use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
+
+const MAY_HAVE_ENDED: &str =
+    "the holder may have ended: a crash or --min-hold leaves a lock until it expires";
 
 pub(crate) fn run(args: &InspectArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes();
@@ -21,6 +24,9 @@ pub(crate) fn run(args: &InspectArgs) -> Result<u8, Failure> {
         JsonRecord::inspected(key, &lock).write(&mut out)?;
     } else {
         write_text(&mut out, key, &lock)?;
+        if lock.inspection.holder.is_none() && lock.pause.is_some() && is_skipped(&args.server) {
+            print_error(SKIPPED);
+        }
     }
     Ok(0)
 }
@@ -48,6 +54,9 @@ fn write_text(out: &mut dyn Write, key: &[u8], lock: &LockState) -> io::Result<(
             lines.push(("lease", lease.unwrap_or_else(|| "none: it never ends".to_owned())));
             let no_fence = "none: a plain SET NX client, or a slot that is moving";
             lines.push(("fence", holder.fence.map_or(no_fence.to_owned(), |it| it.to_string())));
+            if io::stdout().is_terminal() && holder.fence.is_some() {
+                lines.push(("note", MAY_HAVE_ENDED.to_owned()));
+            }
         }
     }
     lines.push(("waiters", inspection.waiting.to_string()));

@@ -9,6 +9,7 @@ use super::table::{key_text, table, table_width};
 use crate::args::LsArgs;
 use crate::exit::{Failure, print_error};
 use crate::report::last_run;
+use crate::report::pause::{SKIPPED, is_skipped};
 use crate::server::connect;
 use crate::text;
 use std::collections::BTreeSet;
@@ -47,6 +48,9 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     let in_place = args.watch.is_some() && !args.json && text::is_interactive(&io::stdout());
     let mut list = ListPrinter::new(&finder, args.json, in_place);
     list.show(&snapshot)?;
+    if snapshot.pause.is_some() && !args.json && is_skipped(&args.server) {
+        print_error(SKIPPED);
+    }
     if let Some(error) = failure {
         print_error("the list is incomplete");
         return Err(error);
@@ -207,12 +211,14 @@ fn locks(rows: &[LockRow]) -> Vec<Vec<String>> {
 fn last_runs(runs: &[RunRecord]) -> Vec<Vec<String>> {
     let cells = |RunRecord { key, last, server_time }: &RunRecord| {
         let code = last.exit_code.map(|code| code.to_string());
+        // A script gets the bare word.
+        let doubt = if !last.is_running && io::stdout().is_terminal() { "?" } else { "" };
         vec![
             key_text(key),
             last_run::host(last),
             format!("{} ago", text::ago(last.started, *server_time)),
             last_run::took(last).map_or_else(dash, text::span),
-            code.unwrap_or_else(|| last_run::unfinished_state(last).to_owned()),
+            code.unwrap_or_else(|| format!("{}{doubt}", last_run::unfinished_state(last))),
             last.tries.to_string(),
         ]
     };

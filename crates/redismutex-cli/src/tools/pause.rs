@@ -5,12 +5,11 @@ use super::json::{JsonRecord, cause_name};
 use super::output::Stdout;
 use crate::args::PauseArgs;
 use crate::exit::{BUSY, Failure, fault_of, print_error};
-use crate::report::pause::{JUST_STARTED, SKIPPED};
+use crate::report::pause::{JUST_STARTED, SKIPPED, is_skipped};
 use crate::server::{connect, deployment, summaries};
 use crate::text::{clean, span};
 use redismutex::Error;
 use redismutex::unstable::pause::{PauseStatus, Primary};
-use redismutex_core::AfterFailover;
 use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::failover::PauseCause;
 use std::io::{self, IsTerminal as _, Write};
@@ -24,9 +23,9 @@ const SENTINEL_TIMEOUT: Duration = Duration::from_secs(15);
 const SENTINEL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 const RISK: &str = "ending the pause is safe only if every holder from before the failover or \
-                    restart has stopped: otherwise two clients may hold the same lock. On a newly \
-                    installed server, wait instead: if it later replaces another, clients would \
-                    not pause";
+                    restart has stopped: otherwise two clients may hold the same lock. If this server \
+                    is newly installed, wait instead: --end marks it as safe, and clients would \
+                    not pause if it later took over another server's address";
 
 /// The pause of one primary, or why it could not be read.
 type Reading = Result<PauseStatus, Error>;
@@ -36,12 +35,12 @@ struct Survey<'a> {
     answers: Vec<(&'a Primary, PauseStatus)>,
     failure: Option<u8>,
     /// Whether the URL has `after_failover=grant_at_once`.
-    skips_pause: bool,
+    is_skipped: bool,
 }
 
 impl<'a> Survey<'a> {
-    fn of(primaries: &'a [Primary], readings: Vec<Reading>, skips_pause: bool) -> Self {
-        let mut survey = Self { answers: Vec::new(), failure: None, skips_pause };
+    fn of(primaries: &'a [Primary], readings: Vec<Reading>, is_skipped: bool) -> Self {
+        let mut survey = Self { answers: Vec::new(), failure: None, is_skipped };
         primaries.iter().zip(readings).for_each(|(primary, status)| survey.add(primary, status));
         survey
     }
@@ -98,7 +97,7 @@ impl<'a> Survey<'a> {
     fn write(&self, out: &mut dyn Write, as_json: bool) -> io::Result<()> {
         self.answers.iter().try_for_each(|(primary, status)| match as_json {
             true => JsonRecord::pause(primary.address(), status).write(out),
-            false => describe(out, primary, status, self.skips_pause),
+            false => describe(out, primary, status, self.is_skipped),
         })
     }
 }
@@ -135,8 +134,7 @@ fn read(args: &PauseArgs) -> Result<(Vec<Primary>, Vec<Reading>), Failure> {
 
 pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
     let (primaries, readings) = read(args)?;
-    let skips_pause = deployment(&args.server)?.after_failover == Some(AfterFailover::GrantAtOnce);
-    let mut survey = Survey::of(&primaries, readings, skips_pause);
+    let mut survey = Survey::of(&primaries, readings, is_skipped(&args.server));
     let outcome = match args.set_length {
         Some(length) => set_length(&mut survey, length, args.yes)?,
         None if args.end => end(&mut survey, args.yes)?,
@@ -174,7 +172,8 @@ type Outcome = Result<String, String>;
 
 fn proved(survey: &Survey<'_>) -> Outcome {
     if !survey.pauses() {
-        return Ok("no pause: a former primary may be restarted now".into());
+        let note = "no pause: if a failover has just ended, a former primary may be restarted now";
+        return Ok(note.into());
     }
     let why = match survey.answers.iter().any(|(_, status)| status.is_provable) {
         true => {
@@ -188,7 +187,7 @@ fn proved(survey: &Survey<'_>) -> Outcome {
         }
         false => "no proof can end this pause; hint: wait until it is over",
     };
-    Err(if survey.skips_pause { format!("{why}; {SKIPPED}") } else { why.into() })
+    Err(if survey.is_skipped { format!("{why}; {SKIPPED}") } else { why.into() })
 }
 
 /// Shows the servers and asks `question`. Returns false if the user declines.
@@ -207,8 +206,9 @@ fn end(survey: &mut Survey<'_>, is_confirmed: bool) -> Result<Outcome, Failure> 
         false => (
             format!("no pause is known, but a client from before a restart may begin one; {RISK}"),
             "Prevent it?",
-            "no pause was running. Clients that return from an earlier restart or failover will \
-             begin none. A later restart or failover pauses as usual",
+            "no pause was running, so none was ended. The server is now marked as safe: a client \
+             that reconnects will not pause for a restart or failover that is already over. The \
+             next restart or failover pauses as usual",
         ),
     };
     if !is_confirmed && !agrees(survey, &risk, question)? {
@@ -266,7 +266,7 @@ fn describe(
     out: &mut dyn Write,
     primary: &Primary,
     status: &PauseStatus,
-    skips_pause: bool,
+    is_skipped: bool,
 ) -> io::Result<()> {
     let address = primary.address();
     let left = span(status.left);
@@ -305,7 +305,7 @@ fn describe(
         let age = span(primary.declared());
         writeln!(
             out,
-            "  kind    young: only with that setting, until the server is older than {age}"
+            "  kind    young: only clients with that setting wait, until the server has run for {age}"
         )?;
     }
     let setter = status.setter.as_deref().map_or("unknown".into(), clean);
@@ -332,22 +332,30 @@ fn describe(
         writeln!(out, "  wait    {wait}")?;
     }
     let is_running = !status.left.is_zero() && !status.is_pending && !status.waits_for_replicas;
-    if skips_pause && !status.left.is_zero() {
+    if is_skipped && !status.left.is_zero() {
         writeln!(out, "  hint    {SKIPPED}")?;
     } else if is_running && !status.is_young {
         // A server whose clock was set back stays young for each new process.
-        writeln!(out, "  hint    wait: the pause ends by itself")?;
+        writeln!(out, "  hint    wait: the pause ends by itself{}", may_grow(status))?;
     }
     Ok(())
+}
+
+/// A restart may have lost the stored length too, so the clients that return set it.
+fn may_grow(status: &PauseStatus) -> &'static str {
+    match status.cause == Some(PauseCause::Restart) && !status.is_short {
+        true => ", but a client with a longer lease can lengthen it",
+        false => "",
+    }
 }
 
 /// Describes the wait that replaces the pause where no script can obey one, while it lasts.
 fn fallback_wait(primary: &Primary) -> Option<String> {
     let left = span(primary.fallback_wait()?);
     Some(format!(
-        "only a client whose scripts or commands the server refuses takes no free lock for {left} \
-         more, because the server has just started; `pause --end` does not end this wait, and \
-         `doctor` says whether it applies to this user"
+        "none for most clients. If the server refuses a client's scripts, that client waits {left} \
+         more, because the server has just started, even after `pause --end`. `doctor` shows a \
+         row `fallback` to such a client"
     ))
 }
 

@@ -16,8 +16,10 @@ fn all_is_well_and_nothing_is_left_behind() {
     assert_eq!(level(&output, "persistence"), "warning");
     let is_row = |line: &str| line.starts_with("ok ") || line.starts_with("warning ");
     assert!(output.stdout.lines().all(is_row), "{output:?}");
-    Terminal::call(&server.url(), &["doctor"])
-        .ends_with_line(0, "Locks work. 3 warnings: persistence, cache, settings.");
+    Terminal::call(&server.url(), &["doctor"]).ends_with_line(
+        0,
+        "Locks work, but two holders are possible. 3 warnings: persistence, cache, settings.",
+    );
     assert_eq!(server.admin().keys_matching("*doctor*"), [""; 0]);
 
     let lines = call(&server.url(), &["doctor", "--json"]).code(0).stdout;

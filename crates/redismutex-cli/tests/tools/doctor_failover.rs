@@ -490,7 +490,7 @@ fn verdict_counts_both_the_full_and_the_paused_node_of_a_quorum() {
     call(&urls, &["pause", "--set-length", "1h", "--yes"]).code(0);
     servers[1].admin().cmd(&["SAVE"]);
     servers[1].restart();
-    Terminal::call(&urls, &["doctor"]).shows("\nLocks work.");
+    Terminal::call(&urls, &["doctor"]).shows("\nLocks work");
     Terminal::call(&urls, &["pause"]).shows("\nnew locks are paused on 1 of 3 servers");
     servers[2].admin().config_set("maxmemory", "1");
     let terminal = Terminal::call(&urls, &["doctor"]);

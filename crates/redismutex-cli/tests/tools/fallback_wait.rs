@@ -3,8 +3,8 @@
 use crate::support::{ENDLESS, call, json, until, url_of};
 use redismutex_testkit::{Server, patient};
 
-const WAIT: &str = "takes no free lock for";
-const NO_END: &str = "`pause --end` does not end";
+const WAIT: &str = "that client waits";
+const NO_END: &str = "even after `pause --end`";
 
 /// With this URL, the server stays young for longer than any wait of a test.
 fn always_pausing(url: &str) -> String {

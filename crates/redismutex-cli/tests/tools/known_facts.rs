@@ -10,6 +10,7 @@ fn busy_lock_with_min_hold_may_have_a_finished_holder() {
     let job = ["run", "-n", "--min-hold", "10m", "k", "true"];
     call(&server.url(), &job).code(0);
     call(&server.url(), &job).code(1).stderr_has("With --min-hold, a holder may have finished");
+    Terminal::call(&server.url(), &["inspect", "k"]).shows("the holder may have ended");
 }
 
 #[test]
@@ -21,7 +22,9 @@ fn run_without_a_result_is_explained_only_on_a_terminal() {
     server.admin().del("k");
     let for_script = call(&server.url(), &["ls"]).stdout_has("died").stdout;
     assert!(!for_script.contains("no result"), "{for_script}");
-    Terminal::call(&server.url(), &["ls"]).shows("died: the run recorded no result");
+    let terminal = Terminal::call(&server.url(), &["ls"]);
+    terminal.shows("died?");
+    terminal.shows("the run recorded no result");
 }
 
 #[test]
@@ -38,7 +41,11 @@ fn url_that_skips_a_pause_is_not_told_to_wait() {
     let skipping = server.url() + "&after_failover=grant_at_once";
     let said = call(&skipping, &["doctor"]).stdout_has("this URL skips the pause").stdout;
     assert!(!said.contains("and wait"), "{said}");
+    assert!(!said.contains("the recommended one"), "{said}");
+    call(&server.url(), &["pause"]).stdout_has("a longer lease can lengthen it");
     call(&skipping, &["pause"]).stdout_has("this URL skips the pause");
+    call(&skipping, &["ls"]).stdout_has("paused for").stderr_has("this URL skips the pause");
+    call(&skipping, &["inspect", "k"]).stderr_has("this URL skips the pause");
     call(&skipping, &["pause", "--prove"]).stderr_has("this URL skips the pause");
 }
 
@@ -51,4 +58,15 @@ fn doctor_promises_no_pause_to_a_user_without_info() {
     let said = call(&server.url(), &["doctor"]);
     assert!(!row(&said, "url").contains(promise), "{said:?}");
     assert!(row(&said, "url").contains("mend the warning"), "{said:?}");
+    Terminal::call(&server.url(), &["doctor"]).shows("Locks work, but two holders are possible");
+}
+
+#[test]
+fn append_only_file_is_advised_only_where_it_shortens_the_pause() {
+    let server = Server::start();
+    assert!(row(&call(&server.url(), &["doctor"]), "cache").contains("appendonly"));
+    for setting in ["after_restart=always_pause", "longest_lease=15"] {
+        let said = call(&format!("{}&{setting}", server.url()), &["doctor"]);
+        assert!(!row(&said, "cache").contains("appendonly"), "{said:?}");
+    }
 }

@@ -39,7 +39,7 @@ fn doctor_wraps_between_words_and_gives_an_ok_one_line() {
     // A pseudo-terminal without a window size reports 0 columns.
     for columns in [80, 0] {
         let terminal = Terminal::with_columns(&bench.program(&["doctor"]), columns);
-        terminal.shows("Locks work.");
+        terminal.shows("Locks work");
         let shown = terminal.shown();
         assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
         assert!(shown.contains(&bench.server.bare_url()), "{shown}");

@@ -109,7 +109,7 @@ fn wait_lasts_a_minute_without_longest_lease_whatever_is_stored() {
     let url = server.url() + "&after_restart=always_pause";
     call(&server.url(), &["pause", "--set-length", "1"]).code(0);
     let said = call(&url, &["pause"]).code(1);
-    said.stdout_has("until the server is older than 1m 00s")
+    said.stdout_has("until the server has run for 1m 00s")
         .stdout_has("length  1.0s for a full pause, set by");
     call(&url, &["doctor"]).code(0).stdout_has("after a restart, new locks wait for 1m 00s");
 

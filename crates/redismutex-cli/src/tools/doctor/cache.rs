@@ -14,6 +14,7 @@ const CHECK: &str = "cache";
 pub(super) fn examine(
     server: &Server,
     pause: Option<Duration>,
+    has_short_pause: bool,
     settings: &Deployment,
 ) -> Option<Finding> {
     let sign = sign_of_cache(server)?;
@@ -27,11 +28,15 @@ pub(super) fn examine(
         Some(_) => "",
         None => ", or for the longest expiry or timeout of its locks, up to a minute",
     };
+    let pause = format!("a restart can pause new locks for {}{or_longer}", span(pause));
+    let (link, remedy) = match has_short_pause {
+        true => ("so", "shorten this URL's pause with appendonly yes and noeviction"),
+        // Saved data would not shorten this URL's pause.
+        false => ("and", "if that is too long, lower longest_lease and the expiry of your locks"),
+    };
     let text = format!(
-        "Redis {sign}, so a restart can pause new locks for {}{or_longer}; hint: use a server with \
-         appendonly yes and noeviction, or after_failover=grant_at_once if running twice is \
-         harmless",
-        span(pause)
+        "Redis {sign}, {link} {pause}; hint: {remedy}, or set after_failover=grant_at_once if \
+         running twice is harmless"
     );
     Some(Finding::warning(CHECK, text))
 }

@@ -5,6 +5,9 @@ use super::{Finding, Severity};
 /// The checks that the test lock passes through.
 const TEST_LOCK_CHECKS: [&str; 4] = ["acquire", "extend", "channels", "release"];
 
+/// Each warning of a lost protection has these words, which `cargo xtask settings` checks.
+const LOST_PROTECTION: &str = "two holders";
+
 /// A reason why clients get no new locks although the test lock, which ignores pauses, works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
@@ -24,6 +27,7 @@ pub(super) fn of(findings: &[Finding]) -> String {
 
 fn state(findings: &[Finding]) -> &'static str {
     let errors = || findings.iter().filter(|it| it.level == Severity::Remedy);
+    let is_risk = |it: &Finding| it.level == Severity::Warning && it.text.contains(LOST_PROTECTION);
     if errors().any(|it| TEST_LOCK_CHECKS.contains(&it.check)) {
         return "The test lock failed";
     }
@@ -35,8 +39,9 @@ fn state(findings: &[Finding]) -> &'static str {
         }
         Some(Obstacle::NoMajority) => "Too few nodes accept new locks",
         None if errors().next().is_some() => "Locks cannot be relied on",
-        None if findings.iter().any(|it| it.check == "acquire") => "Locks work",
-        None => "Locks could not be tested",
+        None if findings.iter().all(|it| it.check != "acquire") => "Locks could not be tested",
+        None if findings.iter().any(is_risk) => "Locks work, but two holders are possible",
+        None => "Locks work",
     }
 }
 

@@ -118,7 +118,10 @@ fn summary(state: &TopState) -> Vec<Line<'static>> {
     first.push(format!("  {}", state.address).fg(Color::Cyan));
     let age = state.age().map(|age| format!("as of {} ago", span(age)));
     let error_text = state.error_text.as_deref().map(escaped);
-    let pause = state.pause.map(|pause| pause.sentence());
+    let pause = state.pause.map(|pause| match state.is_pause_skipped {
+        true => format!("this URL skips the pause; for other clients, {}", pause.sentence()),
+        false => pause.sentence(),
+    });
     let second = [age, error_text, pause].into_iter().flatten().collect::<Vec<_>>().join(": ");
     let is_noticed = state.is_paced && second.is_empty();
     let second = if is_noticed { PACED_NOTICE.fg(Color::Yellow) } else { second.fg(Color::Red) };

@@ -17,7 +17,7 @@ use super::ls;
 use super::poller::Poller;
 use crate::args::TopArgs;
 use crate::exit::{Failure, of_signal};
-use crate::report::pause::Pause;
+use crate::report::pause::{Pause, is_skipped};
 use crate::server::connect;
 use crate::text;
 use list::LockList;
@@ -78,7 +78,8 @@ pub(crate) fn run(args: &TopArgs) -> Result<u8, Failure> {
     if text::is_dumb() {
         return ls::watch_as_text(finder, args.delay.max(TEXT_INTERVAL));
     }
-    let state = TopState::new(finder.mutex.address().to_owned());
+    let mut state = TopState::new(finder.mutex.address().to_owned());
+    state.is_pause_skipped = is_skipped(&args.server);
     let details = DetailPoller::start(finder.mutex.clone(), args.delay)?;
     let poller = Poller::with_idle(finder, args.delay, sampler(), LockFinder::idle)?;
     let shutdown = ShutdownWatcher::watch()?;

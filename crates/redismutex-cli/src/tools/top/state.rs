@@ -54,6 +54,8 @@ pub(crate) struct TopState {
     pub(super) help: bool,
     pub(super) error_text: Option<String>,
     pub(super) pause: Option<Pause>,
+    /// Whether the URL has `after_failover=grant_at_once`.
+    pub(super) is_pause_skipped: bool,
     /// Whether the database is so large that new locks may appear late.
     pub(super) is_paced: bool,
     pub(super) detail: Option<DetailView>,
@@ -77,6 +79,7 @@ impl TopState {
             help: false,
             error_text: None,
             pause: None,
+            is_pause_skipped: false,
             is_paced: false,
             detail: None,
             now: Instant::now(),
