@@ -90,17 +90,44 @@ fn batch_raises_each_record_as_its_release_does() {
         let script = together.machine.load(batch.script().source());
         let keys: Vec<_> = batch.keys().into_iter().map(<[u8]>::to_vec).collect();
         let reply = Ok(value(together.machine.run(script, &keys, &batch.args())));
-        let with_skipped = |(reply, (_, request)): (_, &(_, Request))| match reply {
-            Ok(Value::Nil) => {
-                together.keys = request.keys.clone();
-                Ok(together.run(request.command.clone()))
-            }
-            reply => reply,
-        };
-        let replies = Batch::replies(&reply).zip(batch.requests()).map(with_skipped);
-        assert_eq!(replies.collect::<Vec<_>>(), expected);
+        assert_eq!(Batch::replies(&reply).take(locks.len()).collect::<Vec<_>>(), expected);
         for keys in &locks {
             assert_eq!(together.machine.peek(keys.grant()), alone.machine.peek(keys.grant()));
         }
     }
+}
+
+/// Makes a script fail at any key that it has not declared, as Dragonfly and a strict Kvrocks do.
+const STRICT_KEYS: &str = "
+local real, declared = redis, {}
+for _, key in ipairs(KEYS) do declared[key] = true end
+local function is_refused(key)
+  return type(key) == 'string' and string.find(key, '^redismutex:{') and not declared[key]
+end
+local redis = setmetatable({}, { __index = real })
+function redis.pcall(name, key, ...)
+  if is_refused(key) then return { err = 'ERR undeclared key' } end
+  return real.pcall(name, key, ...)
+end
+function redis.call(name, key, ...)
+  if is_refused(key) then error('ERR undeclared key') end
+  return real.call(name, key, ...)
+end
+";
+
+#[test]
+fn batch_leaves_a_hand_off_untouched_if_the_server_refuses_undeclared_keys() {
+    let mut bench = held();
+    bench.machine.subscribe(b"p1");
+    bench.asks("next", By::Channel("p1"), 0);
+    let request = Request { keys: bench.keys.clone(), command: release("holder", AHEAD, true) };
+    let mut batch = Batch::default();
+    assert!(batch.add(Script::Release(Gate::Off), &request));
+    let script = bench.machine.load(&format!("{STRICT_KEYS}{}", batch.script().source()));
+    let keys: Vec<_> = batch.keys().into_iter().map(<[u8]>::to_vec).collect();
+    let reply = Ok(value(bench.machine.run(script, &keys, &batch.args())));
+    assert!(reply.as_ref().is_ok_and(|it| it.list().is_some()), "{reply:?}");
+    assert_eq!(Batch::replies(&reply).next(), Some(Ok(Value::Nil)));
+    assert_eq!(bench.run(request.command), Value::Int(1));
+    assert_eq!(bench.machine.peek(b"key").unwrap().0, b"next");
 }

@@ -156,46 +156,18 @@ fn disturb(server: &SimulatedServer, rng: &mut Rng, now: u64) {
     };
 }
 
-/// Today's `release_batch.lua`, with what its client does: it declares the grant key, and releases
-/// a skipped lock separately. The released script did both itself.
-const RELEASE_BATCH_WITH_CLIENT: &str = "
-local function batch(KEYS, ARGV)
-  $BATCH
-end
-local function release(KEYS, ARGV)
-  $RELEASE
-end
-local replies = batch({ 'lock', 'queue', 'grant' }, ARGV)
-if replies[2] then
-  local has_run, reply = pcall(release, { 'lock', 'queue', 'seen', 'grant', 'era', 'shown' },
-    { ARGV[1], '-', ARGV[3], '', ARGV[4] })
-  replies[3] = has_run and type(reply) == 'number' and reply
-end
-return replies";
-
-fn todays_script(file: &str, gate: Gate) -> String {
-    let source = |file: &str| {
-        assemble(&std::fs::read_to_string(format!("{PROTOCOL}/{file}.lua")).unwrap(), gate)
-    };
-    match file.strip_suffix("release_batch") {
-        Some(folder) => RELEASE_BATCH_WITH_CLIENT
-            .replace("$BATCH", &source(file))
-            .replace("$RELEASE", &source(&format!("{folder}release"))),
-        None => source(file),
-    }
-}
-
 /// The first difference from 2.9.0 of today's scripts, after `edit`.
 fn difference(edit: impl Fn(String) -> String) -> Option<String> {
     let (mut old, mut new) = (SimulatedServer::new(), SimulatedServer::new());
     let mut load = |file: &str, gate| -> [LoadedScript; 2] {
         // This script makes the check itself, once for all its locks.
         let gate = if file.ends_with("acquire_batch") { Gate::Off } else { gate };
+        let text = std::fs::read_to_string(format!("{PROTOCOL}/{file}.lua")).unwrap();
         let name = ["kinds/", "mutex/", "once/", "failover/"]
             .iter()
             .fold(file, |it, folder| it.trim_start_matches(folder));
         let released = Release::V2_9_0.script(&format!("{name}.lua"), gate != Gate::Off);
-        [old.load(&released), new.load(&edit(todays_script(file, gate)))]
+        [old.load(&released), new.load(&edit(assemble(&text, gate)))]
     };
     let scripts: Vec<_> =
         CALLS.iter().map(|call| [Gate::Off, Gate::Server].map(|gate| load(call.0, gate))).collect();
@@ -231,6 +203,11 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
                 server.change_replication(|it| {
                     (it.is_primary, it.history) = (is_primary, "a".repeat(40));
                 });
+                let mut keys = keys.clone();
+                // Today's client declares the grant key, which the released script derived.
+                if side == 1 && file.ends_with("release_batch") && args.len() > 2 {
+                    keys.insert(2, b"grant".into());
+                }
                 let reply = server.run(scripts[number][gate][side], &keys, &args);
                 server.refuse(None);
                 server.change_replication(|it| it.is_primary = true);

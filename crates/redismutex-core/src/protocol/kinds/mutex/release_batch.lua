@@ -1,15 +1,15 @@
--- release_batch.lua: does what release.lua does for several locks for which no client waits. It
--- leaves all others to that script, whose further keys would slow every batch if they were
--- declared. After an error the client sends each release separately.
+-- release_batch.lua: runs release.lua for several holders that have no entry in a queue. After an
+-- error the client sends each release separately.
 --
 -- KEYS    n locks, then their n queue keys (see keys.lua); then, with `record_ttl` or `fences`,
---         their n grant keys
+--         their n grant keys; then, if the server may have forgotten grants, era (see era.lua).
+--         The other keys of a hand-off are derived, because sending them would slow every batch
 -- ARGV[1] tokens      the n owner tokens, one after the other
 -- ARGV[2] length      of each token
 -- ARGV[3] record_ttl  as in release.lua
 -- ARGV[4] fences      only on a quorum: n arguments, each as in release.lua
--- returns {1, position, nil, position, nil, ...}  each listed position (from 1) is untouched, and
---         has to be released separately; all other locks are released
+-- returns {1, position, reply, position, reply, ...}  each listed position (from 1) has its own
+--         reply of release.lua, or nil if that failed or was skipped; all other locks are released
 
 --#include calls.lua
 --#include holders.lua
@@ -17,9 +17,13 @@ local keys, sub, unpack = KEYS, string.sub, table.unpack or unpack
 local tokens, length, record_ttl = ARGV[1], tonumber(ARGV[2]), ARGV[3] ~= '' and ARGV[3]
 local count = #tokens / length
 
+local function release(KEYS, ARGV)
+  --#script release.lua
+end
+
 -- A lock for which nobody waits needs no hand-off, and so no failover check.
 local has_queues = call('EXISTS', unpack(keys, count + 1, 2 * count)) > 0
-local holders, free, replies = read_holders(count), {}, { 1 }
+local holders, free, others = read_holders(count), {}, {}
 for at = 1, count do
   if holders[at] == sub(tokens, (at - 1) * length + 1, at * length)
     and not (has_queues and call('EXISTS', keys[count + at]) == 1) then
@@ -30,10 +34,28 @@ for at = 1, count do
     end
     if record_ttl then try('PEXPIRE', keys[2 * count + at], record_ttl) end
   else
-    replies[#replies + 1] = at
-    replies[#replies + 1] = false
+    others[#others + 1] = at
   end
 end
--- No error may end the script after this: a release that is repeated looks like a lost lock.
+
+local function stem_of(at) return sub(keys[count + at], 1, -#'queue' - 1) end
+-- Some servers refuse an undeclared key, which would cut a hand-off short after its first write.
+local may_derive = others[1] and type(try('EXISTS', stem_of(others[1]) .. 'seen')) == 'number'
 if free[1] then call('DEL', unpack(free)) end
+
+-- No error may end the script from here on: a release that is repeated looks like a lost lock.
+local has_grants = record_ttl or ARGV[4]
+local era = keys[(has_grants and 3 or 2) * count + 1]
+local replies = { 1 }
+for _, at in ipairs(others) do
+  local has_run, reply = false, nil
+  if may_derive then
+    local stem = stem_of(at)
+    has_run, reply = pcall(release,
+      { keys[at], stem .. 'queue', stem .. 'seen', stem .. 'grant', era, stem .. 'shown' },
+      { sub(tokens, (at - 1) * length + 1, at * length), '-', record_ttl, '', ARGV[3 + at] })
+  end
+  replies[#replies + 1] = at
+  replies[#replies + 1] = has_run and type(reply) == 'number' and reply
+end
 return replies
