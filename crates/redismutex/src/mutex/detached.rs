@@ -4,7 +4,7 @@ use crate::runtime::client::Client;
 use crate::runtime::os::OsEnv;
 use crate::runtime::telemetry::{self, exit::REPORT_TIMEOUT};
 use crate::sys::clock;
-use crate::sys::releases::{DetachedRelease, check};
+use crate::sys::releases::{DetachedRelease, check, watchdogs};
 use crate::sys::threads::Threads;
 use redismutex_core::engine::{Env as _, HeldLock};
 use std::sync::Arc;
@@ -29,6 +29,7 @@ pub fn flush_releases() {
     let Some(threads) = Threads::existing() else { return };
     let mut releases = threads.releases.all();
     let until = clock::now() + RELEASE_TIMEOUT;
+    watchdogs(&releases).iter().for_each(|watchdog| watchdog.flush_until(until));
     while check(&mut releases) && clock::now() < until {
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -52,6 +53,7 @@ impl Client {
             return true;
         }
         let until = env.now() + RELEASE_TIMEOUT;
+        background.flush_until(until);
         while self.is_releasing() && env.now() < until {
             env.sleep_until(env.now() + POLL_INTERVAL).await;
         }

@@ -32,10 +32,14 @@ impl DetachedRelease {
 /// Returns whether any is left.
 pub(crate) fn check(releases: &mut Vec<DetachedRelease>) -> bool {
     releases.retain(DetachedRelease::is_pending);
+    watchdogs(releases).iter().for_each(|watchdog| watchdog.check_now());
+    !releases.is_empty()
+}
+
+pub(crate) fn watchdogs(releases: &[DetachedRelease]) -> Vec<Arc<JobSchedule>> {
     let mut watchdogs: Vec<_> = releases.iter().filter_map(|it| it.watchdog.upgrade()).collect();
     watchdogs.dedup_by(|one, other| Arc::ptr_eq(one, other));
-    watchdogs.iter().for_each(|watchdog| watchdog.check_now());
-    !releases.is_empty()
+    watchdogs
 }
 
 /// The detached releases of all mutexes, by key. Servers are not told apart, because one server may

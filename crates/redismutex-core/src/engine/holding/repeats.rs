@@ -55,9 +55,11 @@ impl<E: Env> RepeatQueues<E> {
         now: Instant,
     ) -> Vec<(Repeat, RepeatTurn)> {
         let mut next = Vec::new();
+        // At an exit, a release that is held back would leave its lock for a whole lease.
+        let is_flushing = servers.inbox().background.is_flushing(now);
         for queue in &mut self.0 {
             let grace = servers.env().limits().retry_window();
-            while queue.in_flight() < MAX_REPEATS_PER_NODE
+            while (is_flushing || queue.in_flight() < MAX_REPEATS_PER_NODE)
                 && let Some((id, pending)) = queue.due.pop_front()
             {
                 if pending.until + grace < now {

@@ -60,6 +60,8 @@ struct ScheduleState {
     check_at: Option<Instant>,
     waker: Option<Waker>,
     closing: bool,
+    /// Until when a caller waits for all releases.
+    flushes_until: Option<Instant>,
     /// How many releases were given up without a confirmation.
     given_up: u64,
 }
@@ -137,6 +139,18 @@ impl JobSchedule {
         let mut state = lock(&self.0);
         state.check_at = Some(Instant(0));
         unlock_and_wake(state, Instant(0));
+    }
+
+    /// Lifts the limit on repeated releases, because a caller waits for all of them `until` then.
+    pub fn flush_until(&self, until: Instant) {
+        lock(&self.0).flushes_until = Some(until);
+        self.check_now();
+    }
+
+    /// Whether a caller waits for all releases, or the mutex is dropped and has only those left.
+    pub(crate) fn is_flushing(&self, now: Instant) -> bool {
+        let state = lock(&self.0);
+        state.closing || state.flushes_until.is_some_and(|until| now < until)
     }
 
     pub(crate) fn renew_now(&self, selection: LeaseSelection) {
