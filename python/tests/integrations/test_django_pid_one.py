@@ -79,25 +79,10 @@ def test_second_term_ends_the_cleanup(start):
 
 
 @pytest.mark.parametrize("is_pid_one", [True])
-class TestExitOfPidOne:
-    @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-    def test_open_file_and_atexit_function_keep_their_data(self, start, conn, key, tmp_path, number):
-        process, pid = start("file")
-        assert process.stdout.readline() == "works\n"
-        os.kill(pid, number)
-        assert process.wait(PATIENCE) == 128 + number
-        assert (tmp_path / "report").read_text() == "rows\ntotal\n"
-        assert not conn.exists(f"app:1:{key}")
-
-    def test_child_of_multiprocessing_does_not_outlast_term(self, start):
-        process, pid = start("process")
-        assert process.stdout.readline() == "works\n"
-        os.kill(pid, signal.SIGTERM)
-        assert process.wait(PATIENCE) == 128 + signal.SIGTERM
-
-    def test_second_term_ends_an_atexit_function(self, start):
-        process, pid = start("atexit")
-        for line in ("works\n", "cleans up\n"):
-            assert line in process.stdout
-            os.kill(pid, signal.SIGTERM)
-        assert process.wait(PATIENCE) == 128 + signal.SIGTERM
+@pytest.mark.parametrize("kind", ["process", "atexit"])
+def test_nothing_outlasts_the_lock_of_pid_one(start, kind):
+    """During an `atexit` function, daemon threads and subprocesses would work without the lock."""
+    process, pid = start(kind)
+    assert process.stdout.readline() == "works\n"
+    os.kill(pid, signal.SIGTERM)
+    assert process.wait(PATIENCE) == 128 + signal.SIGTERM

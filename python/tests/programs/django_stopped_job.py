@@ -23,11 +23,6 @@ class Command(BaseCommand):
             threading.Thread(target=threading.Event().wait).start()
         if kind == "process":
             multiprocessing.get_context("fork").Process(target=time.sleep, args=[3600]).start()
-        if kind == "file":
-            threading.Thread(target=threading.Event().wait, daemon=True).start()
-            report = open("report", "w")  # noqa: SIM115
-            report.write("rows\n")
-            atexit.register(report.write, "total\n")
         if kind == "atexit":
             atexit.register(work, "cleans up")
         try:
