@@ -266,18 +266,14 @@ def test_more_threads_than_redis_max_connections_see_that_a_task_has_ended(
         connected = quiet_server.client()
         for task_id in ended:
             connected.set(task.backend.get_key_for_task(task_id), task.backend.encode({"status": "FAILURE"}))
-        # No read ends before each thread has a connection, or has been refused one.
+        # No read ends before all connections are in use. One is open already.
         relay.replies_pass.clear()
         before = connected.info("stats")["total_connections_received"]
         calls = [pool.submit(task.delay, value) for value in range(6)]
-        eventually(
-            lambda: (
-                connected.info("stats")["total_connections_received"] >= before + 5
-                or any(call.done() for call in calls)
-            )
-        )
+        eventually(lambda: connected.info("stats")["total_connections_received"] >= before + 3)
         relay.replies_pass.set()
         assert {call.result().id for call in calls}.isdisjoint(ended)
+        assert connected.info("stats")["total_connections_received"] == before + 3
     assert "result backend" not in caplog.text
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from typing import Optional
 
 from celery import states
@@ -11,10 +10,13 @@ from celery.backends.base import KeyValueStoreBackend
 
 from .. import _log
 from .._runtime.interrupts import raise_if_interrupt
+from .._runtime.threads import POLL_SECONDS, sleep
 
 # How long a sender waits for a silent backend, and how long it then goes on without asking.
 _TIMEOUT_SECONDS = 0.25
 _SKIP_SECONDS = 10.0
+# How many such timeouts a sender waits for a free connection.
+_TIMEOUTS_IN_QUEUE = 8
 
 
 class Results:
@@ -22,15 +24,16 @@ class Results:
 
     def __init__(self, task: Task) -> None:
         self._task = task
-        # Each concurrent sender needs its own, because `redis_max_connections` limits an instance.
-        self._idle_backends: list[KeyValueStoreBackend] = []
+        self._backend: Optional[KeyValueStoreBackend] = None
+        # One entry for each sender that reads or waits for a connection, in the order of arrival.
+        self._readers: list[object] = []
         # Set from a failure until the next answer, and so also after the skipping has ended.
         self._retry_at: Optional[float] = None
 
     def has_ended(self, task_id: str) -> bool:
         """`False` if the backend cannot tell. To send the call instead would not help: Celery
         subscribes to the result first, and raises if the backend is down."""
-        if _log.now() < (self._retry_at or 0.0):
+        if self._is_skipping():
             return False
         try:
             state = self._state(task_id)
@@ -52,25 +55,36 @@ class Results:
             _log.logger.warning("the result backend of %s can be read again", self._task.name)
         return state in states.READY_STATES
 
-    def _state(self, task_id: str) -> Optional[str]:
-        backend = self._take_backend()
-        if backend is None:
-            return None
-        try:
-            # `get_state` would retry for ever under `result_backend_always_retry`.
-            stored = backend.get(backend.get_key_for_task(task_id))
-            return backend.decode(stored)["status"] if stored else None
-        finally:
-            self._idle_backends.append(backend)
+    def _is_skipping(self) -> bool:
+        return _log.now() < (self._retry_at or 0.0)
 
-    def _take_backend(self) -> Optional[KeyValueStoreBackend]:
-        with contextlib.suppress(IndexError):
-            return self._idle_backends.pop()
-        return _impatient_backend(self._task)
+    def _state(self, task_id: str) -> Optional[str]:
+        if self._backend is None:
+            self._backend = _impatient_backend(self._task)
+        if self._backend is None:
+            return None
+        reader = object()
+        try:
+            self._readers.append(reader)
+            self._wait_for_connection(reader, self._backend.connparams.get("max_connections"))
+            # `get_state` would retry for ever under `result_backend_always_retry`.
+            stored = self._backend.get(self._backend.get_key_for_task(task_id))
+        finally:
+            self._readers.remove(reader)
+        return self._backend.decode(stored)["status"] if stored else None
+
+    def _wait_for_connection(self, reader: object, limit: Optional[int]) -> None:
+        """The pool raises beyond `redis_max_connections`. This polls, because a semaphore would
+        stop all greenlets if gevent has not patched threads."""
+        until = _log.now() + _TIMEOUTS_IN_QUEUE * _TIMEOUT_SECONDS
+        while limit and reader not in self._readers[:limit]:
+            if self._is_skipping() or _log.now() > until:
+                raise TimeoutError(f"all {limit} connections of redis_max_connections are in use")
+            sleep(POLL_SECONDS)
 
 
 def _impatient_backend(task: Task) -> Optional[KeyValueStoreBackend]:
-    """Another instance of a Redis backend, because the app's own waits 120 s for a reply."""
+    """A second instance of a Redis backend, because the app's own waits 120 s for a reply."""
     # This imports redis-py, which other users of `MutexTask` need not load.
     from celery.backends.redis import RedisBackend, SentinelBackend
 
