@@ -15,9 +15,10 @@ def compiled(name, *methods):
     return type(name, (), {"is_closed": False, **dict.fromkeys(methods, lambda self: self), "close": close})
 
 
-Generator = compiled("generator", "__iter__", "__next__", "send", "throw")
-AsyncGenerator = compiled("async_generator", "__aiter__", "__anext__", "asend", "athrow", "aclose")
-Coroutine = compiled("coroutine", "__await__", "send", "throw")
+Generator = compiled("generator", "__iter__", "__next__", "send", "throw", "gi_running")
+AsyncGenerator = compiled("async_generator", "__aiter__", "__anext__", "asend", "athrow", "aclose", "ag_running")
+Coroutine = compiled("coroutine", "__await__", "send", "throw", "cr_running")
+Rows = compiled("Rows", "__iter__", "__next__", "send", "throw")
 
 
 @pytest.mark.parametrize("decorator", [with_redismutex, single_flight])
@@ -50,6 +51,12 @@ def test_compiled_stream_in_a_tuple_of_flask_is_logged(server, key, body, caplog
     with flask.Flask(__name__).test_request_context():
         with_redismutex(server.url, key, **PATIENT)(lambda: (body(), 200))()
     assert "streams its body after the lock is released" in caplog.text
+
+
+def test_class_with_the_methods_of_a_generator_is_a_result(server, key):
+    rows = Rows()
+    assert with_redismutex(server.url, key, **PATIENT)(lambda: rows)() is rows
+    assert RedisMutex(server.url, **PATIENT).lead(key, lambda _: rows) is rows
 
 
 def test_open_file_is_no_generator(server, key):

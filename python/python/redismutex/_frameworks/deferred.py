@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import inspect
 import sys
-from collections.abc import AsyncGenerator, Coroutine, Generator
+from collections.abc import Generator
 from itertools import chain
 from typing import Any, Optional
+
+from .._runtime.suspended import is_coroutine, is_generator
 
 _LAZY_ITERATORS = (Generator, map, filter, chain)
 
@@ -30,12 +32,11 @@ def is_coroutine_function(function: Any) -> bool:
 def deferred_result(result: Any) -> Optional[str]:
     """Describes `result` if it defers work, else returns `None`. Cancels a coroutine or future."""
     kind = type(result)
-    # The predicates of `inspect` do not know the types that Cython compiles.
-    if isinstance(result, Coroutine):
+    if is_coroutine(result):
         # Avoids the "never awaited" warning.
         result.close()
         return "a coroutine"
-    if isinstance(result, (Generator, AsyncGenerator)) or kind in (map, filter):
+    if is_generator(result) or kind in (map, filter):
         return f"a {kind.__name__}"
     if kind.__module__ == "contextlib" and hasattr(result, "gen"):
         return "a context manager"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import threading
-from collections.abc import AsyncGenerator, Coroutine, Generator, Iterator
+from collections.abc import Generator, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Union
 
@@ -17,6 +17,7 @@ from .._mutex.inner import MutexInner
 from .._mutex.tracking import track
 from .._runtime.exits import exit_code_of
 from .._runtime.steps import Action
+from .._runtime.suspended import is_coroutine, is_generator
 from .._settings import Seconds, seconds
 from .._types import NativeSettings
 from ..errors import LockLost
@@ -105,14 +106,12 @@ class Candidate(Attempts, Generic[H]):
     def checked(self, result: Any, is_async: bool) -> Any:
         """Validates what the call of the work has returned."""
         is_awaited = is_async and inspect.isawaitable(result)
-        # The predicates of `inspect` do not know the types that Cython compiles.
-        is_generator = isinstance(result, (Generator, AsyncGenerator))
-        if is_awaited or not (is_async or is_generator or isinstance(result, Coroutine)):
+        if is_awaited or not (is_async or is_generator(result) or is_coroutine(result)):
             return result
         self._is_refused = True
-        if isinstance(result, Coroutine):
+        if is_coroutine(result):
             result.close()
-        raise _wrong_work(is_async, is_generator)
+        raise _wrong_work(is_async, is_generator(result))
 
     def give_back(self) -> None:
         """Releases a lock that no `with` block has released."""
@@ -126,14 +125,14 @@ def check_work(work: object, is_async: bool) -> None:
     if not callable(work):
         raise TypeError(f"work must be a function that takes the guard, not {type(work).__name__}")
     if inspect.isasyncgenfunction(work) or (inspect.isgeneratorfunction(work) and not is_async):
-        raise _wrong_work(is_async, is_generator=True)
+        raise _wrong_work(is_async, yields=True)
     # A function without `async` may return a coroutine, so `Candidate.checked` decides on those.
     if not is_async and inspect.iscoroutinefunction(work):
         raise _wrong_work(is_async)
 
 
-def _wrong_work(is_async: bool, is_generator: bool = False) -> TypeError:
-    if is_generator:
+def _wrong_work(is_async: bool, yields: bool = False) -> TypeError:
+    if yields:
         return TypeError("work gives a generator, which would run without the lock: consume it inside the work")
     if is_async:
         return TypeError("work would block the event loop: define it with async def, or use redismutex.RedisMutex")

@@ -1,0 +1,20 @@
+"""Recognizes the result of a function whose body runs later.
+
+The predicates of `inspect` miss the types that Cython compiles. `collections.abc` alone would also
+match a user's class with the same methods, whose work may be done already.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Coroutine, Generator
+
+
+def is_generator(value: object) -> bool:
+    """Whether a generator function, with or without `async`, has returned `value`."""
+    if isinstance(value, Generator):
+        return hasattr(value, "gi_running")
+    return isinstance(value, AsyncGenerator) and hasattr(value, "ag_running")
+
+
+def is_coroutine(value: object) -> bool:
+    return isinstance(value, Coroutine) and hasattr(value, "cr_running")
