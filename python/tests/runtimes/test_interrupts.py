@@ -17,7 +17,7 @@ from redismutex import BlockTimeExceedError, Lock, RedisMutex, _core
 from redismutex._runtime.interrupts import ignoring_errors
 from support.host import unix_only
 from support.processes import handling, run_script
-from support.waiting import LONG_LEASE, PATIENCE, eventually
+from support.waiting import LONG_LEASE, PATIENCE, PATIENT, eventually
 
 pytestmark = unix_only
 
@@ -63,6 +63,39 @@ def ask_who_holds(conn, key, fault):
 def test_time_limit_passes_code_that_tolerates_errors(conn, key, fault):
     with pytest.raises(TimeLimit):
         ask_who_holds(conn, key, fault)
+
+
+def test_deadline_of_the_client_itself_is_an_outage_and_is_retried(conn, key):
+    def raise_timeout(*_):
+        raise redis.TimeoutError("the command's deadline is over")
+
+    class Client(redis.Redis):
+        def execute_command(self, *words, **options):
+            if not was_late:
+                was_late.append(True)
+                with handling(signal.SIGUSR1, raise_timeout):
+                    signal.raise_signal(signal.SIGUSR1)
+            return super().execute_command(*words, **options)
+
+    was_late = []
+    mutex = RedisMutex(Client(connection_pool=conn.connection_pool), transport="client", **PATIENT)
+    mutex.acquire(key).release()
+    assert was_late
+
+
+def test_time_limit_is_kept_if_the_end_of_a_run_cannot_be_recorded(quiet_server, key, transport):
+    def interrupt():
+        eventually(lambda: admin.info("clients")["blocked_clients"])
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+        quiet_server.kill()
+
+    admin = quiet_server.client()
+    turn = RedisMutex(quiet_server.client(), transport=transport, **PATIENT).once(key, 86400)
+    admin.execute_command("CLIENT", "PAUSE", PATIENCE * 1000, "WRITE")
+    with ThreadPoolExecutor(1) as pool, handling(signal.SIGUSR1, raise_limit):
+        pool.submit(interrupt)
+        with pytest.raises(TimeLimit):
+            turn.finish()
 
 
 def test_error_is_still_tolerated_while_the_caller_handles_its_time_limit(conn, key):

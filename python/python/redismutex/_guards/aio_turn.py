@@ -10,6 +10,7 @@ from .._keys import Key
 from .._runtime.exits import exit_code_of
 from .._settings import OnLost
 from .._types import AsyncGrant
+from ..errors import MutexError
 from .aio_guard import Guard
 from .turn import checked_exit_code, due_since, is_shutdown
 
@@ -46,7 +47,7 @@ class Turn(Guard):
             await inner.grant.note_end(code, True)
         except BaseException as error:
             inner.lacks_record = True
-            with keeping_cancellation(error):
+            with keeping_cancellation(error, MutexError):
                 await self.release()
             raise
         inner.after_record()

@@ -10,7 +10,7 @@ from .._keys import Key
 from .._runtime.exits import exit_code_of
 from .._settings import OnLost
 from .._types import BaseGrant, Grant
-from ..errors import MutexConfigError
+from ..errors import MutexConfigError, MutexError
 from .guard import Guard
 
 
@@ -55,7 +55,7 @@ class Turn(Guard):
             inner.grant.note_end(code, True)
         except BaseException as error:
             inner.lacks_record = True
-            with keeping_cancellation(error):
+            with keeping_cancellation(error, MutexError):
                 self.release()
             raise
         inner.after_record()

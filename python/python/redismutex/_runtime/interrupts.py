@@ -19,7 +19,7 @@ def raise_if_interrupt(error: Exception) -> None:
     a handler's exception into `error`, as redis-py does with `TimeoutError`, raises the original."""
     interrupt = error if _was_set_by_thread(error) else _of_signal_handler(error)
     try:
-        if interrupt is not None:
+        if interrupt is not None and not _is_error_of_client(interrupt):
             raise interrupt
     finally:
         # A cycle through the traceback would keep the caller's guard, and so its lock.
@@ -40,6 +40,11 @@ class ignoring_errors:
         finally:
             del error, trace
         return True
+
+
+def _is_error_of_client(error: BaseException) -> bool:
+    """A client may enforce its own timeout by a signal or a timer, which is then an outage."""
+    return any(kind.__module__ in ("redis.exceptions", "valkey.exceptions") for kind in type(error).__mro__)
 
 
 def _of_signal_handler(error: BaseException) -> Optional[BaseException]:
