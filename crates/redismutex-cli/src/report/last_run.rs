@@ -60,7 +60,10 @@ pub(super) fn skip_reason(run: &LastRun, retry: Retry) -> String {
         Some(0) => format!("already succeeded on {host}"),
         Some(code) => format!("already failed with exit code {code} on {host}"),
         None if run.is_running => {
-            format!("began on {host} and has recorded no end, but its lock has not expired")
+            format!(
+                "began on {host} and has recorded no end; it holds its lock, so it probably still \
+                 runs"
+            )
         }
         None => format!("started on {host}, but lost its lock or died without recording a result"),
     };

@@ -13,8 +13,9 @@ use crate::text::{ago, span};
 use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
-const MAY_HAVE_ENDED: &str =
-    "the holder may have ended: a crash or --min-hold leaves a lock until it expires";
+/// The server cannot tell whether a holder still works.
+const LEASE_LEGEND: &str =
+    "a working holder usually renews its lease; after a crash or under --min-hold, it runs out";
 
 pub(crate) fn run(args: &InspectArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes();
@@ -55,7 +56,7 @@ fn write_text(out: &mut dyn Write, key: &[u8], lock: &LockState) -> io::Result<(
             let no_fence = "none: a plain SET NX client, or a slot that is moving";
             lines.push(("fence", holder.fence.map_or(no_fence.to_owned(), |it| it.to_string())));
             if io::stdout().is_terminal() && holder.fence.is_some() {
-                lines.push(("note", MAY_HAVE_ENDED.to_owned()));
+                lines.push(("note", LEASE_LEGEND.to_owned()));
             }
         }
     }

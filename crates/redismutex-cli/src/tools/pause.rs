@@ -23,9 +23,9 @@ const SENTINEL_TIMEOUT: Duration = Duration::from_secs(15);
 const SENTINEL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 const RISK: &str = "ending the pause is safe only if every holder from before the failover or \
-                    restart has stopped: otherwise two clients may hold the same lock. If this server \
-                    is newly installed, wait instead: --end marks it as safe, and clients would \
-                    not pause if it later took over another server's address";
+                    restart has stopped: otherwise two clients may hold the same lock. Do not \
+                    end it on a spare server that will later take over another one's address: \
+                    clients would not pause at that switch";
 
 /// The pause of one primary, or why it could not be read.
 type Reading = Result<PauseStatus, Error>;
@@ -353,9 +353,9 @@ fn may_grow(status: &PauseStatus) -> &'static str {
 fn fallback_wait(primary: &Primary) -> Option<String> {
     let left = span(primary.fallback_wait()?);
     Some(format!(
-        "none for most clients. If the server refuses a client's scripts, that client waits {left} \
-         more, because the server has just started, even after `pause --end`. `doctor` shows a \
-         row `fallback` to such a client"
+        "if the server refuses a client's scripts, that client waits {left} more, even after \
+         `pause --end`, because the server has just started. This concerns you only if `doctor` \
+         shows a row `fallback`"
     ))
 }
 

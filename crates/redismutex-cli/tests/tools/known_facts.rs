@@ -10,7 +10,7 @@ fn busy_lock_with_min_hold_may_have_a_finished_holder() {
     let job = ["run", "-n", "--min-hold", "10m", "k", "true"];
     call(&server.url(), &job).code(0);
     call(&server.url(), &job).code(1).stderr_has("With --min-hold, a holder may have finished");
-    Terminal::call(&server.url(), &["inspect", "k"]).shows("the holder may have ended");
+    Terminal::call(&server.url(), &["inspect", "k"]).shows("under --min-hold, it runs out");
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn url_that_skips_a_pause_is_not_told_to_wait() {
     let skipping = server.url() + "&after_failover=grant_at_once";
     let said = call(&skipping, &["doctor"]).stdout_has("this URL skips the pause").stdout;
     assert!(!said.contains("and wait"), "{said}");
-    assert!(!said.contains("the recommended one"), "{said}");
+    assert!(!said.contains("we recommend"), "{said}");
     call(&server.url(), &["pause"]).stdout_has("a longer lease can lengthen it");
     call(&skipping, &["pause"]).stdout_has("this URL skips the pause");
     call(&skipping, &["ls"]).stdout_has("paused for").stderr_has("this URL skips the pause");
@@ -69,4 +69,25 @@ fn append_only_file_is_advised_only_where_it_shortens_the_pause() {
         let said = call(&format!("{}&{setting}", server.url()), &["doctor"]);
         assert!(!row(&said, "cache").contains("appendonly"), "{said:?}");
     }
+}
+
+#[test]
+fn refused_eval_is_not_blamed_on_channels_or_keys() {
+    let server = Server::start();
+    server.admin().cmd(&["ACL", "SETUSER", "default", "-eval"]);
+    let said = call(&server.url(), &["doctor"]);
+    assert!(!row(&said, "channels").contains("+publish"), "{said:?}");
+    let said = call(&server.url(), &["pause"]).stderr_has("+@scripting").stderr;
+    assert!(!said.contains("braces"), "{said}");
+}
+
+#[test]
+fn doctor_promises_no_pause_of_which_a_new_client_cannot_know() {
+    let server = Server::start();
+    let has_caveat = |query| {
+        let said = call(&(server.url() + query), &["doctor"]);
+        row(&said, "unplanned").contains("a new client alone begins no pause")
+    };
+    assert!(has_caveat("") && has_caveat("&longest_lease=15"));
+    assert!(!has_caveat("&after_restart=always_pause"));
 }

@@ -64,7 +64,7 @@ pub(crate) enum YoungRule {
 }
 
 /// After which starts of a server a client waits if no script can obey a pause: see `young.rs`.
-/// These are the starts after which its scripts would pause.
+/// Its scripts would pause after these too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FallbackWait {
     /// With `always_pause` or `acknowledged_by`.

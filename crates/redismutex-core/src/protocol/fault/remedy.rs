@@ -28,6 +28,9 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         }
         "NOPERM" if detail.contains("the 'wait' command") => "allow this user +wait",
         "NOPERM" if detail.contains("the 'info' command") => "allow this user +info",
+        "NOPERM" if detail.contains("the 'eval") => {
+            &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} as `redismutex doctor` shows")
+        }
         "NOPERM" => &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} on {KEYS_OF_LOCK}"),
         "NOAUTH" | "WRONGPASS" => {
             "check the password file, or the login in the URL: USER:PASSWORD@ or :PASSWORD@"
