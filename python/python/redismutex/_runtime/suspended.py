@@ -7,6 +7,10 @@ match a user's class with the same methods, whose work may be done already.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Coroutine, Generator
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeGuard
 
 
 def is_generator(value: object) -> bool:
@@ -16,5 +20,5 @@ def is_generator(value: object) -> bool:
     return isinstance(value, AsyncGenerator) and hasattr(value, "ag_running")
 
 
-def is_coroutine(value: object) -> bool:
+def is_coroutine(value: object) -> TypeGuard[Coroutine[Any, Any, Any]]:
     return isinstance(value, Coroutine) and hasattr(value, "cr_running")
