@@ -97,22 +97,19 @@ fn batch_raises_each_record_as_its_release_does() {
     }
 }
 
-/// Makes a script fail at any key that it has not declared, as Dragonfly and a strict Kvrocks do.
+/// Makes a script raise at a write to a key that it has not declared, as a strict Kvrocks does.
 const STRICT_KEYS: &str = "
 local real, declared = redis, {}
 for _, key in ipairs(KEYS) do declared[key] = true end
-local function is_refused(key)
-  return type(key) == 'string' and string.find(key, '^redismutex:{') and not declared[key]
+local writes = { SET = true, DEL = true, PEXPIRE = true, ZADD = true, ZREM = true, ZPOPMIN = true }
+local function strict(run)
+  return function(name, ...)
+    if writes[name] and not declared[...] then error('ERR undeclared key') end
+    return run(name, ...)
+  end
 end
 local redis = setmetatable({}, { __index = real })
-function redis.pcall(name, key, ...)
-  if is_refused(key) then return { err = 'ERR undeclared key' } end
-  return real.pcall(name, key, ...)
-end
-function redis.call(name, key, ...)
-  if is_refused(key) then error('ERR undeclared key') end
-  return real.call(name, key, ...)
-end
+redis.call, redis.pcall = strict(real.call), strict(real.pcall)
 ";
 
 #[test]
@@ -120,7 +117,9 @@ fn batch_leaves_a_hand_off_untouched_if_the_server_refuses_undeclared_keys() {
     let mut bench = held();
     bench.machine.subscribe(b"p1");
     bench.asks("next", By::Channel("p1"), 0);
-    let request = Request { keys: bench.keys.clone(), command: release("holder", AHEAD, true) };
+    let request = Request { keys: bench.keys.clone(), command: release("holder", AHEAD, false) };
+    // With a fence, the batch would declare the grant key.
+    let request = request.with_fence(None);
     let mut batch = Batch::default();
     assert!(batch.add(Script::Release(Gate::Off), &request));
     let script = bench.machine.load(&format!("{STRICT_KEYS}{}", batch.script().source()));

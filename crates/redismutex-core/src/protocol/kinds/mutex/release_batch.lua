@@ -37,23 +37,23 @@ for at = 1, count do
     others[#others + 1] = at
   end
 end
-
-local function stem_of(at) return sub(keys[count + at], 1, -#'queue' - 1) end
--- Some servers refuse an undeclared key, which would cut a hand-off short after its first write.
-local may_derive = others[1] and type(try('EXISTS', stem_of(others[1]) .. 'seen')) == 'number'
 if free[1] then call('DEL', unpack(free)) end
 
 -- No error may end the script from here on: a release that is repeated looks like a lost lock.
 local has_grants = record_ttl or ARGV[4]
 local era = keys[(has_grants and 3 or 2) * count + 1]
-local replies = { 1 }
+local replies, may_derive = { 1 }, nil
 for _, at in ipairs(others) do
+  local token, stem = sub(tokens, (at - 1) * length + 1, at * length), sub(keys[count + at], 1, -#'queue' - 1)
+  local hands_off = holders[at] == token
+  -- Some servers refuse an undeclared key, which would cut a hand-off short after its first write.
+  -- Kvrocks does so only for a write, and raises even through `try`. No queue entry is empty.
+  if hands_off and may_derive == nil then may_derive = pcall(call, 'ZREM', stem .. 'seen', '') end
   local has_run, reply = false, nil
-  if may_derive then
-    local stem = stem_of(at)
+  if may_derive or not hands_off then
     has_run, reply = pcall(release,
       { keys[at], stem .. 'queue', stem .. 'seen', stem .. 'grant', era, stem .. 'shown' },
-      { sub(tokens, (at - 1) * length + 1, at * length), '-', record_ttl, '', ARGV[3 + at] })
+      { token, '-', record_ttl, '', ARGV[3 + at] })
   end
   replies[#replies + 1] = at
   replies[#replies + 1] = has_run and type(reply) == 'number' and reply
