@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import signal
 import threading
 import uuid
@@ -15,7 +16,9 @@ from celery.exceptions import Ignore, SoftTimeLimitExceeded
 
 from contract.setups import SETUPS
 from redismutex import MutexConfigError, MutexPausedError, MutexUnavailableError, RedisMutex
+from redismutex._frameworks.celery_results import Results
 from redismutex.celery import MutexTask
+from support.host import unix_only
 from support.processes import handling, run_script
 from support.relay import Relay, spawn
 from support.waiting import LONG_LEASE, PATIENCE, Stopwatch, eventually
@@ -275,6 +278,31 @@ def test_more_threads_than_redis_max_connections_see_that_a_task_has_ended(
         assert {call.result().id for call in calls}.isdisjoint(ended)
         assert connected.info("stats")["total_connections_received"] == before + 3
     assert "result backend" not in caplog.text
+
+
+@unix_only
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_child_does_not_wait_for_the_reads_of_its_parent(server, quiet_server, monkeypatch):
+    monkeypatch.setattr("redismutex._frameworks.celery_results._TIMEOUT_SECONDS", PATIENCE)
+    with ThreadPoolExecutor(1) as pool, Relay(quiet_server.port) as relay:
+        task = unique_task(server.url, relay.url, ignore_result=True)
+        task.app.conf.redis_max_connections = 1
+        quiet_server.client().set(task.backend.get_key_for_task("id"), task.backend.encode({"status": "FAILURE"}))
+        results = Results(task)
+        assert results.has_ended("id")
+        relay.replies_pass.clear()
+        held = pool.submit(results.has_ended, "held")
+        eventually(lambda: any(b"meta-held" in request for request in relay.requests))
+        if not (child := os.fork()):
+            try:
+                signal.signal(signal.SIGALRM, signal.SIG_DFL)
+                signal.alarm(PATIENCE)
+                os._exit(0 if results.has_ended("id") else 1)
+            finally:
+                os._exit(2)
+        relay.replies_pass.set()
+        assert os.waitpid(child, 0)[1] == 0
+        assert not held.result()
 
 
 def test_other_result_backend_is_not_asked(server):

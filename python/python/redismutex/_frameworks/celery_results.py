@@ -10,12 +10,12 @@ from celery.backends.base import KeyValueStoreBackend
 
 from .. import _log
 from .._runtime.interrupts import raise_if_interrupt
-from .._runtime.threads import POLL_SECONDS, sleep
+from .._runtime.threads import POLL_SECONDS, ProcessLocal, sleep
 
 # How long a sender waits for a silent backend, and how long it then goes on without asking.
 _TIMEOUT_SECONDS = 0.25
 _SKIP_SECONDS = 10.0
-# How many such timeouts a sender waits for a free connection.
+# How many such timeouts a sender waits for a free connection, if no other read ends.
 _TIMEOUTS_IN_QUEUE = 8
 
 
@@ -26,7 +26,7 @@ class Results:
         self._task = task
         self._backend: Optional[KeyValueStoreBackend] = None
         # One entry for each sender that reads or waits for a connection, in the order of arrival.
-        self._readers: list[object] = []
+        self._readers: ProcessLocal[list[object]] = ProcessLocal(list)
         # Set from a failure until the next answer, and so also after the skipping has ended.
         self._retry_at: Optional[float] = None
 
@@ -63,21 +63,23 @@ class Results:
             self._backend = _impatient_backend(self._task)
         if self._backend is None:
             return None
-        reader = object()
+        reader, readers = object(), self._readers()
         try:
-            self._readers.append(reader)
-            self._wait_for_connection(reader, self._backend.connparams.get("max_connections"))
+            readers.append(reader)
+            self._wait_for_connection(reader, readers, self._backend.connparams.get("max_connections"))
             # `get_state` would retry for ever under `result_backend_always_retry`.
             stored = self._backend.get(self._backend.get_key_for_task(task_id))
         finally:
-            self._readers.remove(reader)
+            readers.remove(reader)
         return self._backend.decode(stored)["status"] if stored else None
 
-    def _wait_for_connection(self, reader: object, limit: Optional[int]) -> None:
+    def _wait_for_connection(self, reader: object, readers: list[object], limit: Optional[int]) -> None:
         """The pool raises beyond `redis_max_connections`. This polls, because a semaphore would
         stop all greenlets if gevent has not patched threads."""
-        until = _log.now() + _TIMEOUTS_IN_QUEUE * _TIMEOUT_SECONDS
-        while limit and reader not in self._readers[:limit]:
+        reading, until = None, 0.0
+        while limit and reader not in (ahead := readers[:limit]):
+            if ahead != reading:
+                reading, until = ahead, _log.now() + _TIMEOUTS_IN_QUEUE * _TIMEOUT_SECONDS
             if self._is_skipping() or _log.now() > until:
                 raise TimeoutError(f"all {limit} connections of redis_max_connections are in use")
             sleep(POLL_SECONDS)

@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 def is_generator(value: object) -> bool:
     """Whether a generator function, with or without `async`, has returned `value`."""
     if isinstance(value, Generator):
-        return hasattr(value, "gi_running")
-    return isinstance(value, AsyncGenerator) and hasattr(value, "ag_running")
+        return hasattr(value.__class__, "gi_running")
+    return isinstance(value, AsyncGenerator) and hasattr(value.__class__, "ag_running")
 
 
 def is_coroutine(value: object) -> TypeGuard[Coroutine[Any, Any, Any]]:
-    return isinstance(value, Coroutine) and hasattr(value, "cr_running")
+    return isinstance(value, Coroutine) and hasattr(value.__class__, "cr_running")
