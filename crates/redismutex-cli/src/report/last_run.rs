@@ -96,11 +96,19 @@ pub(crate) fn took(run: &LastRun) -> Option<Duration> {
     Some(run.ended?.duration_since(run.started).unwrap_or_default())
 }
 
+pub(crate) const DIED_LEGEND: &str =
+    "died is a guess: the run recorded no result, but it may have succeeded";
+
+/// Whether [`unfinished_state`] calls `run` dead, which misleads even in a pipe without its legend.
+pub(crate) fn has_no_result(run: &LastRun) -> bool {
+    run.exit_code.is_none() && !run.is_running
+}
+
 /// Explains [`unfinished_state`] to a person. Scripts parse those words, so they stay.
 pub(crate) fn legend(run: &LastRun) -> Option<&'static str> {
     run.exit_code.is_none().then_some(match run.is_running {
         true => "still running: the run's lock has not expired, but its host may have died",
-        false => "died is a guess: the run recorded no result, but it may have succeeded",
+        false => DIED_LEGEND,
     })
 }
 

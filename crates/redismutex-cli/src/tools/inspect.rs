@@ -25,6 +25,10 @@ pub(crate) fn run(args: &InspectArgs) -> Result<u8, Failure> {
         JsonRecord::inspected(key, &lock).write(&mut out)?;
     } else {
         write_text(&mut out, key, &lock)?;
+        let has_died = lock.inspection.last_run.as_ref().is_some_and(last_run::has_no_result);
+        if has_died && !io::stdout().is_terminal() {
+            print_error(last_run::DIED_LEGEND);
+        }
         if lock.inspection.holder.is_none() && lock.pause.is_some() && is_skipped(&args.server) {
             print_error(SKIPPED);
         }

@@ -165,11 +165,14 @@ impl ListPrinter {
         Ok(())
     }
 
-    /// Says why a lock may be missing. Programs read the table, so this goes to standard error.
+    /// Says what the table may hide. Programs read the table, so this goes to standard error.
     fn print_notes(&self, Snapshot { locks, runs, .. }: &Snapshot) {
         let is_empty = locks.is_empty() && runs.is_empty();
         if is_empty {
             print_error(&format!("found no lock in {}", self.address));
+        }
+        if !io::stdout().is_terminal() && runs.iter().any(|it| last_run::has_no_result(&it.last)) {
+            print_error(last_run::DIED_LEGEND);
         }
         let has_foreign = locks.iter().any(|row| row.holder.fence.is_none());
         if !self.has_pattern && (is_empty || has_foreign) {

@@ -187,7 +187,10 @@ fn proved(survey: &Survey<'_>) -> Outcome {
         }
         false => "no proof can end this pause; hint: wait until it is over",
     };
-    Err(if survey.is_skipped { format!("{why}; {SKIPPED}") } else { why.into() })
+    Err(match survey.is_skipped {
+        true => format!("{SKIPPED}. For other clients, {why}"),
+        false => why.into(),
+    })
 }
 
 /// Shows the servers and asks `question`. Returns false if the user declines.
@@ -206,8 +209,8 @@ fn end(survey: &mut Survey<'_>, is_confirmed: bool) -> Result<Outcome, Failure> 
         false => (
             format!("no pause is known, but a client from before a restart may begin one; {RISK}"),
             "Prevent it?",
-            "no pause was running, so none was ended. The server is now marked as safe: a client \
-             that reconnects will not pause for a restart or failover that is already over. The \
+            "no pause was running, so none was ended. On your word, clients that reconnect will \
+             now skip the pause for an earlier restart or failover; nothing was verified. The \
              next restart or failover pauses as usual",
         ),
     };
@@ -313,7 +316,7 @@ fn describe(
         Some(length) => {
             writeln!(out, "  length  {} for a full pause, set by {setter}", span(length))?;
         }
-        None => writeln!(out, "  length  not stored yet")?,
+        None => writeln!(out, "  length  not stored yet, which is normal before the first lock")?,
     }
     for text in mixed_settings(primary, status) {
         writeln!(out, "  mix     {text}")?;
@@ -353,9 +356,8 @@ fn may_grow(status: &PauseStatus) -> &'static str {
 fn fallback_wait(primary: &Primary) -> Option<String> {
     let left = span(primary.fallback_wait()?);
     Some(format!(
-        "if the server refuses a client's scripts, that client waits {left} more, even after \
-         `pause --end`, because the server has just started. This concerns you only if `doctor` \
-         shows a row `fallback`"
+        "only for a client that may not run our scripts, to which `doctor` shows a row `fallback`: \
+         that client waits {left} more, even after `pause --end`, because the server is young"
     ))
 }
 

@@ -14,14 +14,16 @@ fn busy_lock_with_min_hold_may_have_a_finished_holder() {
 }
 
 #[test]
-fn run_without_a_result_is_explained_only_on_a_terminal() {
+fn run_without_a_result_is_explained_outside_the_lines_that_scripts_read() {
     let server = Server::start();
     let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).connect().unwrap();
     let _turn = mutex.once("k", 10_000 * LONG_LEASE).unwrap();
     Terminal::call(&server.url(), &["inspect", "k"]).shows("its host may have died");
     server.admin().del("k");
-    let for_script = call(&server.url(), &["ls"]).stdout_has("died").stdout;
-    assert!(!for_script.contains("no result"), "{for_script}");
+    for words in [&["ls"][..], &["inspect", "k"]] {
+        let for_script = call(&server.url(), words).stdout_has("died").stderr_has("no result");
+        assert!(!for_script.stdout.contains("no result"), "{for_script:?}");
+    }
     let terminal = Terminal::call(&server.url(), &["ls"]);
     terminal.shows("died?");
     terminal.shows("the run recorded no result");
@@ -78,7 +80,7 @@ fn refused_eval_is_not_blamed_on_channels_or_keys() {
     let said = call(&server.url(), &["doctor"]);
     assert!(!row(&said, "channels").contains("+publish"), "{said:?}");
     let said = call(&server.url(), &["pause"]).stderr_has("+@scripting").stderr;
-    assert!(!said.contains("braces"), "{said}");
+    assert!(!said.contains("braces") && !said.contains("DELEX"), "{said}");
 }
 
 #[test]
@@ -86,7 +88,7 @@ fn doctor_promises_no_pause_of_which_a_new_client_cannot_know() {
     let server = Server::start();
     let has_caveat = |query| {
         let said = call(&(server.url() + query), &["doctor"]);
-        row(&said, "unplanned").contains("a new client alone begins no pause")
+        row(&said, "unplanned").contains("a new client can miss an empty restart")
     };
     assert!(has_caveat("") && has_caveat("&longest_lease=15"));
     assert!(!has_caveat("&after_restart=always_pause"));

@@ -94,7 +94,11 @@ impl Primary {
     }
 
     fn ask<T>(&self, work: impl Future<Output = Result<T, Fault>>) -> Result<T, Error> {
-        let advised = |fault: Fault| if self.is_in_cluster() { fault.in_cluster() } else { fault };
+        let advised = |fault: Fault| {
+            // Only a script can read or change a pause.
+            let fault = fault.without_remedy_of_commands();
+            if self.is_in_cluster() { fault.in_cluster() } else { fault }
+        };
         Self::wait(async { work.await.map_err(advised) })
     }
 

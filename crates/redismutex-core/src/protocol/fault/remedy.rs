@@ -13,8 +13,8 @@ const OR_PLAIN_COMMANDS: &str = ", or +set +get with DELIFEQ or DELEX,";
 /// The keys that an ACL has to allow. A server's error does not show the user's prefix, so the rule
 /// for hash tags has an example.
 const KEYS_OF_LOCK: &str = "the lock's key and redismutex's own keys; `redismutex doctor` prints \
-    the rules; keys with braces under a prefix that ends in a separator, such as app:, need \
-    ~redismutex:{*}:app:*, which also matches others' keys that contain }:app:";
+    the rules. Only if your keys have braces: under a prefix that ends in a separator, such as \
+    app:, they need ~redismutex:{*}:app:*, which also matches others' keys that contain }:app:";
 
 /// A remedy for the user, if the server's error names none.
 pub(super) fn of(code: &str, detail: &str) -> Option<String> {
@@ -29,7 +29,7 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         "NOPERM" if detail.contains("the 'wait' command") => "allow this user +wait",
         "NOPERM" if detail.contains("the 'info' command") => "allow this user +info",
         "NOPERM" if detail.contains("the 'eval") => {
-            &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} as `redismutex doctor` shows")
+            &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} and see `redismutex doctor`")
         }
         "NOPERM" => &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} on {KEYS_OF_LOCK}"),
         "NOAUTH" | "WRONGPASS" => {
