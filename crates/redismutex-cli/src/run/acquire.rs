@@ -12,6 +12,7 @@ use crate::args::RunArgs;
 use crate::exit::Failure;
 use crate::report::holders::{held_by, obstacle};
 use crate::report::last_run::Retry;
+use crate::report::pause::is_skipped;
 use crate::report::{Event, Reporter, take_logged_setback, wait_status};
 use crate::server::refused_login::outage_cause;
 use crate::signals::Signals;
@@ -200,8 +201,10 @@ impl<'a> Wait<'a> {
         let mutex = mutex.clone();
         let report = report.clone();
         let quiet = args.quiet;
-        let line = (!quiet)
-            .then(|| wait_status::updater(&mutex, keys.clone(), token, &report, is_standby));
+        let is_pause_skipped = is_skipped(&args.server);
+        let line = (!quiet).then(|| {
+            wait_status::updater(&mutex, keys.clone(), token, &report, is_standby, is_pause_skipped)
+        });
         let line = RefCell::new(line);
         let next_pause_check = Cell::new(args.busy.wait_out_pause.then_some(started));
         let next_fault_check = Cell::new(started);

@@ -209,9 +209,9 @@ fn end(survey: &mut Survey<'_>, is_confirmed: bool) -> Result<Outcome, Failure> 
         false => (
             format!("no pause is known, but a client from before a restart may begin one; {RISK}"),
             "Prevent it?",
-            "no pause was running, so none was ended. On your word, clients that reconnect will \
-             now skip the pause for an earlier restart or failover; nothing was verified. The \
-             next restart or failover pauses as usual",
+            "no pause was running. Recorded your word that all holders from before any earlier \
+             restart or failover have stopped, so clients that reconnect begin no pause. There is \
+             nothing to undo: the next restart or failover pauses as usual",
         ),
     };
     if !is_confirmed && !agrees(survey, &risk, question)? {
@@ -316,7 +316,7 @@ fn describe(
         Some(length) => {
             writeln!(out, "  length  {} for a full pause, set by {setter}", span(length))?;
         }
-        None => writeln!(out, "  length  not stored yet, which is normal before the first lock")?,
+        None => writeln!(out, "  length  not stored yet: clients store it themselves")?,
     }
     for text in mixed_settings(primary, status) {
         writeln!(out, "  mix     {text}")?;
@@ -356,8 +356,9 @@ fn may_grow(status: &PauseStatus) -> &'static str {
 fn fallback_wait(primary: &Primary) -> Option<String> {
     let left = span(primary.fallback_wait()?);
     Some(format!(
-        "only for a client that may not run our scripts, to which `doctor` shows a row `fallback`: \
-         that client waits {left} more, even after `pause --end`, because the server is young"
+        "(ignore this line unless `doctor` shows a row `fallback`) if the server refuses a \
+         client's scripts, that client waits {left} more after the server's start, even after \
+         `pause --end`"
     ))
 }
 

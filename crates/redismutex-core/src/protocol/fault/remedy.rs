@@ -28,7 +28,7 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         }
         "NOPERM" if detail.contains("the 'wait' command") => "allow this user +wait",
         "NOPERM" if detail.contains("the 'info' command") => "allow this user +info",
-        "NOPERM" if detail.contains("the 'eval") => {
+        "NOPERM" if detail.contains("the 'eval' command") => {
             &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} and see `redismutex doctor`")
         }
         "NOPERM" => &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} on {KEYS_OF_LOCK}"),
