@@ -302,7 +302,7 @@ fn longest_lease_alone_sets_the_pause_of_a_cache() {
     let server = Server::start();
     let output = call(&format!("{}&longest_lease=4", server.url()), &["doctor"]);
     let output =
-        output.stdout_has("pause new locks for 4.0s; ").stdout_has("new locks wait for 4.0s\n");
+        output.stdout_has("pause new locks for 4.0s; ").stdout_has("new locks wait for 4.0s - ");
     assert!(!output.stdout.contains("or longer"), "{output:?}");
     call(&server.url(), &["doctor"]).stdout_has("or for the longest expiry or timeout");
 }

@@ -62,7 +62,7 @@ fn restart_with_data_delays_a_job_and_the_tools_name_each_pause() {
 
 #[test]
 fn doctor_names_the_full_pause_and_the_manual_says_when_snapshots_cause_it() {
-    const FULL_PAUSE: &str = "if Redis might have lost data";
+    const FULL_PAUSE: &str = "finds that Redis might have lost data";
     const REMEDY: &str = "CONFIG SET appendonly yes";
     let doctor = |url: &str| call(url, &["doctor"]).code(0).stdout;
     let server = Server::start();
