@@ -52,8 +52,13 @@ const RUST: List = &[
 ];
 
 /// The tests of [`Load::Heavy`].
-const HEAVY: List =
-    &[("faults", &["time_limits::deadlines::"]), ("hygiene", ALL), ("without_lock", ALL)];
+const HEAVY: List = &[
+    ("faults", &["time_limits::deadlines::"]),
+    ("hygiene", ALL),
+    ("safety", &["load::two_thousand_"]),
+    ("tls", &["ten_thousand_"]),
+    ("without_lock", ALL),
+];
 
 /// The test targets of [`Load::OnlyComputes`].
 const ONLY_COMPUTE: &[&str] = &["simulation", "macro_errors"];
