@@ -376,7 +376,7 @@ def test_refusal_advises_scripts_and_no_plain_commands(own_server, key, transpor
     server.client().execute_command("ACL", "SETUSER", "app", "on", ">secret", "&*", "~*", "+@all", "-@scripting")
     mutex = RedisMutex(server.client(username="app", password="secret"), transport=transport, **PATIENT)
     for call in (lambda: mutex.acquire(key, limit=2), lambda: mutex.get_or_compute(key, bytes)):
-        with pytest.raises(MutexConfigError, match=r"allow this user \+@scripting and see `redismutex doctor`"):
+        with pytest.raises(MutexConfigError, match=r"allow this user \+@scripting; `redismutex doctor"):
             call()
 
 

@@ -23,9 +23,10 @@ use std::time::Duration;
 /// into an ordinary pause.
 ///
 /// Where the server refuses a command or a key that the pause needs, a client with `always_pause`
-/// or `acknowledged_by` waits for that uptime instead. The line `wait` shows how long that would
-/// still take, and `doctor` says whether it applies. If the pause cannot be read, the same words go
-/// to standard error. This wait does not change the exit code, and `--end` does not end it.
+/// or `acknowledged_by` waits for that uptime instead. If that would outlast the pause, the line
+/// `wait` shows it, and `doctor` says whether it applies. If the pause cannot be read, the same
+/// words go to standard error. This wait does not change the exit code, and `--end` does not end
+/// it.
 ///
 /// A new client also waits until a server that has restarted with its data is 3 seconds old. The
 /// command does not show that wait.

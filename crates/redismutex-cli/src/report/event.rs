@@ -35,8 +35,10 @@ pub(crate) enum Event<'a> {
         obstacle: Option<String>,
         /// Whether the wait met a long hold, a long queue or a key without expiry.
         cause: Option<String>,
-        /// The rest of the holder's lease, if this command has `--min-hold`.
-        kept_for: Option<Duration>,
+        /// The rest of the lease, if one holder has the whole lock.
+        lease_left: Option<Duration>,
+        /// Whether this command has `--min-hold`, as the holder then probably has too.
+        has_min_hold: bool,
         quiet: bool,
     },
     /// The server is unavailable, and `--on-unavailable run` starts the command.
@@ -97,6 +99,8 @@ pub(crate) enum Event<'a> {
     NotReleased {
         message: &'a str,
     },
+    /// The server is slow to store the exit code of a scheduled run.
+    StillRecording,
     /// The exit code of a scheduled run could not be stored on the server.
     NotRecorded {
         exit_code: u8,
@@ -130,15 +134,17 @@ impl Event<'_> {
         let keys = locks.keys();
         let is_hold = env::is_background_hold();
         match self {
-            Self::Busy { key, holder, obstacle, cause, kept_for, quiet: false } => {
+            Self::Busy { key, holder, obstacle, cause, lease_left, has_min_hold, quiet: false } => {
                 let holder = holder.as_deref().unwrap_or("someone else");
                 let obstacle = obstacle.as_ref().map(|it| format!("{it}: ")).unwrap_or_default();
                 let cause = cause.as_ref().map(|it| format!(". It {it}")).unwrap_or_default();
                 let mut cause = format!("it is busy: {obstacle}held by {holder}{cause}");
-                if let Some(left) = kept_for {
+                if let Some(left) = lease_left {
+                    if *has_min_hold {
+                        cause += ". With --min-hold, a holder may have finished";
+                    }
                     cause += &format!(
-                        ". With --min-hold, a holder may have finished; the lock expires in {} \
-                         unless it is renewed",
+                        ". The lock expires in {}, unless its holder still runs and renews it",
                         text::span(*left)
                     );
                 }
@@ -205,6 +211,10 @@ impl Event<'_> {
                      {message}"
                 ))
             }
+            Self::StillRecording => Some(format!(
+                "the command has ended; waiting for Redis to record the result of {keys}, at most \
+                 until the lock expires"
+            )),
             Self::NotRecorded { exit_code, message } => Some(format!(
                 "could not record that the run of {keys} ended with exit code {exit_code}, so \
                  other hosts might treat it as failed: {message}"
@@ -284,6 +294,8 @@ impl Event<'_> {
             }),
             // No JSON is needed, because the events `exited` and `done` carry the exit code.
             Self::RunFailed { .. } => Value::Null,
+            // A program sees this wait as the time after the event `exited`.
+            Self::StillRecording => Value::Null,
             Self::RunsWithoutLock { message } => {
                 json!({"event": "without_lock", "message": message})
             }

@@ -2,7 +2,8 @@
 
 use super::Reporter;
 use super::holders::{HolderView, held_by, tokens};
-use super::pause::LockState;
+use super::pause::{LockState, is_skipped};
+use crate::args::ServerArgs;
 use crate::text;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Cause, Error, Inspection};
@@ -21,16 +22,19 @@ pub(crate) fn updater(
     token: Option<String>,
     report: &Reporter,
     is_standby: bool,
-    is_pause_skipped: bool,
+    server: &ServerArgs,
 ) -> impl FnOnce() + 'static {
     let mutex = mutex.clone();
     let report = report.clone();
+    let server = server.clone();
     let update = move || {
         while let Some((key, lock)) = awaited(&mutex, &keys, token.as_deref()) {
             let name = text::quoted(key);
             // A pause that this client skips is not the reason for its wait.
-            let obeyed =
-                |it: LockState| LockState { pause: it.pause.filter(|_| !is_pause_skipped), ..it };
+            let obeyed = |it: LockState| LockState {
+                pause: it.pause.filter(|_| !is_skipped(&server)),
+                ..it
+            };
             let lock = lock.map(obeyed);
             let line = WaitStatus::of(&name, token.as_deref(), &lock);
             let line = mutex.wait_trouble(key).iter().fold(line, WaitStatus::with_cause);

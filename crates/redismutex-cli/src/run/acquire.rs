@@ -12,7 +12,6 @@ use crate::args::RunArgs;
 use crate::exit::Failure;
 use crate::report::holders::{held_by, obstacle};
 use crate::report::last_run::Retry;
-use crate::report::pause::is_skipped;
 use crate::report::{Event, Reporter, take_logged_setback, wait_status};
 use crate::server::refused_login::outage_cause;
 use crate::signals::Signals;
@@ -201,9 +200,8 @@ impl<'a> Wait<'a> {
         let mutex = mutex.clone();
         let report = report.clone();
         let quiet = args.quiet;
-        let is_pause_skipped = is_skipped(&args.server);
         let line = (!quiet).then(|| {
-            wait_status::updater(&mutex, keys.clone(), token, &report, is_standby, is_pause_skipped)
+            wait_status::updater(&mutex, keys.clone(), token, &report, is_standby, &args.server)
         });
         let line = RefCell::new(line);
         let next_pause_check = Cell::new(args.busy.wait_out_pause.then_some(started));
@@ -356,8 +354,10 @@ fn busy(args: &RunArgs, key: &OsStr, cause: Option<String>, mutex: &RedisMutex, 
     let holder = inspection.as_ref().and_then(held_by);
     let lease = inspection.as_ref().and_then(|it| it.holder.as_ref()).map(|it| it.remaining);
     let cause = if lease == Some(None) { Some("has no expiry".to_owned()) } else { cause };
+    let has_shares = inspection.as_ref().is_some_and(|it| it.shares.is_some());
+    let lease_left = lease.flatten().filter(|_| !has_shares);
+    let has_min_hold = args.min_hold.is_some_and(|it| !it.is_zero());
     let wanted = args.share.share().ok().flatten();
     let obstacle = wanted.zip(inspection).and_then(|(wanted, it)| obstacle(wanted, &it));
-    let kept_for = lease.flatten().filter(|_| args.min_hold.is_some_and(|it| !it.is_zero()));
-    report.emit(&Event::Busy { key, holder, obstacle, cause, kept_for, quiet });
+    report.emit(&Event::Busy { key, holder, obstacle, cause, lease_left, has_min_hold, quiet });
 }

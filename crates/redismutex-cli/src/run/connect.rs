@@ -51,7 +51,8 @@ pub(super) fn connect(
             }
             kept.judge(outcome, builder)?;
         }
-        None => connect_with_retries(args, &mutex, began, report)?,
+        None => connect_with_retries(args, &mutex, began, report)
+            .map_err(|error| with_default_limit(error.into(), args))?,
     }
     let left = args.busy.timeout().saturating_sub(began.elapsed());
     Ok(args.share.apply(mutex).with_block_time(left))
@@ -75,6 +76,21 @@ fn connect_with_retries(
         }
         std::thread::sleep(RECONNECT_BACKOFF);
     }
+}
+
+/// Says why a command that would wait for the lock without a limit has given up on the server.
+fn with_default_limit(failure: Failure, args: &RunArgs) -> Failure {
+    let is_default = !args.busy.nonblock && args.wait_for_server.or(args.busy.wait).is_none();
+    // A hint of the cause is more specific, and a message has at most one.
+    if !is_default || !failure.is_outage || failure.message.contains("hint:") {
+        return failure;
+    }
+    let message = format!(
+        "{}; hint: to wait longer than {} for Redis, pass --wait-for-server TIME",
+        failure.message,
+        text::span(args.connect_timeout())
+    );
+    Failure { message, ..failure }
 }
 
 /// Whether the wait for the server, which `began` then, has time for another try.

@@ -15,6 +15,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+/// After this wait for the record of a scheduled run, the user hears of it. A short stall of the
+/// server must not make cron send a mail.
+const SLOW_RECORD: Duration = Duration::from_secs(5);
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReleaseOutcome {
     Released,
@@ -69,7 +73,19 @@ pub(super) fn record_exit(
     report: &Reporter,
 ) {
     let wait = InterruptibleWait::new(signals);
-    let message = match wait.during(|| turn.guard().note_end(exit_code)) {
+    let on_tick = {
+        let wait = wait.clone();
+        let unaware = Cell::new((!args.quiet).then(|| report.clone()));
+        move || {
+            if wait.began.elapsed() >= SLOW_RECORD
+                && let Some(report) = unaware.take()
+            {
+                report.emit(&Event::StillRecording);
+            }
+            wait.is_over()
+        }
+    };
+    let message = match interruptible(on_tick, || turn.guard().note_end(exit_code)) {
         Ok(()) => return,
         Err(Error::Interrupted) => wait.why(),
         Err(error) => cause_of(&error, args),

@@ -215,7 +215,8 @@ fn last_runs(runs: &[RunRecord]) -> Vec<Vec<String>> {
     let cells = |RunRecord { key, last, server_time }: &RunRecord| {
         let code = last.exit_code.map(|code| code.to_string());
         // A script gets the bare word.
-        let doubt = if !last.is_running && io::stdout().is_terminal() { "?" } else { "" };
+        let doubt =
+            if last_run::has_no_result(last) && io::stdout().is_terminal() { "?" } else { "" };
         vec![
             key_text(key),
             last_run::host(last),

@@ -209,9 +209,8 @@ fn end(survey: &mut Survey<'_>, is_confirmed: bool) -> Result<Outcome, Failure> 
         false => (
             format!("no pause is known, but a client from before a restart may begin one; {RISK}"),
             "Prevent it?",
-            "no pause was running. Recorded your word that all holders from before any earlier \
-             restart or failover have stopped, so clients that reconnect begin no pause. There is \
-             nothing to undo: the next restart or failover pauses as usual",
+            "no pause was running, and now none can begin for a past restart or failover. The next \
+             restart or failover pauses new locks as usual",
         ),
     };
     if !is_confirmed && !agrees(survey, &risk, question)? {
@@ -316,7 +315,13 @@ fn describe(
         Some(length) => {
             writeln!(out, "  length  {} for a full pause, set by {setter}", span(length))?;
         }
-        None => writeln!(out, "  length  not stored yet: clients store it themselves")?,
+        None if is_skipped => writeln!(out, "  length  not stored yet, which needs no action")?,
+        None => writeln!(
+            out,
+            "  length  not stored yet, which needs no action: with this URL, a full pause after a \
+             crash lasts at least {}",
+            span(primary.declared())
+        )?,
     }
     for text in mixed_settings(primary, status) {
         writeln!(out, "  mix     {text}")?;
@@ -328,8 +333,9 @@ fn describe(
     if more > 0 {
         writeln!(out, "  slot    {more} more do: --json lists all")?;
     }
-    // The lines above already show the same time for a young server.
+    // Otherwise the lines above already show a time that is as long.
     if !status.is_young
+        && primary.fallback_wait().is_some_and(|wait| wait > status.left)
         && let Some(wait) = fallback_wait(primary)
     {
         writeln!(out, "  wait    {wait}")?;
@@ -356,9 +362,8 @@ fn may_grow(status: &PauseStatus) -> &'static str {
 fn fallback_wait(primary: &Primary) -> Option<String> {
     let left = span(primary.fallback_wait()?);
     Some(format!(
-        "(ignore this line unless `doctor` shows a row `fallback`) if the server refuses a \
-         client's scripts, that client waits {left} more after the server's start, even after \
-         `pause --end`"
+        "{left} more, but only for a client whose Lua scripts the server refuses, as by an ACL: it \
+         cannot read the pause, so it waits after each start of Redis, even after `pause --end`"
     ))
 }
 

@@ -11,6 +11,38 @@ fn busy_lock_with_min_hold_may_have_a_finished_holder() {
     call(&server.url(), &job).code(0);
     call(&server.url(), &job).code(1).stderr_has("With --min-hold, a holder may have finished");
     Terminal::call(&server.url(), &["inspect", "k"]).shows("under --min-hold, it runs out");
+    let other_job = ["run", "-n", "k", "true"];
+    call(&server.url(), &other_job).code(1).stderr_has("unless its holder still runs and renews");
+}
+
+#[test]
+fn run_that_gives_up_on_a_dead_server_names_its_limit() {
+    let server = Server::start();
+    server.kill9();
+    call(&server.url(), &["run", "k", "true"]).code(69).stderr_has("pass --wait-for-server");
+    for asked in [&["-n"][..], &["--wait", "1"], &["--wait-for-server", "1"]] {
+        let said = call(&server.url(), &[&["run"], asked, &["k", "true"]].concat()).code(69);
+        assert!(!said.stderr.contains("--wait-for-server"), "{said:?}");
+    }
+}
+
+#[test]
+fn once_says_why_it_has_not_ended_with_its_command() {
+    let server = Server::start();
+    let freeze = format!("kill -STOP {}", server.pid());
+    let words = ["once", "--every", "1000d", "--expiry", "60", "k", "-c", &freeze];
+    let terminal = Terminal::call(&server.url(), &words);
+    terminal.shows("the command has ended; waiting for Redis to record");
+}
+
+#[test]
+fn doctor_explains_its_exit_code_outside_the_lines_that_scripts_read() {
+    let server = Server::start();
+    assert_eq!(call(&server.url(), &["doctor"]).code(0).stderr, "");
+    server.admin().cmd(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    server.admin().cmd(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    call(&server.url(), &["doctor"]).code(1).stderr_has("1 error to remedy: eviction");
+    assert_eq!(call(&server.url(), &["doctor", "--json"]).code(1).stderr, "");
 }
 
 #[test]
@@ -39,7 +71,7 @@ fn url_that_skips_a_pause_is_not_told_to_wait() {
         let _ = mutex.try_acquire("k");
         mutex.inspect("k").is_ok_and(|seen| seen.settles.is_some())
     });
-    call(&server.url(), &["doctor"]).stdout_has("and wait");
+    call(&server.url(), &["doctor"]).stdout_has("and wait").stdout_has("no test lock was tried");
     let skipping = server.url() + "&after_failover=grant_at_once";
     let said = call(&skipping, &["doctor"]).stdout_has("this URL skips the pause").stdout;
     assert!(!said.contains("and wait"), "{said}");
@@ -76,9 +108,12 @@ fn append_only_file_is_advised_only_where_it_shortens_the_pause() {
 #[test]
 fn refused_eval_is_not_blamed_on_channels_or_keys() {
     let server = Server::start();
+    // This loads the scripts, so that EVALSHA alone suffices for the test lock.
+    call(&server.url(), &["doctor"]);
     server.admin().cmd(&["ACL", "SETUSER", "default", "-eval"]);
     let said = call(&server.url(), &["doctor"]);
     assert!(!row(&said, "channels").contains("+publish"), "{said:?}");
+    assert!(row(&said, "scripting").contains("see the check fallback"), "{said:?}");
     let said = call(&server.url(), &["pause"]).stderr_has("+@scripting").stderr;
     assert!(!said.contains("braces") && !said.contains("DELEX"), "{said}");
 }
@@ -88,7 +123,7 @@ fn doctor_promises_no_pause_of_which_a_new_client_cannot_know() {
     let server = Server::start();
     let has_caveat = |query| {
         let said = call(&(server.url() + query), &["doctor"]);
-        row(&said, "unplanned").contains("a new client can miss an empty restart")
+        row(&said, "unplanned").contains("does not wait")
     };
     assert!(has_caveat("") && has_caveat("&longest_lease=15"));
     assert!(!has_caveat("&after_restart=always_pause"));

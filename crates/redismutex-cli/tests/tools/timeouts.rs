@@ -16,7 +16,7 @@ fn run_tells_a_long_queue_from_a_long_hold() {
     let said = call(&url, &["run", "-w", "0.5", "k", "true"]).stderr;
     assert!(said.contains(&format!("{BUSY} hung. ")) && said.contains("whole wait"), "{said}");
     let said = call(&url, &["run", "-n", "k", "true"]).stderr;
-    assert_eq!(said, format!("{BUSY} hung\n"));
+    assert!(said.starts_with(&format!("{BUSY} hung. The lock expires in ")), "{said}");
     thread::scope(|scope| {
         for _ in 0..11 {
             scope.spawn(|| {
@@ -40,7 +40,8 @@ fn run_says_if_a_plain_key_has_no_expiry() {
     server.admin().cmd(&["SET", "k", "token"]);
     assert_eq!(run(), format!("{BUSY} another program. It has no expiry\n"));
     server.admin().cmd(&["EXPIRE", "k", "600"]);
-    assert_eq!(run(), format!("{BUSY} another program\n"));
+    let said = run();
+    assert!(said.starts_with(&format!("{BUSY} another program. The lock expires in ")), "{said}");
 }
 
 #[test]

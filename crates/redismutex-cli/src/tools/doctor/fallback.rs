@@ -65,7 +65,9 @@ pub(super) fn examine(
         return;
     }
     for finding in findings.iter_mut() {
-        if finding.check == failover::UNPLANNED && finding.level == Severity::Ok {
+        if [failover::UNPLANNED, SCRIPTING].contains(&finding.check)
+            && finding.level == Severity::Ok
+        {
             *finding = finding.clone().with_note("for the exception, see the check fallback");
         }
     }

@@ -25,7 +25,7 @@ use super::locks::{LockFinder, current_pause};
 use super::output::Stdout;
 use super::table::wrapped_table;
 use crate::args::DoctorArgs;
-use crate::exit::{BUSY, Failure};
+use crate::exit::{BUSY, Failure, print_error};
 use crate::server::{bare_numbers, connect_quietly, deployment, shard, summaries};
 use crate::text::clean_key;
 use redismutex::blocking::RedisMutex;
@@ -203,6 +203,7 @@ fn report(args: &DoctorArgs, mut findings: Vec<Finding>) -> Result<u8, Failure> 
         finding.text = printable(&finding.text, MAX_FINDING_BYTES);
         finding.note = finding.note.as_ref().map(|note| printable(note, MAX_FINDING_BYTES));
     }
+    let needs_remedy = findings.iter().any(|finding| finding.level == Severity::Remedy);
     let mut out = Stdout::new();
     if args.json {
         for finding in &findings {
@@ -215,8 +216,11 @@ fn report(args: &DoctorArgs, mut findings: Vec<Finding>) -> Result<u8, Failure> 
         write_for_terminal(&mut out, &findings, width)?;
     } else {
         write_for_pipe(&mut out, &findings)?;
+        if needs_remedy {
+            // The level `remedy` alone does not say that the row is an error.
+            print_error(&verdict::of(&findings));
+        }
     }
-    let needs_remedy = findings.iter().any(|finding| finding.level == Severity::Remedy);
     Ok(if needs_remedy { BUSY } else { 0 })
 }
 

@@ -9,18 +9,15 @@ const REMEDY_OF_SCHEME: &str =
 const REMEDY_IN_CLUSTER: &str =
     "if this lasts, check that each announced address leads to its own node";
 /// The commands that an ACL may allow instead of `EVAL`.
-const OR_PLAIN_COMMANDS: &str = ", or +set +get with DELIFEQ or DELEX,";
-/// The keys that an ACL has to allow. A server's error does not show the user's prefix, so the rule
-/// for hash tags has an example.
-const KEYS_OF_LOCK: &str = "the lock's key and redismutex's own keys; `redismutex doctor` prints \
-    the rules. Only if your keys have braces: under a prefix that ends in a separator, such as \
-    app:, they need ~redismutex:{*}:app:*, which also matches others' keys that contain }:app:";
+const OR_PLAIN_COMMANDS: &str = ", or +set +get with DELIFEQ or DELEX";
+/// A server's error does not show the user's prefix, on which the rules for keys depend.
+const SEE_RULES: &str = "`redismutex doctor 'PREFIX*'` prints the missing ACL rules for your keys";
 
 /// A remedy for the user, if the server's error names none.
 pub(super) fn of(code: &str, detail: &str) -> Option<String> {
     let remedy = match code {
         "NOPERM" if detail.contains("permissions to access") && detail.contains(" key") => {
-            &format!("allow this user {KEYS_OF_LOCK}")
+            &format!("allow this user the lock's key and redismutex's own keys; {SEE_RULES}")
         }
         "NOPERM" if detail.contains("permissions to access database") => {
             "add the URL's database to the list in this user's rule db=, or name one from that \
@@ -28,10 +25,7 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         }
         "NOPERM" if detail.contains("the 'wait' command") => "allow this user +wait",
         "NOPERM" if detail.contains("the 'info' command") => "allow this user +info",
-        "NOPERM" if detail.contains("the 'eval' command") => {
-            &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} and see `redismutex doctor`")
-        }
-        "NOPERM" => &format!("allow this user +@scripting{OR_PLAIN_COMMANDS} on {KEYS_OF_LOCK}"),
+        "NOPERM" => &format!("allow this user +@scripting{OR_PLAIN_COMMANDS}; {SEE_RULES}"),
         "NOAUTH" | "WRONGPASS" => {
             "check the password file, or the login in the URL: USER:PASSWORD@ or :PASSWORD@"
         }

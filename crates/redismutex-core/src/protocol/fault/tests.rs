@@ -50,7 +50,7 @@ fn remedy_names_what_the_user_lacks() {
     assert!(!key.message.contains("+@scripting"), "{key}");
     assert!(command.message.contains("+@scripting"), "{command}");
     for fault in [key, command] {
-        assert!(fault.message.contains("~redismutex:{*}:app:*"), "{fault}");
+        assert!(fault.message.contains("`redismutex doctor 'PREFIX*'` prints"), "{fault}");
     }
 }
 
