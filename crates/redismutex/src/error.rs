@@ -271,7 +271,7 @@ fn describe_holder(
         (None, Some(time)) => format!("a client without a label has held it for {time}"),
         _ if never_expires => "the key was not granted by redismutex and has no expiry".to_owned(),
         // The key may still be ours, because a grant without scripts leaves no record either.
-        _ => "redismutex has no record of its holder".to_owned(),
+        _ => "redismutex has no record of its holder, which is probably another program".to_owned(),
     };
     match waiting {
         // Without scripts there is no queue, so a count of 0 does not prove that no client waits.

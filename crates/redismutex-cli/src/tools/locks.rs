@@ -204,11 +204,31 @@ impl LockFinder {
             // The keys are no longer locks, and would fail every later refresh too.
             self.last_keys.clear();
         }
-        let snapshot = Snapshot { is_paced, ..snapshot? };
+        let snapshot = Snapshot { is_paced, ..snapshot.map_err(|it| self.failure_of(it))? };
         let ours =
             snapshot.locks.iter().filter(|row| row.holder.fence.is_some()).map(|row| &row.key);
         self.last_keys = ours.chain(snapshot.runs.iter().map(|run| &run.key)).cloned().collect();
         Ok((snapshot, failure))
+    }
+
+    /// A key that a scan without a pattern has found may be another user's, so the usual hint to
+    /// allow it would be wrong.
+    fn failure_of(&self, error: Error) -> Failure {
+        let failure = Failure::from(error);
+        let is_denied = failure
+            .fault
+            .as_ref()
+            .is_some_and(|fault| fault.is_acl_denial() && !fault.is_acl_denial_of_command());
+        match failure.message.split_once("; hint: ") {
+            Some((cause, _)) if is_denied && self.pattern.is_none() => {
+                let message = format!(
+                    "{cause}; hint: to list only this user's locks, give their pattern, such as \
+                     'app:*'; if this key is one of them, see `redismutex doctor`"
+                );
+                Failure { message, ..failure }
+            }
+            _ => failure,
+        }
     }
 }
 

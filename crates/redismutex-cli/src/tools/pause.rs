@@ -17,15 +17,17 @@ use std::time::{Duration, Instant};
 
 /// The exit code if a pause remains, or the requested change was not made.
 const NOT_DONE: u8 = BUSY;
+/// INFO gives the uptime in whole seconds, so two ends of one wait can differ by this much.
+const UPTIME_PRECISION: Duration = Duration::from_secs(2);
 const LISTED_SLOTS: usize = 10;
 /// How long the Sentinels may still name the former primary after a failover.
 const SENTINEL_TIMEOUT: Duration = Duration::from_secs(15);
 const SENTINEL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 const RISK: &str = "ending the pause is safe only if every holder from before the failover or \
-                    restart has stopped: otherwise two clients may hold the same lock. Do not \
-                    end it on a spare server that will later take over another one's address: \
-                    clients would not pause at that switch";
+                    restart has stopped: otherwise two clients may hold the same lock. If you \
+                    are preparing this server to replace another, by a switch of DNS or IP, do \
+                    not end it: clients would not pause at that switch";
 
 /// The pause of one primary, or why it could not be read.
 type Reading = Result<PauseStatus, Error>;
@@ -333,14 +335,15 @@ fn describe(
     if more > 0 {
         writeln!(out, "  slot    {more} more do: --json lists all")?;
     }
+    let is_running = !status.left.is_zero() && !status.is_pending && !status.waits_for_replicas;
+    let is_within_pause = |wait| is_running && wait <= status.left + UPTIME_PRECISION;
     // Otherwise the lines above already show a time that is as long.
     if !status.is_young
-        && primary.fallback_wait().is_some_and(|wait| wait > status.left)
+        && !primary.fallback_wait().is_some_and(is_within_pause)
         && let Some(wait) = fallback_wait(primary)
     {
         writeln!(out, "  wait    {wait}")?;
     }
-    let is_running = !status.left.is_zero() && !status.is_pending && !status.waits_for_replicas;
     if is_skipped && !status.left.is_zero() {
         writeln!(out, "  hint    {SKIPPED}")?;
     } else if is_running && !status.is_young {
@@ -362,8 +365,9 @@ fn may_grow(status: &PauseStatus) -> &'static str {
 fn fallback_wait(primary: &Primary) -> Option<String> {
     let left = span(primary.fallback_wait()?);
     Some(format!(
-        "{left} more, but only for a client whose Lua scripts the server refuses, as by an ACL: it \
-         cannot read the pause, so it waits after each start of Redis, even after `pause --end`"
+        "nothing to do, unless the server refuses a client's Lua scripts, as by an ACL. That client \
+         cannot read the pause, so it waits after each start of Redis, even after `pause --end`: \
+         now for {left} more"
     ))
 }
 

@@ -1,6 +1,6 @@
 //! The tools state no guess as a fact, and their advice heeds the user's URL.
 
-use crate::support::{Terminal, call, row, until};
+use crate::support::{Terminal, call, held, row, until};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{LONG_LEASE, Server};
 
@@ -10,7 +10,7 @@ fn busy_lock_with_min_hold_may_have_a_finished_holder() {
     let job = ["run", "-n", "--min-hold", "10m", "k", "true"];
     call(&server.url(), &job).code(0);
     call(&server.url(), &job).code(1).stderr_has("With --min-hold, a holder may have finished");
-    Terminal::call(&server.url(), &["inspect", "k"]).shows("under --min-hold, it runs out");
+    Terminal::call(&server.url(), &["inspect", "k"]).shows("has finished under --min-hold");
     let other_job = ["run", "-n", "k", "true"];
     call(&server.url(), &other_job).code(1).stderr_has("unless its holder still runs and renews");
 }
@@ -33,6 +33,29 @@ fn once_says_why_it_has_not_ended_with_its_command() {
     let words = ["once", "--every", "1000d", "--expiry", "60", "k", "-c", &freeze];
     let terminal = Terminal::call(&server.url(), &words);
     terminal.shows("the command has ended; waiting for Redis to record");
+}
+
+#[test]
+fn ls_advises_no_access_to_the_keys_of_other_users() {
+    let server = Server::start();
+    let _foreign = held(&server, "other", "stranger");
+    let rules = ["on", "nopass", "~app:*", "~redismutex:{app:*", "&*", "+@all"];
+    server.admin().acl_setuser("app", &rules);
+    let url = server.url().replace("redis://", "redis://app:any@");
+    let said = call(&url, &["ls"]).code(70).stderr_has("NOPERM").stderr_has("'app:*'").stderr;
+    assert!(!said.contains("allow this user"), "{said}");
+    call(&url, &["ls", "app:*"]).code(0);
+    let _own = held(&server, "app:own", "worker");
+    call(&url, &["ls"]).code(0).stdout_has("app:own");
+}
+
+#[test]
+fn few_records_are_not_blamed_for_a_full_server() {
+    let server = Server::start();
+    held(&server, "k", "worker").release().unwrap();
+    server.admin().cmd(&["CONFIG", "SET", "maxmemory", "1"]);
+    let said = call(&server.url(), &["doctor"]);
+    assert!(!row(&said, "records").contains("fence_retention"), "{said:?}");
 }
 
 #[test]

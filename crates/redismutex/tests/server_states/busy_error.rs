@@ -38,7 +38,8 @@ const WAIT: Duration = Duration::from_secs(2);
 const WHOLE_WAIT: &str = "\"k\" was held by someone else for the whole wait of ";
 const CHANGED_HANDS: &str = "\"k\" changed hands during the wait of ";
 const STILL_BUSY: &str = "\"k\" was still busy after a wait of ";
-const NO_RECORD: &str = ": redismutex has no record of its holder";
+const NO_RECORD: &str =
+    ": redismutex has no record of its holder, which is probably another program";
 
 fn patient_mutex(server: &Server) -> RedisMutex {
     RedisMutex::connect(server.url()).unwrap().with_expiry(LONG_LEASE).with_block_time(PATIENCE)

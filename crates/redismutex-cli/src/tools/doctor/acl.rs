@@ -232,7 +232,8 @@ impl Missing {
 fn without_tagged_keys(tagged: &TaggedKeys) -> Finding {
     let remedy = match tagged.rule() {
         Some(rule) => format!(
-            "the rule {rule} prevents that, but also matches others' keys that contain }}:{}",
+            "the rule {rule} prevents that, but also matches others' keys that contain }}:{}. \
+             Leave it out only if none of your lock names has braces",
             tagged.prefix
         ),
         None => "if you have such keys, give a pattern whose prefix ends in a separator, as in \

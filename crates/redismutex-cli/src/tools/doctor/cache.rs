@@ -30,13 +30,16 @@ pub(super) fn examine(
     };
     let pause = format!("a restart can pause new locks for {}{or_longer}", span(pause));
     let (link, remedy) = match has_short_pause {
-        true => ("so", "shorten this URL's pause with appendonly yes and noeviction"),
+        true if evicts(server) => {
+            ("so", "shorten this URL's pause with appendonly yes and noeviction")
+        }
+        true => ("so", "shorten this URL's pause with appendonly yes"),
         // Saved data would not shorten this URL's pause.
         false => ("and", "if that is too long, lower longest_lease and the expiry of your locks"),
     };
     let text = format!(
-        "Redis {sign}, {link} {pause}; hint: {remedy}, or set after_failover=grant_at_once if \
-         running twice is harmless"
+        "Redis {sign}, {link} {pause}; hint: {remedy}, or add after_failover=grant_at_once to the \
+         URL if running twice is harmless"
     );
     Some(Finding::warning(CHECK, text))
 }
@@ -49,8 +52,12 @@ fn sign_of_cache(server: &Server) -> Option<&'static str> {
     if configured(server, "save").is_some_and(|schedule| schedule.is_empty()) {
         return Some("saves no data");
     }
-    let memory = section("memory")?;
-    let evicts =
-        memory.field("maxmemory_policy")? != "noeviction" && memory.field("maxmemory")? != "0";
-    evicts.then_some("evicts keys and has no append-only file")
+    evicts(server).then_some("evicts keys and has no append-only file")
+}
+
+fn evicts(server: &Server) -> bool {
+    InfoReply::section(server, "memory", CHECK).is_ok_and(|memory| {
+        let is_other_than = |name, value| memory.field(name).is_some_and(|it| it != value);
+        is_other_than("maxmemory_policy", "noeviction") && is_other_than("maxmemory", "0")
+    })
 }

@@ -30,8 +30,13 @@ pub(super) fn examine(server: &Server) -> Option<Finding> {
         count = keys * records.len() / sample.len();
         bytes = count * (name.len() + value.len() + OVERHEAD_BYTES);
     }
-    let percent = bytes * 100 / limit;
-    let text = format!("about {count} records of locks take {percent} % of maxmemory");
+    // Far above the limit, even one record would seem to be the cause.
+    let (whole, name) = match memory.field("used_memory").and_then(|it| it.parse().ok()) {
+        Some(used) if used > 2 * limit => (used, "the used memory"),
+        _ => (limit, "maxmemory"),
+    };
+    let percent = bytes * 100 / whole;
+    let text = format!("about {count} records of locks take {percent} % of {name}");
     let remedy = "a full server rejects new locks; hint: lower fence_retention in all clients, \
                   to 60s or to their longest_lease";
     Some(match percent < WARNING_PERCENT {
