@@ -5,6 +5,11 @@ use redismutex::{Holder, Inspection, Shares, Waiter};
 use redismutex_core::protocol::Share;
 use std::time::{Duration, SystemTime};
 
+/// Explains the name "another program" to a person. Scripts parse that name, so it stays.
+pub(crate) const NO_RECORD_LEGEND: &str = "another program is a guess: this user finds no record \
+    of the holder, as also if an ACL denies scripts or redismutex's own keys (see `redismutex \
+    doctor`)";
+
 /// The fields of a [`Holder`] that commands may print. `value` is left out, because an owner token
 /// proves ownership and another program's value may be a secret.
 #[derive(Clone, Debug)]

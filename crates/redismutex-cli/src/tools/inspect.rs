@@ -5,7 +5,9 @@ use super::output::Stdout;
 use super::table::{key_text, table};
 use crate::args::InspectArgs;
 use crate::exit::{Failure, print_error};
-use crate::report::holders::{HolderView, share_rows, unlisted, usage, waiter_cells};
+use crate::report::holders::{
+    HolderView, NO_RECORD_LEGEND, share_rows, unlisted, usage, waiter_cells,
+};
 use crate::report::last_run;
 use crate::report::pause::{LockState, SKIPPED, is_skipped};
 use crate::server::connect;
@@ -59,8 +61,9 @@ fn write_text(out: &mut dyn Write, key: &[u8], lock: &LockState) -> io::Result<(
             lines.push(("lease", lease.unwrap_or_else(|| "none: it never ends".to_owned())));
             let no_fence = "none: a plain SET NX client, or a slot that is moving";
             lines.push(("fence", holder.fence.map_or(no_fence.to_owned(), |it| it.to_string())));
-            if io::stdout().is_terminal() && holder.fence.is_some() {
-                lines.push(("note", LEASE_LEGEND.to_owned()));
+            if io::stdout().is_terminal() {
+                let legend = if holder.fence.is_some() { LEASE_LEGEND } else { NO_RECORD_LEGEND };
+                lines.push(("note", legend.to_owned()));
             }
         }
     }

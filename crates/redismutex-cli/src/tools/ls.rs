@@ -8,6 +8,7 @@ use super::progress::with_progress;
 use super::table::{key_text, table, table_width};
 use crate::args::LsArgs;
 use crate::exit::{Failure, print_error};
+use crate::report::holders::NO_RECORD_LEGEND;
 use crate::report::last_run;
 use crate::report::pause::{SKIPPED, is_skipped};
 use crate::server::connect;
@@ -175,6 +176,9 @@ impl ListPrinter {
             print_error(last_run::DIED_LEGEND);
         }
         let has_foreign = locks.iter().any(|row| row.holder.fence.is_none());
+        if has_foreign && io::stdout().is_terminal() {
+            print_error(NO_RECORD_LEGEND);
+        }
         if !self.has_pattern && (is_empty || has_foreign) {
             print_error(PATTERN_HINT);
         }

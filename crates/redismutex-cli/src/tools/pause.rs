@@ -187,7 +187,10 @@ fn proved(survey: &Survey<'_>) -> Outcome {
         false if survey.has_young_server() => {
             "no proof can end the wait for a server that has just started; hint: wait"
         }
-        false => "no proof can end this pause; hint: wait until it is over",
+        false => {
+            "no proof can end this pause, because Redis has no record of a former primary to \
+                  compare with; hint: wait until it is over"
+        }
     };
     Err(match survey.is_skipped {
         true => format!("{SKIPPED}. For other clients, {why}"),
@@ -292,7 +295,7 @@ fn describe(
         let remark = match status.cause {
             _ if status.is_young => &format!(": {JUST_STARTED}"),
             _ if status.is_provable => {
-                "; if it was planned and the former primary still runs, --prove can end it"
+                "; if it was planned and the former primary still runs, --prove may end it"
             }
             // A slot that arrives brings another replication id too.
             Some(PauseCause::Restart | PauseCause::Failover) if primary.is_in_cluster() => {
@@ -301,6 +304,13 @@ fn describe(
             _ => "",
         };
         writeln!(out, "  cause   {}{remark}", cause_name(status))?;
+        // A line of its own, because a script may compare the cause.
+        if status.cause == Some(PauseCause::Restart)
+            && primary.has_short_pause()
+            && !status.is_short
+        {
+            writeln!(out, "  note    or a failover, which looks like a restart to this URL")?;
+        }
     }
     if let Some(kind) = pause_kind(primary, status) {
         writeln!(out, "  kind    {kind}")?;
@@ -365,9 +375,8 @@ fn may_grow(status: &PauseStatus) -> &'static str {
 fn fallback_wait(primary: &Primary) -> Option<String> {
     let left = span(primary.fallback_wait()?);
     Some(format!(
-        "nothing to do, unless the server refuses a client's Lua scripts, as by an ACL. That client \
-         cannot read the pause, so it waits after each start of Redis, even after `pause --end`: \
-         now for {left} more"
+        "only clients that may not run Lua scripts, if you have any, wait {left} more: they \
+         wait after each start of Redis, even after `pause --end`"
     ))
 }
 

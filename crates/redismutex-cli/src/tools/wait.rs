@@ -12,7 +12,7 @@ use crate::server::lasting_refusal::LastingRefusal;
 use crate::server::refused_login::{RefusedLogin, outage_cause};
 use crate::server::{connect, deployment};
 use crate::signals::Signals;
-use crate::text::quoted;
+use crate::text::{quoted, span};
 use redismutex::Error;
 use redismutex_core::DEFAULT_LONGEST_LEASE;
 use std::os::unix::ffi::OsStrExt as _;
@@ -64,6 +64,13 @@ fn until_free(
         let left = args.wait.map(|wait| wait.saturating_sub(began.elapsed()));
         // Even a zero timeout waits for the first sample.
         if let Some(sample) = last.take_if(|_| left == Some(Duration::ZERO)) {
+            // Otherwise the log would end with a line that says "waiting".
+            if shown.is_some() && sample.is_ok() {
+                report.end_waiting();
+                let waited = span(began.elapsed());
+                let message = format!("gave up after {waited}: lock {name} is not free");
+                report.emit(&Event::Failed { message: &message });
+            }
             return sample.map(|_| args.conflict_exit_code).map_err(|it| login.failure_at_end(it));
         }
         let sample = poller.next_within(

@@ -3,7 +3,7 @@
 use crate::support::{ENDLESS, call, json, until, url_of};
 use redismutex_testkit::{Server, patient};
 
-const WAIT: &str = "so it waits after each start";
+const WAIT: &str = "wait after each start";
 const NO_END: &str = "even after `pause --end`";
 
 /// With this URL, the server stays young for longer than any wait of a test.

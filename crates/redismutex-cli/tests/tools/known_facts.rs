@@ -50,6 +50,35 @@ fn ls_advises_no_access_to_the_keys_of_other_users() {
 }
 
 #[test]
+fn holder_whose_record_is_denied_may_be_no_other_program() {
+    let server = Server::start();
+    let _guard = held(&server, "app:k", "worker");
+    server.admin().acl_setuser("app", &["on", "nopass", "~app:*", "&*", "+@all"]);
+    let url = server.url().replace("redis://", "redis://app:any@");
+    for words in [&["ls"][..], &["inspect", "app:k"]] {
+        Terminal::call(&url, words).shows("another program is a guess");
+    }
+}
+
+#[test]
+fn denied_command_of_a_script_leads_to_doctor() {
+    let server = Server::start();
+    server.admin().cmd(&["ACL", "SETUSER", "default", "-set"]);
+    call(&server.url(), &["run", "-n", "k", "true"]).code(70).stderr_has("`redismutex doctor");
+    let said = call(&server.url(), &["doctor"]);
+    assert!(row(&said, "fallback").contains("gets no lock at all"), "{said:?}");
+}
+
+#[test]
+fn wait_that_has_shown_its_status_says_that_it_gives_up() {
+    let server = Server::start();
+    let _guard = held(&server, "k", "worker");
+    let said = call(&server.url(), &["wait", "-w", "3", "k"]).code(1).stderr;
+    assert_eq!(said.contains("waiting for lock"), said.contains("gave up after"), "{said}");
+    assert_eq!(call(&server.url(), &["wait", "-q", "-w", "1.5", "k"]).code(1).stderr, "");
+}
+
+#[test]
 fn few_records_are_not_blamed_for_a_full_server() {
     let server = Server::start();
     held(&server, "k", "worker").release().unwrap();
@@ -99,7 +128,9 @@ fn url_that_skips_a_pause_is_not_told_to_wait() {
     let said = call(&skipping, &["doctor"]).stdout_has("this URL skips the pause").stdout;
     assert!(!said.contains("and wait"), "{said}");
     assert!(!said.contains("we recommend"), "{said}");
-    call(&server.url(), &["pause"]).stdout_has("a longer lease can lengthen it");
+    call(&server.url(), &["pause"])
+        .stdout_has("a longer lease can lengthen it")
+        .stdout_has("or a failover");
     call(&skipping, &["pause"]).stdout_has("this URL skips the pause");
     call(&skipping, &["ls"]).stdout_has("paused for").stderr_has("this URL skips the pause");
     call(&skipping, &["inspect", "k"]).stderr_has("this URL skips the pause");

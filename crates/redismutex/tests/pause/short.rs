@@ -79,7 +79,9 @@ fn emptied_server_makes_the_full_pause_even_with_an_append_only_file() {
         server.restart_empty();
         let error = mutex.try_until_answered("free").unwrap_err();
         assert!(
-            error.to_string().contains("after a restart, the server may have forgotten"),
+            error
+                .to_string()
+                .contains("after a restart or a failover, the server may have forgotten"),
             "{flavor:?}: {error}"
         );
     }

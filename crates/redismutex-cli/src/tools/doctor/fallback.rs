@@ -71,6 +71,10 @@ pub(super) fn examine(
             *finding = finding.clone().with_note("for the exception, see the check fallback");
         }
     }
+    if findings.iter().any(|it| it.check == "acquire" && it.level == Severity::Remedy) {
+        let note = "at present this user gets no lock at all: see the row `acquire`";
+        warnings = warnings.into_iter().map(|it| it.with_note(note)).collect();
+    }
     findings.extend(warnings);
 }
 

@@ -44,7 +44,7 @@ pub(crate) fn met<E: Env>(
         PauseOrigin::Server(PauseCause::Restart) | PauseOrigin::Unknown
             if eras.is_some_and(|it| it.protection.has_short_pause) =>
         {
-            full_pause(PauseOrigin::Server(PauseCause::Restart))
+            full_pause(PauseOrigin::RestartOrFailover)
         }
         origin if eras.is_some_and(|it| it.protection.is_by_slot()) => {
             full_pause(origin.in_cluster())

@@ -26,6 +26,9 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         "NOPERM" if detail.contains("the 'wait' command") => "allow this user +wait",
         "NOPERM" if detail.contains("the 'info' command") => "allow this user +info",
         "NOPERM" => &format!("allow this user +@scripting{OR_PLAIN_COMMANDS}; {SEE_RULES}"),
+        "ERR" if detail.contains("The user executing the script") => {
+            &format!("an ACL denies a command or a key of the lock's script; {SEE_RULES}")
+        }
         "NOAUTH" | "WRONGPASS" => {
             "check the password file, or the login in the URL: USER:PASSWORD@ or :PASSWORD@"
         }
