@@ -6,9 +6,8 @@ use redismutex_core::protocol::Share;
 use std::time::{Duration, SystemTime};
 
 /// Explains the name "another program" to a person. Scripts parse that name, so it stays.
-pub(crate) const NO_RECORD_LEGEND: &str = "another program is a guess: this user finds no record \
-    of the holder, as also if an ACL denies scripts or redismutex's own keys (see `redismutex \
-    doctor`)";
+pub(crate) const NO_RECORD_LEGEND: &str = "no holder is recorded: either another program set the \
+    key, or this user's ACL hides the record, which `redismutex doctor` checks";
 
 /// The fields of a [`Holder`] that commands may print. `value` is left out, because an owner token
 /// proves ownership and another program's value may be a secret.

@@ -104,12 +104,19 @@ pub(crate) fn has_no_result(run: &LastRun) -> bool {
     run.exit_code.is_none() && !run.is_running
 }
 
-/// Explains [`unfinished_state`] to a person. Scripts parse those words, so they stay.
+/// Explains [`unfinished_state`] and [`took`] to a person. Scripts parse those words, so they stay.
 pub(crate) fn legend(run: &LastRun) -> Option<&'static str> {
-    run.exit_code.is_none().then_some(match run.is_running {
-        true => "still running: the run's lock has not expired, but its host may have died",
-        false => DIED_LEGEND,
-    })
+    /// A shorter run has met no outage that matters.
+    const LONG_RUN: Duration = Duration::from_secs(2);
+    match (run.exit_code, run.is_running) {
+        (None, true) => {
+            Some("still running: the run's lock has not expired, but its host may have died")
+        }
+        (None, false) => Some(DIED_LEGEND),
+        (Some(_), _) => (took(run)? >= LONG_RUN).then_some(
+            "a run's time ends when Redis records its result, so an outage lengthens it",
+        ),
+    }
 }
 
 /// The text shown for a run that has no exit code.

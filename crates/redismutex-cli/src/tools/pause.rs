@@ -214,8 +214,8 @@ fn end(survey: &mut Survey<'_>, is_confirmed: bool) -> Result<Outcome, Failure> 
         false => (
             format!("no pause is known, but a client from before a restart may begin one; {RISK}"),
             "Prevent it?",
-            "no pause was running, and now none can begin for a past restart or failover. The next \
-             restart or failover pauses new locks as usual",
+            "no pause was running. Past restarts and failovers are now marked as handled, and future \
+             ones still pause new locks",
         ),
     };
     if !is_confirmed && !agrees(survey, &risk, question)? {

@@ -56,7 +56,7 @@ fn holder_whose_record_is_denied_may_be_no_other_program() {
     server.admin().acl_setuser("app", &["on", "nopass", "~app:*", "&*", "+@all"]);
     let url = server.url().replace("redis://", "redis://app:any@");
     for words in [&["ls"][..], &["inspect", "app:k"]] {
-        Terminal::call(&url, words).shows("another program is a guess");
+        Terminal::call(&url, words).shows("or this user's ACL hides");
     }
 }
 
@@ -76,6 +76,15 @@ fn wait_that_has_shown_its_status_says_that_it_gives_up() {
     let said = call(&server.url(), &["wait", "-w", "3", "k"]).code(1).stderr;
     assert_eq!(said.contains("waiting for lock"), said.contains("gave up after"), "{said}");
     assert_eq!(call(&server.url(), &["wait", "-q", "-w", "1.5", "k"]).code(1).stderr, "");
+}
+
+#[test]
+fn time_of_a_long_run_may_include_an_outage() {
+    let server = Server::start();
+    call(&server.url(), &["once", "--every", "1000d", "k", "sleep", "2.1"]).code(0);
+    for words in [&["ls"][..], &["inspect", "k"]] {
+        Terminal::call(&server.url(), words).shows("an outage lengthens it");
+    }
 }
 
 #[test]
@@ -167,7 +176,7 @@ fn refused_eval_is_not_blamed_on_channels_or_keys() {
     server.admin().cmd(&["ACL", "SETUSER", "default", "-eval"]);
     let said = call(&server.url(), &["doctor"]);
     assert!(!row(&said, "channels").contains("+publish"), "{said:?}");
-    assert!(row(&said, "scripting").contains("see the check fallback"), "{said:?}");
+    assert!(row(&said, "scripting").contains("the row `fallback`"), "{said:?}");
     let said = call(&server.url(), &["pause"]).stderr_has("+@scripting").stderr;
     assert!(!said.contains("braces") && !said.contains("DELEX"), "{said}");
 }

@@ -68,7 +68,9 @@ pub(super) fn examine(
         if [failover::UNPLANNED, SCRIPTING].contains(&finding.check)
             && finding.level == Severity::Ok
         {
-            *finding = finding.clone().with_note("for the exception, see the check fallback");
+            *finding = finding.clone().with_note(
+                "but the server refuses something that the pause needs: see the row `fallback`",
+            );
         }
     }
     if findings.iter().any(|it| it.check == "acquire" && it.level == Severity::Remedy) {
@@ -88,15 +90,17 @@ fn warning(Refusal { what, remedy }: &Refusal, waits_after_restart: bool) -> Fin
     };
     let text = format!(
         "the server refuses {what}. A client that meets this refusal obeys no pause, so {risk}; \
-         hint: {remedy}, and then restart the running clients, which keep their fallback"
+         hint: {remedy}, and then restart the running clients, which otherwise stay unprotected"
     );
     Finding::warning(CHECK, text)
 }
 
 fn allow(user: &AclUser) -> String {
     let remedy = match user.lacks_rules {
-        true => "allow that, with the rules of the check acl or in the server's configuration",
-        false => "allow that in the server's configuration",
+        true => {
+            "allow what is refused, by the rules in the row `acl` or in the server's configuration"
+        }
+        false => "allow what is refused in the server's configuration",
     };
     remedy.into()
 }
@@ -136,7 +140,7 @@ impl Trial<'_> {
             refused.push(format!("{} inside scripts", commands.join(", ")));
         }
         if self.refusal_of(NOTHING, &[lock.queue(), lock.grant()], &[]).is_some() {
-            refused.push("the companion keys of a lock".into());
+            refused.push("redismutex's own keys beside each lock".into());
         }
         let era = if is_cluster(self.url) { era_of(lock.slot()) } else { ERA.to_vec() };
         let mut refusals = Vec::new();

@@ -173,9 +173,10 @@ fn replication(
             format!(
                 "there are replicas, and if one takes over this address, clients that still reach \
                  the old primary get the same locks, which gives them two holders; hint: set \
-                 acknowledged_by={} in all clients of your keys{}",
+                 acknowledged_by={} in all clients of your keys{}. With that parameter in the URL, a \
+                 lock counts only once so many replicas have it",
                 majority_of(count.parse().unwrap_or(1)),
-                if count == "1" { ", after adding a second replica" } else { "" }
+                if count == "1" { ", after adding a second replica as a spare" } else { "" }
             ),
         ),
         // INFO has this field only if `min-replicas-to-write` is set.
