@@ -7,7 +7,7 @@ use crate::report::LossReason;
 use crate::report::holders::held_by;
 use crate::text;
 use redismutex::blocking::{RedisMutex, interruptible};
-use redismutex::{Error, Key, Lease};
+use redismutex::{Error, Key, Lease, Loss};
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
@@ -65,16 +65,19 @@ impl<'a> LossContext<'a> {
         if stopped {
             return LossReason::Stopped;
         }
-        if fault.is_some() {
+        // The lease has no time left then, and its last fault may be from before a restart.
+        let is_taken = self.lease.loss() == Some(Loss::TakenAway);
+        if fault.is_some() && !is_taken {
             return LossReason::NotRenewed(fault);
         }
         let is_early = !lease_end.left().is_zero();
         let has_several = !self.args.also.is_empty();
         let key = key.map_or(self.args.key.as_bytes(), Key::as_bytes);
+        let taken =
+            |holder| LossReason::Taken { key: has_several.then(|| text::quoted(key)), holder };
         match self.query_holder(key) {
-            Some(Ok(holder)) if is_early => {
-                LossReason::Taken { key: has_several.then(|| text::quoted(key)), holder }
-            }
+            Some(Ok(holder)) if is_taken || is_early => taken(holder),
+            _ if is_taken => taken(None),
             Some(Err(why)) => LossReason::NotRenewed(Some(why)),
             // The lease expired unrenewed, whether or not the server answers now.
             Some(Ok(_)) | None => LossReason::NotRenewed(None),

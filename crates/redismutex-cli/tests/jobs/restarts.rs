@@ -126,3 +126,19 @@ fn leader_that_loses_its_lock_stays_at_its_server() {
     process.terminate();
     assert_eq!(new.admin().cmd(&["DBSIZE"]).int(), Some(0));
 }
+
+/// After SIGCONT, the check for a restart races with the release. The cause must not depend on it.
+#[test]
+fn lock_that_a_restart_has_lost_is_not_blamed_on_silence() {
+    for _ in 0..5 {
+        let bench = Bench::new("lost");
+        let mut held = bench.hold(&["--expiry", long_lease()]);
+        held.process.signal(Signal::SIGSTOP);
+        bench.server.restart_empty();
+        // Otherwise the holder would restore its lock.
+        call(&bench.url(), &["run", "-n", &bench.key, "true"]).code(0);
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(held.command), Signal::SIGKILL).unwrap();
+        held.process.signal(Signal::SIGCONT);
+        held.process.end().stderr_has("its key was deleted");
+    }
+}
