@@ -37,10 +37,15 @@ impl HolderView {
     }
 
     pub(crate) fn name(&self) -> String {
-        match (&self.label, self.fence, self.share) {
-            (None, None, None) => "another program".to_owned(),
-            (label, ..) => client_name(label.as_deref()),
+        match self.is_unrecorded() {
+            true => "another program".to_owned(),
+            false => client_name(self.label.as_deref()),
         }
+    }
+
+    /// Whether [`NO_RECORD_LEGEND`] applies.
+    pub(crate) fn is_unrecorded(&self) -> bool {
+        self.label.is_none() && self.fence.is_none() && self.share.is_none()
     }
 
     /// The cell of `ls` and `top`. The usage comes first, because a narrow column loses its end.

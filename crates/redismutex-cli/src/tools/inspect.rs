@@ -55,14 +55,19 @@ fn write_text(out: &mut dyn Write, key: &[u8], lock: &LockState) -> io::Result<(
         }
         (Some(holder), None) => {
             let holder = HolderView::of(holder, inspection.server_time);
-            lines.push(("holder", holder.name()));
+            // A script gets the released words, which are a guess.
+            let is_unknown = holder.is_unrecorded() && io::stdout().is_terminal();
+            lines.push(("holder", if is_unknown { "unknown".into() } else { holder.name() }));
             lines.extend(holder.age.map(|age| ("since", format!("{} ago", span(age)))));
             let lease = holder.remaining.map(|left| format!("{} left", span(left)));
             lines.push(("lease", lease.unwrap_or_else(|| "none: it never ends".to_owned())));
-            let no_fence = "none: a plain SET NX client, or a slot that is moving";
+            let no_fence = match is_unknown {
+                true => "unknown",
+                false => "none: a plain SET NX client, or a slot that is moving",
+            };
             lines.push(("fence", holder.fence.map_or(no_fence.to_owned(), |it| it.to_string())));
             if io::stdout().is_terminal() {
-                let legend = if holder.fence.is_some() { LEASE_LEGEND } else { NO_RECORD_LEGEND };
+                let legend = if is_unknown { NO_RECORD_LEGEND } else { LEASE_LEGEND };
                 lines.push(("note", legend.to_owned()));
             }
         }

@@ -28,8 +28,9 @@ const SHORTEST_LABEL: usize = 12;
 const SHORTEST_KEY: usize = 10;
 /// Without a terminal, a lasting error is logged again at this interval.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-const PATTERN_HINT: &str = "another library's lock is listed only while a redismutex client waits \
-                            for it. To see all, give a pattern such as 'jobs:*'";
+const PATTERN_HINT: &str = "the list can miss the locks of other libraries, and of clients whose \
+                            ACL denies scripts or redismutex's own keys. To see all, give a \
+                            pattern such as 'jobs:*'";
 
 pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     if let (Some(_), Some(time)) = (args.watch, args.pattern.as_ref().and_then(|it| it.to_str()))
@@ -200,11 +201,16 @@ impl ListPrinter {
     }
 }
 
+/// Marks a cell that is a guess. A script gets the bare words.
+fn doubt(is_guess: bool) -> &'static str {
+    if is_guess && io::stdout().is_terminal() { "?" } else { "" }
+}
+
 fn locks(rows: &[LockRow]) -> Vec<Vec<String>> {
     let cells = |row: &LockRow| {
         vec![
             key_text(&row.key),
-            row.holder.cell(row.shares.as_ref()),
+            row.holder.cell(row.shares.as_ref()) + doubt(row.holder.is_unrecorded()),
             row.holder.age.map_or_else(dash, text::span),
             text::left(row.holder.remaining),
             row.waiting.to_string(),
@@ -218,9 +224,7 @@ fn locks(rows: &[LockRow]) -> Vec<Vec<String>> {
 fn last_runs(runs: &[RunRecord]) -> Vec<Vec<String>> {
     let cells = |RunRecord { key, last, server_time }: &RunRecord| {
         let code = last.exit_code.map(|code| code.to_string());
-        // A script gets the bare word.
-        let doubt =
-            if last_run::has_no_result(last) && io::stdout().is_terminal() { "?" } else { "" };
+        let doubt = doubt(last_run::has_no_result(last));
         vec![
             key_text(key),
             last_run::host(last),

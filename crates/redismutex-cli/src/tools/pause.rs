@@ -330,8 +330,8 @@ fn describe(
         None if is_skipped => writeln!(out, "  length  not stored yet, which needs no action")?,
         None => writeln!(
             out,
-            "  length  not stored yet, which needs no action: with this URL, a full pause after a \
-             crash lasts at least {}",
+            "  length  not stored yet. If a client with this URL notices that Redis has lost locks, \
+             new locks pause for at least {}; `redismutex doctor` says if it can miss that",
             span(primary.declared())
         )?,
     }
