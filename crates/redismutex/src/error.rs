@@ -267,6 +267,10 @@ fn describe_holder(
 ) -> String {
     let Some(waiting) = waiting else { return String::new() };
     let holder = match (label, held_for.map(rounded)) {
+        (Some(label), Some(time)) if crate::sys::label::names_this_process(label) => format!(
+            "{label:?} has held it for {time}. That is this process: look for a nested call, or \
+             another thread or task"
+        ),
         (Some(label), Some(time)) => format!("{label:?} has held it for {time}"),
         (None, Some(time)) => format!("a client without a label has held it for {time}"),
         _ if never_expires => "the key was not granted by redismutex and has no expiry".to_owned(),

@@ -140,3 +140,11 @@ async def test_error_has_the_time_until_a_permit_is_free(server, conn, key, tran
     assert plain.value.free_in is None
     for error in (blocking.value, awaited.value, pickle.loads(pickle.dumps(blocking.value))):
         assert 3000 < error.free_in < 3700
+
+
+def test_holder_in_the_same_process_is_pointed_out(conn, key):
+    mutex = RedisMutex(conn, blocking=False, expiry=LONG_LEASE)
+    guard = mutex.acquire(key)
+    with pytest.raises(MutexLockError, match="That is this process"):
+        mutex.acquire(key)
+    guard.release()

@@ -16,8 +16,8 @@ use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
 /// The server cannot tell whether a holder still works.
-const LEASE_LEGEND: &str = "inspect again later: if the lease never grows, its holder has crashed, does not renew, or \
-     has finished under --min-hold";
+const LEASE_LEGEND: &str = "inspect again later: if the lease never grows, its holder has \
+                            crashed, does not renew, or has finished under --min-hold";
 
 pub(crate) fn run(args: &InspectArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes();

@@ -189,7 +189,7 @@ fn proved(survey: &Survey<'_>) -> Outcome {
         }
         false => {
             "no proof can end this pause, because Redis has no record of a former primary to \
-                  compare with; hint: wait until it is over"
+             compare with; hint: wait until it is over"
         }
     };
     Err(match survey.is_skipped {
@@ -214,8 +214,8 @@ fn end(survey: &mut Survey<'_>, is_confirmed: bool) -> Result<Outcome, Failure> 
         false => (
             format!("no pause is known, but a client from before a restart may begin one; {RISK}"),
             "Prevent it?",
-            "no pause was running. Past restarts and failovers are now marked as handled, and future \
-             ones still pause new locks",
+            "no pause was running. Past restarts and failovers are now marked as handled, and \
+             future ones still pause new locks",
         ),
     };
     if !is_confirmed && !agrees(survey, &risk, question)? {
@@ -330,8 +330,9 @@ fn describe(
         None if is_skipped => writeln!(out, "  length  not stored yet, which needs no action")?,
         None => writeln!(
             out,
-            "  length  not stored yet. If a client with this URL notices that Redis has lost locks, \
-             new locks pause for at least {}; `redismutex doctor` says if it can miss that",
+            "  length  not stored yet, which is normal. If a client with this URL notices that \
+             Redis has lost locks, new locks pause for at least {}; `redismutex doctor` says if a \
+             loss can go unnoticed",
             span(primary.declared())
         )?,
     }
@@ -409,9 +410,10 @@ pub(super) fn mixed_settings(primary: &Primary, status: &PauseStatus) -> Vec<Str
         format!(
             "{setter} has declared a longest_lease of {}, more than this URL's {}, and every \
              client pauses that long: give that client this setting, then run `redismutex pause \
-             --set-length`",
+             --set-length {}`",
             span(length),
-            span(primary.declared())
+            span(primary.declared()),
+            primary.declared().as_secs_f64()
         )
     });
     replicas.into_iter().chain(length).collect()

@@ -105,7 +105,7 @@ fn each_renamed_command_of_a_fallback_gets_a_warning() {
 fn each_denied_key_of_a_fallback_gets_a_warning() {
     let server = Server::start();
     for (allowed, refused, code) in
-        [("~redismutex:{app:*", "redismutex:{0}:era", 1), (ERA_RULE, "companion keys", 0)]
+        [("~redismutex:{app:*", "redismutex:{0}:era", 1), (ERA_RULE, "own keys", 0)]
     {
         let url = url_of(&server, "app", &["~app:*", allowed, LINEAGE_RULE, "&*", "+@all"]);
         assert_falls_back(&doctor(&(url + PRODUCTION)).code(code), refused);

@@ -88,6 +88,15 @@ fn time_of_a_long_run_may_include_an_outage() {
 }
 
 #[test]
+fn recommended_url_promises_no_shorter_pause_than_the_stored_one() {
+    let server = Server::start();
+    let advice = || row(&call(&server.url(), &["doctor"]), "url").to_owned();
+    assert!(!advice().contains("--set-length"));
+    call(&server.url(), &["pause", "--set-length", "50", "--yes"]).code(0);
+    assert!(advice().contains("the stored 50s until"), "{}", advice());
+}
+
+#[test]
 fn few_records_are_not_blamed_for_a_full_server() {
     let server = Server::start();
     held(&server, "k", "worker").release().unwrap();

@@ -37,6 +37,11 @@ pub(crate) fn default_label() -> String {
     OWN.label()
 }
 
+/// Whether `label` begins with this process's host and id, whatever program it names.
+pub(crate) fn names_this_process(label: &str) -> bool {
+    label.split(' ').next() == Some(&holder_label(""))
+}
+
 #[cfg(feature = "metrics")]
 pub(crate) fn is_default(label: &str) -> bool {
     let pid = label.strip_prefix(&OWN.0).and_then(|rest| rest.strip_suffix(&OWN.1));

@@ -232,16 +232,16 @@ impl Missing {
 fn without_tagged_keys(tagged: &TaggedKeys) -> Finding {
     let remedy = match tagged.rule() {
         Some(rule) => format!(
-            "the rule {rule} prevents that, but also matches others' keys that contain }}:{}. \
-             Leave it out only if none of your lock names has braces",
+            "the rule {rule} in the row `acl` prevents that, but also matches others' keys that \
+             contain }}:{}",
             tagged.prefix
         ),
         None => "if you have such keys, give a pattern whose prefix ends in a separator, as in \
                  `redismutex doctor 'app:*'`, to see their rule"
             .to_owned(),
     };
-    let risk = "a key with a hash tag, such as the default key of a Celery task, can have two \
-                holders after a restart or a failover";
+    let risk = "only if a lock's name has braces (a hash tag), as the default key of a Celery \
+                task does, it can have two holders after a restart or a failover";
     Finding::warning("tags", format!("{risk}: {remedy}"))
 }
 

@@ -173,8 +173,8 @@ fn replication(
             format!(
                 "there are replicas, and if one takes over this address, clients that still reach \
                  the old primary get the same locks, which gives them two holders; hint: set \
-                 acknowledged_by={} in all clients of your keys{}. With that parameter in the URL, a \
-                 lock counts only once so many replicas have it",
+                 acknowledged_by={} in all clients of your keys{}. With that parameter in the URL, \
+                 a lock counts only once so many replicas have it",
                 majority_of(count.parse().unwrap_or(1)),
                 if count == "1" { ", after adding a second replica as a spare" } else { "" }
             ),
