@@ -61,11 +61,14 @@ pub(super) fn skip_reason(run: &LastRun, retry: Retry) -> String {
         Some(code) => format!("already failed with exit code {code} on {host}"),
         None if run.is_running => {
             format!(
-                "began on {host} and has recorded no end; it holds its lock, so it probably still \
-                 runs"
+                "began on {host} and has recorded no end; it still runs, or has died and its lock \
+                 has not expired yet"
             )
         }
-        None => format!("started on {host}, but lost its lock or died without recording a result"),
+        None => format!(
+            "started on {host}, but lost its lock or died without recording a result, or succeeded \
+             while Redis was unavailable"
+        ),
     };
     let has_failed = run.exit_code.map_or(!run.is_running, |code| code != 0);
     match retry {

@@ -327,12 +327,12 @@ fn describe(
         Some(length) => {
             writeln!(out, "  length  {} for a full pause, set by {setter}", span(length))?;
         }
-        None if is_skipped => writeln!(out, "  length  not stored yet, which needs no action")?,
+        None if is_skipped => writeln!(out, "  length  not stored yet, or lost with the data")?,
         None => writeln!(
             out,
-            "  length  not stored yet, which is normal. If a client with this URL notices that \
-             Redis has lost locks, new locks pause for at least {}; `redismutex doctor` says if a \
-             loss can go unnoticed",
+            "  length  not stored yet, or lost with the data. A restart that a client with this URL \
+             notices can pause new locks for {} or longer. \"no pause\" does not prove that no lock \
+             was lost: see `redismutex doctor`",
             span(primary.declared())
         )?,
     }

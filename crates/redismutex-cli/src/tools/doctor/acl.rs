@@ -232,8 +232,8 @@ impl Missing {
 fn without_tagged_keys(tagged: &TaggedKeys) -> Finding {
     let remedy = match tagged.rule() {
         Some(rule) => format!(
-            "the rule {rule} in the row `acl` prevents that, but also matches others' keys that \
-             contain }}:{}",
+            "if you have such names, keep the rule {rule} in the row `acl`, although it also \
+             matches others' keys that contain }}:{}",
             tagged.prefix
         ),
         None => "if you have such keys, give a pattern whose prefix ends in a separator, as in \
