@@ -330,9 +330,9 @@ fn describe(
         None if is_skipped => writeln!(out, "  length  not stored yet, or lost with the data")?,
         None => writeln!(
             out,
-            "  length  not stored yet, or lost with the data. A restart that a client with this URL \
-             notices can pause new locks for {} or longer. \"no pause\" does not prove that no lock \
-             was lost: see `redismutex doctor`",
+            "  length  not stored yet, or lost with the data. A restart that a client with this \
+             URL notices can pause new locks for {} or longer. \"no pause\" does not prove that no \
+             lock was lost: see `redismutex doctor`",
             span(primary.declared())
         )?,
     }

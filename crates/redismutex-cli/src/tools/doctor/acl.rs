@@ -232,16 +232,16 @@ impl Missing {
 fn without_tagged_keys(tagged: &TaggedKeys) -> Finding {
     let remedy = match tagged.rule() {
         Some(rule) => format!(
-            "if you have such names, keep the rule {rule} in the row `acl`, although it also \
-             matches others' keys that contain }}:{}",
+            "that rule is {rule} in the row `acl`. Leave it out if you have no such names, because \
+             it also matches others' keys that contain }}:{}",
             tagged.prefix
         ),
         None => "if you have such keys, give a pattern whose prefix ends in a separator, as in \
                  `redismutex doctor 'app:*'`, to see their rule"
             .to_owned(),
     };
-    let risk = "only if a lock's name has braces (a hash tag), as the default key of a Celery \
-                task does, it can have two holders after a restart or a failover";
+    let risk = "a lock whose name has braces (a hash tag), like the default key of a Celery task, \
+                needs a rule of its own, or it can have two holders after a restart or a failover";
     Finding::warning("tags", format!("{risk}: {remedy}"))
 }
 
