@@ -10,6 +10,7 @@ const REMEDY_IN_CLUSTER: &str =
     "if this lasts, check that each announced address leads to its own node";
 /// The commands that an ACL may allow instead of `EVAL`.
 const OR_PLAIN_COMMANDS: &str = ", or +set +get with DELIFEQ or DELEX";
+const KEYS_OF_LOCK: &str = "the lock's key and redismutex's own keys, such as redismutex:{KEY}:*";
 /// A server's error does not show the user's prefix, on which the rules for keys depend.
 const SEE_RULES: &str = "`redismutex doctor 'PREFIX*'` prints the missing ACL rules for your keys";
 
@@ -17,7 +18,7 @@ const SEE_RULES: &str = "`redismutex doctor 'PREFIX*'` prints the missing ACL ru
 pub(super) fn of(code: &str, detail: &str) -> Option<String> {
     let remedy = match code {
         "NOPERM" if detail.contains("permissions to access") && detail.contains(" key") => {
-            &format!("allow this user the lock's key and redismutex's own keys; {SEE_RULES}")
+            &format!("allow this user {KEYS_OF_LOCK}; {SEE_RULES}")
         }
         "NOPERM" if detail.contains("permissions to access database") => {
             "add the URL's database to the list in this user's rule db=, or name one from that \
