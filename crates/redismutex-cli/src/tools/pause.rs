@@ -174,8 +174,7 @@ type Outcome = Result<String, String>;
 
 fn proved(survey: &Survey<'_>) -> Outcome {
     if !survey.pauses() {
-        let note = "no pause: if a failover has just ended, a former primary may be restarted now";
-        return Ok(note.into());
+        return Ok("no pause: a former primary may be restarted now".into());
     }
     let why = match survey.answers.iter().any(|(_, status)| status.is_provable) {
         true => {
@@ -269,6 +268,8 @@ fn store_length(survey: &mut Survey<'_>, length: Duration) -> Outcome {
     ))
 }
 
+/// Scripts compare the lines `cause` and `length`, so an explanation goes into a line `note`. They
+/// also search for "no pause", which only the server's state may say.
 fn describe(
     out: &mut dyn Write,
     primary: &Primary,
@@ -294,9 +295,7 @@ fn describe(
     if !status.left.is_zero() {
         let remark = match status.cause {
             _ if status.is_young => &format!(": {JUST_STARTED}"),
-            _ if status.is_provable => {
-                "; if it was planned and the former primary still runs, --prove may end it"
-            }
+            _ if status.is_provable => "; --prove ends it if nothing was lost",
             // A slot that arrives brings another replication id too.
             Some(PauseCause::Restart | PauseCause::Failover) if primary.is_in_cluster() => {
                 ", or a slot move"
@@ -304,7 +303,9 @@ fn describe(
             _ => "",
         };
         writeln!(out, "  cause   {}{remark}", cause_name(status))?;
-        // A line of its own, because a script may compare the cause.
+        if status.is_provable && !status.is_young {
+            writeln!(out, "  note    --prove needs a planned failover whose former primary runs")?;
+        }
         if status.cause == Some(PauseCause::Restart)
             && primary.has_short_pause()
             && !status.is_short
@@ -327,14 +328,15 @@ fn describe(
         Some(length) => {
             writeln!(out, "  length  {} for a full pause, set by {setter}", span(length))?;
         }
-        None if is_skipped => writeln!(out, "  length  not stored yet, or lost with the data")?,
-        None => writeln!(
+        None => writeln!(out, "  length  not stored yet")?,
+    }
+    if status.length.is_none() && !is_skipped {
+        writeln!(
             out,
-            "  length  not stored yet, or lost with the data. A restart that a client with this \
-             URL notices can pause new locks for {} or longer. \"no pause\" does not prove that no \
-             lock was lost: see `redismutex doctor`",
+            "  note    a restart may have lost the length, and locks too. If a client with this \
+             URL notices one, it can pause new locks for {} or longer: see `redismutex doctor`",
             span(primary.declared())
-        )?,
+        )?;
     }
     for text in mixed_settings(primary, status) {
         writeln!(out, "  mix     {text}")?;

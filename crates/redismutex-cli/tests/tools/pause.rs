@@ -1,6 +1,8 @@
 //! `pause` shows, proves, ends and sets the failover pause, on real servers.
 
-use crate::support::{CommandOutput, Terminal, call, keyspace, plant_foreign_era, told, until};
+use crate::support::{
+    CommandOutput, ENDLESS, Terminal, call, keyspace, plant_foreign_era, told, until,
+};
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::era_of;
 use redismutex_testkit::cluster::Failover;
@@ -88,6 +90,17 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
 }
 
 #[test]
+fn script_finds_no_pause_once_for_a_server_that_grants_and_never_for_a_paused_one() {
+    let server = Server::start();
+    let young = format!("{}&longest_lease={ENDLESS}&after_restart=always_pause", server.url());
+    for (url, code, count) in [(young, 1, 0), (server.url(), 0, 1)] {
+        let said = call(&url, &["pause"]).code(code).stdout;
+        assert_eq!(said.matches("no pause").count(), count, "{said}");
+        assert!(said.contains("\n  length  not stored yet\n"), "{said}");
+    }
+}
+
+#[test]
 fn pause_after_an_eviction_names_it() {
     let sentinels = Sentinels::builder().replicas(0).start();
     let (url, admin) = (sentinels.url(), sentinels.primary().admin());
@@ -161,7 +174,10 @@ fn prove_lets_an_idle_cluster_restart_its_former_primary() {
     assert!(grants(&url, &key));
     cluster.failover(former, Failover::Planned);
     until("the failover is seen", || statuses(&url).iter().any(|it| it["provable"] == true));
-    assert!(succeeds(&url, &["pause", "--prove"]).stdout.contains("may be restarted"));
+    // Scripts may compare these released lines.
+    call(&url, &["pause"]).stdout_has("  cause   failover; --prove ends it if nothing was lost\n");
+    succeeds(&url, &["pause", "--prove"])
+        .stdout_has("\nno pause: a former primary may be restarted now\n");
     former.kill9();
     let survivor = cluster.owner_of_key(&key).address();
     assert!(grants(&format!("redis+cluster://{survivor}"), &key));
