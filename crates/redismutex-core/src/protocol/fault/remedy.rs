@@ -13,6 +13,8 @@ const OR_PLAIN_COMMANDS: &str = ", or +set +get with DELIFEQ or DELEX";
 const KEYS_OF_LOCK: &str = "the lock's key and redismutex's own keys, such as redismutex:{KEY}:*";
 /// A server's error does not show the user's prefix, on which the rules for keys depend.
 const SEE_RULES: &str = "`redismutex doctor 'PREFIX*'` prints the missing ACL rules for your keys";
+/// How Redis reports an ACL's denial inside a script: before version 7.2, and since.
+const DENIALS_IN_SCRIPT: [&str; 2] = ["The user executing the script", "ACL failure in script"];
 
 /// A remedy for the user, if the server's error names none.
 pub(super) fn of(code: &str, detail: &str) -> Option<String> {
@@ -27,7 +29,7 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         "NOPERM" if detail.contains("the 'wait' command") => "allow this user +wait",
         "NOPERM" if detail.contains("the 'info' command") => "allow this user +info",
         "NOPERM" => &format!("allow this user +@scripting{OR_PLAIN_COMMANDS}; {SEE_RULES}"),
-        "ERR" if detail.contains("The user executing the script") => {
+        "ERR" if DENIALS_IN_SCRIPT.iter().any(|words| detail.contains(words)) => {
             &format!("an ACL denies a command or a key of the lock's script; {SEE_RULES}")
         }
         "NOAUTH" | "WRONGPASS" => {

@@ -179,6 +179,17 @@ fn script_of_the_clock_raises_the_expected_words() {
 }
 
 #[test]
+fn denial_in_a_script_leads_to_doctor_in_the_words_of_each_version() {
+    for error in [
+        "ERR The user executing the script can't run this command or subcommand",
+        "ERR ACL failure in script: User default has no permissions to run the 'set' command",
+        "ERR ACL failure in script: No permissions to access a key",
+    ] {
+        assert!(Fault::of_server(error).message.contains("`redismutex doctor"), "{error}");
+    }
+}
+
+#[test]
 fn hint_is_no_part_of_the_address_of_a_redirect() {
     let moved = Fault::of_server("MOVED 3999 127.0.0.1:6381");
     assert_eq!(moved.redirect_address(), Some("127.0.0.1:6381"));
