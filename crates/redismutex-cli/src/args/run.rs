@@ -161,7 +161,12 @@ impl RunArgs {
     /// How long to wait until the key's server can answer.
     pub(crate) fn connect_timeout(&self) -> Duration {
         let default = if self.busy.nonblock { Duration::ZERO } else { SERVER_RESTART_TIMEOUT };
-        self.wait_for_server.or(self.busy.wait).unwrap_or(default)
+        self.explicit_connect_timeout().unwrap_or(default)
+    }
+
+    /// The wait for the server that the user has asked for.
+    pub(crate) fn explicit_connect_timeout(&self) -> Option<Duration> {
+        self.wait_for_server.or(self.busy.wait)
     }
 
     /// Whether the command runs without the lock if the server is unavailable.

@@ -275,7 +275,7 @@ impl<'a> Wait<'a> {
         }
         let is_unready = cause.fault().is_unready() || cause.fault().is_auth_failure();
         // The default of `--wait-for-server` covers only the connection.
-        let is_asked_for = self.args.wait_for_server.or(self.args.busy.wait).is_some();
+        let is_asked_for = self.args.explicit_connect_timeout().is_some();
         let has_time = self.connecting_since.is_some_and(|since| may_retry(self.args, since));
         is_unready && is_asked_for && has_time
     }

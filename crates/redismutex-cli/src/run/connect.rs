@@ -80,7 +80,7 @@ fn connect_with_retries(
 
 /// Says why a command that would wait for the lock without a limit has given up on the server.
 fn with_default_limit(failure: Failure, args: &RunArgs) -> Failure {
-    let is_default = !args.busy.nonblock && args.wait_for_server.or(args.busy.wait).is_none();
+    let is_default = !args.busy.nonblock && args.explicit_connect_timeout().is_none();
     // A hint of the cause is more specific, and a message has at most one.
     if !is_default || !failure.is_outage || failure.message.contains("hint:") {
         return failure;
@@ -104,7 +104,7 @@ fn is_transient(args: &RunArgs, error: &Error) -> bool {
     match error {
         Error::Unavailable { .. } => true,
         Error::Denied { .. } => {
-            args.busy.wait.or(args.wait_for_server).is_some() && args.server.password_file.is_some()
+            args.explicit_connect_timeout().is_some() && args.server.password_file.is_some()
         }
         _ => false,
     }
