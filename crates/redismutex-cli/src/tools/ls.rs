@@ -176,10 +176,10 @@ impl ListPrinter {
         if !io::stdout().is_terminal() && runs.iter().any(|it| last_run::has_no_result(&it.last)) {
             print_error(last_run::DIED_LEGEND);
         }
-        let has_foreign = locks.iter().any(|row| row.holder.fence.is_none());
-        if has_foreign && io::stdout().is_terminal() {
+        if io::stdout().is_terminal() && locks.iter().any(|row| row.holder.is_unrecorded()) {
             print_error(NO_RECORD_LEGEND);
         }
+        let has_foreign = locks.iter().any(|row| row.holder.fence.is_none());
         if !self.has_pattern && (is_empty || has_foreign) {
             print_error(PATTERN_HINT);
         }
