@@ -33,6 +33,11 @@ pub(crate) struct ServerArgs {
 }
 
 impl ServerArgs {
+    /// Whether `--local` applies. Reading the URL then starts the private server.
+    pub(crate) fn is_local(&self) -> bool {
+        self.local && self.url.is_empty()
+    }
+
     pub(crate) fn files(&self) -> impl Iterator<Item = &std::path::Path> {
         let files = [&self.password_file, &self.ca_file, &self.cert_file, &self.key_file];
         files.into_iter().flatten().map(PathBuf::as_path)

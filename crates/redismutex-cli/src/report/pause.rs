@@ -20,6 +20,10 @@ pub(crate) const SKIPPED: &str =
 
 /// Whether a client with this URL takes free locks during a pause that other clients have begun.
 pub(crate) fn is_skipped(args: &ServerArgs) -> bool {
+    // The private server's URL has no settings, and a report must not start that server.
+    if args.is_local() {
+        return false;
+    }
     deployment(args).is_ok_and(|it| it.after_failover == Some(AfterFailover::GrantAtOnce))
 }
 

@@ -28,14 +28,13 @@ pub(crate) fn updater(
     let report = report.clone();
     let server = server.clone();
     let update = move || {
-        while let Some((key, lock)) = awaited(&mutex, &keys, token.as_deref()) {
+        let skips_pause = is_skipped(&server);
+        while let Some((key, mut lock)) = awaited(&mutex, &keys, token.as_deref()) {
             let name = text::quoted(key);
             // A pause that this client skips is not the reason for its wait.
-            let obeyed = |it: LockState| LockState {
-                pause: it.pause.filter(|_| !is_skipped(&server)),
-                ..it
-            };
-            let lock = lock.map(obeyed);
+            if skips_pause && let Ok(lock) = &mut lock {
+                lock.pause = None;
+            }
             let line = WaitStatus::of(&name, token.as_deref(), &lock);
             let line = mutex.wait_trouble(key).iter().fold(line, WaitStatus::with_cause);
             if !report.waiting(&line) {

@@ -41,7 +41,7 @@ fn pem_files(args: &ServerArgs) -> Result<PemFiles, Failure> {
 /// The lease without `--expiry`: that of the URLs, or else `usual` within their `longest_lease`.
 pub(crate) fn default_expiry(args: &ServerArgs, usual: Duration) -> Duration {
     // `--local` has no limit. Return early, as `ServerUrls::of` would start the private server.
-    if args.local && args.url.is_empty() {
+    if args.is_local() {
         return usual;
     }
     // Invalid URLs are reported when they are used.

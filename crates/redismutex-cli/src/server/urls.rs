@@ -93,7 +93,7 @@ impl ServerUrls {
 /// The warning for a URL that drops a setting. The command itself reports an invalid URL.
 pub(crate) fn url_warning(args: &ServerArgs) -> Option<String> {
     // `ServerUrls::of` would start the private server.
-    if args.local && args.url.is_empty() {
+    if args.is_local() {
         return None;
     }
     let ServerUrls { origin, urls, .. } = ServerUrls::of(args).ok()?;
