@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import signal
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import celery
 import pytest
@@ -278,6 +280,30 @@ def test_more_threads_than_redis_max_connections_see_that_a_task_has_ended(
         assert {call.result().id for call in calls}.isdisjoint(ended)
         assert connected.info("stats")["total_connections_received"] == before + 3
     assert "result backend" not in caplog.text
+
+
+@pytest.mark.parametrize("reads_end", [True, False])
+def test_sender_waits_in_a_long_queue_only_while_reads_end(server, quiet_server, monkeypatch, caplog, reads_end):
+    monkeypatch.setattr("redismutex._frameworks.celery_results._TIMEOUT_SECONDS", PATIENCE)
+    task = unique_task(server.url, quiet_server.url, ignore_result=True)
+    task.app.conf.redis_max_connections = 1
+    quiet_server.client().set(task.backend.get_key_for_task("id"), task.backend.encode({"status": "FAILURE"}))
+    results = Results(task)
+    ahead = results._readers()
+    ahead.extend(range(100))
+    polls = []
+
+    def let_one_timeout_pass(seconds):
+        polls.append(seconds)
+        assert len(polls) <= 100, "the sender would wait for ever"
+        if reads_end:
+            ahead.pop(0)
+
+    log = SimpleNamespace(now=lambda: len(polls) * PATIENCE, logger=logging.getLogger("redismutex"))
+    monkeypatch.setattr("redismutex._frameworks.celery_results._log", log)
+    monkeypatch.setattr("redismutex._frameworks.celery_results.sleep", let_one_timeout_pass)
+    assert results.has_ended("id") is reads_end
+    assert ("redis_max_connections are in use" in caplog.text) is not reads_end
 
 
 @unix_only
