@@ -69,13 +69,6 @@ def pytest_collection_finish() -> None:
     gc.freeze()
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_sessionfinish() -> None:
-    # Hypothesis, which its plugin imports for the summary, warns if it finds no referrer of an
-    # object.
-    gc.unfreeze()
-
-
 @pytest.fixture(scope="session")
 def server() -> Iterator[Server]:
     server = Server()
