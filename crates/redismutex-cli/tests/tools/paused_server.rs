@@ -1,6 +1,6 @@
 //! The tools report a server's failover pause.
 
-use crate::support::{Logged, call, program_at, told, until};
+use crate::support::{Logged, call, patience, program_at, told, until};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{LONG_LEASE, Sentinels, Server, patient};
 use std::time::Duration;
@@ -30,6 +30,30 @@ fn every_command_says_so(url: &str, forget: impl FnOnce()) {
 fn server_that_lost_its_data_is_shown_to_pause() {
     let server = Server::start();
     every_command_says_so(&server.url(), || server.restart_empty());
+}
+
+#[test]
+fn waiter_that_skips_the_pause_names_the_fault_that_delays_it() {
+    let server = Server::start();
+    let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).connect().unwrap();
+    mutex.acquire("free").unwrap().release().unwrap();
+    server.restart_empty();
+    until("it pauses", || {
+        let _ = mutex.try_acquire("free");
+        mutex.inspect("free").is_ok_and(|seen| seen.settles.is_some())
+    });
+    server.admin().cmd(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+
+    let url = server.url() + "&after_failover=grant_at_once";
+    let job = ["run", "--wait-for-server", patience(), "free", "true"];
+    let mut waiter = Logged::start(program_at(&url, &job));
+    until("the status line names the fault", || {
+        let names_it = |line: &str| line.contains("waiting for") && line.contains("NOREPLICAS");
+        waiter.said().lines().any(names_it)
+    });
+    server.admin().cmd(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    let said = waiter.end().code(0).stderr;
+    assert!(!said.contains("paused for"), "{said}");
 }
 
 #[test]
