@@ -6,6 +6,7 @@ import contextlib
 import logging
 import os
 import signal
+import ssl
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -279,6 +280,21 @@ def test_more_threads_than_redis_max_connections_see_that_a_task_has_ended(
         relay.replies_pass.set()
         assert {call.result().id for call in calls}.isdisjoint(ended)
         assert connected.info("stats")["total_connections_received"] == before + 3
+    assert "result backend" not in caplog.text
+
+
+def test_senders_take_turns_at_a_result_backend_with_tls(server, encrypted, monkeypatch, caplog):
+    monkeypatch.setattr("redismutex._frameworks.celery_results._TIMEOUT_SECONDS", PATIENCE)
+    task = unique_task(server.url, f"rediss://localhost:{encrypted.port}/1", ignore_result=True)
+    tls = {"ssl_cert_reqs": ssl.CERT_REQUIRED, **encrypted.files()}
+    task.app.conf.update(redis_backend_use_ssl=tls, redis_max_connections=1)
+    ended = [task.delay(value).id for value in range(6)]
+    assert task.delay(0).id == ended[0]
+    with encrypted.client(**tls) as results:
+        for task_id in ended:
+            results.set(task.backend.get_key_for_task(task_id), task.backend.encode({"status": "FAILURE"}))
+    with ThreadPoolExecutor(6) as pool:
+        assert {call.id for call in pool.map(task.delay, range(6))}.isdisjoint(ended)
     assert "result backend" not in caplog.text
 
 
