@@ -83,6 +83,15 @@ pub(crate) fn keyspace(servers: &[Server]) -> BTreeMap<(u16, String), Option<Str
     keyspace
 }
 
+/// Tries `key` until `mutex` has noticed that its server lost data, and has begun the pause.
+#[track_caller]
+pub(crate) fn until_paused(mutex: &RedisMutex, key: &str) {
+    until("it pauses", || {
+        let _ = mutex.try_acquire(key);
+        mutex.inspect(key).is_ok_and(|seen| seen.settles.is_some())
+    });
+}
+
 /// Stores an era record of another replication id, as a failover without a proof leaves it.
 pub(crate) fn plant_foreign_era(server: &Server, key: &str) {
     let record = format!("{:040x} 1700000060001000 1700000000000000 60000 1", 1);

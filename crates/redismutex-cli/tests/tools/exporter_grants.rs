@@ -3,7 +3,7 @@
 use crate::exporter::Exporter;
 use crate::support::{
     assert_nothing_was_denied, call, held, keyspace, on_each_version, plant_foreign_era,
-    run_documented_lines, until, url_of,
+    run_documented_lines, until, until_paused, url_of,
 };
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
@@ -129,10 +129,7 @@ fn pause_after_a_restart_without_data_counts() {
     mutex.acquire("job").unwrap().release().unwrap();
     becomes(&exporter, 1, "it grants");
     server.restart_empty();
-    until("it pauses", || {
-        let _ = mutex.try_acquire("job");
-        mutex.inspect("job").is_ok_and(|seen| seen.settles.is_some())
-    });
+    until_paused(&mutex, "job");
     // The first exporter may still report the outage, which a new one has not seen.
     becomes(&Exporter::start(&server.url()), 0, "a new exporter sees the pause");
     becomes(&exporter, 0, "the first one sees it");

@@ -1,6 +1,6 @@
 //! The tools state no guess as a fact, and their advice heeds the user's URL.
 
-use crate::support::{Terminal, call, held, row, until};
+use crate::support::{Terminal, call, held, row, until_paused};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{LONG_LEASE, Server};
 
@@ -137,10 +137,7 @@ fn url_that_skips_a_pause_is_not_told_to_wait() {
     let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).connect().unwrap();
     mutex.acquire("k").unwrap().release().unwrap();
     server.restart_empty();
-    until("it pauses", || {
-        let _ = mutex.try_acquire("k");
-        mutex.inspect("k").is_ok_and(|seen| seen.settles.is_some())
-    });
+    until_paused(&mutex, "k");
     call(&server.url(), &["doctor"]).stdout_has("and wait").stdout_has("no test lock was tried");
     let skipping = server.url() + "&after_failover=grant_at_once";
     let said = call(&skipping, &["doctor"]).stdout_has("this URL skips the pause").stdout;

@@ -1,6 +1,6 @@
 //! The tools report a server's failover pause.
 
-use crate::support::{Logged, call, patience, program_at, told, until};
+use crate::support::{Logged, call, patience, program_at, told, until, until_paused};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{LONG_LEASE, Sentinels, Server, patient};
 use std::time::Duration;
@@ -11,10 +11,7 @@ fn every_command_says_so(url: &str, forget: impl FnOnce()) {
     let mutex = builder.connect().unwrap();
     mutex.acquire("free").unwrap().release().unwrap();
     forget();
-    until("it pauses", || {
-        let _ = mutex.try_acquire("free");
-        mutex.inspect("free").is_ok_and(|seen| seen.settles.is_some())
-    });
+    until_paused(&mutex, "free");
     for args in [&["ls"][..], &["ls", "*"], &["inspect", "free"], &["doctor"]] {
         let output = call(url, args);
         assert!(output.code == 0 && output.stdout.contains("paused for"), "{args:?}: {output:?}");
@@ -38,10 +35,7 @@ fn waiter_that_skips_the_pause_names_the_fault_that_delays_it() {
     let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).connect().unwrap();
     mutex.acquire("free").unwrap().release().unwrap();
     server.restart_empty();
-    until("it pauses", || {
-        let _ = mutex.try_acquire("free");
-        mutex.inspect("free").is_ok_and(|seen| seen.settles.is_some())
-    });
+    until_paused(&mutex, "free");
     server.admin().cmd(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
 
     let url = server.url() + "&after_failover=grant_at_once";
@@ -124,10 +118,7 @@ fn doctor_tells_how_to_end_a_long_pause() {
     let mutex = RedisMutex::builder(&*url).expiry(day).longest_lease(day).connect().unwrap();
     mutex.acquire("old").unwrap().release().unwrap();
     server.restart_empty();
-    until("it pauses", || {
-        let _ = mutex.try_acquire("old");
-        mutex.inspect("old").is_ok_and(|seen| seen.settles.is_some())
-    });
+    until_paused(&mutex, "old");
     drop(mutex);
     assert_eq!(call(&url, &["run", "-n", "new", "true"]).code, 69);
     let output = call(&url, &["doctor"]);
