@@ -58,6 +58,12 @@ def deliver(task):
         task.pop_request()
 
 
+def store_failures(client, task, task_ids):
+    """Stores what a worker would for failed tasks, without a connection from the backend's pool."""
+    for task_id in task_ids:
+        client.set(task.backend.get_key_for_task(task_id), task.backend.encode({"status": "FAILURE"}))
+
+
 @pytest.mark.parametrize("name", SETUPS)
 def test_calls_are_merged_until_the_task_runs(name, own_server, request):
     setup = SETUPS[name](own_server, request, PATIENCE)
@@ -270,8 +276,7 @@ def test_more_threads_than_redis_max_connections_see_that_a_task_has_ended(
         ended = [task.delay(value).id for value in range(6)]
         assert task.delay(0).id == ended[0]
         connected = quiet_server.client()
-        for task_id in ended:
-            connected.set(task.backend.get_key_for_task(task_id), task.backend.encode({"status": "FAILURE"}))
+        store_failures(connected, task, ended)
         # No read ends before all connections are in use. One is open already.
         relay.replies_pass.clear()
         before = connected.info("stats")["total_connections_received"]
@@ -291,8 +296,7 @@ def test_senders_take_turns_at_a_result_backend_with_tls(server, encrypted, monk
     ended = [task.delay(value).id for value in range(6)]
     assert task.delay(0).id == ended[0]
     with encrypted.client(**tls) as results:
-        for task_id in ended:
-            results.set(task.backend.get_key_for_task(task_id), task.backend.encode({"status": "FAILURE"}))
+        store_failures(results, task, ended)
     with ThreadPoolExecutor(6) as pool:
         assert {call.id for call in pool.map(task.delay, range(6))}.isdisjoint(ended)
     assert "result backend" not in caplog.text
@@ -303,7 +307,7 @@ def test_sender_waits_in_a_long_queue_only_while_reads_end(server, quiet_server,
     monkeypatch.setattr("redismutex._frameworks.celery_results._TIMEOUT_SECONDS", PATIENCE)
     task = unique_task(server.url, quiet_server.url, ignore_result=True)
     task.app.conf.redis_max_connections = 1
-    quiet_server.client().set(task.backend.get_key_for_task("id"), task.backend.encode({"status": "FAILURE"}))
+    store_failures(quiet_server.client(), task, ["id"])
     results = Results(task)
     ahead = results._readers()
     ahead.extend(range(100))
@@ -329,7 +333,7 @@ def test_child_does_not_wait_for_the_reads_of_its_parent(server, quiet_server, m
     with ThreadPoolExecutor(1) as pool, Relay(quiet_server.port) as relay:
         task = unique_task(server.url, relay.url, ignore_result=True)
         task.app.conf.redis_max_connections = 1
-        quiet_server.client().set(task.backend.get_key_for_task("id"), task.backend.encode({"status": "FAILURE"}))
+        store_failures(quiet_server.client(), task, ["id"])
         results = Results(task)
         assert results.has_ended("id")
         relay.replies_pass.clear()
