@@ -205,11 +205,15 @@ def test_coroutine_function_is_referred_to_the_asyncio_mutex(conn, key):
         RedisMutex(conn, **LONG).get_or_compute(key, compute)
 
 
+# The error goes to standard output, because the log's thread writes to standard error at any time.
 STALLED = """
 import os, signal, sys
-from redismutex import RedisMutex
+from redismutex import LockLost, RedisMutex
 mutex = RedisMutex(sys.argv[1], expiry=2, renew=True)
-mutex.get_or_compute(sys.argv[2], lambda: os.kill(os.getpid(), signal.SIGSTOP) or b"stale", ttl=60)
+try:
+    mutex.get_or_compute(sys.argv[2], lambda: os.kill(os.getpid(), signal.SIGSTOP) or b"stale", ttl=60)
+except LockLost as error:
+    print(error)
 """
 
 
@@ -217,14 +221,14 @@ mutex.get_or_compute(sys.argv[2], lambda: os.kill(os.getpid(), signal.SIGSTOP) o
 @unix_only
 def test_stalled_caller_stores_nothing_and_learns_why(server, conn, key):
     with subprocess.Popen(
-        [sys.executable, "-c", STALLED, server.url, key], stderr=subprocess.PIPE, text=True
+        [sys.executable, "-c", STALLED, server.url, key], stdout=subprocess.PIPE, text=True
     ) as child:
         try:
             os.waitpid(child.pid, os.WUNTRACED)
             assert RedisMutex(server.url, **LONG).get_or_compute(key, lambda: b"fresh", ttl=60) == b"fresh"
         finally:
             child.send_signal(signal.SIGCONT)
-        error = child.communicate(timeout=PATIENCE)[1].splitlines()[-1]
+        error = child.communicate(timeout=PATIENCE)[0]
     # On a loaded machine, the signal may interrupt a renewal, whose failure is then the cause.
-    assert "LockLost" in error and ("stalled" in error or "could not be renewed" in error)
+    assert "stalled" in error or "could not be renewed" in error
     assert RedisMutex(server.url, **LONG).get_or_compute(key, never) == b"fresh"
