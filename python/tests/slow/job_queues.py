@@ -4,6 +4,7 @@ their packages and names this file; the gate does not collect it.
 `-k queue_RQ` selects the tests of one queue. `-k RQ` would match arq too."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -14,10 +15,15 @@ import pytest
 
 from redismutex import RedisMutex
 from support.documents import example
+from support.host import ROOT
 from support.processes import read_program, run_program
 from support.waiting import LONG_LEASE, SHORT_LEASE, eventually
 
 pytestmark = [pytest.mark.timed, pytest.mark.usefixtures("no_dropped_guard")]
+
+PAGE = "integrations/job-queues.md"
+RQ_SETTINGS = example(PAGE, "Starting RQ's worker")
+(RQ_ARGUMENTS,) = re.findall(r"Run `rq (.*?)`", (ROOT / "docs" / PAGE).read_text())
 
 ARQ_SENDER = """
 import arq, asyncio
@@ -39,6 +45,16 @@ TASKIQ_RETRIES = """
 from taskiq import SimpleRetryMiddleware
 broker.add_middlewares(SimpleRetryMiddleware(default_retry_label=True))
 """
+# RQ's child imports the recipe, and ends with `os._exit`, which runs no `atexit` hook.
+RECORD_IMPORTS = """
+import os, sys
+inherited = set(sys.modules)
+real_exit = os._exit
+def record_and_exit(status):
+    job_probe.record("imports", " ".join(set(sys.modules) - inherited))
+    real_exit(status)
+os._exit = record_and_exit
+"""
 
 
 def is_taskiq_drained(broker):
@@ -57,7 +73,7 @@ class Queue(NamedTuple):
 
 QUEUES = {
     "RQ": Queue(
-        "rq.cli worker --with-scheduler --url {url}",
+        f"rq.cli {RQ_ARGUMENTS}",
         "import redis, rq; rq.Queue(connection=redis.from_url('{url}')).enqueue(jobs.report, 'Monday')",
         lambda broker: broker.exists("rq:finished:default", "rq:failed:default"),
     ),
@@ -78,7 +94,7 @@ class Site:
     def __init__(self, name, directory, own_server):
         self.name = name
         self.queue = QUEUES[name]
-        self.recipe = example("integrations/job-queues.md", name)
+        self.recipe = example(PAGE, name)
         self.sender = self.queue.sender
         self.directory = directory
         self.log = directory / "log"
@@ -101,7 +117,9 @@ class Site:
         recipe = recipe.replace("print(", work)
         (self.directory / "job_probe.py").write_text(read_program("job_probe"))
         (self.directory / "jobs.py").write_text(f"{recipe}\nimport job_probe\njob_probe.watch(globals())\n")
-        command = [sys.executable, "-u", "-m", *self.queue.worker.format(url=url).split()]
+        if self.name == "RQ":
+            (self.directory / "rq_settings.py").write_text(RQ_SETTINGS.replace("redis://localhost:6379/0", url))
+        command = [sys.executable, "-u", "-m", *self.queue.worker.split()]
         with self.log.open("w") as output:
             self.worker = subprocess.Popen(
                 command, cwd=self.directory, stdout=output, stderr=output, start_new_session=True
@@ -157,6 +175,21 @@ def test_busy_job_comes_back_until_the_lock_is_free(site):
         assert not site.lines("runs")
     assert site.count_all_runs() == 1
     assert "Traceback" not in site.log.read_text()
+
+
+@pytest.mark.parametrize("site", ["RQ"], ids=queue_id, indirect=True)
+def test_forked_job_imports_no_module_of_redismutex(site):
+    """Neither with the recipe, nor later for a busy lock or a free one."""
+    site.recipe = RECORD_IMPORTS + site.recipe
+    with RedisMutex(site.locks.url, expiry=LONG_LEASE, renew=True).acquire("report"):
+        site.send_job()
+        eventually(lambda: site.lines("endings"))
+    assert site.count_all_runs() == 1
+    eventually(lambda: len(site.lines("imports")) == len(site.lines("endings")))
+    for line in site.lines("imports"):
+        modules = line.split()
+        assert "job_probe" in modules
+        assert [name for name in modules if name.startswith("redismutex")] == []
 
 
 def test_job_runs_once_after_an_outage_before_its_work(site):
