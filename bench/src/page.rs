@@ -3,8 +3,6 @@
 mod peers;
 mod plot;
 
-pub use peers::every_library;
-
 use crate::results::{Measurement, Results, Row};
 use crate::rounds::PairedTimes;
 use std::fmt::Write as _;
@@ -15,9 +13,57 @@ pub const LEADING: [&str; 5] =
 const COMPARISONS: &str =
     "| workload | case | µs | baseline | µs | ratio |\n|---|---|--:|---|--:|--:|\n";
 
+/// Rows of the other workloads that only [`every_library`] shows, by a part of their case.
+const MINOR_CASES: [&str; 11] = [
+    "Valkey",
+    "new RedisMutex(conn)",
+    "1 000 locks",
+    "hand-off, 100 waiters",
+    "among 1000 holders",
+    "1000 guards",
+    "10000 guards",
+    "1000 waiters",
+    "10000 waiters",
+    "10 holding processes",
+    "100 holding processes",
+];
+
+fn is_minor(row: &Row) -> bool {
+    MINOR_CASES.iter().any(|part| row.case.contains(part))
+}
+
 /// The generated part of the page. With [`every_library`], it shows every row.
 pub fn tables(results: &Results) -> String {
-    let [mut others, mut figures, mut costs, mut failures] = [const { String::new() }; 4];
+    let mut failures = String::new();
+    for Row { workload, case, value } in &results.rows {
+        if let Measurement::Failure { reason } = value {
+            let _ = writeln!(failures, "**Not measured:** {workload}, {case}\n({reason}).\n");
+        }
+    }
+    let others = other_tables(results.rows.iter().filter(|row| !is_minor(row)));
+    let (machine, minutes) = (&results.machine, results.seconds.div_ceil(60));
+    let rough = if results.quick { "**These are rough figures from `--quick`.**\n\n" } else { "" };
+    let leading = peers::leading(results);
+    let versions: Vec<_> = results.peers.chunks(3).map(|names| names.join(", ")).collect();
+    let versions = versions.join(",\n");
+    format!(
+        "{rough}{failures}{leading}\
+         Measured on {machine},\nin {minutes} minutes, with {versions}.\n\n\
+         ![Our time as a multiple of the best peer's](../images/benchmarks-peers.svg)\n\n\
+         ## Other results\n\nThese are on loopback, unless a row says otherwise.\n\n\
+         ![Every ratio as a bar](../images/benchmarks.svg)\n\n\
+         {others}"
+    )
+}
+
+/// Every library and variant of the leading workloads, and the minor rows of the others.
+pub fn every_library(results: &Results) -> String {
+    peers::every_library(results) + &other_tables(results.rows.iter().filter(|row| is_minor(row)))
+}
+
+/// The tables of the comparisons, the figures and the costs among `rows`.
+fn other_tables<'a>(rows: impl Iterator<Item = &'a Row>) -> String {
+    let [mut others, mut figures, mut costs] = [const { String::new() }; 3];
     // A table names each workload in its first row only.
     let named = |table: &str, workload: &str| {
         let name = workload_name(workload);
@@ -27,12 +73,11 @@ pub fn tables(results: &Results) -> String {
             name
         }
     };
-    for Row { workload, case, value } in &results.rows {
+    for Row { workload, case, value } in rows {
         let _ = match value {
-            Measurement::Library { .. } | Measurement::RoundTrip { .. } => Ok(()),
-            Measurement::Failure { reason } => {
-                writeln!(failures, "**Not measured:** {workload}, {case}\n({reason}).\n")
-            }
+            Measurement::Library { .. }
+            | Measurement::RoundTrip { .. }
+            | Measurement::Failure { .. } => Ok(()),
             Measurement::Comparison {
                 baseline,
                 times: times @ PairedTimes { ours_us, baseline_us, .. },
@@ -52,18 +97,8 @@ pub fn tables(results: &Results) -> String {
             }
         };
     }
-    let (machine, minutes) = (&results.machine, results.seconds.div_ceil(60));
-    let rough = if results.quick { "**These are rough figures from `--quick`.**\n\n" } else { "" };
-    let leading = peers::leading(results);
-    let versions: Vec<_> = results.peers.chunks(3).map(|names| names.join(", ")).collect();
-    let versions = versions.join(",\n");
     format!(
-        "{rough}{failures}{leading}\
-         Measured on {machine},\nin {minutes} minutes, with {versions}.\n\n\
-         ![Our time as a multiple of the best peer's](../images/benchmarks-peers.svg)\n\n\
-         ## Other results\n\nThese are on loopback, unless a row says otherwise.\n\n\
-         ![Every ratio as a bar](../images/benchmarks.svg)\n\n\
-         {COMPARISONS}{others}\n\
+        "{COMPARISONS}{others}\n\
          | workload | case | result |\n|---|---|---|\n{figures}\n\
          | scale | µs per lock | client bytes each | server bytes each |\n|---|--:|--:|--:|\n{costs}"
     )
@@ -96,7 +131,7 @@ pub fn plots(results: &Results) -> [(&'static str, String); 2] {
         let Measurement::Comparison { baseline, times } = value else { return None };
         Some((format!("{}: {case} / {baseline}", workload_name(workload)), times.ratio))
     };
-    let others: Vec<_> = results.rows.iter().filter_map(bar).collect();
+    let others: Vec<_> = results.rows.iter().filter(|row| !is_minor(row)).filter_map(bar).collect();
     [
         ("benchmarks-peers.svg", plot::plot("best peer", &peers::bars(results))),
         ("benchmarks.svg", plot::plot("baseline", &others)),
@@ -105,7 +140,7 @@ pub fn plots(results: &Results) -> [(&'static str, String); 2] {
 
 #[cfg(test)]
 mod tests {
-    use super::{LEADING, Measurement, Results, peers, plots, tables};
+    use super::{LEADING, Measurement, Results, every_library, peers, plots, tables};
 
     fn saved() -> Results {
         serde_json::from_str(include_str!("../results.json")).unwrap()
@@ -128,13 +163,13 @@ mod tests {
 
     #[test]
     fn every_result_has_a_row() {
-        // Rust, Python and gevent each have a leading table.
+        // At least Rust, Python and gevent each have a leading table.
         let results = saved();
         let leading = rows(&peers::leading(&results));
         assert!(leading >= 3 * LEADING.len());
         let failed =
             results.rows.iter().filter(|it| matches!(it.value, Measurement::Failure { .. }));
-        let all = tables(&results) + &peers::every_library(&results);
+        let all = tables(&results) + &every_library(&results);
         assert_eq!(rows(&all), leading + results.rows.len() - failed.count());
     }
 }

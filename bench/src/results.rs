@@ -34,6 +34,8 @@ pub struct Row {
 pub enum Language {
     Rust,
     Python,
+    /// Python on asyncio's own event loop.
+    Asyncio,
     /// Python that gevent has patched.
     Gevent,
 }

@@ -60,6 +60,7 @@ def finish(work: Coroutine[Any, Any, Any]) -> Any:
 
 def connect(url: str) -> Any:
     """The client of redis-py for one of our URLs."""
+    url = url.partition("?")[0]  # redis-py rejects our settings.
     scheme, _, hosts, *path = url.split("/")
     if "+" not in scheme:
         return redis.StrictRedis.from_url(url, **POOL)
@@ -124,6 +125,14 @@ class AsyncLibrary(Library):
         async with self.lock(key):
             return now()
 
+    async def acquire(self, key: str) -> Any:
+        lock = self.lock(key)
+        assert await lock.acquire()
+        return lock
+
+    async def release(self, held: Any) -> None:
+        await held.release()
+
     async def hold_all(self, keys: list[str]) -> None:
         await self.each(self.release, await self.each(self.acquire, keys))
 
@@ -135,6 +144,17 @@ class AsyncLibrary(Library):
 
     async def together(self, clients: list[Work]) -> list[int]:
         return await asyncio.gather(*clients)
+
+
+class AsyncPeer(AsyncLibrary):
+    """A library that sends its commands through the pool of `redis.asyncio`."""
+
+    async def each(self, call: Callable[[Any], Coroutine[Any, Any, Any]], items: list[Any]) -> list[Any]:
+        # Each call in flight needs a connection, and a pool of redis-py has 100 by default.
+        results = []
+        for start in range(0, len(items), 100):
+            results += await super().each(call, items[start : start + 100])
+        return results
 
 
 class Native(Library):
@@ -164,7 +184,17 @@ class NotWaiting(Native):
     settings = {"transport": "native", "wait_for_release": False}
 
 
-class Asyncio(AsyncLibrary):
+class Production(Library):
+    """The mutex of docs/operations/production.md, whose settings are in the URL."""
+
+    def __init__(self, url: str) -> None:
+        self.mutex = redismutex.RedisMutex(url, renew=True, block_time=EXPIRY)
+
+    def lock(self, key: str) -> Any:
+        return self.mutex.acquire(key)
+
+
+class AioMutex(AsyncLibrary):
     def __init__(self, url: str) -> None:
         from redismutex import aio
 
@@ -176,13 +206,17 @@ class Asyncio(AsyncLibrary):
     async def acquire(self, key: str) -> Any:
         return await self.mutex.acquire(key)
 
-    async def release(self, held: Any) -> None:
-        await held.release()
-
 
 class RedisPy(Library):
     def lock(self, key: str) -> Any:
         return self.client.lock(key, timeout=EXPIRY)
+
+
+class Patched(RedisPy):
+    def __init__(self, url: str) -> None:
+        super().__init__(url)
+        redismutex.patch_redis_py()
+        assert isinstance(self.lock("probe"), redismutex.Lock)
 
 
 class Lock(Library):
@@ -196,6 +230,22 @@ class ShortLock(Lock):
     timeout = 5
 
 
+class AioLock(AsyncLibrary):
+    def __init__(self, url: str) -> None:
+        from redismutex import aio
+
+        super().__init__(url)
+        self.lock_class = aio.Lock
+
+    def lock(self, key: str) -> Any:
+        return self.client.lock(key, timeout=EXPIRY, lock_class=self.lock_class)
+
+
+class RedisAsyncio(AsyncPeer):
+    def lock(self, key: str) -> Any:
+        return self.client.lock(key, timeout=EXPIRY)
+
+
 class PythonRedisLock(Library):
     def lock(self, key: str) -> Any:
         return redis_lock.Lock(self.client, key, expire=EXPIRY)
@@ -207,7 +257,7 @@ def reused(make: Callable[[str], Any], key: str, thread: int) -> Any:
     return make(key)
 
 
-class RedisFifoLock(AsyncLibrary):
+class RedisFifoLock(AsyncPeer):
     def make(self, key: str) -> Any:
         return redis_fifo_lock.FifoLock(self.client, key, lease_ms=EXPIRY * 1000)
 
@@ -221,13 +271,6 @@ class RedisFifoLock(AsyncLibrary):
     async def release(self, held: Any) -> None:
         lock, lease = held
         await lock.release(lease)
-
-    async def each(self, call: Callable[[Any], Coroutine[Any, Any, Any]], items: list[Any]) -> list[Any]:
-        # Each call in flight needs a connection, and a pool of redis-py has 100 by default.
-        results = []
-        for start in range(0, len(items), 100):
-            results += await super().each(call, items[start : start + 100])
-        return results
 
 
 class Version1(Library):
@@ -297,10 +340,14 @@ LIBRARIES: dict[str, type[Library]] = {
     "native": Native,
     "client": Client,
     "wait_for_release=False": NotWaiting,
-    "asyncio": Asyncio,
+    "production": Production,
+    "aio.RedisMutex": AioMutex,
+    "aio.Lock": AioLock,
     "Lock": Lock,
     "Lock, timeout=5": ShortLock,
+    "patch_redis_py": Patched,
     "redis-py": RedisPy,
+    "redis.asyncio": RedisAsyncio,
     "python-redis-lock": PythonRedisLock,
     "redis-fifo-lock": RedisFifoLock,
     "redismutex 1.0.0": Version1,
@@ -317,6 +364,19 @@ async def pairs(library: Library, key: str, length: int) -> list[int]:
         await library.turn(key)
         count += 1
     return [(now() - started) // count]
+
+
+async def apart(library: Library, key: str, clients: int, length: int) -> list[int]:
+    async def client(own_key: str) -> int:
+        count = 0
+        while count == 0 or now() - started < length:
+            await library.turn(own_key)
+            count += 1
+        return count
+
+    started = now()
+    counts = await library.together([client(f"{key}:{number}") for number in range(clients)])
+    return [(now() - started) // sum(counts)]
 
 
 async def wait(library: Library, key: str, clients: int, spread: int) -> list[int]:
@@ -346,14 +406,14 @@ async def many(library: Library, key: str, count: int) -> list[int]:
 
 
 WORKLOADS: dict[str, Callable[..., Coroutine[Any, Any, list[int]]]] = {
-    work.__name__: work for work in (pairs, wait, contend, many)
+    work.__name__: work for work in (pairs, apart, wait, contend, many)
 }
 
 
 async def wait_once(library: Library, url: str) -> None:
     """A mutex that has waited stays subscribed, as a service's does, so each lock costs more."""
     key = str(uuid.uuid4())
-    await library.turn(key)  # Connecting must not use up the time for which the key is busy.
+    await library.turn(key)  # Connecting and a failover pause must not use up the busy time.
     with connect(url) as client:
         client.set(key, "busy", px=200)
     await library.turn(key)
@@ -366,7 +426,7 @@ async def serve(kind: type[Library], read: Callable[[], Coroutine[Any, Any, byte
     while line := await read():
         verb, url, key, *numbers = line.decode().split()
         library = library_for(url)
-        if IS_OURS and verb in ("pairs", "many") and url not in waited_at:
+        if IS_OURS and verb in ("pairs", "apart", "many") and url not in waited_at:
             waited_at.add(url)
             await wait_once(library, url)
         if verb == "hold":

@@ -48,7 +48,9 @@ fn build_package(place: &Path) -> Result {
     let mut build = cargo();
     build.args(["build", "--release", "-p", "redismutex-python"]);
     run::run(build.env("PYO3_BUILD_EXTENSION_MODULE", "1"))?;
-    python::copy_package("release", place)
+    python::copy_package("release", place)?;
+    // As pip does. Under `PYTHONDONTWRITEBYTECODE`, every worker would compile the package anew.
+    run::run(program("python3").args(["-m", "compileall", "-q"]).arg(place))
 }
 
 fn write_page() -> Result {

@@ -28,12 +28,13 @@ const IMAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/images");
 
 type Workload = (&'static str, fn(&BenchRun));
 
-const WORKLOADS: [Workload; 11] = [
+const WORKLOADS: [Workload; 12] = [
     ("one-lock", peers::one_lock),
     ("hand-off", peers::hand_off),
     (peers::CONTENDED, peers::contended),
     ("many-locks", peers::many_locks),
     ("idle-waiters", peers::idle_waiters),
+    ("production", peers::production),
     ("services", peers::services),
     ("tls", peers::tls),
     ("command-line", command_line::run),

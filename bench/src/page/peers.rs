@@ -6,7 +6,8 @@ use crate::rounds::PairedTimes;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-const LANGUAGES: [Language; 3] = [Language::Rust, Language::Python, Language::Gevent];
+const LANGUAGES: [Language; 4] =
+    [Language::Rust, Language::Python, Language::Asyncio, Language::Gevent];
 const LINKS: [&str; 2] = ["loopback", "+0.5 ms"];
 
 /// The result of one library in one workload.
@@ -60,8 +61,19 @@ impl<'a> Field<'a> {
     }
 }
 
-/// A table for each language, with a row for each leading workload, for `Lock`, and for each other
-/// variant that loses.
+/// Whether the page shows `variant`, which is not the first of its language, in `workload`.
+fn is_shown(variant: &str, workload: &str, loses: bool) -> bool {
+    match variant {
+        "Lock" => true,
+        "aio.Lock" | "patch_redis_py" => loses || workload == "one-lock",
+        "async, drop" => loses || workload == "many-locks",
+        // The client transport loses most here.
+        "client" => workload == "contended-throughput",
+        _ => false,
+    }
+}
+
+/// A table for each language, with a row for each leading workload, and those of [`is_shown`].
 pub(super) fn leading(results: &Results) -> String {
     let mut text = String::new();
     for language in LANGUAGES {
@@ -77,7 +89,7 @@ pub(super) fn leading(results: &Results) -> String {
                     |link| field.beside(ours, Role::Peer, link).is_some_and(|it| it.1.ratio > 1.0);
                 let variant = match at {
                     0 => String::new(),
-                    _ if ours.name == "Lock" || loses(0) || loses(1) => {
+                    _ if is_shown(ours.name, workload, loses(0) || loses(1)) => {
                         format!(", `{}`", ours.name)
                     }
                     _ => continue,
@@ -92,7 +104,7 @@ pub(super) fn leading(results: &Results) -> String {
 }
 
 /// A table for each leading workload, with a row for each library and one for the round trip.
-pub fn every_library(results: &Results) -> String {
+pub(super) fn every_library(results: &Results) -> String {
     let mut text = String::new();
     for workload in LEADING {
         let fields = LANGUAGES.map(|language| (language, Field::of(results, workload, language)));

@@ -22,12 +22,15 @@ pub(super) const RSLOCK_3_MS: &str = "rslock, retry delay 3 ms";
 /// Before the name of an async Rust library, this selects the runtime of `#[tokio::main]`.
 pub(super) const THREADED: &str = "threaded ";
 const SHORT_LOCK: &str = "Lock, timeout=5";
-/// The variants that differ from another library only while a lock is busy.
-const ONLY_CONTENDED: [&str; 3] = [RSLOCK_1_MS, RSLOCK_3_MS, SHORT_LOCK];
+const NOT_WAITING: &str = "wait_for_release=False";
+const PATCHED: &str = "patch_redis_py";
+const VERSION_1: &str = "redismutex 1.0.0";
+/// Our variants that the page does not show. They run only half of the rounds.
+const MINOR: [&str; 3] = ["blocking", NOT_WAITING, SHORT_LOCK];
 
 /// Each library with its poll interval in milliseconds, or 0 if the server wakes waiters.
 /// The first of each language is the one in the page's leading table.
-const LIBRARIES: [(Language, &str, Role, u64); 22] = [
+const LIBRARIES: [(Language, &str, Role, u64); 25] = [
     (Language::Rust, "async", Role::Ours, 0),
     (Language::Rust, "async, drop", Role::Ours, 0),
     (Language::Rust, "blocking", Role::Ours, 0),
@@ -37,17 +40,20 @@ const LIBRARIES: [(Language, &str, Role, u64); 22] = [
     (Language::Rust, SET_NX, Role::Floor, 0),
     (Language::Rust, BLPOP, Role::Floor, 0),
     (Language::Python, "native", Role::Ours, 0),
-    (Language::Python, "wait_for_release=False", Role::Ours, 0),
-    (Language::Python, "asyncio", Role::Ours, 0),
+    (Language::Python, NOT_WAITING, Role::Ours, 0),
     (Language::Python, "Lock", Role::Ours, 0),
     (Language::Python, SHORT_LOCK, Role::Ours, 0),
+    (Language::Python, PATCHED, Role::Ours, 0),
     (Language::Python, "client", Role::Ours, 0),
     (Language::Python, "redis-py", Role::Peer, 100),
     (Language::Python, "python-redis-lock", Role::Peer, 0),
-    (Language::Python, "redis-fifo-lock", Role::Peer, 0),
-    (Language::Python, "redismutex 1.0.0", Role::Peer, 500),
+    (Language::Python, VERSION_1, Role::Peer, 500),
     (Language::Python, SET_NX, Role::Floor, 0),
     (Language::Python, BLPOP, Role::Floor, 0),
+    (Language::Asyncio, "aio.RedisMutex", Role::Ours, 0),
+    (Language::Asyncio, "aio.Lock", Role::Ours, 0),
+    (Language::Asyncio, "redis.asyncio", Role::Peer, 100),
+    (Language::Asyncio, "redis-fifo-lock", Role::Peer, 0),
     (Language::Gevent, "native", Role::Ours, 0),
     (Language::Gevent, "redis-py", Role::Peer, 100),
 ];
@@ -75,10 +81,21 @@ impl Contender {
 
     /// Whether this library is measured in `workload`, whose floor is `floor`.
     pub(super) fn enters(&self, workload: &str, floor: &str) -> bool {
-        match self.role {
-            Role::Floor => self.name == floor,
-            _ => workload == CONTENDED || !ONLY_CONTENDED.contains(&self.name),
+        match self.name {
+            SET_NX | BLPOP => self.name == floor,
+            // These differ from another library only while a lock is busy.
+            RSLOCK_1_MS | RSLOCK_3_MS | SHORT_LOCK => workload == CONTENDED,
+            // The patch adds to the CPU time of `Lock`, and waits as `Lock` does.
+            PATCHED => matches!(workload, "one-lock" | CONTENDED),
+            // A round of the other workloads takes seconds with this peer.
+            VERSION_1 => matches!(workload, "one-lock" | "hand-off" | CONTENDED),
+            _ => true,
         }
+    }
+
+    /// How many of a workload's `rounds` this library runs.
+    pub(super) fn share_of(&self, rounds: usize) -> usize {
+        if MINOR.contains(&self.name) { rounds.div_ceil(2) } else { rounds }
     }
 
     /// Starts the workers unless they are running, and has each take a lock through every URL.

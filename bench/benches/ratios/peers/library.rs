@@ -41,7 +41,7 @@ pub(super) enum Held {
 }
 
 pub(super) fn is_async(name: &str) -> bool {
-    matches!(name, "async" | "async, drop" | "rslock" | RSLOCK_1_MS | RSLOCK_3_MS)
+    matches!(name, "async" | "async, drop" | "production" | "rslock" | RSLOCK_1_MS | RSLOCK_3_MS)
 }
 
 impl Library {
@@ -53,6 +53,11 @@ impl Library {
                 let builder = RedisMutex::builder(ours).expiry(EXPIRY).block_time(EXPIRY);
                 let mutex = builder.connect().await.expect("a mutex");
                 Self::Async { mutex, drops: name != "async" }
+            }
+            "production" => {
+                // The URL has the settings, which a value in code would override.
+                let mutex = RedisMutex::builder(url).block_time(EXPIRY).connect().await;
+                Self::Async { mutex: mutex.expect("a mutex"), drops: false }
             }
             "blocking" => {
                 let builder = blocking::RedisMutex::builder(ours).expiry(EXPIRY).block_time(EXPIRY);

@@ -4,11 +4,13 @@
 
 mod contender;
 mod library;
+mod production;
 mod services;
 mod tls;
 mod worker;
 
 pub(crate) use contender::versions;
+pub(crate) use production::production;
 pub(crate) use services::services;
 pub(crate) use tls::tls;
 pub(crate) use worker::serve;
@@ -222,7 +224,8 @@ fn compare(
                 let place = if number % 2 == 0 { place } else { entries.len() - 1 - place };
                 let (contender, outcome) = &mut entries[place];
                 let is_rust = contender.language == Language::Rust;
-                let is_due = number < if is_rust { rust_rounds } else { python_rounds };
+                let rounds = if is_rust { rust_rounds } else { python_rounds };
+                let is_due = number < contender.share_of(rounds);
                 let (Ok(links), true) = (&mut *outcome, is_due) else { continue };
                 match round(contender, url) {
                     Ok(result) => links[link].push(result),

@@ -1,5 +1,5 @@
-//! Free locks as services take them: on a threaded runtime, on each topology, and with a new object
-//! for each call.
+//! Free locks as services take them: in many tasks, on each topology, and with a new object for
+//! each call.
 
 use super::contender::{THREADED, command};
 use crate::BenchRun;
@@ -11,45 +11,82 @@ use std::process::Command;
 use std::time::Duration;
 
 const ROUND_NS: u64 = 40_000_000;
+/// A hundred tasks of Python need most of [`ROUND_NS`] for one lock each.
+const ASYNCIO_ROUND_NS: u64 = 100_000_000;
 const ROUNDS: usize = 61;
+/// For long rounds, and for the rows that the page does not show.
+const FEW_ROUNDS: usize = 21;
+
+/// One of our variants and its peer, by the names that their workers know.
+#[derive(Clone, Copy)]
+pub(super) struct Rivals<'a> {
+    pub(super) language: Language,
+    pub(super) ours: &'a str,
+    pub(super) peer: &'a str,
+}
+
+impl Rivals<'_> {
+    /// Records `case`, in which each side's worker runs its line in every round.
+    pub(super) fn compare(self, run: &BenchRun, case: &str, rounds: usize, lines: [&str; 2]) {
+        let ours = timer(command(self.language, self.ours, Role::Ours), lines[0]);
+        let peer = timer(command(self.language, self.peer, Role::Peer), lines[1]);
+        let baseline = match self.peer {
+            "new mutex" => "redismutex 1.0.0",
+            name => name.trim_start_matches(THREADED),
+        };
+        run.compared(case, baseline, alternate(if run.quick { 1 } else { rounds }, ours, peer));
+    }
+}
 
 pub(crate) fn services(run: &BenchRun) {
-    let compare = |case: &str, baseline: &str, language, [ours, peer]: [&str; 2], line: String| {
-        let ours = timer(command(language, ours, Role::Ours), &line);
-        let peer = timer(command(language, peer, Role::Peer), &line);
-        run.compared(case, baseline, alternate(if run.quick { 1 } else { ROUNDS }, ours, peer));
-    };
-    let pairs = |url: &str| format!("pairs {url} {} {ROUND_NS}", random_key());
-    let apart = |url: &str| format!("apart {url} {} 64 {ROUND_NS}", random_key());
+    let rust = |ours, peer| Rivals { language: Language::Rust, ours, peer };
+    let threaded = rust("threaded async", "threaded rslock");
+    let threaded_drops = rust("threaded async, drop", "threaded rslock");
+    let lock = Rivals { language: Language::Python, ours: "Lock", peer: "redis-py" };
+    let new_mutex = Rivals { language: Language::Python, ours: "new mutex", peer: "new mutex" };
+    let aio_lock = Rivals { language: Language::Asyncio, ours: "aio.Lock", peer: "redis.asyncio" };
     let many = |url: &str| format!("many {url} {} 1000", random_key());
-    let lock = |place: &str, url: &str| {
-        let case = format!("conn.lock(), {place}");
-        compare(&case, "redis-py", Language::Python, ["Lock", "redis-py"], pairs(url));
-    };
-    let [ours, peer] = ["async", "rslock"].map(|name| format!("{THREADED}{name}"));
+    let aio_tasks = |url: &str| format!("apart {url} {} 100 {ASYNCIO_ROUND_NS}", random_key());
+
     let relay = &mut run.field.borrow_mut().relay;
     relay.calibrate();
     for (link, url) in [("loopback", run.server.bare_url()), ("+0.5 ms", relay.url())] {
-        for (work, line) in [("64 tasks", apart(&url)), ("1 000 locks", many(&url))] {
-            let case = format!("threaded tokio, {work}, {link}");
-            compare(&case, "rslock", Language::Rust, [&ours, &peer], line);
+        for (work, rivals, rounds, line) in [
+            ("threaded tokio, 64 tasks", threaded, ROUNDS, tasks(&url)),
+            ("threaded tokio, 64 tasks that drop", threaded_drops, ROUNDS, tasks(&url)),
+            ("threaded tokio, 1 000 locks", threaded, FEW_ROUNDS, many(&url)),
+            ("aio.Lock, 100 tasks", aio_lock, FEW_ROUNDS, aio_tasks(&url)),
+            ("new RedisMutex(conn)", new_mutex, FEW_ROUNDS, pairs(&url)),
+        ] {
+            rivals.compare(run, &format!("{work}, {link}"), rounds, [&line, &line]);
         }
-        lock(link, &url);
-        let case = format!("new RedisMutex(conn), {link}");
-        compare(&case, "redismutex 1.0.0", Language::Python, ["new mutex"; 2], pairs(&url));
     }
     let valkey = Server::builder().flavor(Flavor::Valkey91).start();
     let url = valkey.bare_url();
-    for (work, names, line) in [
-        ("threaded tokio, 64 tasks", [&*ours, &peer], apart(&url)),
-        ("threaded tokio, 1 000 locks", [&ours, &peer], many(&url)),
-        ("1 000 locks", ["async", "rslock"], many(&url)),
-        ("1 000 dropped guards", ["async, drop", "rslock"], many(&url)),
+    for (work, rivals, line) in [
+        ("threaded tokio, 64 tasks", threaded, tasks(&url)),
+        ("threaded tokio, 1 000 locks", threaded, many(&url)),
+        ("1 000 locks", rust("async", "rslock"), many(&url)),
+        ("1 000 dropped guards", rust("async, drop", "rslock"), many(&url)),
     ] {
-        compare(&format!("{work}, Valkey 9.1"), "rslock", Language::Rust, names, line);
+        rivals.compare(run, &format!("{work}, Valkey 9.1"), FEW_ROUNDS, [&line, &line]);
     }
-    lock("Sentinel", &Sentinels::start().bare_url());
-    lock("cluster", &Cluster::start().bare_url());
+    let lock_on = |topology: &str, url: &str| {
+        let line = pairs(url);
+        lock.compare(run, &format!("conn.lock(), {topology}"), ROUNDS, [&line, &line]);
+    };
+    lock_on("Sentinel", &Sentinels::start().bare_url());
+    lock_on("cluster", &Cluster::start().bare_url());
+}
+
+/// The command for a round in which one client takes a free lock again and again.
+pub(super) fn pairs(url: &str) -> String {
+    format!("pairs {url} {} {ROUND_NS}", random_key())
+}
+
+/// As [`pairs`], for 64 tasks with a lock each.
+pub(super) fn tasks(url: &str) -> String {
+    format!("apart {url} {} 64 {ROUND_NS}", random_key())
 }
 
 /// Starts a worker. Each call of the result has it run `line`, and returns the time for a lock.

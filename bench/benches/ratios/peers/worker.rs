@@ -5,7 +5,7 @@
 //! times in nanoseconds:
 //!
 //! - `pairs LENGTH` acquires and releases for that long, and prints the mean time of a pair.
-//! - `apart CLIENTS LENGTH`, only in Rust, does the same with a key for each client.
+//! - `apart CLIENTS LENGTH` does the same with a key for each client.
 //! - `hold` acquires and prints an empty line. It releases at the next line, and prints the time of
 //!   that call at the line after, so that the answer does not compete with a hand-off for a core.
 //! - `wait CLIENTS SPREAD` starts clients, evenly within `SPREAD`. Each acquires and releases once.
@@ -54,7 +54,10 @@ async fn obey(name: &str, mut read: impl AsyncFnMut() -> Option<String>) {
         let library = &libraries[url];
         let takes_free_locks = matches!(verb, "pairs" | "apart" | "many");
         if takes_free_locks && library.is_ours() && waited_at.insert(url.to_owned()) {
-            library.release(library.acquire(&crate::briefly_busy_key(url)).await).await;
+            // Connecting and a failover pause must not use up the time for which the key is busy.
+            library.release(library.acquire(key).await).await;
+            let bare_url = url.split_once('?').map_or(url, |(bare_url, _)| bare_url);
+            library.release(library.acquire(&crate::briefly_busy_key(bare_url)).await).await;
         }
         tell(match (verb, &numbers[..]) {
             ("pairs", &[length]) => vec![pairs(library, key, length).await],
@@ -92,6 +95,7 @@ async fn apart(library: &Arc<Library>, key: &str, clients: u64, length: u64) -> 
         async move { 1.0 / pairs(&library, &key, length).await as f64 }
     };
     let locks_per_ns: f64 = library.together((0..clients).map(client)).await.into_iter().sum();
+    library.flush().await;
     locks_per_ns.recip() as u64
 }
 
