@@ -154,6 +154,6 @@ pub trait Connection: 'static {
     /// Reads the replies that have arrived, without blocking. Needed if the connection is read only
     /// while a thread waits on it, or if its runtime may be busy.
     fn read_if_idle(&self);
-    /// Flushes buffered requests.
+    /// Writes the buffered requests, except those that are still being collected for a batch.
     fn write_now(&self) {}
 }
