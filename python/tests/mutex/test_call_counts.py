@@ -67,6 +67,7 @@ async def test_new_asyncio_lock_makes_few_calls(server, key):
                     pass
     assert len(making) <= 15, making
     assert "identity" not in using
+    assert "release_steps" not in using and using.count("drive") <= 2, using
 
 
 def test_calls_for_each_key_do_not_grow_with_the_keys(conn, key):

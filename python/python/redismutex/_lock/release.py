@@ -13,7 +13,7 @@ from .._types import TimedGrant
 from ..errors import MutexUnavailableError, MutexUnlockError
 from . import hooked, hooks
 from .hold import GUARDED, Hold, end_guards
-from .library import errors_of
+from .library import errors_of, translate
 from .protocols import AnyLock, Token
 from .state import (
     client_of,
@@ -28,6 +28,23 @@ from .state import (
     token_bytes,
     write_request,
 )
+
+
+def shortcut_guard(lock: AnyLock, hold: Hold, token: Optional[Token]) -> Optional[TimedGrant]:
+    """The guard of `hold`, if `release_steps` would do nothing but release it. The caller then does
+    that itself, because generators make a free lock noticeably slower."""
+    is_direct = hold.mode is GUARDED and hold.token == token and hold.renewal is None
+    return hold.guard_at(guard_place(lock)) if is_direct and hooks.are_untouched(lock) else None
+
+
+def shortcut_failed(lock: AnyLock, hold: Hold, token: Optional[Token], error: BaseException) -> None:
+    """Follows an `error` in the release of a `shortcut_guard`. Raises redis-py's error in its place,
+    if there is one."""
+    if isinstance(error, MutexUnlockError):
+        forget_local_token(lock, token)
+        raise not_owned(lock, "release") from None
+    hold.release_failed(error)
+    translate(error)
 
 
 def release_steps(lock: AnyLock) -> Generator[Action, Any, None]:
