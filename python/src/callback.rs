@@ -8,7 +8,7 @@
 use pyo3::BoundObject as _;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
-use redismutex_core::engine::sync::may_enter_python;
+use redismutex_core::sync::may_enter_python;
 use std::{hint, mem, thread};
 
 pub(crate) fn call<'py>(

@@ -8,7 +8,7 @@ use crate::dropped::log_drop;
 use crate::errors::is_ours;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple};
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 
 /// Base class of the context managers that hold a lock. A subclass has `_enter()`, `_leave(error)`
 /// and `_give_back()`.

@@ -3,9 +3,9 @@
 use crate::convert::Seconds;
 use pyo3::prelude::*;
 use redismutex::Key;
-use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::engine::{EventKind, Observer};
 use redismutex_core::machine::LossReason;
+use redismutex_core::sync::{Mutex, lock};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 

@@ -3,8 +3,8 @@
 use crate::convert::Seconds;
 use pyo3::prelude::*;
 use redismutex::clock;
-use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::protocol::Fault;
+use redismutex_core::sync::{Mutex, lock};
 
 /// How long the client of a `Lock` goes on in an outage. Each call hashes and reads it, which is
 /// cheaper for an object than for a tuple of floats.

@@ -4,8 +4,8 @@ use crate::convert::{ScheduleArgs, Seconds};
 use pyo3::prelude::*;
 use redismutex::clock;
 use redismutex_core::Instant;
-use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::machine::{self, AttemptOutcome, JobRules};
+use redismutex_core::sync::{Mutex, lock};
 
 /// Each method that is named after an outcome returns the seconds until the next attempt, or `None`
 /// to stop.

@@ -5,7 +5,7 @@ use crate::errors::{log_warnings, to_exception};
 use crate::interpreter::kept;
 use pyo3::prelude::*;
 use redismutex::{Error, blocking};
-use redismutex_core::engine::sync::may_enter_python;
+use redismutex_core::sync::may_enter_python;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use crate::convert::KeyBytes;
 use pyo3::prelude::*;
 use redismutex::{Key, clock};
-use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::machine;
+use redismutex_core::sync::{Mutex, lock};
 
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct SkipLog(Mutex<machine::SkipLog>);

@@ -110,7 +110,9 @@ fn check_file(file: &Path, text: &str) -> usize {
     }
     let unranked = lock_order::unranked_mutexes(file, text);
     for line in &unranked {
-        eprintln!("{shown}:{line}: use the `Mutex` of `engine::sync`, whose order the tests check");
+        eprintln!(
+            "{shown}:{line}: use the `Mutex` of `redismutex_core::sync`, whose order the tests check"
+        );
     }
     machine.len() + urls.len() + wide.len() + upward.len() + unranked.len()
 }

@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn only_the_product_needs_ranks() {
-        let text = "use std::sync::{Arc, Mutex};\nuse crate::engine::sync::Mutex;\n\
+        let text = "use std::sync::{Arc, Mutex};\nuse crate::sync::Mutex;\n\
                     /// use std::sync::Mutex;\nstruct A(std::sync::Arc<RedisMutex>);";
         assert_eq!(unranked_mutexes(Path::new("python/src/lib.rs"), text), [1]);
         assert!(unranked_mutexes(Path::new("crates/redismutex/tests/tls.rs"), text).is_empty());

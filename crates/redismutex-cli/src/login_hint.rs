@@ -1,7 +1,7 @@
 //! Explains a failed login by what `--password-file` held, which the library's error cannot know.
 
 use redismutex::Error;
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 
 /// The name of the file, if it held no password when it was last read.
 static EMPTY_FILE: Mutex<Option<String>> = Mutex::new(None);

@@ -1,7 +1,7 @@
 //! Copies a child's pipe to an output of this process, and tells when nothing is left to copy.
 
 use crate::signals::block_uncommon;
-use redismutex_core::engine::sync::{Mutex, lock, rank, try_lock};
+use redismutex_core::sync::{Mutex, lock, rank, try_lock};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::ioctl_fionread;
 use std::io::{self, PipeReader, Read as _, Write};

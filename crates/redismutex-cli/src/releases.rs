@@ -6,7 +6,7 @@
 use crate::signals::{Signals, terminations};
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::has_releases_in_flight;
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use std::time::{Duration, Instant};
 
 /// Enough to connect to a distant server.

@@ -12,6 +12,7 @@
 //! release: depend on one exact version.
 
 mod connection_id;
+mod defaults;
 mod deployment;
 mod duration;
 pub mod engine;
@@ -20,6 +21,7 @@ mod fence;
 mod instant;
 pub mod lease;
 pub mod machine;
+mod operation;
 mod outage;
 mod patience;
 pub mod protocol;
@@ -27,20 +29,22 @@ pub mod quorum;
 mod retention;
 mod settings;
 pub mod sort;
+pub mod sync;
 pub mod text;
 mod time_limits;
 
 pub use connection_id::ConnectionId;
+pub use defaults::{
+    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION, LONGEST,
+    SHORTEST_DELAY, SHORTEST_EXPIRY,
+};
 pub use deployment::{AfterFailover, AfterRestart, DEFAULT_LONGEST_LEASE, Deployment};
 pub use duration::parse_duration;
 pub use fence::Fence;
 pub use instant::Instant;
 pub use patience::{ClientRetries, Patience};
 pub use retention::FenceRetention;
-pub use settings::{
-    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION, LONGEST,
-    OnUnavailable, SHORTEST_DELAY, SHORTEST_EXPIRY, Settings, check_in_quorum, check_range,
-};
+pub use settings::{OnUnavailable, Settings, check_in_quorum, check_range};
 pub use time_limits::{
     DEFAULT_REPLY_TIMEOUT, ReplyDeadline, TimeLimits, reply_timeout_for_socket_timeout,
 };

@@ -4,12 +4,10 @@
 //! executed the request.
 
 mod reading;
-mod refusals;
 
 pub use reading::Question;
-pub(crate) use refusals::{Refusal, Refusals};
 
-use crate::machine::Response;
+use crate::machine::{Refusal, Response};
 use crate::protocol::{
     AcquireReply, BusyReply, Effect, Fault, FaultKind, Inspection, OwnerReply, Request, Value,
     failover,

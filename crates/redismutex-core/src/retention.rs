@@ -1,6 +1,6 @@
 //! Chooses how long the record of a grant outlives its lease.
 
-use crate::engine::sync::{Mutex, lock};
+use crate::sync::{Mutex, lock};
 use crate::{DEFAULT_FENCE_RETENTION, Instant};
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,27 +1,14 @@
 //! The settings of a mutex and their validation.
 
 use crate::Patience;
+use crate::defaults::{
+    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION, LONGEST,
+    SHORTEST_DELAY, SHORTEST_EXPIRY,
+};
 use crate::protocol::{Share, ShareSettings};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The default for the longest time to wait for a lock.
-pub const DEFAULT_BLOCK_TIME: Duration = Duration::from_secs(5);
-/// The default poll interval of waiters that cannot receive messages.
-pub const DEFAULT_DELAY: Duration = Duration::from_millis(500);
-/// The default lifetime of a grant on the server.
-pub const DEFAULT_EXPIRY: Duration = Duration::from_secs(7);
-/// The default for how long the server keeps a fencing token after its lease has ended, so that
-/// tokens keep growing if the server's clock is set back by less than this.
-pub const DEFAULT_FENCE_RETENTION: Duration = Duration::from_secs(600);
-
-/// The shortest poll interval. Faster polling would overload the server.
-pub const SHORTEST_DELAY: Duration = Duration::from_millis(1);
-/// The shortest lease. The safety margins would use up a shorter one.
-pub const SHORTEST_EXPIRY: Duration = Duration::from_millis(10);
-/// The upper limit of every duration setting: far above any sensible lease, and far below an
-/// overflow on the server.
-pub const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// The time that a grant may take to reach its caller, who then begins to count `min_hold`.
 const MIN_HOLD_MARGIN: Duration = Duration::from_secs(1);
 /// Limits the label, because it is sent with every acquire and stored for each waiter.

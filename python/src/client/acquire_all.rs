@@ -6,8 +6,8 @@ use crate::settings::Settings;
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use redismutex::clock;
-use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::machine::{self, AcquireAllStep as Step};
+use redismutex_core::sync::{Mutex, lock};
 
 /// The state machine that acquires the locks of all keys, or of none.
 #[pyclass(frozen, module = "redismutex._core")]

@@ -9,7 +9,7 @@ pub(crate) mod request_runner;
 pub(crate) mod step;
 pub(crate) mod write;
 
-use redismutex_core::engine::sync::{Mutex, rank};
+use redismutex_core::sync::{Mutex, rank};
 
 /// The state machine of one call. Its step may change a lease, whose observer only queues an event.
 /// Threads lock it with the GIL, so a step's result becomes a Python object after unlocking.

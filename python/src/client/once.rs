@@ -8,8 +8,8 @@ use crate::convert::{DoneRecord, KeyBytes, LastRunRecord, ScheduleArgs, Seconds,
 use crate::settings::Settings;
 use pyo3::prelude::*;
 use redismutex::clock;
-use redismutex_core::engine::sync::lock;
 use redismutex_core::external::{self, OnceOutcome};
+use redismutex_core::sync::lock;
 
 /// The state machine that claims the run of a period, unless the period has had its run.
 #[pyclass(frozen, module = "redismutex._core")]

@@ -10,9 +10,9 @@ use crate::settings::Settings;
 use crate::signals::OwnerProcess;
 use pyo3::prelude::*;
 use redismutex::{Error, Inspection, clock};
-use redismutex_core::engine::sync::lock;
 use redismutex_core::external;
 use redismutex_core::machine::Subscription;
+use redismutex_core::sync::lock;
 
 /// The clock that leases are measured by, in nanoseconds.
 #[pyfunction]

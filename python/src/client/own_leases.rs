@@ -1,7 +1,7 @@
 //! The leases that were granted through users' clients, so that an error can recognise them.
 
 use redismutex_core::engine::Lease;
-use redismutex_core::engine::sync::{Mutex, try_lock};
+use redismutex_core::sync::{Mutex, try_lock};
 use std::sync::{Arc, Weak};
 
 /// How many of the latest leases an error looks at, so that its cost has a bound.

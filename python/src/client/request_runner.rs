@@ -5,9 +5,9 @@ use super::step::Request;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyInt, PyList, PyString};
-use redismutex_core::engine::sync::lock;
 use redismutex_core::external::{self, KnownDialect, Reply, Task};
 use redismutex_core::protocol::{self, Arg, Value};
+use redismutex_core::sync::lock;
 use std::sync::Arc;
 
 type CommandArgs<'py> = Vec<Bound<'py, PyBytes>>;

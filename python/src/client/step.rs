@@ -3,9 +3,9 @@
 use crate::errors::to_exception;
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
-use redismutex_core::engine::sync::may_enter_python;
 use redismutex_core::external::{Error, Step};
 use redismutex_core::protocol;
+use redismutex_core::sync::may_enter_python;
 
 pub(crate) fn step_error(py: Python<'_>, error: Error) -> PyErr {
     to_exception(py, &error.into())

@@ -6,7 +6,7 @@
 use crate::signals::OwnerProcess;
 use pyo3::prelude::*;
 use redismutex::blocking::{Guard, interruptible};
-use redismutex_core::engine::sync::may_enter_python;
+use redismutex_core::sync::may_enter_python;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};

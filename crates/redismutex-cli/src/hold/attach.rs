@@ -12,7 +12,7 @@ use crate::env::VALUE;
 use crate::exit::{Failure, LOST};
 use crate::process::{parent_id, session_id};
 use crate::{fd_passing, report, unstoppable};
-use redismutex_core::engine::sync::{Mutex, lock, rank};
+use redismutex_core::sync::{Mutex, lock, rank};
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};

@@ -12,7 +12,7 @@ use crate::exit::Failure;
 use crate::process::{has_procfs, linux, ps};
 use crate::signals::Signals;
 use nix::libc::SIGTERM;
-use redismutex_core::engine::sync::lock;
+use redismutex_core::sync::lock;
 use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;

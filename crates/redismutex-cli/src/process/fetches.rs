@@ -2,7 +2,7 @@
 //! their descendants, because the release after a signal may need a new login.
 
 use super::{procfs, session_id};
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use std::ffi::CStr;
 use std::io;
 use std::process::{Child, Command};

@@ -5,7 +5,7 @@
 use super::linux::is_subreaper;
 use super::{has_procfs, own_id};
 use jiff::civil::DateTime;
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::collections::BTreeMap;
 use std::io::Read as _;

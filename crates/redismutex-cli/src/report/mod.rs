@@ -22,7 +22,7 @@ use crate::args::RunArgs;
 use crate::exit::Failure;
 use crate::{message, text};
 use json::escape_controls;
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use super::guardian::OutputPipes;
 use super::interrupt::interrupting_signal;
 use crate::relay::Relay;
 use crate::signals::Signals;
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use std::collections::VecDeque;
 use std::io::{self, PipeReader, Write};
 use std::sync::Arc;

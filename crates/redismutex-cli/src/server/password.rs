@@ -7,7 +7,7 @@ use nix::unistd::{AccessFlags, access};
 use redismutex::Error;
 use redismutex::blocking::Builder;
 use redismutex::unstable::{LoginSource, describe_file, read_text, with_login_source};
-use redismutex_core::engine::sync::{Mutex, lock, rank};
+use redismutex_core::sync::{Mutex, lock, rank};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags};
 use std::fs::File;

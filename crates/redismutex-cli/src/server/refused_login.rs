@@ -9,7 +9,7 @@ use super::password;
 use crate::args::ServerArgs;
 use crate::exit::{self, Failure};
 use redismutex::{Cause, Error};
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use std::time::{Duration, Instant};
 
 const RETRIED_FOR: Duration = Duration::from_secs(10);

@@ -46,7 +46,7 @@ impl Lease {
     /// The settings of the read lock that this lease becomes at `now`. `min_hold` and `max_hold` do
     /// not start again, and neither does a lease without renewal.
     pub(crate) fn reader_settings(&self, now: Instant, renew: bool) -> Settings {
-        let usable = |left: Duration| left.max(crate::settings::SHORTEST_EXPIRY);
+        let usable = |left: Duration| left.max(crate::SHORTEST_EXPIRY);
         let rest = usable(crate::lease::length_for(self.remaining(now)));
         let max_hold = self.read(LeaseState::hold_until).map(|until| usable(now.until(until)));
         Settings {

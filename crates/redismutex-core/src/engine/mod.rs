@@ -27,7 +27,6 @@ mod release;
 mod reply;
 mod servers;
 mod shared_reply;
-pub mod sync;
 #[cfg(test)]
 mod test_env;
 mod timed;

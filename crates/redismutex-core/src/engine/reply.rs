@@ -1,8 +1,8 @@
 //! A one-shot channel for a reply, from the connection's reader to the caller.
 
 use crate::Instant;
-use crate::engine::sync::{Mutex, lock, replace_waker, wake};
 use crate::protocol::{Fault, Value};
+use crate::sync::{Mutex, lock, replace_waker, wake};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;

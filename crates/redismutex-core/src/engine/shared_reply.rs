@@ -2,8 +2,8 @@
 
 use crate::Instant;
 use crate::engine::reply::Reply;
-use crate::engine::sync::{Mutex, Wakers, lock, rank};
 use crate::protocol::{Fault, Value};
+use crate::sync::{Mutex, Wakers, lock, rank};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;

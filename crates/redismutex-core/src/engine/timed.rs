@@ -9,7 +9,7 @@ use crate::engine::env::Env;
 use crate::engine::extend::ExtensionInFlight;
 use crate::engine::holding::held_lock::HeldLock;
 use crate::engine::lease::restorable::RestorableLease;
-use crate::external::{Error, RetriedWrite, Step};
+use crate::operation::{Error, RetriedWrite, Step};
 use crate::protocol::Fault;
 use std::time::Duration;
 

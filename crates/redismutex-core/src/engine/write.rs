@@ -3,8 +3,8 @@
 use crate::engine::connection::Lane;
 use crate::engine::env::Env;
 use crate::engine::servers::Servers;
-use crate::external::{Error, Operation, RetriedWrite, Step};
 use crate::machine::PendingRelease;
+use crate::operation::{Error, Operation, RetriedWrite, Step};
 use std::time::Duration;
 
 /// Passes a release to the watchdog when dropped.

@@ -1,7 +1,8 @@
 use super::*;
 use crate::machine::Subscription;
-use crate::protocol::{Gate, Script};
-use crate::{Fence, Settings};
+use crate::protocol::{Fault, Gate, Script, Value};
+use crate::{Fence, Instant, Settings};
+use std::time::Duration;
 
 const START: Instant = Instant(1_000_000_000);
 const SECOND: Duration = Duration::from_secs(1);

@@ -4,8 +4,8 @@ use crate::guard::inner::GuardInner;
 use crate::mutex::inner::MutexInner;
 use crate::runtime::boxed::Boxed;
 use crate::{Error, Guard, Key, RedisMutex};
-use redismutex_core::engine::sync::lock;
 use redismutex_core::engine::{Env as _, Event, EventKind};
+use redismutex_core::sync::lock;
 use redismutex_core::{Instant, Settings};
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! A one-shot channel from a thread to a future.
 
-use redismutex_core::engine::sync::{Mutex, lock, may_wake};
+use redismutex_core::sync::{Mutex, lock, may_wake};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 

@@ -13,11 +13,11 @@ use crate::sys::process::OwnerProcess;
 use crate::sys::sleep::Sleep;
 use crate::sys::threads::Threads;
 use crate::sys::timer::{Alarm, Timer, TimerKey};
-use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::engine::{
     ConnectOptions, DialStage, Env, Event, EventKind, Lane, Lease, Reply,
 };
 use redismutex_core::protocol::{Fault, Key, Value};
+use redismutex_core::sync::{Mutex, lock};
 use redismutex_core::{ConnectionId, Instant, TimeLimits};
 use std::cell::Cell;
 use std::path::PathBuf;

@@ -7,7 +7,7 @@ use super::clock;
 use super::sleep::Sleep;
 use super::timer::Timer;
 use redismutex_core::Instant;
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use std::collections::HashMap;
 use std::time::Duration;
 

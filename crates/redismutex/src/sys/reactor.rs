@@ -9,7 +9,7 @@ use super::socket::PollFd;
 use super::wake_pipe::WakePipe;
 use super::work_queue::{Notifier, Turn, WorkQueue};
 use redismutex_core::Instant;
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use rustix::event::PollFlags;
 use rustix::fd::BorrowedFd;
 use std::collections::HashMap;

@@ -4,8 +4,8 @@
 //! sent again. The acquire then finds the release here, and waits for it.
 
 use redismutex_core::engine::JobSchedule;
-use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::protocol::Key;
+use redismutex_core::sync::{Mutex, lock};
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

@@ -5,7 +5,7 @@ use super::process::OwnerProcess;
 use super::reactor::Reactor;
 use super::releases::DetachedReleases;
 use super::timer::Timer;
-use redismutex_core::engine::sync::{Mutex, lock, try_lock};
+use redismutex_core::sync::{Mutex, lock, try_lock};
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 #![cfg(all(unix, debug_assertions))]
 
-use redismutex_core::engine::sync::{Mutex, lock, may_enter_python, may_wake, rank, try_lock};
+use redismutex_core::sync::{Mutex, lock, may_enter_python, may_wake, rank, try_lock};
 use redismutex_testkit::{PATIENCE, child};
 use std::{fs, panic};
 

@@ -3,7 +3,7 @@
 
 use crate::support::ms;
 use redismutex::RedisMutex;
-use redismutex_core::engine::sync::may_wake;
+use redismutex_core::sync::may_wake;
 use redismutex_testkit::{Cluster, PATIENCE, Sentinels, Server, eventually, patient};
 use std::pin::{Pin, pin};
 use std::sync::Arc;

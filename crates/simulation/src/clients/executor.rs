@@ -3,7 +3,7 @@
 use crate::sim::Sim;
 use crate::time::{ms, nanos};
 use crate::world::Event;
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::Future;

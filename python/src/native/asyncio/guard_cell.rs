@@ -2,7 +2,7 @@
 
 use redismutex::Guard;
 use redismutex_core::engine::HoldMode;
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;

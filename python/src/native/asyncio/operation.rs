@@ -6,7 +6,7 @@ use crate::native::teardown::ConnectionOwner;
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use redismutex::{Error, RedisMutex};
-use redismutex_core::engine::sync::lock;
+use redismutex_core::sync::lock;
 use std::sync::Arc;
 
 /// A library call that a coroutine awaits. Python calls [`start`](Self::start), and later

@@ -4,7 +4,7 @@ use super::reactor::{IoEvent, LoopNotifier};
 use crate::callback::{call, call_method};
 use pyo3::prelude::*;
 use redismutex::unstable::{Turn, WorkQueue};
-use redismutex_core::engine::sync::{Mutex, lock, rank};
+use redismutex_core::sync::{Mutex, lock, rank};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 
 use redismutex::Error;
 use redismutex::blocking::Guard;
-use redismutex_core::engine::sync::{Mutex, lock, rank, try_lock};
+use redismutex_core::sync::{Mutex, lock, rank, try_lock};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -12,7 +12,7 @@ pub(crate) use watcher::step;
 use output::Login;
 use redismutex::blocking::Builder;
 use redismutex::unstable::{LoginSource, with_login_source};
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use std::ffi::OsStr;
 use std::time::Instant;
 

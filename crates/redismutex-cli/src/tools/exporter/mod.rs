@@ -20,7 +20,7 @@ use crate::signals::pid_one;
 use grants::GrantProbe;
 use metrics::{Metrics, ScanStatus};
 use redismutex::blocking::RedisMutex;
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag::register_conditional_shutdown;
 use std::net::TcpListener;

@@ -1,9 +1,9 @@
 use super::*;
 use crate::engine::connection::Connection;
-use crate::engine::sync::lock;
 use crate::engine::test_env::TestEnv;
 use crate::engine::transport::route::Route;
 use crate::protocol::Value;
+use crate::sync::lock;
 use std::future::Future as _;
 use std::pin::pin;
 use std::task::{Context, Waker};

@@ -3,9 +3,9 @@
 use crate::engine::connection::{Connection, Lane};
 use crate::engine::reconnect_schedule::ReconnectSchedule;
 use crate::engine::shared_reply::SharedReply;
-use crate::engine::sync::{Mutex, lock, rank};
 use crate::protocol::Fault;
 use crate::protocol::failover::WaitReply;
+use crate::sync::{Mutex, lock, rank};
 use crate::{ConnectionId, Instant};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

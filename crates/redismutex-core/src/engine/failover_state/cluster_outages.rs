@@ -11,7 +11,7 @@
 //! | of any other kind | the client first heard of it |
 
 use crate::Instant;
-use crate::engine::sync::{Mutex, lock};
+use crate::sync::{Mutex, lock};
 use std::ops::RangeInclusive;
 
 /// The time since which a node of the first row is expected.

@@ -2,8 +2,8 @@
 
 use crate::engine::connection::{Connection, Lane};
 use crate::engine::shared_reply::SharedReply;
-use crate::engine::sync::{Mutex, lock, rank};
 use crate::protocol::failover::confirmation::{replicas_confirm_until, sentinels_confirm_until};
+use crate::sync::{Mutex, lock, rank};
 use crate::{ConnectionId, Instant};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,10 +2,10 @@
 
 use crate::engine::connection::Lane;
 use crate::engine::shared_reply::SharedReply;
-use crate::engine::sync::{Mutex, lock, rank};
 use crate::protocol::failover::{EraReport, ScriptForm};
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, FaultKind};
+use crate::sync::{Mutex, lock, rank};
 use crate::{ConnectionId, Instant};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

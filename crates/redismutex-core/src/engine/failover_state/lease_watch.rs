@@ -9,11 +9,11 @@ use crate::engine::failover_state::write_log::WriteLog;
 use crate::engine::failover_state::young;
 use crate::engine::lease::Lease;
 use crate::engine::lease::background::JobSchedule;
-use crate::engine::sync::{Mutex, MutexGuard, lock, rank};
 use crate::protocol::failover::EraReport;
 use crate::protocol::failover::short_pause::PastWrite;
 use crate::protocol::{Effect, LockKeys, Request, Verdict};
 use crate::sort;
+use crate::sync::{Mutex, MutexGuard, lock, rank};
 use std::sync::Arc;
 
 /// The leases of one mutex, on all its servers.

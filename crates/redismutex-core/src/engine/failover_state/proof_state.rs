@@ -1,8 +1,8 @@
 //! The state that the requests to one server share with the task that proves its failover lossless.
 
 use crate::Instant;
-use crate::engine::sync::{Mutex, Wakers, lock};
 use crate::protocol::failover::proof::ProvableFailover;
+use crate::sync::{Mutex, Wakers, lock};
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake};
 

@@ -20,7 +20,7 @@ use crate::Instant;
 use crate::deployment::DEFAULT_LONGEST_LEASE;
 use crate::engine::connection::{Promotion, ServerFacts};
 use crate::engine::failover_state::protection::LongestLease;
-use crate::engine::sync::{Mutex, lock, rank};
+use crate::sync::{Mutex, lock, rank};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -28,8 +28,8 @@ use crate::engine::connection::ServerFacts;
 use crate::engine::failover_state::era_cache::Era;
 use crate::engine::failover_state::protection::{FallbackWait, Protection};
 use crate::engine::failover_state::server_state::UPTIME_ERROR;
-use crate::engine::sync::{Mutex, lock};
 use crate::protocol::failover::EraState;
+use crate::sync::{Mutex, lock};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 

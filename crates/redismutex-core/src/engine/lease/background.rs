@@ -2,9 +2,9 @@
 
 use super::Lease;
 use crate::Instant;
-use crate::engine::sync::{Mutex, MutexGuard, lock, may_wake, rank, replace_waker};
 use crate::machine::PendingRelease;
 use crate::protocol::Key;
+use crate::sync::{Mutex, MutexGuard, lock, may_wake, rank, replace_waker};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;

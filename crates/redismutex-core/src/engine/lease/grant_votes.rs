@@ -1,7 +1,7 @@
 //! Tracks which servers of a quorum have voted for a grant, and which votes are still to be filled.
 
 use crate::engine::lease::hold_mode::HoldMode;
-use crate::engine::sync::{Mutex, lock};
+use crate::sync::{Mutex, lock};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum VoteState {

@@ -4,8 +4,8 @@
 //! holder can tell, because a majority would not renew a released lock.
 
 use crate::Instant;
-use crate::engine::sync::{Mutex, lock};
 use crate::protocol::failover::Vote;
+use crate::sync::{Mutex, lock};
 use std::collections::BTreeMap;
 
 /// Maps the index of each server that refused a renewal to the lease's deadline at that time.

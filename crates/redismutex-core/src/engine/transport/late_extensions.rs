@@ -1,8 +1,8 @@
 //! Tracks extensions that one server had not answered when the quorum decided. If the server
 //! executes one late, it can still shorten the lease there.
 
-use crate::engine::sync::{Mutex, lock};
 use crate::machine::LATE_REPLY_WINDOW;
+use crate::sync::{Mutex, lock};
 use crate::{ConnectionId, Instant};
 use std::sync::{Arc, Weak};
 use std::time::Duration;

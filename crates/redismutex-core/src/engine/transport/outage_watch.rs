@@ -1,7 +1,7 @@
 //! Shares the [`Outage`] of one server among its callers.
 
-use crate::engine::sync::{Mutex, lock};
 use crate::outage::Outage;
+use crate::sync::{Mutex, lock};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Default)]

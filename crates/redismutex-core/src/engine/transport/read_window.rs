@@ -4,8 +4,8 @@
 //! A result's size is unknown until it is read. So a read reserves the largest size only if that is
 //! free. Otherwise it reserves a small one, and asks again in its turn if the result is longer.
 
-use crate::engine::sync::{Mutex, lock, replace_waker, wake};
 use crate::protocol::flight::{MAX_RESULT_BYTES, SMALL_RESULT_BYTES};
+use crate::sync::{Mutex, lock, replace_waker, wake};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};

@@ -1,7 +1,7 @@
 //! The scripts that were last sent in full. All requests in flight meet NOSCRIPT together, and the
 //! first of them loads the script for the others.
 
-use crate::engine::sync::{Mutex, lock};
+use crate::sync::{Mutex, lock};
 use crate::{ConnectionId, Instant};
 
 /// Forgetting a script costs one more copy of its source.

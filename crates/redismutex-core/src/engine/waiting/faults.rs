@@ -1,8 +1,8 @@
 //! The current faults of waiting acquisitions, for diagnostics.
 
-use crate::engine::sync::{Mutex, lock};
 use crate::machine::WaiterId;
 use crate::protocol::{Fault, Key};
+use crate::sync::{Mutex, lock};
 use std::collections::BTreeMap;
 
 /// The waiters of one mutex whose last request failed.

@@ -3,8 +3,8 @@
 //! Otherwise each caller would fetch its own copy, and a server closes a subscribed connection
 //! whose unsent replies exceed its output buffer limit.
 
-use crate::engine::sync::{Mutex, lock, wake};
 use crate::protocol::Key;
+use crate::sync::{Mutex, lock, wake};
 use crate::{Instant, Settings};
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -4,9 +4,9 @@
 //! load does not grow with the number of waiters in a process.
 
 use crate::engine::reply::Reply;
-use crate::engine::sync::{Mutex, lock, replace_waker, wake};
 use crate::machine::WaiterId;
 use crate::protocol::Key;
+use crate::sync::{Mutex, lock, replace_waker, wake};
 use crate::{ConnectionId, Instant};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -19,9 +19,9 @@ use super::warnings::Warnings;
 use crate::net::config::{Endpoint, HostPort, ServerAddress};
 use redismutex_core::engine::Reply;
 use redismutex_core::engine::handshake::replies::{sent, text, unless_refused};
-use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::protocol::Fault;
 use redismutex_core::sort;
+use redismutex_core::sync::{Mutex, lock};
 
 const NO_NODE_IDS: &str = "the server refuses CLUSTER NODES: a node of another cluster at an \
                            announced address is not noticed and may grant a lock twice, which \

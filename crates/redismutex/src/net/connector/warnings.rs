@@ -1,8 +1,8 @@
 //! Warnings that a guarantee is weaker because the server lacks or refuses a command.
 
 use crate::net::config::ServerAddress;
-use redismutex_core::engine::sync::{Mutex, lock};
 use redismutex_core::protocol::Fault;
+use redismutex_core::sync::{Mutex, lock};
 use std::collections::BTreeSet;
 
 /// Reports each warning once, however often a mutex reconnects.

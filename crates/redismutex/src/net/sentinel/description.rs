@@ -6,8 +6,8 @@ use crate::net::connector::Connector;
 use crate::sys::clock;
 use redismutex_core::engine::Reply;
 use redismutex_core::engine::handshake::replies::{optional, sent};
-use redismutex_core::engine::sync::lock;
 use redismutex_core::protocol::{Fault, Value};
+use redismutex_core::sync::lock;
 use std::sync::Arc;
 
 impl SentinelClient {

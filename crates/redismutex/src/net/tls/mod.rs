@@ -7,7 +7,7 @@ use self::config::config;
 use self::verify::remedy;
 use crate::net::config::TlsSettings;
 use crate::net::rejection::TlsRejection;
-use redismutex_core::engine::sync::{Mutex, lock};
+use redismutex_core::sync::{Mutex, lock};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Error};
 use std::io::{self, Read, Write};

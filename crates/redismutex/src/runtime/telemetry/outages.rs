@@ -3,9 +3,9 @@
 
 use crate::sys::clock;
 use redismutex_core::Instant;
-use redismutex_core::engine::sync::{Mutex, try_lock};
 use redismutex_core::engine::{Event, EventKind};
 use redismutex_core::protocol::{Fault, Key};
+use redismutex_core::sync::{Mutex, try_lock};
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use crate::sys::clock;
 use redismutex_core::Instant;
-use redismutex_core::engine::sync::{Mutex, try_lock};
 use redismutex_core::protocol::Fault;
+use redismutex_core::sync::{Mutex, try_lock};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The warnings about refused commands for Python and the command line, which do not log through
 //! `tracing`.
 
-use redismutex_core::engine::sync::{Mutex, try_lock};
 use redismutex_core::protocol::Fault;
+use redismutex_core::sync::{Mutex, try_lock};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 use redismutex::event_loop::{self, Connection};
 use redismutex::unstable::Notifier;
 use redismutex::{Builder, Error, RedisMutex};
-use redismutex_core::engine::sync::{Mutex, lock, rank};
+use redismutex_core::sync::{Mutex, lock, rank};
 use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::os::fd::{AsFd, AsRawFd, RawFd};

@@ -1,7 +1,7 @@
 //! A stray vote on a near server leaves the decision to a distant one. So an acquisition waits
 //! longer for the remaining servers after each split ballot that it has closed without them.
 
-use crate::engine::sync::{Mutex, lock};
+use crate::sync::{Mutex, lock};
 use crate::{Instant, TimeLimits};
 use std::time::Duration;
 

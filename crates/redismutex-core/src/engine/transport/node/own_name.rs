@@ -4,9 +4,9 @@
 
 use crate::engine::connection::{Connection, Lane};
 use crate::engine::env::Env;
-use crate::engine::sync::lock;
 use crate::engine::transport::node::Node;
 use crate::engine::transport::node::connecting::Connecting;
+use crate::sync::lock;
 use crate::{ConnectionId, Instant};
 use std::sync::Arc;
 use std::time::Duration;

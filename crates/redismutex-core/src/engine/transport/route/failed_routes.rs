@@ -3,8 +3,8 @@
 //! Requests write here, and the watchdog's [`OwnerSearch`](super::OwnerSearch) answers.
 
 use crate::Instant;
-use crate::engine::sync::{Mutex, Wakers, lock};
 use crate::protocol::{Fault, LockKeys};
+use crate::sync::{Mutex, Wakers, lock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Wake as _, Waker};

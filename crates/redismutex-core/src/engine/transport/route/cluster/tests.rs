@@ -4,12 +4,12 @@
 use crate::engine::env::Env as _;
 use crate::engine::inbox::Inbox;
 use crate::engine::lease::Lease;
-use crate::engine::sync::lock;
 use crate::engine::test_env::TestEnv;
 use crate::engine::transport::node::Node;
 use crate::engine::transport::route::Route;
 use crate::machine::LeaseState;
 use crate::protocol::{LockKeys, Value};
+use crate::sync::lock;
 use crate::{Deployment, Instant};
 use std::sync::Arc;
 use std::time::Duration;

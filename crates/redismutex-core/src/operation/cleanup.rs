@@ -15,7 +15,7 @@ pub struct Cleanup {
 }
 
 impl Cleanup {
-    pub(super) fn new(pending: PendingRelease) -> Self {
+    pub(crate) fn new(pending: PendingRelease) -> Self {
         Self { pending, sent_at: None, send_at: Some(Instant(0)) }
     }
 

@@ -1,6 +1,6 @@
 //! The servers of a quorum that have certainly not voted for an acquire.
 
-use crate::machine::Response;
+use super::Response;
 use crate::protocol::AcquireReply;
 
 /// Why a server lacks the lock of an acquire.

@@ -41,7 +41,7 @@ impl Drop for Held {
 fn abort(outer: &str, inner: &str) -> ! {
     let report = format!(
         "lock order violated: {inner} while holding {outer}\n\
-         Unlock that first, or give it a lower rank in engine/sync/rank.rs.\n{}\n",
+         Unlock that first, or give it a lower rank in the core's sync/rank.rs.\n{}\n",
         Backtrace::force_capture()
     );
     if let Some(path) = std::env::var_os(REPORT_FILE_VARIABLE) {

@@ -21,7 +21,7 @@ mod wakers;
 /// Users' builds check nothing.
 #[cfg(not(all(any(test, feature = "check-lock-order"), debug_assertions)))]
 mod order {
-    use crate::engine::sync::rank::Rank;
+    use crate::sync::rank::Rank;
 
     pub(super) struct Held;
 
