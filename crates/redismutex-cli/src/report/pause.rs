@@ -1,12 +1,9 @@
 //! A pause as the commands that read locks see it, and the words for it.
 
-use crate::args::ServerArgs;
-use crate::server::deployment;
 use crate::text::span;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::pause::young_wait;
 use redismutex::{Error, Inspection};
-use redismutex_core::AfterFailover;
 use std::fmt;
 use std::time::Duration;
 
@@ -14,18 +11,9 @@ use std::time::Duration;
 pub(crate) const JUST_STARTED: &str =
     "the server has just started, and the URL has after_restart=always_pause";
 
-/// Whom a pause concerns, if [`is_skipped`].
+/// Whom a pause concerns, if the URL skips it.
 pub(crate) const SKIPPED: &str =
     "this URL skips the pause with after_failover=grant_at_once, so its clients get free locks";
-
-/// Whether a client with this URL takes free locks during a pause that other clients have begun.
-pub(crate) fn is_skipped(args: &ServerArgs) -> bool {
-    // The private server's URL has no settings, and a report must not start that server.
-    if args.is_local() {
-        return false;
-    }
-    deployment(args).is_ok_and(|it| it.after_failover == Some(AfterFailover::GrantAtOnce))
-}
 
 /// A time in which free locks are not granted.
 #[derive(Clone, Copy, Debug)]

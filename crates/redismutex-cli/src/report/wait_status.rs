@@ -2,8 +2,7 @@
 
 use super::Reporter;
 use super::holders::{HolderView, held_by, tokens};
-use super::pause::{LockState, is_skipped};
-use crate::args::ServerArgs;
+use super::pause::LockState;
 use crate::text;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Cause, Error, Inspection};
@@ -22,13 +21,11 @@ pub(crate) fn updater(
     token: Option<String>,
     report: &Reporter,
     is_standby: bool,
-    server: &ServerArgs,
+    skips_pause: bool,
 ) -> impl FnOnce() + 'static {
     let mutex = mutex.clone();
     let report = report.clone();
-    let server = server.clone();
     let update = move || {
-        let skips_pause = is_skipped(&server);
         while let Some((key, mut lock)) = awaited(&mutex, &keys, token.as_deref()) {
             let name = text::quoted(key);
             // A pause that this client skips is not the reason for its wait.
@@ -79,18 +76,37 @@ pub(crate) struct WaitStatus {
     pub(super) key: String,
     /// The queue position as text, such as `, next in line`.
     turn: String,
-    /// The holder, or the reason for the delay.
-    state: String,
+    /// The `state` as text, which may have durations.
+    state_text: String,
     /// The time held as text, such as ` for 12s`.
     held_for: String,
-    /// The status without its durations. A log gets a new line only when this changes.
-    pub(crate) without_times: String,
+    pub(super) state: WaitState,
     pub(crate) holder: Option<String>,
     pub(crate) place: Option<usize>,
     pub(crate) waiting: u64,
     /// Why a free lock is not granted, or why the lock could not be inspected.
     pub(crate) error_text: Option<String>,
     pub(super) server: ServerHealth,
+}
+
+/// The reason for a wait. A log gets a new line when this changes, so it has no durations.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) enum WaitState {
+    /// No other client holds the lock, and no fault is known.
+    #[default]
+    Free,
+    /// Another client holds the lock.
+    Held { holder: String },
+    /// New locks are paused, because the server has only just started.
+    ServerYoung,
+    /// New locks are paused after a failover or a restart.
+    Paused,
+    /// The server gives no answer. The words of such faults change, but they are one outage.
+    Unreachable,
+    /// The wait has a fault with an error code.
+    Refused { cause: String },
+    /// The lock could not be inspected, for another reason than an unavailable server.
+    HolderUnknown { error: String },
 }
 
 /// The server's state, as far as a `WaitStatus` shows it.
@@ -123,9 +139,9 @@ impl WaitStatus {
         let other = if is_ours(inspection, token) { None } else { held_by(inspection) };
         let mut line = Self::held(name, turn, other, held);
         if let (None, Some(pause)) = (holder, pause) {
-            line.state = pause.sentence();
-            line.without_times = if pause.is_young { "young" } else { "paused" }.to_owned();
-            line.error_text = Some(line.state.clone());
+            line.state = if pause.is_young { WaitState::ServerYoung } else { WaitState::Paused };
+            line.state_text = pause.sentence();
+            line.error_text = Some(line.state_text.clone());
         }
         if line.holder.is_some() {
             line.server = ServerHealth::Available;
@@ -134,26 +150,29 @@ impl WaitStatus {
     }
 
     /// Shows `why` as the reason for the wait, unless a holder or another reason is known.
-    fn with(self, why: String, without_times: String) -> Self {
+    fn with(self, state: WaitState, why: String) -> Self {
         if self.has_reason() {
             return self;
         }
-        Self { state: text::escaped(&why), without_times, error_text: Some(why), ..self }
+        Self { state, state_text: text::escaped(&why), error_text: Some(why), ..self }
     }
 
     fn has_reason(&self) -> bool {
         self.holder.is_some() || self.error_text.is_some()
     }
 
-    /// A server that cannot be reached fails in changing words, which are one outage in the log.
+    /// Adds the fault that the wait or the inspection has met.
     fn with_cause(self, cause: &Cause) -> Self {
-        let without_times = cause.code().map_or("unreachable".to_owned(), |_| cause.to_string());
+        let state = match cause.code() {
+            Some(_) => WaitState::Refused { cause: cause.to_string() },
+            None => WaitState::Unreachable,
+        };
         let shows_outage = !self.has_reason() && !cause.fault().is_pause();
         let server = match shows_outage || self.server == ServerHealth::Unavailable {
             true => ServerHealth::Unavailable,
             false => ServerHealth::Unknown,
         };
-        Self { server, ..self.with(cause.to_string(), without_times) }
+        Self { server, ..self.with(state, cause.to_string()) }
     }
 
     /// The status when the lock could not be inspected.
@@ -162,27 +181,18 @@ impl WaitStatus {
         if let Error::Unavailable { cause, .. } = error {
             return status.with_cause(cause);
         }
-        let why = format!("the holder is unknown: {error}");
-        status.with(why.clone(), why)
+        let state = WaitState::HolderUnknown { error: error.to_string() };
+        status.with(state, format!("the holder is unknown: {error}"))
     }
 
     fn held(name: &str, turn: String, holder: Option<String>, held: Option<Duration>) -> Self {
         let held = if holder.is_some() { held } else { None };
         let held_for = held.map(|age| format!(" for {}", text::span(age))).unwrap_or_default();
-        let state = match &holder {
-            Some(who) => format!("held by {who}"),
-            None => "free just now".to_owned(),
+        let (state, state_text) = match &holder {
+            Some(who) => (WaitState::Held { holder: who.clone() }, format!("held by {who}")),
+            None => (WaitState::Free, "free just now".to_owned()),
         };
-        let without_times = format!("{holder:?}");
-        Self {
-            key: name.to_owned(),
-            turn,
-            state,
-            held_for,
-            without_times,
-            holder,
-            ..Self::default()
-        }
+        Self { key: name.to_owned(), turn, state, state_text, held_for, holder, ..Self::default() }
     }
 
     /// The status line in docs/images.
@@ -196,12 +206,12 @@ impl WaitStatus {
     /// Fits the line into `columns`. The key and the holder are truncated, as the position and the
     /// time held matter most.
     pub(crate) fn text(&self, columns: usize) -> String {
-        let Self { key, turn, state, held_for, .. } = self;
-        let start = |name: &str| format!("waiting for lock {name}{turn}: {state}");
+        let Self { key, turn, state_text, held_for, .. } = self;
+        let start = |name: &str| format!("waiting for lock {name}{turn}: {state_text}");
         let room = columns.saturating_sub(held_for.len());
         let over = text::columns(&start(key)).saturating_sub(room);
         let name = text::fit(key, text::columns(key).saturating_sub(over).max(SHORTEST_NAME));
-        let keeps_turn = text::columns(&start(&name)) - text::columns(state) <= room;
+        let keeps_turn = text::columns(&start(&name)) - text::columns(state_text) <= room;
         match keeps_turn {
             true => text::fit_start(&start(&name), room) + held_for,
             false => text::fit_start(&start(&name), columns),
@@ -232,7 +242,7 @@ mod tests {
         WaitStatus {
             key: name.into(),
             turn: turn.into(),
-            state: state.into(),
+            state_text: state.into(),
             ..Default::default()
         }
     }

@@ -13,6 +13,7 @@ use crate::exit::Failure;
 use crate::report::holders::{held_by, obstacle};
 use crate::report::last_run::Retry;
 use crate::report::{Event, Reporter, take_logged_setback, wait_status};
+use crate::server::is_pause_skipped;
 use crate::server::refused_login::outage_cause;
 use crate::signals::Signals;
 use crate::{identity, text};
@@ -202,7 +203,8 @@ impl<'a> Wait<'a> {
         let report = report.clone();
         let quiet = args.quiet;
         let line = (!quiet).then(|| {
-            wait_status::updater(&mutex, keys.clone(), token, &report, is_standby, &args.server)
+            let skips_pause = is_pause_skipped(&args.server);
+            wait_status::updater(&mutex, keys.clone(), token, &report, is_standby, skips_pause)
         });
         let line = RefCell::new(line);
         let next_pause_check = Cell::new(args.busy.wait_out_pause.then_some(started));

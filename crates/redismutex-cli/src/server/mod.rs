@@ -15,7 +15,7 @@ use crate::exit::Failure;
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::unstable::{Pem, UrlSummary};
-use redismutex_core::Deployment;
+use redismutex_core::{AfterFailover, Deployment};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,6 +75,15 @@ pub(crate) fn bare_numbers(args: &ServerArgs) -> Result<Vec<(String, u64)>, Fail
 /// The failover settings in the URLs. In a quorum, the first URL that has a setting decides.
 pub(crate) fn deployment(args: &ServerArgs) -> Result<Deployment, Failure> {
     Ok(summaries(args)?.iter().fold(Deployment::default(), |all, url| all.or(url.deployment)))
+}
+
+/// Whether a client with this URL takes free locks during a pause that other clients have begun.
+pub(crate) fn is_pause_skipped(args: &ServerArgs) -> bool {
+    // The private server's URL has no settings, and a report must not start that server.
+    if args.is_local() {
+        return false;
+    }
+    deployment(args).is_ok_and(|it| it.after_failover == Some(AfterFailover::GrantAtOnce))
 }
 
 pub(crate) fn voters(args: &ServerArgs) -> Result<Vec<Builder>, Failure> {

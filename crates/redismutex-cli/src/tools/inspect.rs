@@ -9,8 +9,8 @@ use crate::report::holders::{
     HolderView, NO_RECORD_LEGEND, share_rows, unlisted, usage, waiter_cells,
 };
 use crate::report::last_run;
-use crate::report::pause::{LockState, SKIPPED, is_skipped};
-use crate::server::connect;
+use crate::report::pause::{LockState, SKIPPED};
+use crate::server::{connect, is_pause_skipped};
 use crate::text::{ago, span};
 use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
@@ -31,7 +31,10 @@ pub(crate) fn run(args: &InspectArgs) -> Result<u8, Failure> {
         if has_died && !io::stdout().is_terminal() {
             print_error(last_run::DIED_LEGEND);
         }
-        if lock.inspection.holder.is_none() && lock.pause.is_some() && is_skipped(&args.server) {
+        if lock.inspection.holder.is_none()
+            && lock.pause.is_some()
+            && is_pause_skipped(&args.server)
+        {
             print_error(SKIPPED);
         }
     }

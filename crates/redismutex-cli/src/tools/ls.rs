@@ -10,8 +10,8 @@ use crate::args::LsArgs;
 use crate::exit::{Failure, print_error};
 use crate::report::holders::NO_RECORD_LEGEND;
 use crate::report::last_run;
-use crate::report::pause::{SKIPPED, is_skipped};
-use crate::server::{connect, summaries};
+use crate::report::pause::SKIPPED;
+use crate::server::{connect, is_pause_skipped, summaries};
 use crate::text;
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _, Write};
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     let in_place = args.watch.is_some() && !args.json && text::is_interactive(&io::stdout());
     let mut list = ListPrinter::new(&finder, args.json, in_place);
     list.show(&snapshot)?;
-    if snapshot.pause.is_some() && !args.json && is_skipped(&args.server) {
+    if snapshot.pause.is_some() && !args.json && is_pause_skipped(&args.server) {
         print_error(SKIPPED);
     }
     if let Some(error) = failure {

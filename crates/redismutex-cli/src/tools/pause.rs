@@ -8,8 +8,8 @@ use super::survey::readiness::{Readiness, readiness};
 use super::survey::{Node, Survey};
 use crate::args::PauseArgs;
 use crate::exit::{BUSY, Failure, print_error};
-use crate::report::pause::{JUST_STARTED, SKIPPED, is_skipped};
-use crate::server::{connect, summaries};
+use crate::report::pause::{JUST_STARTED, SKIPPED};
+use crate::server::{connect, is_pause_skipped, summaries};
 use crate::text::{clean, span};
 use redismutex::Error;
 use redismutex::unstable::pause::{PauseStatus, Primary};
@@ -147,7 +147,7 @@ fn read(args: &PauseArgs) -> Result<Report, Failure> {
         match connect(&args.server).map(|mutex| Survey::after(&mutex, &urls, &prepare)) {
             Ok((survey, _)) if survey.nodes.iter().filter_map(failure_at).any(should_retry) => {}
             Ok((survey, primaries)) => {
-                return Ok(Report::of(survey, primaries, is_skipped(&args.server)));
+                return Ok(Report::of(survey, primaries, is_pause_skipped(&args.server)));
             }
             Err(failure) if should_retry(&failure) => {}
             Err(failure) => return Err(failure),

@@ -5,13 +5,14 @@ use super::finding::{Blocker, Finding, Kind, PAUSE};
 use super::host::{Host, primaries};
 use super::url::{is_cluster, skips_pause};
 use crate::args::ServerArgs;
-use crate::report::pause::{Pause, SKIPPED, is_skipped};
+use crate::report::pause::{Pause, SKIPPED};
+use crate::server::is_pause_skipped;
 use crate::text::span;
 use crate::tools::pause::waits_for_replicas;
 use crate::tools::survey::Survey;
 use redismutex::unstable::pause::PauseStatus;
 
-/// What `doctor` says of a pause.
+/// The finding of `doctor` about a pause.
 pub(super) struct PauseFinding {
     pub(super) finding: Finding,
     /// False in a full pause, in which the server grants no lock to any client.
@@ -67,7 +68,7 @@ pub(super) fn examine(
     };
     let hint = "see `redismutex pause`, and wait; `redismutex pause --end` is safe only if every \
                 earlier holder has stopped, and not on a spare server that will replace another";
-    let finding = match is_skipped(args) {
+    let finding = match is_pause_skipped(args) {
         true => Finding::warning(kind, PAUSE, format!("{text}; {SKIPPED}")),
         false => warning(text, hint),
     };

@@ -17,8 +17,8 @@ use super::ls;
 use super::poller::Poller;
 use crate::args::TopArgs;
 use crate::exit::{Failure, of_signal};
-use crate::report::pause::{Pause, is_skipped};
-use crate::server::{connect, summaries};
+use crate::report::pause::Pause;
+use crate::server::{connect, is_pause_skipped, summaries};
 use crate::text;
 use list::LockList;
 use ratatui::DefaultTerminal;
@@ -80,7 +80,7 @@ pub(crate) fn run(args: &TopArgs) -> Result<u8, Failure> {
         return ls::watch_as_text(finder, args.delay.max(TEXT_INTERVAL));
     }
     let mut state = TopState::new(finder.mutex.address().to_owned());
-    state.is_pause_skipped = is_skipped(&args.server);
+    state.is_pause_skipped = is_pause_skipped(&args.server);
     let details = DetailPoller::start(finder.mutex.clone(), args.delay)?;
     let poller = Poller::with_idle(finder, args.delay, sampler(), LockFinder::idle)?;
     let shutdown = ShutdownWatcher::watch()?;
