@@ -1,24 +1,18 @@
 //! Turns a write lock into a read lock, with no moment at which the lock is free.
 
+use crate::Instant;
 use crate::engine::acquire::{AcquireError, FailureEvent, acquire_from};
 use crate::engine::env::Env;
 use crate::engine::event::EventKind;
 use crate::engine::extend::send_extension;
 use crate::engine::holding::held_lock::HeldLock;
-use crate::engine::lease::Lease;
+use crate::engine::lease::reader::WITHOUT_SCRIPTS;
 use crate::machine::{ExtensionResult, LeaseState, LossReason};
+use crate::protocol::Fault;
 use crate::protocol::plain::Dialect;
-use crate::protocol::{Fault, Share, ShareSettings};
-use crate::{Instant, Settings};
-use std::sync::Arc;
-use std::time::Duration;
 
-const ALREADY_A_SHARE: &str = "only a write lock can be downgraded, and this is a read lock or a \
-    permit of a semaphore: keep using it as it is";
 const IN_QUORUM: &str = "a quorum has no read locks, so this lock cannot be downgraded: keep the \
     write lock, or use one server, Sentinel or a cluster";
-const WITHOUT_SCRIPTS: &str = "read locks need scripts that may use the lock's companion keys, so \
-    this lock cannot be downgraded: keep the write lock, or give this user those permissions";
 
 /// Why a downgrade returned no read lock.
 pub enum DowngradeFailure<E: Env> {
@@ -28,38 +22,6 @@ pub enum DowngradeFailure<E: Env> {
     Lost(LossReason),
     /// The server refused the downgrade or did not answer. Both locks are being released.
     Fault(Fault),
-}
-
-impl Lease {
-    /// The owner token of the read lock that this lease becomes.
-    ///
-    /// # Errors
-    /// A message for a lease that cannot be downgraded.
-    pub(crate) fn reader_token(&self) -> Result<Arc<str>, &'static str> {
-        match Share::of_token(&self.token) {
-            Some(_) => Err(ALREADY_A_SHARE),
-            None if self.fence.is_none() => Err(WITHOUT_SCRIPTS),
-            None => Ok(Share::READER.token(&self.token)),
-        }
-    }
-
-    /// The settings of the read lock that this lease becomes at `now`. `min_hold` and `max_hold` do
-    /// not start again, and neither does a lease without renewal.
-    pub(crate) fn reader_settings(&self, now: Instant, renew: bool) -> Settings {
-        let usable = |left: Duration| left.max(crate::SHORTEST_EXPIRY);
-        let rest = usable(crate::lease::length_for(self.remaining(now)));
-        let max_hold = self.read(LeaseState::hold_until).map(|until| usable(now.until(until)));
-        Settings {
-            block_time: Duration::ZERO,
-            expiry: if renew { self.expiry() } else { rest.min(max_hold.unwrap_or(rest)) },
-            renew,
-            max_hold,
-            min_hold: now.until(self.kept_until()).min(max_hold.unwrap_or(Duration::MAX)),
-            label: self.label.clone(),
-            share: ShareSettings { is_shared: true, ..ShareSettings::default() },
-            ..Settings::default()
-        }
-    }
 }
 
 /// Turns the mutex `writer` into a read lock, and admits the readers at the head of the queue.
