@@ -1,10 +1,10 @@
-//! What one server has said in a survey.
+//! The facts that one server has reported in a survey.
 
 use crate::exit::Failure;
 use crate::report::pause::Pause;
 use crate::server::slots::SlotCoverage;
 use redismutex::unstable::pause::PauseStatus;
-use redismutex_core::protocol::failover::info_field;
+use redismutex_core::protocol::failover::{ReplicaLine, info_field};
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
@@ -45,7 +45,7 @@ impl Facts {
     }
 
     pub(crate) fn connected_replicas(&self) -> Vec<String> {
-        replica_lines(&self.info).filter_map(|it| address_in(&it)).collect()
+        ReplicaLine::all_in(&self.info).filter_map(ReplicaLine::address).collect()
     }
 
     /// The `host:port` of each replica that INFO, CLUSTER NODES or a Sentinel lists for the server.
@@ -66,23 +66,14 @@ impl Facts {
     }
 }
 
-/// The fields of one entry of a Sentinel's reply, or of one replica in INFO.
+/// The fields of one entry of a Sentinel's reply.
 pub(crate) type Fields = BTreeMap<String, String>;
-
-/// The fields of each replica in the text of INFO replication.
-pub(super) fn replica_lines(info: &str) -> impl Iterator<Item = Fields> {
-    let lines = info.lines().filter_map(|line| line.strip_prefix("slave")?.split_once(':'));
-    lines.filter(|(_, fields)| fields.starts_with("ip=")).map(|(_, fields)| {
-        let pairs = fields.split(',').filter_map(|field| field.split_once('='));
-        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
-    })
-}
 
 pub(crate) fn address_in(fields: &Fields) -> Option<String> {
     Some(format!("{}:{}", fields.get("ip")?, fields.get("port")?))
 }
 
-/// What decides whether a primary grants locks.
+/// The facts that decide whether a primary grants locks.
 #[derive(Clone, Debug)]
 pub(crate) struct PrimaryFacts {
     pub(crate) pause: Result<PauseStatus, Failure>,

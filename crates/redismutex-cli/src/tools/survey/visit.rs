@@ -1,6 +1,6 @@
 //! Asks one server for its facts, and writes nothing. The first silence ends the visit.
 
-use super::facts::{Clock, Facts, PrimaryFacts, replica_lines};
+use super::facts::{Clock, Facts, PrimaryFacts};
 use super::{Depth, Preparation};
 use crate::exit::{Failure, fault_of};
 use crate::tools::locks::current_pause;
@@ -8,6 +8,7 @@ use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::UrlSummary;
 use redismutex::unstable::pause::Primary;
 use redismutex::{Error, Value};
+use redismutex_core::protocol::failover::ReplicaLine;
 use redismutex_core::protocol::{Fault, FaultKind, era_of};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -200,9 +201,9 @@ impl<'a> Visitor<'a> {
         let mut info = self.facts.info.clone();
         loop {
             let online =
-                replica_lines(&info).filter(|it| it.get("state").is_some_and(|it| it == "online"));
+                ReplicaLine::all_in(&info).filter(|it| it.field("state") == Some("online"));
             let offsets: Vec<u64> =
-                online.filter_map(|it| it.get("offset")?.parse().ok()).collect();
+                online.filter_map(|it| it.field("offset")?.parse().ok()).collect();
             let count = |least| offsets.iter().map(|it| u32::from(*it >= least)).sum::<u32>();
             if count(0) < needed || depth == Depth::Glance {
                 return Ok(Some(count(0)));
