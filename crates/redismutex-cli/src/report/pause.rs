@@ -2,7 +2,7 @@
 
 use crate::text::span;
 use redismutex::blocking::RedisMutex;
-use redismutex::unstable::pause::young_wait;
+use redismutex::unstable::pause::{PauseStatus, young_wait};
 use redismutex::{Error, Inspection};
 use std::fmt;
 use std::time::Duration;
@@ -35,6 +35,19 @@ impl Pause {
             Some(left) => Some(Self { left: settles.unwrap_or(left), is_young: true }),
             None => settles.map(Self::ordinary),
         }
+    }
+
+    /// The longest pause in a server's `status`, which may be that of a single slot.
+    pub(crate) fn of_status(status: &PauseStatus) -> Self {
+        Self {
+            left: status.slots.values().copied().fold(status.left, Ord::max),
+            is_young: status.is_young && status.slots.is_empty(),
+        }
+    }
+
+    /// The pause to report for several shards. An ordinary one matters more than another's youth.
+    pub(crate) fn worst(pauses: impl IntoIterator<Item = Self>) -> Option<Self> {
+        pauses.into_iter().max_by_key(|pause| (!pause.is_young, pause.left))
     }
 
     /// The words for a message. `Display` is for standard output, which scripts may parse.

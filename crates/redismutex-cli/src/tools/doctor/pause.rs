@@ -46,12 +46,7 @@ pub(super) fn examine(
         let text = format!("short pause after a restart: new locks wait {} more", span(short.left));
         return Some(with_test_lock(Finding { kind: Some(kind), ..Finding::ok(PAUSE, text) }));
     }
-    let pause_of = |status: &PauseStatus| Pause {
-        is_young: status.is_young && status.slots.is_empty(),
-        left: status.slots.values().copied().fold(status.left, Ord::max),
-    };
-    // An ordinary pause of one shard matters more than another's youth.
-    let worst = running.into_iter().map(pause_of).max_by_key(|it| (!it.is_young, it.left));
+    let worst = Pause::worst(running.into_iter().map(Pause::of_status));
     let Some(pause) = worst.or(inspected) else {
         // No client has recorded this pause, because `acknowledged_by` is new.
         let hint = "run `redismutex pause --prove` until it succeeds, before your clients start";

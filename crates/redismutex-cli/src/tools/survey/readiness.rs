@@ -23,7 +23,7 @@ pub(crate) enum Readiness {
 /// Why no lock is granted.
 #[derive(Clone, Debug)]
 pub(crate) struct Obstacle {
-    /// What stands in the way at each of the servers, by address.
+    /// The cause at each server that does not grant, by address.
     pub(crate) causes: Vec<(String, Cause)>,
     /// The wait after which locks are granted, if only pauses stand in the way.
     pub(crate) pause: Option<Pause>,
@@ -148,8 +148,7 @@ pub(crate) fn of_voter(survey: &Survey, voter: usize) -> Readiness {
         return if primaries.clone().all(grants) { Readiness::Yes } else { Readiness::Unknown };
     }
     let pauses: Option<Vec<_>> = causes.iter().map(|(_, cause)| cause.pause()).collect();
-    // An ordinary pause of one shard matters more than another's youth.
-    let pause = pauses.and_then(|all| all.into_iter().max_by_key(|it| (!it.is_young, it.left)));
+    let pause = pauses.and_then(Pause::worst);
     Readiness::No(Obstacle { causes, pause })
 }
 
@@ -162,7 +161,7 @@ fn duplicate(survey: &Survey) -> Option<(String, Cause)> {
     })
 }
 
-/// What keeps one primary from granting. A pause comes last, because it ends by itself.
+/// The cause that keeps one primary from granting. A pause comes last, because it ends by itself.
 fn cause(node: &Node) -> Option<Cause> {
     let facts = match &node.facts {
         Ok(facts) => facts,
@@ -215,10 +214,7 @@ fn is_full(facts: &Facts) -> bool {
 }
 
 fn pause(status: &PauseStatus) -> Option<Cause> {
-    let pause = Pause {
-        left: status.slots.values().copied().fold(status.left, Ord::max),
-        is_young: status.is_young && status.slots.is_empty(),
-    };
+    let pause = Pause::of_status(status);
     // A young server's wait ends by itself, whether or not a client comes.
     let is_pending = !status.is_young && (status.is_pending || status.waits_for_replicas);
     status.pauses().then_some(if is_pending {
