@@ -67,14 +67,15 @@ fn run_cargo(line: &str) -> Result {
 
 fn check_files() -> Result {
     println!("  import direction, line width, local paths, URLs");
-    let floors = Floors::of_page(&run::read_text(&root().join(floors::PAGE))?);
+    let floors = Floors::read_all()?;
     let mut broken = 0;
     for file in tree::files(&root()) {
         // Skip binary files.
         let Ok(text) = fs::read_to_string(root().join(&file)) else {
             continue;
         };
-        broken += check_file(&file, &text) + check_engine_file(&file, &text, &floors);
+        broken += check_file(&file, &text) + check_engine_file(&file, &text);
+        broken += check_floors(&file, &text, &floors);
     }
     match broken {
         0 => Ok(()),
@@ -118,9 +119,8 @@ fn check_file(file: &Path, text: &str) -> usize {
 }
 
 /// As [`check_file`], for the rules of the engine.
-fn check_engine_file(file: &Path, text: &str, floors: &Floors) -> usize {
-    let Ok(inside) = file.strip_prefix(floors::ENGINE) else { return 0 };
-    if file.ends_with("tests.rs") {
+fn check_engine_file(file: &Path, text: &str) -> usize {
+    if !file.starts_with("crates/redismutex-core/src/engine") || file.ends_with("tests.rs") {
         return 0;
     }
     let shown = file.display();
@@ -128,9 +128,14 @@ fn check_engine_file(file: &Path, text: &str, floors: &Floors) -> usize {
     for (line, name) in &details {
         eprintln!("{shown}:{line}: the engine names `{name}`: use the request's effect or verdict");
     }
-    let imports = floors.faults(inside, text);
-    for (line, remedy) in &imports {
-        eprintln!("{shown}:{line}: {remedy}");
+    details.len()
+}
+
+/// As [`check_file`], for the order of imports in the core, the engine and the command line.
+fn check_floors(file: &Path, text: &str, floors: &[Floors]) -> usize {
+    let faults: Vec<_> = floors.iter().flat_map(|it| it.faults(file, text)).collect();
+    for (line, remedy) in &faults {
+        eprintln!("{}:{line}: {remedy}", file.display());
     }
-    details.len() + imports.len()
+    faults.len()
 }

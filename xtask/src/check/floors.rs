@@ -1,91 +1,133 @@
-//! Checks that the parts of the engine import only from those below them.
+//! Checks that the parts of the core, the engine and the command line import only from those below.
 //!
-//! A part is a file or a folder directly in `engine/`. The table in `architecture.md` is the order.
+//! A part is a file or a folder directly in one of these. The tables in `architecture.md` are the
+//! order.
 
+mod paths;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
 use std::path::Path;
 
-pub(super) const ENGINE: &str = "crates/redismutex-core/src/engine";
-pub(super) const PAGE: &str = "docs/internals/architecture.md";
-const HEADING: &str = "## The floors of the engine";
+use crate::run::{self, Result, root};
 
-/// The only import from above. The field `Servers::flights` has its reason.
-const EXCEPTION: (&str, &str) =
-    ("servers/mod.rs", "use crate::engine::holding::held_lock::HeldLock;");
+const PAGE: &str = "docs/internals/architecture.md";
+/// Tests may import from any part.
+const TEST_MODULES: [&str; 3] = ["tests", "property_tests", "test_env"];
 
-/// The parts, lowest first.
-pub(super) struct Floors(Vec<String>);
+/// A module whose parts have an order.
+struct Scope {
+    /// The file of its crate's root.
+    crate_root: &'static str,
+    /// Its path in that crate.
+    module: &'static [&'static str],
+    /// The heading above its table in [`PAGE`].
+    heading: &'static str,
+}
+
+const CORE: Scope = Scope {
+    crate_root: "crates/redismutex-core/src/lib.rs",
+    module: &[],
+    heading: "## The floors of the core",
+};
+const ENGINE: Scope = Scope { module: &["engine"], heading: "## The floors of the engine", ..CORE };
+const COMMAND_LINE: Scope = Scope {
+    crate_root: "crates/redismutex-cli/src/main.rs",
+    module: &[],
+    heading: "## The floors of the command line",
+};
+
+/// The only import from above, as the importing module and the item. The field `Servers::flights`
+/// has its reason.
+const EXCEPTION: (&[&str], &[&str]) =
+    (&["engine", "servers"], &["engine", "holding", "held_lock", "HeldLock"]);
+
+/// The order of one [`Scope`].
+pub(super) struct Floors {
+    scope: Scope,
+    /// The parts, lowest first.
+    parts: Vec<String>,
+    /// The full path of each name that the crate's root imports or re-exports.
+    root_names: BTreeMap<String, Vec<String>>,
+}
 
 impl Floors {
-    pub(super) fn of_page(page: &str) -> Self {
-        let section = page.lines().skip_while(|line| *line != HEADING);
-        let rows = section.skip_while(|it| !it.starts_with('|')).take_while(|it| !it.is_empty());
-        let cells = rows.filter_map(|row| row.split('|').nth(2));
-        Self(cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(Into::into).collect())
+    pub(super) fn read_all() -> Result<Vec<Self>> {
+        let page = run::read_text(&root().join(PAGE))?;
+        let read = |scope: Scope| {
+            let crate_root = run::read_text(&root().join(scope.crate_root))?;
+            Ok(Self::new(scope, &page, &crate_root))
+        };
+        [CORE, ENGINE, COMMAND_LINE].into_iter().map(read).collect()
     }
 
-    /// The line number and the remedy of each wrong import. `file` is relative to [`ENGINE`].
+    fn new(scope: Scope, page: &str, crate_root: &str) -> Self {
+        let section = page.lines().skip_while(|line| *line != scope.heading);
+        let rows = section.skip_while(|it| !it.starts_with('|')).take_while(|it| !it.is_empty());
+        let cells = rows.filter_map(|row| row.split('|').nth(2));
+        let parts = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(Into::into);
+        let root_names = paths::imported_by_root(crate_root).into_iter().map(|path| {
+            (path.name.to_owned(), path.segments.into_iter().map(Into::into).collect())
+        });
+        Self { parts: parts.collect(), root_names: root_names.collect(), scope }
+    }
+
+    /// The line number and the remedy of each wrong import. `file` is relative to the repository.
     pub(super) fn faults(&self, file: &Path, text: &str) -> Vec<(usize, String)> {
-        let module = file.with_extension("");
-        let steps: Vec<_> = module.iter().filter_map(|it| it.to_str()).collect();
-        let steps = steps.strip_suffix(&["mod"]).unwrap_or(&steps);
-        let is_test = steps.iter().any(|step| ["tests", "test_env"].contains(step));
-        let Some(own) = steps.first().filter(|_| !is_test) else { return Vec::new() };
-        let Some(height) = self.height(own) else {
+        let Some(module) = self.module_of(file) else { return Vec::new() };
+        let Some([own, ..]) = module.strip_prefix(self.scope.module) else { return Vec::new() };
+        if module.iter().any(|name| TEST_MODULES.contains(name)) {
+            return Vec::new();
+        }
+        if self.height(own).is_none() {
             return vec![(1, format!("give the part `{own}` a floor in {PAGE}"))];
-        };
-        let remedy = |name: &str| match self.height(name) {
+        }
+        let mut faults = Vec::new();
+        for path in paths::named_by(&module, text) {
+            let item = self.through_root(&path.segments);
+            if (&module[..], &item[..]) != EXCEPTION {
+                faults.extend(self.remedy(own, &item).map(|remedy| (path.line, remedy)));
+            }
+        }
+        faults
+    }
+
+    /// The path of the module in `file`, if that is a Rust file of this crate.
+    fn module_of<'a>(&self, file: &'a Path) -> Option<Vec<&'a str>> {
+        let crate_root = Path::new(self.scope.crate_root);
+        if file == crate_root {
+            return Some(Vec::new());
+        }
+        let inside = file.strip_prefix(crate_root.parent()?).ok()?.to_str()?;
+        Some(inside.strip_suffix(".rs")?.split('/').filter(|name| *name != "mod").collect())
+    }
+
+    /// Turns `Settings::default` into `settings::Settings::default`, if the root has that import.
+    fn through_root<'a>(&'a self, path: &[&'a str]) -> Vec<&'a str> {
+        // A module and a function may have the same name, and then the module is meant.
+        let name = path.first().filter(|name| self.height(name).is_none());
+        match name.and_then(|name| self.root_names.get(*name)) {
+            Some(full) => {
+                full.iter().map(String::as_str).chain(path[1..].iter().copied()).collect()
+            }
+            None => path.to_vec(),
+        }
+    }
+
+    /// What to change, unless the part `own` may name `item`.
+    fn remedy(&self, own: &str, item: &[&str]) -> Option<String> {
+        let part = item.strip_prefix(self.scope.module)?.first().copied().unwrap_or_default();
+        match self.height(part) {
             None => Some("import each name from the part that defines it".to_owned()),
-            Some(other) if other > height => {
-                Some(format!("`{own}` imports `{name}` from above: move what it needs down"))
+            height if height > self.height(own) => {
+                Some(format!("`{own}` imports `{part}` from above: move what it needs down"))
             }
             Some(_) => None,
-        };
-        let before_tests = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        let is_exception = |line| file == Path::new(EXCEPTION.0) && line == EXCEPTION.1;
-        let lines = before_tests.lines().zip(1..).filter(|(line, _)| !is_exception(*line));
-        let names = lines.flat_map(|(line, at)| {
-            names_in_engine(line, steps.len()).into_iter().map(move |name| (at, name))
-        });
-        names.filter_map(|(at, name)| Some((at, remedy(name)?))).collect()
+        }
     }
 
     fn height(&self, part: &str) -> Option<usize> {
-        self.0.iter().position(|it| it == part)
-    }
-}
-
-/// What the code of `line` takes from the module `engine`, in a module `depth` levels below it.
-/// A group in braces gives an empty name.
-fn names_in_engine(line: &str, depth: usize) -> Vec<&str> {
-    let code = line.split("//").next().unwrap_or_default();
-    let by_super = "super::".repeat(depth);
-    let paths = code.split("engine::").skip(1).chain(code.split(&by_super).skip(1));
-    let is_separator = |sign: char| !sign.is_alphanumeric() && sign != '_';
-    paths.filter_map(|path| path.split(is_separator).next()).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Floors, HEADING};
-
-    #[test]
-    fn imports_go_down_and_name_their_part() {
-        let table = "| floor | parts | |\n|-|-|-|\n| 1 | `low`, `own` | `text` |\n| 2 | `high` | |";
-        let floors = Floors::of_page(&format!("{HEADING}\n\nText.\n\n{table}\n\n| 3 | `new` |"));
-        for (file, line, is_wrong) in [
-            ("own.rs", "use crate::engine::low::Name;", false),
-            ("own.rs", "/// [`Name`](crate::engine::high::Name)", false),
-            ("own/inner.rs", "use super::Name;", false),
-            ("own/tests.rs", "use crate::engine::high::Name;", false),
-            ("own.rs", "use crate::engine::high::Name;", true),
-            ("low.rs", "use crate::engine::own::Name;", true),
-            ("own.rs", "use crate::engine::Name;", true),
-            ("own.rs", "use crate::{engine::{low, high}};", true),
-            ("own/mod.rs", "use super::Name;", true),
-            ("own/inner.rs", "let it = super::super::high::call();", true),
-            ("new.rs", "", true),
-        ] {
-            assert_eq!(!floors.faults(file.as_ref(), line).is_empty(), is_wrong, "{file}: {line}");
-        }
+        self.parts.iter().position(|it| it == part)
     }
 }

@@ -1,4 +1,4 @@
-//! loom's primitives, with the interface of `redismutex_core::sync`. They check no ranks, since all of
+//! loom's primitives, with the interface of the core's `sync`. They check no ranks, since all of
 //! loom's threads share the thread-local in which ranks are kept.
 
 use std::ops::{Deref, DerefMut};
