@@ -28,7 +28,7 @@ use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use wait_status::{ServerHealth, WaitStatus};
+use wait_status::{ServerHealth, WaitState, WaitStatus};
 use writer::BackgroundWriter;
 
 /// Without a terminal, an unchanged status is logged again at this interval.
@@ -86,7 +86,7 @@ struct ReporterState {
     /// Whether the status line is on the screen.
     drawn: bool,
     /// The last status that was logged, without its times, and when it was logged.
-    last_status: Option<(String, Instant)>,
+    last_status: Option<(WaitState, Instant)>,
     is_waiting: bool,
 }
 
@@ -213,12 +213,12 @@ impl ReporterState {
         if line.server == ServerHealth::Available {
             self.end_outage(&format!("{AVAILABLE_AGAIN} lock {}", line.key));
         }
-        let fresh = |(without_times, when): &(String, Instant)| {
-            *without_times == line.without_times && when.elapsed() < REPEAT_INTERVAL
+        let fresh = |(state, when): &(WaitState, Instant)| {
+            *state == line.state && when.elapsed() < REPEAT_INTERVAL
         };
         let is_new = !self.last_status.as_ref().is_some_and(fresh);
         if is_new {
-            self.last_status = Some((line.without_times.clone(), Instant::now()));
+            self.last_status = Some((line.state.clone(), Instant::now()));
             self.emit_waiting(line);
         }
         if self.is_interactive {
