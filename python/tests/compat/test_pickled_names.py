@@ -1,14 +1,17 @@
 """The names by which pickles pass between 2.7.0 and today's code, in both directions."""
 
 import inspect
+import io
 import pickle
 import sys
 
+import cloudpickle
 import pytest
 
 import redismutex
 from redismutex import aio, with_redismutex
 from support.processes import run_program
+from support.waiting import done
 
 MOVED = {
     "_mutex.several_keys": [redismutex.MultiGuard],
@@ -43,3 +46,27 @@ async def coroutine():
 def test_code_that_cloudpickle_stores_names_nothing_new(server, function):
     locked = with_redismutex(server.url, "key")(function)
     assert inspect.getclosurevars(locked).globals.keys() <= GLOBALS_OF_2_7
+
+
+class NameRecorder(pickle.Unpickler):
+    """Records the classes and functions that a pickle names."""
+
+    def __init__(self, stored):
+        super().__init__(io.BytesIO(stored))
+        self.names = set()
+
+    def find_class(self, module, name):
+        self.names.add((module, name))
+        return super().find_class(module, name)
+
+
+@pytest.mark.parametrize("function", [lambda: None, coroutine])
+async def test_function_that_has_run_is_stored_with_the_released_cache(server, key, function):
+    locked = with_redismutex(server.url, key)(function)
+    await done(locked())
+    recorder = NameRecorder(cloudpickle.dumps(locked))
+    loaded = recorder.load()
+    assert {name for module, name in recorder.names if module.endswith(".mutex_cache")} == {"MutexCache"}
+    cache = inspect.getclosurevars(loaded).nonlocals["current"]
+    assert vars(cache).keys() == {"_decorator", "_kind", "_made"}
+    await done(loaded())
