@@ -114,13 +114,15 @@ def test_fire_time_without_a_leader_runs_late(start, conn, key):
     assert eventually(lambda: RUNS) == ["second"]
 
 
-def test_lock_is_kept_until_running_jobs_have_ended(start, leader):
+def test_lock_is_kept_until_running_jobs_have_ended(start, leader, conn, key):
     began, may_end = threading.Event(), threading.Event()
     first = start("first")
     first.add_job(lambda: began.set() or may_end.wait(PATIENCE))
     assert began.wait(PATIENCE)
     start("second")
+    eventually(lambda: queued(conn, key))
     first.shutdown(wait=False)
+    # Nothing must happen, so there is no state to wait for.
     time.sleep(0.7)
     holder = leader()
     may_end.set()
@@ -134,6 +136,8 @@ async def test_asyncio_scheduler_keeps_the_lock_for_a_job_in_a_thread(start, lea
     first.add_job(lambda: began.set() or may_end.wait(PATIENCE), misfire_grace_time=None)
     assert await asyncio.to_thread(began.wait, 20)
     first.shutdown(wait=False)
+    await asyncio.to_thread(eventually, lambda: not first.running)
+    # Nothing must happen, so there is no state to wait for.
     await asyncio.sleep(0.7)
     holder = leader()
     may_end.set()
@@ -141,14 +145,15 @@ async def test_asyncio_scheduler_keeps_the_lock_for_a_job_in_a_thread(start, lea
     await asyncio.to_thread(eventually, lambda: leader() is None)
 
 
-def test_leader_runs_what_a_standby_adds_to_a_shared_store(start, leader, store):
-    start("first", store=store())
-    eventually(lambda: leader() == "first")
+def test_leader_runs_what_a_standby_adds_to_a_shared_store(start, store, conn, key):
+    first = start("first", {"trigger": "date"}, store=store())
+    # With no job left, the leader's scheduler sleeps until something wakes it.
+    eventually(lambda: RUNS and not first.get_jobs())
     second = start("second", store=store())
-    time.sleep(0.3)
+    eventually(lambda: queued(conn, key))
     second.add_job(record, args=["added"])
-    eventually(lambda: RUNS and not second.get_jobs())
-    assert RUNS == ["added"]
+    eventually(lambda: "added" in RUNS and not second.get_jobs())
+    assert RUNS == ["first", "added"]
 
 
 def test_standby_that_ends_leaves_due_jobs_in_a_shared_store(start, store, conn, key):
