@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, ENDLESS, SHORT_LEASE, binary, eventually, is_alive, output, script, start,
+    Bench, ENDLESS, SHORT_LEASE, becomes_true, binary, is_alive, output, script, start,
 };
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -49,7 +49,7 @@ fn a_busy_key_is_named_and_no_other_is_kept() {
     let text = format!("exec redismutex run a --also m -- echo in 2> {}", log.display());
     let mut waiter = start(script(&bench, "sh", &text));
     let logged = || std::fs::read_to_string(&log).unwrap_or_default();
-    assert!(eventually(|| logged().contains("waiting for lock \"m\"")), "{}", logged());
+    assert!(becomes_true(|| logged().contains("waiting for lock \"m\"")), "{}", logged());
     holder.process.signal(Signal::SIGTERM);
     waiter.end().code(0).stdout_is("in\n");
 }
@@ -69,6 +69,6 @@ fn the_command_is_stopped_if_redismutex_is_killed() {
     let bench = bench();
     let mut held = bench.hold(&["--expiry", ENDLESS, "--also", "z"]);
     held.process.0.kill().unwrap();
-    assert!(eventually(|| !is_alive(held.command)));
+    assert!(becomes_true(|| !is_alive(held.command)));
     assert!(!is_free(&bench, "m") && !is_free(&bench, "z"), "the leases have to run out");
 }

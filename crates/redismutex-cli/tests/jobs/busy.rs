@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Running, eventually, output, patience, read, start};
+use crate::support::{Bench, Running, becomes_true, output, patience, read, start};
 use redismutex_testkit::PATIENCE;
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ fn a_wait_covers_a_server_that_is_not_back_yet() {
     let mut command = bench.run(&["-w", patience()], &["sh", "-c", "exit 3"]);
     command.stderr(std::fs::File::create(&file).unwrap());
     let mut run = Running(command.spawn().unwrap());
-    assert!(eventually(|| read(&file).contains("refused")), "nobody is told what it waits for");
+    assert!(becomes_true(|| read(&file).contains("refused")), "nobody is told what it waits for");
     bench.server.restart();
     run.end().code(3);
 }
@@ -48,7 +48,7 @@ fn wait_reaches_the_server_less_the_time_to_connect() {
     let _held = bench.hold(&[]);
     let _waiter = start(bench.run(&["--wait", "1000"], &["true"]));
     let admin = bench.server.admin();
-    assert!(eventually(|| !admin.keys_matching("*queue").is_empty()));
+    assert!(becomes_true(|| !admin.keys_matching("*queue").is_empty()));
     let entries = admin.cmd(&["ZRANGE", &admin.keys_matching("*queue")[0], "0", "0"]);
     let entry = entries.parts()[0].text().unwrap();
     let id: u64 = entry.split(' ').nth(4).unwrap().parse().unwrap();
@@ -90,7 +90,7 @@ fn who_waits_gets_it_as_soon_as_it_is_released_in_order() {
             let said = output(bench.program(&["inspect", "--json", &bench.key])).stdout;
             said.contains(&format!("\"waiting\":{queued}"))
         };
-        assert!(eventually(waiting), "{name} does not wait");
+        assert!(becomes_true(waiting), "{name} does not wait");
     }
     std::fs::write(&go, "").unwrap();
     for waiter in &mut waiters {

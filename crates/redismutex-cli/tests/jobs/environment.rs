@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, binary, eventually, output, program, read, start};
+use crate::support::{Bench, becomes_true, binary, output, program, read, start};
 use redismutex_testkit::Server;
 use std::process::Command;
 
@@ -14,7 +14,7 @@ fn the_value_is_what_stands_under_the_key() {
         &[],
         &format!("printf %s \"$REDISMUTEX_VALUE\" > {}; exec sleep 600", file.display()),
     );
-    assert!(eventually(|| file.exists() && !read(&file).is_empty()));
+    assert!(becomes_true(|| file.exists() && !read(&file).is_empty()));
     assert_eq!(bench.server.admin().get(&bench.key), Some(read(&file)));
     drop(held);
 }
@@ -51,7 +51,7 @@ fn a_password_is_seen_neither_by_ps_nor_by_the_command() {
     let mut command = program(&["run", "-n", "secret", "--", "sh", "-c", &script]);
     command.env("REDISMUTEX_URL", &url);
     let running = start(command);
-    assert!(eventually(|| file.exists()));
+    assert!(becomes_true(|| file.exists()));
     assert!(!read(&file).contains(&password), "{}", read(&file));
     let ps = std::process::Command::new("ps").args(["-eo", "args"]).output().unwrap();
     assert!(!String::from_utf8_lossy(&ps.stdout).contains(&password));

@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Running, eventually, program_at, start};
+use crate::support::{Running, becomes_true, program_at, start};
 use nix::sys::signal::Signal;
 use redismutex_testkit::{PATIENCE, Proxy, Server, patient};
 use std::process::Command;
@@ -114,11 +114,11 @@ impl Case<'_> {
 
     fn holding(&self, options: &[&str], last: &str) -> Running {
         let holder = start(self.job(options, last));
-        assert!(eventually(|| self.dir.path().join("up").exists()));
+        assert!(becomes_true(|| self.dir.path().join("up").exists()));
         let all = self.topology.servers.len();
         assert!(
             self.ending == Ending::MaxHold
-                || eventually(|| self.topology.holders(&self.key).len() == all)
+                || becomes_true(|| self.topology.holders(&self.key).len() == all)
         );
         holder
     }
@@ -154,7 +154,10 @@ impl Case<'_> {
                 self.holding(&["--max-hold", "3"], "true").end();
                 if self.subcommand == ["hold"] {
                     // The background run has ended the shell, and releases the lock after that.
-                    assert!(eventually(|| topology.holders(key).is_empty()), "the lock stays held");
+                    assert!(
+                        becomes_true(|| topology.holders(key).is_empty()),
+                        "the lock stays held"
+                    );
                 }
             }
             Ending::SignalInWait | Ending::Timeout => {
@@ -266,7 +269,7 @@ mod timed {
             let mut holder = case.holding(CALM, "true");
             let _silent = topology.servers[0].pause();
             holder.signal(Signal::SIGTERM);
-            assert!(eventually(|| topology.servers[1].admin().get(&case.key).is_none()));
+            assert!(becomes_true(|| topology.servers[1].admin().get(&case.key).is_none()));
             let began = Instant::now();
             if signals == 2 {
                 thread::sleep(Duration::from_millis(300));

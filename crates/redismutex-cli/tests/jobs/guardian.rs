@@ -3,8 +3,8 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, ENDLESS, Logged, Running, SHORT_LEASE, binary, eventually, full_pipe, is_alive, output,
-    parent, patience, read, start,
+    Bench, ENDLESS, Logged, Running, SHORT_LEASE, becomes_true, binary, full_pipe, is_alive,
+    output, parent, patience, read, start,
 };
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -36,7 +36,7 @@ fn assert_told_in_time_when_stopped(subcommand: &[&str]) {
     let script = format!("echo $$ > {0}.tmp; mv {0}.tmp {0}; exec sleep 600", up.display());
     let words = [subcommand, &EXPIRY, &[&bench.key, "--", "sh", "-c", &script]].concat();
     let holder = start(bench.program(&words));
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     holder.signal(Signal::SIGSTOP);
     bench.assert_told_before_the_next(read(&up).trim().parse().unwrap());
 }
@@ -69,11 +69,11 @@ fn children_of_the_command_end_when_the_holder_is_killed() {
         file.display()
     );
     let mut held = bench.hold_with(&["--expiry", ENDLESS, "--kill-after", "300ms"], &script);
-    assert!(eventually(|| file.exists() && read(&file).lines().count() == 2));
+    assert!(becomes_true(|| file.exists() && read(&file).lines().count() == 2));
     held.process.0.kill().unwrap();
     for pid in read(&file).lines() {
         let pid = pid.parse().unwrap();
-        assert!(eventually(|| !is_alive(pid)), "{pid} works on without the lock");
+        assert!(becomes_true(|| !is_alive(pid)), "{pid} works on without the lock");
     }
 }
 
@@ -89,9 +89,9 @@ fn command_of_another_user_ends_when_the_holder_is_killed() {
     let mut held = bench.hold_with(&["--expiry", ENDLESS], &script);
     let changed =
         || read(format!("/proc/{}/status", held.command).as_ref()).contains("Uid:\t65534");
-    assert!(eventually(changed));
+    assert!(becomes_true(changed));
     held.process.0.kill().unwrap();
-    assert!(eventually(|| !is_alive(held.command)), "it runs on as another user");
+    assert!(becomes_true(|| !is_alive(held.command)), "it runs on as another user");
 }
 
 /// The program as nobody, whose command becomes root: nobody may not signal it.
@@ -124,7 +124,7 @@ fn command_that_may_not_be_signalled_is_not_called_ended() {
     command.args(["run", "--expiry", SHORT_LEASE, &bench.key, "--"]).arg(&become_root);
     command.args(["--reuid", "0", "sh", "-c", &script]).env("REDISMUTEX_URL", bench.server.url());
     let mut run = Logged::start(command);
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     assert!(bench.server.admin().del(&bench.key));
     run.says("another user's");
     std::fs::write(&go, "").unwrap();
@@ -149,7 +149,7 @@ fn guardian_survives_a_kill_by_the_name_of_the_command() {
     let (job, pid) = (bench.file("job.sh"), bench.file("pid"));
     std::fs::write(&job, "sleep 600 & echo $! > $0.tmp; mv $0.tmp ${0%/*}/pid; wait").unwrap();
     let mut run = start(bench.run(&["--expiry", ENDLESS], &["sh", job.to_str().unwrap()]));
-    assert!(eventually(|| pid.exists()));
+    assert!(becomes_true(|| pid.exists()));
     let child = read(&pid).trim().parse().unwrap();
     // Those that `pkill -9 -f job.sh` would pick.
     let mut named = vec![run.pid(), parent(parent(child)), parent(child)];
@@ -159,7 +159,7 @@ fn guardian_survives_a_kill_by_the_name_of_the_command() {
         let _ = nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
     run.end().code(137);
-    assert!(eventually(|| !is_alive(child)), "it works on without the lock");
+    assert!(becomes_true(|| !is_alive(child)), "it works on without the lock");
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn job_that_was_stopped_as_a_whole_ends_when_it_goes_on() {
     command.arg(run.get_program()).args(run.get_args()).arg(&up);
     command.env("REDISMUTEX_URL", bench.server.url());
     let mut run = start(command);
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     let group = Pid::from_raw(run.pid());
     nix::sys::signal::killpg(group, Signal::SIGSTOP).unwrap();
     output(bench.run(&["-w", patience()], &["true"])).code(0);
@@ -201,10 +201,10 @@ fn full_pipe_on_stderr_holds_up_neither_start_nor_end() {
     command.stderr(Stdio::from(errors.try_clone().unwrap())).stdout(Stdio::null());
     let mut run = Running(command.spawn().unwrap());
     // It waits first, for long enough to say so.
-    assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+    assert!(becomes_true(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     std::thread::sleep(Duration::from_millis(1500));
     busy.process.signal(Signal::SIGTERM);
-    assert!(eventually(|| up.exists()), "the command never began");
+    assert!(becomes_true(|| up.exists()), "the command never began");
     assert!(bench.server.admin().del(&bench.key));
     run.end().code(79);
     drop(busy);

@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, ENDLESS, PAUSE, eventually, granted_after_the_end, output, patience, script, shells,
+    Bench, ENDLESS, PAUSE, becomes_true, granted_after_the_end, output, patience, script, shells,
     start,
 };
 use std::process::Command;
@@ -39,11 +39,11 @@ fn hold_ends_with_its_shell() {
         up.display()
     );
     let mut shell = start(script(&bench, "bash", &text));
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     assert!(bench.server.admin().exists(&bench.key));
     shell.0.kill().unwrap();
     shell.0.wait().unwrap();
-    assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
+    assert!(becomes_true(|| !bench.server.admin().exists(&bench.key)));
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn hold_tells_its_shell_of_a_loss() {
         up.display()
     );
     let mut shell = start(script(&bench, "sh", &text));
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     assert!(bench.server.admin().del(&bench.key));
     shell.end().code(4).stdout_is("told\n");
 }

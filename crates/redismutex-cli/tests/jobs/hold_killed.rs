@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, eventually, installed, is_alive, output, patience, read, script, start,
+    Bench, becomes_true, installed, is_alive, output, patience, read, script, start,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -18,7 +18,7 @@ fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: fn(T)) {
 /// The pid in a file that a script writes.
 fn pid_in(bench: &Bench, name: &str) -> i32 {
     let file = bench.file(name);
-    assert!(eventually(|| file.exists() && read(&file).ends_with('\n')));
+    assert!(becomes_true(|| file.exists() && read(&file).ends_with('\n')));
     read(&file).trim().parse().unwrap()
 }
 
@@ -44,11 +44,11 @@ fn hold_outlasts_any_step_of_a_killed_shell() {
         let mut shell = start(command);
         let step = pid_in(&bench, "step");
         // The holder records the step at a poll that finds the shell asleep.
-        assert!(eventually(|| status(shell.pid(), "State:").starts_with('S')));
+        assert!(becomes_true(|| status(shell.pid(), "State:").starts_with('S')));
         let holder = keepers(&bench)[0];
         let sleeps = || status(holder, "voluntary_ctxt_switches:").parse::<u64>().unwrap();
         let before = sleeps();
-        assert!(eventually(|| sleeps() >= before + 4), "the holder does not poll");
+        assert!(becomes_true(|| sleeps() >= before + 4), "the holder does not poll");
         shell.signal(Signal::SIGTERM);
         shell.end().code(143);
         // Several polls after the end of the shell.
@@ -56,7 +56,7 @@ fn hold_outlasts_any_step_of_a_killed_shell() {
         let is_held = bench.server.admin().exists(&bench.key);
         kill(Pid::from_raw(step), Signal::SIGKILL).unwrap();
         assert!(is_held, "{trap} {prefix}");
-        assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
+        assert!(becomes_true(|| !bench.server.admin().exists(&bench.key)));
     });
 }
 
@@ -99,7 +99,7 @@ fn hold_ends_the_script_and_says_why_when_one_of_its_processes_is_killed() {
         let mut shell = start(command);
         let step = pid_in(&bench, "step");
         kill(Pid::from_raw(keepers(&bench)[victim]), signal).unwrap();
-        assert!(eventually(|| !bench.server.admin().exists(&bench.key) || !is_alive(step)));
+        assert!(becomes_true(|| !bench.server.admin().exists(&bench.key) || !is_alive(step)));
         assert!(!is_alive(step), "{signal} to process {victim} freed the lock under the step");
         shell.end().code(143).stdout_is("").stderr_has("the lock was lost");
     });

@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, Terminal, await_renewal, eventually, in_container, is_alive, output, patience, read,
+    Bench, Terminal, await_renewal, becomes_true, in_container, is_alive, output, patience, read,
     script, start, without_proc,
 };
 use redismutex_testkit::Proxy;
@@ -21,7 +21,7 @@ fn step(bench: &Bench, body: &str) -> String {
 
 fn pid_of_step(bench: &Bench) -> i32 {
     let pid = bench.file("pid");
-    assert!(eventually(|| pid.exists()), "the step did not begin");
+    assert!(becomes_true(|| pid.exists()), "the step did not begin");
     read(&pid).trim().parse().unwrap()
 }
 
@@ -65,7 +65,7 @@ fn hold_kills_a_step_that_does_not_obey() {
     let step = pid_of_step(&bench);
     assert!(bench.server.admin().del(&bench.key));
     shell.end().stdout_is("");
-    assert!(eventually(|| !is_alive(step)));
+    assert!(becomes_true(|| !is_alive(step)));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn hold_ends_the_step_of_a_killed_shell_when_the_lock_is_lost() {
     std::thread::sleep(std::time::Duration::from_secs(1));
     await_renewal(&bench.server.admin(), &bench.key);
     assert!(is_alive(step) && bench.server.admin().del(&bench.key), "the lock was given back");
-    assert!(eventually(|| !is_alive(step)), "it works on without the lock");
+    assert!(becomes_true(|| !is_alive(step)), "it works on without the lock");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn hold_ends_what_a_prompt_runs_and_leaves_the_prompt() {
     let step = pid_of_step(&bench);
     assert!(bench.server.admin().del(&bench.key));
     terminal.shows("the lock was lost");
-    assert!(eventually(|| !is_alive(step)));
+    assert!(becomes_true(|| !is_alive(step)));
     // Killed it would be by now.
     std::thread::sleep(std::time::Duration::from_millis(300));
     terminal.press(b"echo still $((40 + 2))\n");

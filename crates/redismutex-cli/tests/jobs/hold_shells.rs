@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, ENDLESS, Running, SHORT_LEASE, eventually, installed, output, read, script, shells,
+    Bench, ENDLESS, Running, SHORT_LEASE, becomes_true, installed, output, read, script, shells,
     start,
 };
 use nix::sys::signal::{Signal, kill};
@@ -34,7 +34,7 @@ fn with_each_wrapper(lease: &str, check: fn(&Bench, Running, &str)) {
         let mut command = script(&bench, shell, &text);
         command.env("LEASE", lease);
         let shell = start(command);
-        assert!(eventually(|| bench.file("up").exists()), "{take}");
+        assert!(becomes_true(|| bench.file("up").exists()), "{take}");
         // Longer than the holder takes to see that the wrapper has ended.
         std::thread::sleep(std::time::Duration::from_millis(800));
         check(&bench, shell, take);
@@ -53,7 +53,7 @@ fn hold_behind_a_wrapper_lasts_as_long_as_the_shell() {
         std::fs::write(bench.file("go"), "").unwrap();
         shell.end().code(0).stdout_is("went on\n");
         assert!(is_held, "{take}");
-        assert!(eventually(|| !bench.server.admin().exists(&bench.key)), "{take}");
+        assert!(becomes_true(|| !bench.server.admin().exists(&bench.key)), "{take}");
     });
 }
 
@@ -76,12 +76,12 @@ fn hold_that_a_signal_ends_fails_in_the_script_and_leaves_the_queue() {
         "eval \"$(sh -c 'echo $$ > $D/pid; exec redismutex hold $K')\" || exit; echo went on";
     let mut shell = start(script(&bench, "sh", text));
     let inspect = || output(bench.program(&["inspect", "--json", &bench.key])).stdout;
-    assert!(eventually(|| inspect().contains(r#""waiting":1"#)));
+    assert!(becomes_true(|| inspect().contains(r#""waiting":1"#)));
     // As `timeout` does when its time is over.
     let hold = Pid::from_raw(read(&bench.file("pid")).trim().parse().unwrap());
     kill(hold, Signal::SIGTERM).unwrap();
     shell.end().code(143).stdout_is("");
-    assert!(eventually(|| inspect().contains(r#""waiting":0"#)));
+    assert!(becomes_true(|| inspect().contains(r#""waiting":0"#)));
 }
 
 #[test]

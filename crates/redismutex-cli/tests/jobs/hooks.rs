@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Logged, binary, eventually, is_alive, output, read, start};
+use crate::support::{Bench, Logged, becomes_true, binary, is_alive, output, read, start};
 use nix::sys::signal::Signal;
 use redismutex_testkit::PATIENCE;
 use std::os::unix::fs::PermissionsExt as _;
@@ -69,12 +69,12 @@ fn signal_ends_a_hook_and_the_wait_for_it() {
     let up = bench.file("up");
     let hook = format!("echo $$ > {0}.tmp; mv {0}.tmp {0}; sleep 600; true", up.display());
     let mut run = start(bench.run(&["--on-success", &hook], &["true"]));
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     run.signal(Signal::SIGTERM);
     // The hook would be given up after a minute, which is within the whole patience.
     run.end_within(PATIENCE / 2).code(143);
     let hook = read(&up).trim().parse().unwrap();
-    assert!(eventually(|| !is_alive(hook)), "the hook runs on");
+    assert!(becomes_true(|| !is_alive(hook)), "the hook runs on");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Signals that the caller ignores stay ignored, and `run` ignores no others for its command.
 
-use crate::support::{Bench, document, eventually, output, start};
+use crate::support::{Bench, becomes_true, document, output, start};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -23,7 +23,7 @@ fn what_nohup_ignores_stays_ignored() {
     let run = bench.run(&[], &["sh", "-c", &script]);
     command.arg(run.get_program()).args(run.get_args()).env("REDISMUTEX_URL", bench.url());
     let mut nohup = start(command);
-    assert!(eventually(|| log.exists()));
+    assert!(becomes_true(|| log.exists()));
     nohup.signal(Signal::SIGHUP);
     std::fs::remove_file(&log).unwrap();
     nohup.end().code(4);

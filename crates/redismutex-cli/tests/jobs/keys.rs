@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, eventually, installed, output, script, start};
+use crate::support::{Bench, becomes_true, installed, output, script, start};
 
 const WARNING: &str = "begins or ends with white space";
 
@@ -77,7 +77,7 @@ fn ls_finds_keys_with_any_braces() {
         let flag = bench.file(&format!("up{}", running.len()));
         let script = format!("echo > {}; exec sleep 600", flag.display());
         running.push(start(bench.program(&["run", key, "--", "sh", "-c", &script])));
-        assert!(eventually(|| flag.exists()));
+        assert!(becomes_true(|| flag.exists()));
     }
     let said = output(bench.program(&["ls", "--json"])).code(0);
     for key in ["{user}:1", "a{b}c{d}", "}{", "{}x"] {

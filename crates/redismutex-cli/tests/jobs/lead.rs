@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, ENDLESS, Logged, SHORT_LEASE, eventually, is_alive, program, read, script, start,
+    Bench, ENDLESS, Logged, SHORT_LEASE, becomes_true, is_alive, program, read, script, start,
 };
 use std::time::{Duration, Instant};
 
@@ -21,14 +21,14 @@ fn lead_stands_again_after_a_loss() {
     let words = ["lead", "--expiry", "1s", &bench.key, "--", "sh", "-c", &script];
     let mut lead = start(bench.program(&words));
     let terms = || -> Vec<i32> { read(&log).lines().map(|pid| pid.parse().unwrap()).collect() };
-    assert!(eventually(|| !terms().is_empty()));
+    assert!(becomes_true(|| !terms().is_empty()));
     let before = terms().len();
-    assert!(eventually(|| bench.server.admin().del(&bench.key)));
-    assert!(eventually(|| terms().len() > before), "it did not stand again after a loss");
+    assert!(becomes_true(|| bench.server.admin().del(&bench.key)));
+    assert!(becomes_true(|| terms().len() > before), "it did not stand again after a loss");
     // Longer than the lease and the pause after a loss, so that `lead` finds no server.
     bench.server.kill9();
     std::thread::sleep(Duration::from_secs(2));
-    assert!(eventually(|| !terms().into_iter().any(is_alive)));
+    assert!(becomes_true(|| !terms().into_iter().any(is_alive)));
     std::fs::write(&last, "").unwrap();
     bench.server.restart();
     lead.end().code(5);
@@ -41,7 +41,7 @@ fn lead_ends_by_a_signal() {
     let up = bench.file("up");
     let script = format!("echo > {}; exec sleep 600", up.display());
     let mut lead = start(bench.program(&["lead", &bench.key, "--", "sh", "-c", &script]));
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     lead.signal(nix::sys::signal::Signal::SIGTERM);
     lead.end().code(143);
     // Also where it waits for a server.
@@ -62,9 +62,9 @@ fn lead_that_was_asked_to_end_does_not_stand_again() {
     let mut command = script(&bench, "sh", text);
     command.env("JOB", job);
     let mut lead = Logged::start(command);
-    assert!(eventually(|| bench.file("log").exists()));
+    assert!(becomes_true(|| bench.file("log").exists()));
     lead.process.signal(nix::sys::signal::Signal::SIGTERM);
-    assert!(eventually(|| bench.file("up").exists()));
+    assert!(becomes_true(|| bench.file("up").exists()));
     assert!(bench.server.admin().del(&bench.key));
     lead.says("lost");
     std::fs::write(bench.file("go"), "").unwrap();
@@ -82,11 +82,11 @@ fn lead_stands_again_after_a_signal_to_reload() {
     );
     let words = ["lead", "--expiry", SHORT_LEASE, &bench.key, "--", "sh", "-c", &script];
     let mut lead = start(bench.program(&words));
-    assert!(eventually(|| log.exists()));
+    assert!(becomes_true(|| log.exists()));
     lead.signal(nix::sys::signal::Signal::SIGHUP);
-    assert!(eventually(|| bench.file("log.hup").exists()));
+    assert!(becomes_true(|| bench.file("log.hup").exists()));
     bench.server.admin().del(&bench.key);
-    assert!(eventually(|| read(&log).lines().count() == 2));
+    assert!(becomes_true(|| read(&log).lines().count() == 2));
     lead.signal(nix::sys::signal::Signal::SIGTERM);
     lead.end().code(143);
 }
@@ -117,11 +117,11 @@ fn lead_passes_to_the_next_host_when_the_first_dies() {
     };
     let leaders = || if log.exists() { read(&log) } else { String::new() };
     let mut first = host("one", SHORT_LEASE);
-    assert!(eventually(|| leaders() == "one\n"));
+    assert!(becomes_true(|| leaders() == "one\n"));
     let mut second = host("two", ENDLESS);
-    assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+    assert!(becomes_true(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     first.0.kill().unwrap();
-    assert!(eventually(|| leaders() == "one\ntwo\n"), "nobody took over: {}", leaders());
+    assert!(becomes_true(|| leaders() == "one\ntwo\n"), "nobody took over: {}", leaders());
     second.signal(nix::sys::signal::Signal::SIGTERM);
     second.end().code(143);
 }
@@ -150,7 +150,7 @@ fn lead_logs_that_it_leads_again_after_a_loss() {
     let script = format!("[ -e {0} ] && exit; echo > {0}; exec sleep 600", up.display());
     let words = ["lead", "--expiry", SHORT_LEASE, &bench.key, "-c", &script];
     let mut lead = Logged::start(bench.program(&words));
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     bench.server.admin().del(&bench.key);
     let said = lead.end().code(0).stderr_has("lost");
     assert!(said.stderr.lines().last().unwrap().contains("acquired"), "{said:?}");

@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, CommandOutput, ENDLESS, Logged, binary, eventually, json, level, output,
+    Bench, CommandOutput, ENDLESS, Logged, becomes_true, binary, json, level, output,
     path_with_server, program, read, start,
 };
 use redismutex_testkit::Server;
@@ -216,7 +216,7 @@ fn local_server_survives_who_started_it() {
     command.arg(words.get_program()).args(words.get_args()).env("PATH", path_with_server());
     command.env("REDISMUTEX_LOCAL_DIR", home.dir()).env("REDISMUTEX_SECRET", "hush");
     let run = start(command);
-    assert!(eventually(|| home.runs()));
+    assert!(becomes_true(|| home.runs()));
     let server = server_pid(&home);
     let stat = read(format!("/proc/{server}/stat").as_ref());
     let words: Vec<_> = stat.rsplit_once(") ").unwrap().1.split(' ').collect();
@@ -374,7 +374,7 @@ fn local_finds_and_stops_a_server_that_bound_a_relative_path_as_in_2_8() {
     let mut command = Command::new(redismutex_testkit::Flavor::Any.find().unwrap());
     command.args(["--unixsocket", "redis.sock", "--port", "0"]).current_dir(home.dir());
     let mut server = start(command);
-    assert!(eventually(|| home.runs()));
+    assert!(becomes_true(|| home.runs()));
     home.run("true").code(0);
     assert_eq!(servers_in(&home), 1);
     output(home.program(&["local", "stop"])).code(0);
@@ -387,7 +387,7 @@ fn local_lock_is_not_granted_twice_when_its_files_are_deleted() {
     let up = home.0.path().join("up");
     let script = format!("echo > {}; exec sleep 600", up.display());
     let held = start(home.program(&["run", "--local", "key", "--", "sh", "-c", &script]));
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     std::fs::remove_dir_all(home.dir()).unwrap();
     home.run("echo second").code(69).stdout_is("").stderr_has("local stop --force");
     drop(held);
@@ -406,7 +406,7 @@ fn stalled_server_gets_no_rival_and_is_ended_by_force() {
     kill(nix::unistd::Pid::from_raw(server), Signal::SIGSTOP).unwrap();
     let second = home.run("echo second");
     let stopped = output(home.program(&["local", "stop", "--force"]));
-    let has_survived = !eventually(|| !crate::support::is_alive(server));
+    let has_survived = !becomes_true(|| !crate::support::is_alive(server));
     if has_survived {
         kill(nix::unistd::Pid::from_raw(server), Signal::SIGKILL).unwrap();
     }
@@ -422,7 +422,7 @@ fn local_stop_names_what_is_held_and_wants_force() {
     let up = home.0.path().join("up");
     let script = format!("echo > {}; exec sleep 600", up.display());
     let _held = start(home.program(&["run", "--local", "key", "--", "sh", "-c", &script]));
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     output(home.program(&["local", "stop"])).code(2).stderr_has("key").stderr_has("--force");
     assert!(home.runs());
     output(home.program(&["local", "stop", "--force"])).code(0);

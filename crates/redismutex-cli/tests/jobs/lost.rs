@@ -3,7 +3,8 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, ENDLESS, Logged, SHORT_LEASE, eventually, held, is_alive, output, patience, read, start,
+    Bench, ENDLESS, Logged, SHORT_LEASE, becomes_true, held, is_alive, output, patience, read,
+    start,
 };
 use nix::sys::signal::Signal;
 use redismutex_testkit::proxy::Direction;
@@ -39,7 +40,7 @@ fn term_comes_before_the_server_can_grant_to_another() {
     let up = bench.file("up");
     let script = format!("echo $$ > {0}.tmp; mv {0}.tmp {0}; exec sleep 600", up.display());
     let mut holder = start(run(&bench, &proxy, &["--expiry", "4s"], &script));
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     proxy.blackhole(Direction::Both);
     // The next one asks the server itself.
     bench.assert_told_before_the_next(read(&up).trim().parse().unwrap());
@@ -55,7 +56,7 @@ fn a_command_that_does_not_obey_is_killed() {
     );
     let options = ["--expiry", SHORT_LEASE, "--kill-after", "300ms"];
     let mut holder = start(run(&bench, &proxy, &options, &script));
-    assert!(eventually(|| bench.file("up").exists() && !read(&bench.file("up")).is_empty()));
+    assert!(becomes_true(|| bench.file("up").exists() && !read(&bench.file("up")).is_empty()));
     let command: i32 = read(&bench.file("up")).trim().parse().unwrap();
     proxy.blackhole(Direction::Both);
     holder.end().code(79);
@@ -67,7 +68,7 @@ fn on_lost_kill_does_not_ask() {
     let (bench, proxy) = behind_proxy("kill");
     let options = ["--expiry", SHORT_LEASE, "--on-lost", "kill", "--kill-after", "1h"];
     let mut holder = start(run(&bench, &proxy, &options, &notes_its_end(&bench)));
-    assert!(eventually(|| bench.file("up").exists()));
+    assert!(becomes_true(|| bench.file("up").exists()));
     proxy.blackhole(Direction::Both);
     holder.end().code(79);
     assert!(!bench.file("told").exists(), "it was asked");
@@ -84,9 +85,9 @@ fn on_lost_warn_lets_it_run_and_keeps_its_code() {
     );
     let options = ["--expiry", SHORT_LEASE, "--on-lost", "warn"];
     let mut holder = Logged::start(run(&bench, &proxy, &options, &script));
-    assert!(eventually(|| bench.file("up").exists()));
+    assert!(becomes_true(|| bench.file("up").exists()));
     proxy.blackhole(Direction::Both);
-    assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
+    assert!(becomes_true(|| !bench.server.admin().exists(&bench.key)));
     holder.says("lost");
     std::fs::write(&go, "").unwrap();
     holder.end().code(5);
@@ -130,7 +131,7 @@ fn max_hold_ends_what_renewal_would_keep() {
     output(bench.run(&["--max-hold", "500ms"], &["sleep", "600"])).code(79);
     assert!(started.elapsed() >= Duration::from_millis(400));
     // The command is gone for sure, so nobody has to wait for the lease to end.
-    assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
+    assert!(becomes_true(|| !bench.server.admin().exists(&bench.key)));
 }
 
 #[test]
@@ -143,13 +144,13 @@ fn an_outage_shorter_than_the_lease_is_survived() {
         go.display()
     );
     let mut holder = start(run(&bench, &proxy, &["--expiry", "12s"], &script));
-    assert!(eventually(|| bench.file("up").exists()));
+    assert!(becomes_true(|| bench.file("up").exists()));
     proxy.cut();
     let admin = bench.server.admin();
     // A renewal was due when 8 s were left.
-    assert!(eventually(|| admin.pttl(&bench.key) < 7500));
+    assert!(becomes_true(|| admin.pttl(&bench.key) < 7500));
     proxy.heal();
-    assert!(eventually(|| admin.pttl(&bench.key) > 7500), "it was not renewed after the outage");
+    assert!(becomes_true(|| admin.pttl(&bench.key) > 7500), "it was not renewed after the outage");
     std::fs::write(&go, "").unwrap();
     holder.end().code(6);
 }
@@ -218,9 +219,9 @@ fn loss_at_max_hold_is_named_although_the_command_started_late() {
     let options = [&options[..], &["-w", patience()]].concat();
     let mut holder = start(bench.run(&options, &["sh", "-c", &script]));
     let admin = bench.server.admin();
-    assert!(eventually(|| (1..10_000).contains(&admin.pttl(&bench.key))));
+    assert!(becomes_true(|| (1..10_000).contains(&admin.pttl(&bench.key))));
     rival.release().unwrap();
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     // The server cannot say who has the key, so only the lease can tell why it ended.
     bench.server.kill9();
     holder.end().code(79).stderr_has(r#""reason":"max_hold""#);

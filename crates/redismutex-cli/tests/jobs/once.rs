@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, CommandOutput, SHORT_LEASE, eventually, exit_code, output, patience, read, start,
+    Bench, CommandOutput, SHORT_LEASE, becomes_true, exit_code, output, patience, read, start,
 };
 use std::process::Command;
 
@@ -80,7 +80,7 @@ fn killed_host_has_had_its_turn_unless_others_may_retry() {
     let flag = bench.file("flag");
     let script = format!("touch {}; exec sleep 600", flag.display());
     let host = start(once(&bench, &["--expiry", SHORT_LEASE], &script));
-    assert!(eventually(|| flag.exists()), "it does not begin");
+    assert!(becomes_true(|| flag.exists()), "it does not begin");
     host.signal(nix::sys::signal::Signal::SIGKILL);
     output(once(&bench, &[], "exit 9")).code(0);
     // The lock is free when the dead host's lease has ended.
@@ -119,7 +119,7 @@ fn repeat_runs_it_in_each_period_on_one_of_the_hosts() {
     let script = format!("echo $REDISMUTEX_DUE_AT >> {}", log.display());
     let words = ["once", "--repeat", "--every", "1s", &bench.key, "-c", &script];
     let mut hosts = [(); 2].map(|()| start(bench.program(&words)));
-    assert!(eventually(|| log.exists() && read(&log).lines().count() >= 4));
+    assert!(becomes_true(|| log.exists() && read(&log).lines().count() >= 4));
     for host in &mut hosts {
         host.signal(nix::sys::signal::Signal::SIGTERM);
         // It may have come while the command ran.
@@ -139,12 +139,12 @@ fn repeat_keeps_nothing_of_the_runs_before() {
     let words = ["once", "--repeat", "--every", "250ms", &bench.key, "-c", &script];
     let host = start(bench.program(&words));
     let open = || std::fs::read_dir(format!("/proc/{}/fd", host.pid())).unwrap().count();
-    let runs = |count| eventually(|| log.exists() && read(&log).lines().count() >= count);
+    let runs = |count| becomes_true(|| log.exists() && read(&log).lines().count() >= count);
     assert!(runs(2));
     let early = open();
     // A run that is under way has a few of its own, so more runs follow than it could hide.
     assert!(runs(22));
-    assert!(eventually(|| open() <= early), "{early} descriptors became {}", open());
+    assert!(becomes_true(|| open() <= early), "{early} descriptors became {}", open());
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn stall_after_the_job_has_ended_is_no_loss_as_with_run() {
         start(command)
     });
     let flags = ["run", "once"].map(|name| bench.file(name));
-    assert!(eventually(|| flags.iter().all(|flag| flag.exists())));
+    assert!(becomes_true(|| flags.iter().all(|flag| flag.exists())));
     let stall = bench.server.pause();
     flags.iter().for_each(|flag| std::fs::remove_file(flag).unwrap());
     // The jobs' leases end meanwhile.

@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, CommandOutput, Logged, Terminal, await_renewal, eventually, is_alive, output, parent,
+    Bench, CommandOutput, Logged, Terminal, await_renewal, becomes_true, is_alive, output, parent,
     read, script, start,
 };
 use nix::sys::signal::{Signal, kill, killpg};
@@ -66,7 +66,7 @@ impl Service {
     /// Waits for the first line of a file.
     fn pid_in(&self, name: &str) -> i32 {
         let file = self.bench.file(name);
-        assert!(eventually(|| file.exists() && read(&file).contains('\n')), "no {name}");
+        assert!(becomes_true(|| file.exists() && read(&file).contains('\n')), "no {name}");
         read(&file).lines().next().unwrap().parse().unwrap()
     }
 
@@ -78,7 +78,7 @@ impl Service {
 
     /// Closes connections until `is_done`. A mutex reuses a login for a second.
     fn reconnect_until(&self, is_done: impl Fn() -> bool) {
-        assert!(eventually(|| {
+        assert!(becomes_true(|| {
             self.close_connections();
             std::thread::sleep(Duration::from_millis(100));
             is_done()
@@ -126,7 +126,7 @@ fn top_and_the_exporter_log_in() {
     exporter.says("/metrics");
     let said = exporter.said();
     let address = said.split("http://").nth(1).unwrap().split('/').next().unwrap();
-    assert!(eventually(|| {
+    assert!(becomes_true(|| {
         let mut connection = TcpStream::connect(address).unwrap();
         connection.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
         std::io::read_to_string(connection).unwrap().contains("\nredismutex_up 1")
@@ -312,7 +312,7 @@ fn no_fetch_outlives_the_program() {
         let pids = [service.pid_in("fetch"), service.pid_in("inner")];
         leader.signal(signal);
         leader.end().code(128 + signal as i32);
-        assert!(eventually(|| !pids.into_iter().any(is_alive)));
+        assert!(becomes_true(|| !pids.into_iter().any(is_alive)));
     }
 }
 
@@ -330,7 +330,7 @@ fn killed_watcher_fails_the_fetch_and_leaves_nothing() {
     let fetch = service.pid_in("fetch");
     kill(Pid::from_raw(parent(fetch)), Signal::SIGKILL).unwrap();
     run.end().code(69).stderr_has("the process that watches it was killed");
-    assert!(eventually(|| !is_alive(fetch)));
+    assert!(becomes_true(|| !is_alive(fetch)));
 }
 
 #[test]
@@ -351,7 +351,7 @@ mod timed {
 
     /// Opens the gate, and checks that the fetch was still there to pass it.
     fn assert_fetch_survived(service: &Service, fetch: i32) {
-        assert!(eventually(|| !is_alive(service.pid_in("job"))));
+        assert!(becomes_true(|| !is_alive(service.pid_in("job"))));
         assert!(is_alive(fetch));
         service.remove("slow");
     }
@@ -382,7 +382,7 @@ mod timed {
         let text = "eval \"$(redismutex hold --expiry $SHORT_LEASE --password-command \"$FETCH\" \
                     $K)\" && eval \"$PAUSE\"";
         let mut shell = start(service.script(fetch, text));
-        assert!(eventually(|| service.bench.file("up").exists()));
+        assert!(becomes_true(|| service.bench.file("up").exists()));
         service.reconnect_until(|| service.bench.file("later").exists());
         await_renewal(&service.admin, &service.bench.key);
         service.touch("go");

@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Logged, await_renewal, eventually, output, patience, script, start};
+use crate::support::{Bench, Logged, await_renewal, becomes_true, output, patience, script, start};
 use std::time::Duration;
 
 const OLD: &str = "old";
@@ -60,7 +60,7 @@ fn wait_covers_a_password_that_changes_meanwhile() {
     change.admin.cmd(&["SET", key, "other", "PX", "600000"]);
     let mut waiter = change.waiter();
     change.on_the_server();
-    assert!(eventually(|| change.admin.info("errorstats", "errorstat_WRONGPASS").is_some()));
+    assert!(becomes_true(|| change.admin.info("errorstats", "errorstat_WRONGPASS").is_some()));
     // It must not give up.
     std::thread::sleep(Duration::from_secs(2));
     change.in_the_file();
@@ -73,7 +73,7 @@ fn password_from_a_pipe_outlasts_a_connection() {
     let Change { bench, admin } = Change::begin("pipe");
     let text = "redismutex run --expiry $SHORT_LEASE --password-file <(echo old) $K -c \"$PAUSE\"";
     let mut run = start(script(&bench, "bash", text));
-    assert!(eventually(|| bench.file("up").exists()));
+    assert!(becomes_true(|| bench.file("up").exists()));
     admin.cmd(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     await_renewal(&admin, &bench.key);
     std::fs::write(bench.file("go"), "").unwrap();
@@ -86,7 +86,7 @@ fn password_that_a_named_pipe_tells_once_serves_all_connections() {
     let text = "mkfifo $D/fifo; (echo old > $D/fifo) & \
                 redismutex run --expiry $SHORT_LEASE --password-file $D/fifo $K -c \"$PAUSE\"";
     let mut run = start(script(&bench, "bash", text));
-    assert!(eventually(|| bench.file("up").exists()));
+    assert!(becomes_true(|| bench.file("up").exists()));
     await_renewal(&admin, &bench.key);
     std::fs::write(bench.file("go"), "").unwrap();
     run.end().code(0);
@@ -124,6 +124,6 @@ fn repeat_outlasts_a_password_that_changes_between_two_runs() {
     repeat.says("WRONGPASS");
     std::fs::remove_file(bench.file("ran")).unwrap();
     change.in_the_file();
-    assert!(eventually(|| bench.file("ran").exists()));
+    assert!(becomes_true(|| bench.file("ran").exists()));
     repeat.terminate();
 }

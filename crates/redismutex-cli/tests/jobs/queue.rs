@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, ENDLESS, SHORT_LEASE, eventually, output, patience, read, start};
+use crate::support::{Bench, ENDLESS, SHORT_LEASE, becomes_true, output, patience, read, start};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -11,10 +11,10 @@ fn a_waiter_outlives_a_restart_of_the_server() {
     let held = bench.hold(&["--expiry", SHORT_LEASE]);
     let mut waiter =
         start(bench.run(&["-w", patience(), "--expiry", SHORT_LEASE], &["echo", "mine"]));
-    assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+    assert!(becomes_true(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     bench.server.restart();
     // The holder has put its lock back by then, and gives it to the waiter.
-    assert!(eventually(|| bench.server.admin().exists(&bench.key)));
+    assert!(becomes_true(|| bench.server.admin().exists(&bench.key)));
     drop(held);
     waiter.end().code(0).stdout_is("mine\n");
 }
@@ -24,7 +24,7 @@ fn a_waiter_that_is_killed_is_passed_over() {
     let bench = Bench::new("dead");
     let mut held = bench.hold(&["--expiry", ENDLESS]);
     let mut first = start(bench.run(&["--expiry", ENDLESS], &["true"]));
-    assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+    assert!(becomes_true(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     let admin = bench.server.admin();
     let entries = admin.cmd(&["ZRANGE", &admin.keys_matching("*queue")[0], "0", "0"]);
     let entry = entries.parts()[0].text().unwrap();
@@ -32,7 +32,7 @@ fn a_waiter_that_is_killed_is_passed_over() {
     first.0.kill().unwrap();
     first.0.wait().unwrap();
     // A server that reads the EOF and the release in one round still counts the subscriber.
-    assert!(eventually(|| admin.cmd(&["PUBSUB", "NUMSUB", channel]).parts()[1].int() == Some(0)));
+    assert!(becomes_true(|| admin.cmd(&["PUBSUB", "NUMSUB", channel]).parts()[1].int() == Some(0)));
     let mut second = start(bench.run(&["-w", patience()], &["echo", "second"]));
     held.process.signal(Signal::SIGTERM);
     held.process.end().code(143);
@@ -56,7 +56,7 @@ fn release_by_force_hands_it_to_the_next_in_line() {
     let bench = Bench::new("next");
     let _held = bench.hold(&["--expiry", ENDLESS]);
     let mut waiter = start(bench.run(&["-w", patience()], &["echo", "mine"]));
-    assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+    assert!(becomes_true(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     output(bench.program(&["release", "--force", "--yes", &bench.key])).code(0);
     waiter.end().code(0).stdout_is("mine\n");
 }

@@ -3,7 +3,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Logged, eventually, script};
+use crate::support::{Bench, Logged, becomes_true, script};
 use redismutex_testkit::Admin;
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -76,7 +76,7 @@ impl Waiting {
         );
         let process = Logged::start(script(&bench, "bash", &text));
         let waiting = Self { bench, admin, process };
-        assert!(eventually(|| waiting.has_asked()));
+        assert!(becomes_true(|| waiting.has_asked()));
         waiting
     }
 
@@ -90,7 +90,7 @@ impl Waiting {
     fn refuse(&self) -> Instant {
         let began = Instant::now();
         self.admin.cmd(&["ACL", "DELUSER", "app"]);
-        assert!(eventually(|| self.admin.info("errorstats", "errorstat_WRONGPASS").is_some()));
+        assert!(becomes_true(|| self.admin.info("errorstats", "errorstat_WRONGPASS").is_some()));
         began
     }
 }
@@ -120,7 +120,7 @@ fn user_that_is_missing_for_a_moment_ends_no_command() {
         waiting.refuse();
         std::thread::sleep(Duration::from_millis(2_500));
         add_user(&waiting.admin, "old");
-        assert!(eventually(|| waiting.has_asked()));
+        assert!(becomes_true(|| waiting.has_asked()));
     });
 }
 
@@ -143,7 +143,7 @@ fn lasting_refusal_ends_a_command_unless_its_password_can_change() {
                 assert_eq!(error.kind(), ErrorKind::BrokenPipe);
             }
         });
-        assert!(eventually(|| waiting.has_asked()));
+        assert!(becomes_true(|| waiting.has_asked()));
     });
 }
 
@@ -185,5 +185,5 @@ fn repeat_outlasts_a_change_of_the_password() {
     admin.cmd(&["ACL", "SETUSER", "app", "resetpass", ">new"]);
     // That is more than one period needs.
     let scripts = Some(admin.calls("evalsha").unwrap_or(0) + 10);
-    assert!(eventually(|| admin.calls("evalsha") > scripts));
+    assert!(becomes_true(|| admin.calls("evalsha") > scripts));
 }

@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Running, eventually, output, program, read};
+use crate::support::{Bench, Running, becomes_true, output, program, read};
 use nix::sys::signal::Signal;
 use redismutex_testkit::{Sentinels, Server};
 use std::time::{Duration, Instant};
@@ -64,18 +64,18 @@ fn durations_have_the_same_forms_in_flags_and_urls() {
 fn repeat_waits_for_the_next_time_of_its_line() {
     let bench = Bench::new("first");
     let host = repeat(&bench, &["--cron", YEARLY], "touch ran");
-    assert!(eventually(|| bench.file("ran").exists() || logged(&bench, "too late") == 1));
+    assert!(becomes_true(|| bench.file("ran").exists() || logged(&bench, "too late") == 1));
     assert!(!bench.file("ran").exists());
     drop(host);
     let _host = repeat(&bench, &["--cron", YEARLY, "--max-late", "53w"], "touch ran");
-    assert!(eventually(|| bench.file("ran").exists()));
+    assert!(becomes_true(|| bench.file("ran").exists()));
 }
 
 #[test]
 fn repeat_runs_the_times_after_its_start() {
     let bench = Bench::new("seconds");
     let _host = repeat(&bench, &["--cron", "* * * * * *"], "echo ran >&2");
-    assert!(eventually(|| logged(&bench, "ran\n") >= 2));
+    assert!(becomes_true(|| logged(&bench, "ran\n") >= 2));
     assert_eq!(logged(&bench, "this period's run"), 0);
 }
 
@@ -133,18 +133,18 @@ fn skipped_run_is_logged_with_its_key_and_holder() {
 fn repeat_logs_a_failed_run_and_pauses_before_it_retries() {
     let bench = Bench::new("pause");
     let mut host = repeat(&bench, &["--every", "3285d", "--retry", "3"], "echo try >&2; exit 7");
-    assert!(eventually(|| logged(&bench, "try\n") > 0));
+    assert!(becomes_true(|| logged(&bench, "try\n") > 0));
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(logged(&bench, "try\n"), 1);
     let line = format!("the run of {:?} failed with exit code 7", bench.key);
-    assert!(eventually(|| logged(&bench, &line) == 1));
+    assert!(becomes_true(|| logged(&bench, &line) == 1));
     host.signal(Signal::SIGTERM);
     host.end().code(143);
 
     let began = Instant::now();
     let options = ["--every", "3285d", "--retry", "3", "--retry-delay", "400ms"];
     let _host = repeat(&bench, &options, "exit 7");
-    assert!(eventually(|| logged(&bench, &line) == 3));
+    assert!(becomes_true(|| logged(&bench, &line) == 3));
     assert!(began.elapsed() >= Duration::from_millis(800));
 }
 
@@ -152,5 +152,5 @@ fn repeat_logs_a_failed_run_and_pauses_before_it_retries() {
 fn repeat_logs_periods_that_went_by_during_a_run() {
     let bench = Bench::new("overrun");
     let _host = repeat(&bench, &["--every", "200ms"], "test -e ran || sleep 0.5; touch ran");
-    assert!(eventually(|| logged(&bench, "skipped the runs") > 0));
+    assert!(becomes_true(|| logged(&bench, "skipped the runs") > 0));
 }

@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Logged, call, document, eventually, program_at, start};
+use crate::support::{Bench, Logged, becomes_true, call, document, program_at, start};
 use redismutex_testkit::Proxy;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use std::time::Duration;
@@ -100,7 +100,7 @@ fn recipes_with_a_password_file_outlast_its_rotation() {
         rotate(&admin, "new");
         let more = ["--password-file", file.to_str().unwrap(), "-c", "echo ran"];
         let mut job = start(bench.program(&[&recipe[..], &more].concat()));
-        assert!(eventually(|| admin.info("errorstats", "errorstat_WRONGPASS").is_some()));
+        assert!(becomes_true(|| admin.info("errorstats", "errorstat_WRONGPASS").is_some()));
         std::fs::write(&file, "new").unwrap();
         job.end().code(0).stdout_is("ran\n");
     }
@@ -115,13 +115,13 @@ fn former_leader_outlasts_a_rotation_in_which_the_file_is_missing() {
     let job = format!("echo > {}; exec sleep 600", bench.file("up").display());
     let more = ["--expiry", "3", "--password-file", file.to_str().unwrap(), "-c", &job];
     let mut leader = Logged::start(bench.program(&[&leader_recipe()[..], &more].concat()));
-    assert!(eventually(|| std::fs::remove_file(bench.file("up")).is_ok()));
+    assert!(becomes_true(|| std::fs::remove_file(bench.file("up")).is_ok()));
     std::fs::remove_file(&file).unwrap();
     rotate(&admin, "new");
     leader.says("lost");
     std::thread::sleep(Duration::from_secs(2));
     std::fs::write(&file, "new").unwrap();
-    assert!(eventually(|| bench.file("up").exists()));
+    assert!(becomes_true(|| bench.file("up").exists()));
     leader.terminate();
 }
 
@@ -137,7 +137,7 @@ fn services_outlast_misrouted_scripts_only_if_those_have_worked() {
     let repeat = ["once", "--repeat", "--every", "1s"];
     let mut services = [service(&["lead"], "standby"), service(&repeat, "job")];
     services[0].says("waiting for");
-    assert!(eventually(|| bench.file("job").exists()));
+    assert!(becomes_true(|| bench.file("job").exists()));
     let scripts = Matcher::command("EVALSHA").or(Matcher::command("EVAL"));
     let refusal = proxy.rule(Rule::when(scripts).then(Action::Refuse(MISROUTED)));
     services.iter().for_each(|service| service.says("non local key"));
@@ -146,6 +146,6 @@ fn services_outlast_misrouted_scripts_only_if_those_have_worked() {
     refusal.remove();
     admin.del("standby");
     assert_eq!(services[0].end().code, 0);
-    assert!(eventually(|| bench.file("standby").exists() && bench.file("job").exists()));
+    assert!(becomes_true(|| bench.file("standby").exists() && bench.file("job").exists()));
     services[1].terminate();
 }

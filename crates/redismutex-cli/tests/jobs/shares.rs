@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, eventually, is_alive, output, program, script, start};
+use crate::support::{Bench, becomes_true, is_alive, output, program, script, start};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -20,7 +20,7 @@ fn a_semaphore_admits_up_to_its_limit_and_says_why_not_more() {
 
     let mut next = start(bench.run(&["--limit", "3", "--label", "next"], &["echo", "in"]));
     let inspect = || output(bench.program(&["inspect", &bench.key])).stdout;
-    assert!(eventually(|| inspect().contains("next")));
+    assert!(becomes_true(|| inspect().contains("next")));
     first.process.signal(Signal::SIGTERM);
     next.end().code(0).stdout_is("in\n");
     assert!(is_alive(second.command));
@@ -32,7 +32,7 @@ fn readers_run_together_and_do_not_overtake_a_writer() {
     let readers = [bench.hold(&["-s"]), bench.hold(&["--shared"])];
     output(bench.run(&["-n"], &["true"])).code(1).stderr_has("(2 readers)");
     let mut writer = start(bench.run(&["--label", "writer"], &["true"]));
-    assert!(eventually(|| {
+    assert!(becomes_true(|| {
         output(bench.program(&["inspect", &bench.key])).stdout.contains("writer")
     }));
     output(bench.run(&["-n", "-s"], &["true"])).code(1).stderr_has("others are ahead in line");

@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, ENDLESS, Logged, SHORT_LEASE, eventually, is_alive, read, start};
+use crate::support::{Bench, ENDLESS, Logged, SHORT_LEASE, becomes_true, is_alive, read, start};
 use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 
 const FLAG: &str = "--signal-command-only";
@@ -30,7 +30,7 @@ impl Service {
         command.args([FLAG, &bench.key, "sh", "service", "master"]).current_dir(bench.dir.path());
         let run = Logged::start(command);
         let pids = ["master.pid", "worker.pid"].map(|name| {
-            assert!(eventually(|| bench.file(name).exists()));
+            assert!(becomes_true(|| bench.file(name).exists()));
             read(&bench.file(name)).trim().parse().unwrap()
         });
         Self { run, bench, pids }
@@ -42,7 +42,7 @@ impl Service {
 
     fn signal(&self, signal: Signal) {
         self.run.process.signal(signal);
-        assert!(eventually(|| self.log("master").contains(signal.as_str())));
+        assert!(becomes_true(|| self.log("master").contains(signal.as_str())));
     }
 
     fn exit(&self, who: &str) {
@@ -58,7 +58,7 @@ fn worker_gets_no_signal_until_it_outlives_the_command() {
         assert_eq!(service.log("master"), format!("{stop}\nSIGHUP\nSIGUSR1\nSIGUSR2\n"));
         assert_eq!(service.log("worker"), "");
         service.exit("master");
-        assert!(eventually(|| service.log("worker") == "SIGTERM\n"));
+        assert!(becomes_true(|| service.log("worker") == "SIGTERM\n"));
         assert!(service.bench.server.admin().exists(&service.bench.key));
         service.exit("worker");
         service.run.end();
@@ -81,7 +81,7 @@ fn graceful_stop_leaves_no_process_however_it_ends() {
         service.signal(SIGUSR1);
         assert!(service.pids.into_iter().all(is_alive));
         ending(&service);
-        assert!(eventually(|| !service.pids.into_iter().any(is_alive)));
+        assert!(becomes_true(|| !service.pids.into_iter().any(is_alive)));
         service.run.end();
     }
 }
@@ -91,10 +91,10 @@ fn repeat_goes_on_after_a_reload() {
     let mut service = Service::start(&["once", "--repeat", "--every", "1s"]);
     service.signal(SIGHUP);
     service.exit("worker");
-    assert!(eventually(|| !is_alive(service.pids[1])));
+    assert!(becomes_true(|| !is_alive(service.pids[1])));
     service.exit("master");
     for name in ["master.pid", "worker.pid"] {
-        assert!(eventually(|| service.bench.file(name).exists()));
+        assert!(becomes_true(|| service.bench.file(name).exists()));
     }
     service.signal(SIGTERM);
     service.exit("worker");
@@ -109,7 +109,7 @@ fn waiter_survives_a_reload() {
         let held = bench.hold(&[]);
         let mut waiter =
             start(bench.program(&[words, &[FLAG, &bench.key, "-c", "exit 7"]].concat()));
-        assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+        assert!(becomes_true(|| !bench.server.admin().keys_matching("*queue").is_empty()));
         RELOADS.into_iter().for_each(|signal| waiter.signal(signal));
         held.process.signal(SIGTERM);
         waiter.end().code(7);
@@ -140,7 +140,7 @@ fn standby_without_the_flag_names_the_signal_that_ends_it() {
     };
     for signal in RELOADS {
         let queued = standby();
-        assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+        assert!(becomes_true(|| !bench.server.admin().keys_matching("*queue").is_empty()));
         end(queued, signal);
     }
     bench.server.kill9();
@@ -173,7 +173,7 @@ fn deployment_line_of_the_manual_gives_a_wrapped_tool_one_term() {
     let mut command = bench.run_words(&line.unwrap().split(' ').collect::<Vec<_>>());
     command.current_dir(bench.dir.path());
     let mut job = start(command);
-    assert!(eventually(|| bench.file("ready").exists() && bench.file("wrapped").exists()));
+    assert!(becomes_true(|| bench.file("ready").exists() && bench.file("wrapped").exists()));
     job.signal(SIGTERM);
     job.end().stdout_is("TERM\n");
 }

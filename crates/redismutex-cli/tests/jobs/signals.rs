@@ -3,8 +3,8 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, ENDLESS, UNHURRIED, binary, eventually, granted_after_the_end, is_alive, output, parent,
-    read, slow_to_end, start, without_proc,
+    Bench, ENDLESS, UNHURRIED, becomes_true, binary, granted_after_the_end, is_alive, output,
+    parent, read, slow_to_end, start, without_proc,
 };
 use nix::sys::signal::Signal;
 use std::process::Command;
@@ -23,7 +23,7 @@ fn a_signal_ends_the_wait_and_leaves_nothing_in_the_queue() {
         (Signal::SIGUSR2, 140),
     ] {
         let mut waiter = start(bench.run(&[], &["true"]));
-        assert!(eventually(|| bench.server.admin().keys_matching("*queue").len() == 1));
+        assert!(becomes_true(|| bench.server.admin().keys_matching("*queue").len() == 1));
         waiter.signal(signal);
         waiter.end().code(code);
         assert!(bench.server.admin().keys_matching("*queue").is_empty(), "{signal} left a waiter");
@@ -48,7 +48,7 @@ fn each_signal_reaches_the_command_once() {
             log.display()
         );
         let mut held = bench.hold_with(&[], &body).process;
-        assert!(eventually(|| log.exists()));
+        assert!(becomes_true(|| log.exists()));
         held.signal(signal);
         held.end().code(7);
         assert_eq!(read(&log), format!("ready\n{name}\n"));
@@ -77,13 +77,13 @@ fn without_a_terminal_the_whole_group_of_the_command_hears_it() {
     command.arg("-w").arg(run.get_program()).args(run.get_args());
     command.env("REDISMUTEX_URL", bench.server.url());
     let _outer = start(command);
-    assert!(eventually(|| file.exists() && !read(&file).trim().is_empty()));
+    assert!(becomes_true(|| file.exists() && !read(&file).trim().is_empty()));
     let grandchild: i32 = read(&file).trim().parse().unwrap();
     // The one whose grandchild it is.
     let ours = parent(parent(grandchild));
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(ours), Signal::SIGTERM).unwrap();
-    assert!(eventually(|| !is_alive(grandchild)), "what the shell had started lives on");
-    assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
+    assert!(becomes_true(|| !is_alive(grandchild)), "what the shell had started lives on");
+    assert!(becomes_true(|| !bench.server.admin().exists(&bench.key)));
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn processes_that_ignore_term_are_killed_before_the_release() {
         file.display()
     );
     let mut run = start(bench.run(&["--kill-after", "300ms"], &["sh", "-c", &body]));
-    assert!(eventually(|| file.exists()));
+    assert!(becomes_true(|| file.exists()));
     run.signal(Signal::SIGTERM);
     run.end().code(143);
     let stubborn = read(&file).trim().parse().unwrap();
@@ -151,7 +151,7 @@ fn signal_to_the_whole_group_reaches_the_command_once() {
         shell.args(["-c", &script, "bash"]).arg(run.get_program()).args(run.get_args());
         shell.env("REDISMUTEX_URL", bench.server.url());
         let took = Duration::from_micros(output(shell).stdout.trim().parse().unwrap());
-        assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
+        assert!(becomes_true(|| !bench.server.admin().exists(&bench.key)));
         // If the sender stalls for `SAME_SIGNAL_WINDOW` between its calls, each is a new signal.
         let most = if took < Duration::from_millis(50) { 1 } else { calls };
         let terms = read(&bench.file("log")).matches("TERM").count();
@@ -176,7 +176,7 @@ fn every_signal_that_can_be_caught_is_passed_on() {
         let script = format!("trap 'exit 9' {name}; echo > {}; while :; do sleep 0.02; done", "$0");
         let up = bench.file(&format!("up-{name}"));
         let mut run = start(bench.run(&[], &["bash", "-c", &script, up.to_str().unwrap()]));
-        assert!(eventually(|| up.exists()));
+        assert!(becomes_true(|| up.exists()));
         let pid = run.pid().to_string();
         std::process::Command::new("bash")
             .args(["-c", &format!("kill -{name} {pid}")])
@@ -209,7 +209,7 @@ fn program_dies_of_the_signal_that_ended_the_command() {
     }
     let _held = bench.hold(&[]);
     let waiter = start(bench.run(&[], &["true"]));
-    assert!(eventually(|| bench.server.admin().keys_matching("*queue").len() == 1));
+    assert!(becomes_true(|| bench.server.admin().keys_matching("*queue").len() == 1));
     waiter.signal(Signal::SIGINT);
     let mut waiter = waiter;
     assert_eq!(waiter.end().status.signal(), Some(2));
@@ -238,7 +238,7 @@ fn blocked_signals_of_the_caller_do_not_hang_the_program() {
     // And redismutex hears the signal all the same.
     let _held = bench.hold(&[]);
     let mut waiter = start(with_signals(block, &bench.run(&[], &["true"]), &url));
-    assert!(eventually(|| bench.server.admin().keys_matching("*queue").len() == 1));
+    assert!(becomes_true(|| bench.server.admin().keys_matching("*queue").len() == 1));
     waiter.signal(Signal::SIGTERM);
     waiter.end().code(143);
 }
@@ -289,6 +289,6 @@ fn a_signal_that_comes_with_the_grant_still_ends_it() {
         use std::os::unix::process::ExitStatusExt as _;
         let ended = said.status.code() == Some(143) || said.status.signal() == Some(15);
         assert!(ended, "after {round} ms: {said:?}");
-        assert!(eventually(|| !bench.server.admin().exists(&bench.key)), "after {round} ms");
+        assert!(becomes_true(|| !bench.server.admin().exists(&bench.key)), "after {round} ms");
     }
 }

@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, Logged, SHORT_LEASE, Terminal, UNHURRIED, binary, eventually, exit_code,
+    Bench, Logged, SHORT_LEASE, Terminal, UNHURRIED, becomes_true, binary, exit_code,
     granted_after_the_end, is_alive, on_terminal, output, read, slow_to_end,
 };
 use nix::fcntl::OFlag;
@@ -84,7 +84,7 @@ fn a_status_descriptor_hears_of_the_wait_on_a_terminal_too() {
     shell.args(["-c", &line]).env("REDISMUTEX_URL", bench.server.url());
     let mut shell = Terminal::start(&shell);
     shell.shows("\x1b[2mwaiting");
-    assert!(eventually(|| read(&file).contains("web-3")));
+    assert!(becomes_true(|| read(&file).contains("web-3")));
     held.process.signal(Signal::SIGTERM);
     shell.ends(0);
     let told = read(&file);
@@ -101,7 +101,7 @@ fn control_c_in_a_wait_for_a_free_lock_takes_the_line_away() {
     waiter.shows("\x1b[?7l");
     waiter.press(b"\x03");
     waiter.ends(130);
-    assert!(eventually(|| waiter.shown().ends_with("\r\x1b[K")), "{:?}", waiter.shown());
+    assert!(becomes_true(|| waiter.shown().ends_with("\r\x1b[K")), "{:?}", waiter.shown());
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn control_c_while_waiting_gives_130_and_leaves_the_queue() {
     let bench = Bench::new("ctrl-c");
     let _held = bench.hold(&[]);
     let mut waiter = Terminal::start(&bench.run(&[], &["true"]));
-    assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+    assert!(becomes_true(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     waiter.press(b"\x03");
     waiter.ends(130);
     assert!(bench.server.admin().keys_matching("*queue").is_empty());
@@ -157,7 +157,7 @@ fn control_s_holds_up_neither_start_nor_end() {
     std::thread::sleep(Duration::from_millis(1100));
     held.process.signal(Signal::SIGTERM);
     held.process.end().code(143);
-    assert!(eventually(|| up.exists()), "the command never began");
+    assert!(becomes_true(|| up.exists()), "the command never began");
     assert!(bench.server.admin().del(&bench.key));
     waiter.ends(79);
 }
@@ -176,12 +176,12 @@ fn control_z_stops_the_job_and_fg_goes_on() {
     shell.args(["--norc", "--noediting", "-i"]).env("REDISMUTEX_URL", bench.server.url());
     let mut shell = Terminal::start(&shell);
     shell.press(line.as_bytes());
-    assert!(eventually(|| pid.exists() && !read(&pid).is_empty()));
+    assert!(becomes_true(|| pid.exists() && !read(&pid).is_empty()));
     shell.press(b"\x1a");
     shell.shows("Stopped");
     // On a busy machine the command may be the last to stop, and would read what is typed.
     let stat = format!("/proc/{}/stat", read(&pid).trim());
-    assert!(eventually(|| read(stat.as_ref()).contains(") T ")));
+    assert!(becomes_true(|| read(stat.as_ref()).contains(") T ")));
     shell.press(b"fg\n");
     shell.press(b"hello\n");
     shell.shows("[hello]");
@@ -207,10 +207,10 @@ fn the_end_of_the_terminal_is_passed_on_to_the_command() {
         .unwrap();
     let mut leader = on_terminal(&bench.run(&[], &["sh", "-c", &script]), &slave);
     drop(slave);
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     let command: i32 = read(&up).trim().parse().unwrap();
     drop(terminal);
-    assert!(eventually(|| leader.try_wait().unwrap().is_some()), "it runs on without a terminal");
+    assert!(becomes_true(|| leader.try_wait().unwrap().is_some()), "it runs on without a terminal");
     assert_eq!(exit_code(leader.wait().unwrap()), Some(129));
     assert!(!is_alive(command) && !bench.server.admin().exists(&bench.key));
 }
@@ -261,7 +261,7 @@ fn release_by_force_takes_it_from_nobody_else_than_was_shown() {
         ask.press(b"y\n");
         ask.shows("changed hands");
         assert!(admin.exists(&bench.key), "nobody was asked about this one");
-        assert!(eventually(|| ask.shown().matches("[y/N]").count() == 2), "{:?}", ask.shown());
+        assert!(becomes_true(|| ask.shown().matches("[y/N]").count() == 2), "{:?}", ask.shown());
         ask.press(answer.as_bytes());
         ask.ends(code);
         assert_eq!(admin.exists(&bench.key), stays, "{answer:?}");
@@ -289,7 +289,7 @@ fn loss_on_a_terminal_ends_all_processes_of_the_command() {
         shell.env(name, value.unwrap_or_default());
     }
     let shell = Terminal::start(&shell);
-    assert!(eventually(|| up.exists()), "{:?}", shell.shown());
+    assert!(becomes_true(|| up.exists()), "{:?}", shell.shown());
     assert!(bench.server.admin().del(&bench.key));
     shell.shows("ended with 79");
     for pid in read(&file).lines() {

@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    CommandOutput, Logged, SHORT_LEASE, eventually, output, program, read, start,
+    CommandOutput, Logged, SHORT_LEASE, becomes_true, output, program, read, start,
 };
 use redismutex_testkit::server::Port;
 use redismutex_testkit::{Flavor, Server, patient};
@@ -175,7 +175,7 @@ fn plain_sentinel_names_a_tls_primary_by_its_address() {
     let mut sentinel = Command::new(server);
     sentinel.args([&files.path("sentinel.conf"), "--sentinel"]).current_dir(&files.0);
     let _sentinel = start(sentinel);
-    assert!(eventually(|| TcpStream::connect(("127.0.0.1", port)).is_ok()));
+    assert!(becomes_true(|| TcpStream::connect(("127.0.0.1", port)).is_ok()));
     let inspect = |url: String| {
         let url = format!("{url}&sentinel_ssl=false&ssl_ca_certs={}", files.path("ca.pem"));
         output(program(&["inspect", "--url", &url, "k"]))
@@ -205,7 +205,7 @@ fn outlasts(service: &str, source: &str, file: &str, fault: fn(&Certificates) ->
     command.env("SSL_CERT_FILE", "ca.pem").env_remove("SSL_CERT_DIR").current_dir(&files.0);
     let mut running = Logged::start(command);
     let [ran, path] = ["ran", file].map(|name| files.0.path().join(name));
-    assert!(eventually(|| ran.exists()));
+    assert!(becomes_true(|| ran.exists()));
 
     let sound = read(&path);
     match fault(&files) {
@@ -220,10 +220,10 @@ fn outlasts(service: &str, source: &str, file: &str, fault: fn(&Certificates) ->
         assert!(running.process.0.try_wait().unwrap().is_none(), "{service} has exited");
         running.said().lines().any(|line| line.contains("retrying") && line.contains(file))
     };
-    assert!(eventually(is_retrying));
+    assert!(becomes_true(is_retrying));
     std::fs::remove_file(&ran).unwrap();
     std::fs::write(&path, sound).unwrap();
-    assert!(eventually(|| ran.exists()));
+    assert!(becomes_true(|| ran.exists()));
     running.terminate();
 }
 

@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{SHORT_LEASE, eventually, output, patience, program, start};
+use crate::support::{SHORT_LEASE, becomes_true, output, patience, program, start};
 use redismutex_testkit::{Cluster, Sentinels, Server, random_key_named};
 use std::process::Command;
 
@@ -22,15 +22,15 @@ fn every_command_works(urls: &str) {
     let up = dir.path().join("up");
     let job = format!("echo > {}; exec sleep 600", up.display());
     let mut holder = start(command(&["run", "--expiry", SHORT_LEASE, &key, "-c", &job]));
-    assert!(eventually(|| up.exists()), "the holder does not begin");
+    assert!(becomes_true(|| up.exists()), "the holder does not begin");
     let is_busy = || {
         output(command(&["run", "--nonblock", "-E", "75", &key, "--", "true"])).status.code()
             == Some(75)
     };
-    assert!(eventually(is_busy), "the lock is not busy");
+    assert!(becomes_true(is_busy), "the lock is not busy");
     output(command(&["release", "--force", "--yes", &key])).code(0);
     output(command(&["run", "--wait", patience(), &key, "--", "true"])).code(0);
-    assert!(eventually(|| holder.0.try_wait().unwrap().is_some()), "it goes on without the lock");
+    assert!(becomes_true(|| holder.0.try_wait().unwrap().is_some()), "it goes on without the lock");
 }
 
 #[test]

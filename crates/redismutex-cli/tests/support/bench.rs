@@ -1,6 +1,6 @@
 //! The fixture of most tests: a private server, and the program set up to use it.
 
-use super::{Running, eventually, is_ending, output, patience, program_at, read, start};
+use super::{Running, becomes_true, is_ending, output, patience, program_at, read, start};
 use redismutex_testkit::{Server, random_key_named};
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -56,7 +56,7 @@ impl Bench {
         let flag = self.file(&format!("held-{}", random_key_named("n")));
         let script = format!("echo $$ > {0}.tmp; mv {0}.tmp {0}; {body}", flag.display());
         let mut process = start(self.run(options, &["sh", "-c", &script]));
-        if !eventually(|| flag.exists()) {
+        if !becomes_true(|| flag.exists()) {
             let output = process.end();
             panic!("the holder did not begin: {output:?}");
         }

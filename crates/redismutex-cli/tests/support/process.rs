@@ -1,6 +1,6 @@
 //! Child processes that end with their test, and the state of other processes.
 
-use super::{CommandOutput, eventually, read};
+use super::{CommandOutput, becomes_true, read};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use redismutex_testkit::PATIENCE;
 use std::io::{PipeReader, PipeWriter, Read as _, Write as _};
@@ -107,7 +107,7 @@ impl Logged {
     /// Waits until standard error has `text`.
     #[track_caller]
     pub(crate) fn says(&self, text: &str) {
-        assert!(eventually(|| self.said().contains(text)), "no {text:?} in {:?}", self.said());
+        assert!(becomes_true(|| self.said().contains(text)), "no {text:?} in {:?}", self.said());
     }
 
     pub(crate) fn end(&mut self) -> CommandOutput {

@@ -1,7 +1,7 @@
 //! Shell scripts that call the program, or run under its lock.
 
 use super::{
-    Bench, CommandOutput, ENDLESS, SHORT_LEASE, binary, eventually, output, patience, read, start,
+    Bench, CommandOutput, ENDLESS, SHORT_LEASE, becomes_true, binary, output, patience, read, start,
 };
 use nix::sys::signal::Signal;
 use std::process::Command;
@@ -76,13 +76,13 @@ pub(crate) fn slow_to_end(bench: &Bench) -> String {
 /// Sends TERM to the program with this pid, which runs what is slow to end, and sees who is granted
 /// the lock when. The file `go` says that the signal was sent.
 pub(crate) fn granted_after_the_end(bench: &Bench, pid: i32) {
-    assert!(eventually(|| bench.file("up").exists()));
+    assert!(becomes_true(|| bench.file("up").exists()));
     let mut next = start(bench.run(&["-w", patience()], &["date", "+%s.%N"]));
-    assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+    assert!(becomes_true(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), Signal::SIGTERM).unwrap();
     std::fs::write(bench.file("go"), "").unwrap();
     let granted: f64 = next.end().code(0).stdout.trim().parse().unwrap();
-    assert!(eventually(|| bench.file("ended").exists()), "what was slow did not end by itself");
+    assert!(becomes_true(|| bench.file("ended").exists()), "what was slow did not end by itself");
     let ended: f64 = read(&bench.file("ended")).trim().parse().unwrap();
     assert!(ended < granted, "ended {ended}, granted to another {granted}");
 }

@@ -1,6 +1,6 @@
 //! A pseudo-terminal on which a test types and reads.
 
-use super::{eventually, exit_code};
+use super::{becomes_true, exit_code};
 use nix::pty::{OpenptyResult, Winsize, openpty};
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -53,7 +53,7 @@ impl Terminal {
 
     #[track_caller]
     pub(crate) fn shows(&self, what: &str) {
-        assert!(eventually(|| self.shown().contains(what)), "no {what:?} in {:?}", self.shown());
+        assert!(becomes_true(|| self.shown().contains(what)), "no {what:?} in {:?}", self.shown());
     }
 
     pub(crate) fn press(&mut self, keys: &[u8]) {
@@ -63,7 +63,7 @@ impl Terminal {
     #[track_caller]
     pub(crate) fn ends(&mut self, code: i32) {
         let mut status = None;
-        let has_ended = eventually(|| {
+        let has_ended = becomes_true(|| {
             status = self.child.try_wait().unwrap();
             status.is_some()
         });
@@ -76,7 +76,7 @@ impl Terminal {
     pub(crate) fn ends_with_line(&mut self, code: i32, line: &str) {
         self.ends(code);
         let is_last = || self.shown().lines().last() == Some(line);
-        assert!(eventually(is_last), "{line:?} is not last in {:?}", self.shown());
+        assert!(becomes_true(is_last), "{line:?} is not last in {:?}", self.shown());
     }
 }
 

@@ -20,8 +20,8 @@ pub(crate) fn long_lease() -> &'static str {
 }
 
 /// Whether `what` becomes true within [`PATIENCE`].
-#[must_use = "unlike the testkit's `eventually`, this one does not panic"]
-pub(crate) fn eventually(what: impl FnMut() -> bool) -> bool {
+#[must_use = "this does not panic: assert the result, or call `until`"]
+pub(crate) fn becomes_true(what: impl FnMut() -> bool) -> bool {
     within(PATIENCE, what)
 }
 
@@ -30,11 +30,11 @@ pub(crate) fn eventually(what: impl FnMut() -> bool) -> bool {
 pub(crate) fn await_renewal(admin: &Admin, key: &str) {
     let mut left = admin.pttl(key);
     let has_grown = || std::mem::replace(&mut left, admin.pttl(key)) < left;
-    assert!(eventually(has_grown), "the lock is not renewed");
+    assert!(becomes_true(has_grown), "the lock is not renewed");
 }
 
 /// Polls `condition`, and fails with `what` if it stays false for [`PATIENCE`].
 #[track_caller]
 pub(crate) fn until(what: &str, condition: impl FnMut() -> bool) {
-    assert!(eventually(condition), "never: {what}");
+    assert!(becomes_true(condition), "never: {what}");
 }

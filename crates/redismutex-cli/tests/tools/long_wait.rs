@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, Logged, SHORT_LEASE, eventually, output, start};
+use crate::support::{Bench, Logged, SHORT_LEASE, becomes_true, output, start};
 use std::time::{Duration, Instant};
 
 #[test]
@@ -41,7 +41,7 @@ fn wait_outlives_a_restart_of_the_server() {
     let bench = Bench::new("wait-restart");
     let has_looked = || {
         let asked = |command| bench.server.admin().info("commandstats", command).is_some();
-        eventually(|| asked("cmdstat_eval") || asked("cmdstat_evalsha"))
+        becomes_true(|| asked("cmdstat_eval") || asked("cmdstat_evalsha"))
     };
     bench.server.admin().cmd(&["SET", &bench.key, "someone"]);
     let url = bench.server.url() + "&longest_lease=2";

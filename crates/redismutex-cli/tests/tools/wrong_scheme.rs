@@ -1,6 +1,6 @@
 //! A URL whose scheme does not fit the server: `redis://` for a cluster, and the reverse.
 
-use crate::support::{call, eventually, level, one_shard, program_at, read, row, url_of};
+use crate::support::{becomes_true, call, level, one_shard, program_at, read, row, url_of};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Cluster, Flavor, Proxy, RealProxy, Server};
 
@@ -31,7 +31,7 @@ fn one_node_of_several_shards_fails_doctor_and_the_tools_warn() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let mut exporter = program_at(&url, &["exporter", "--listen", "127.0.0.1:0"]);
     let mut exporter = exporter.stderr(log.reopen().unwrap()).spawn().unwrap();
-    let has_warned = eventually(|| read(log.path()).contains("only one shard"));
+    let has_warned = becomes_true(|| read(log.path()).contains("only one shard"));
     exporter.kill().unwrap();
     exporter.wait().unwrap();
     assert!(has_warned);

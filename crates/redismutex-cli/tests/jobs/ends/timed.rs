@@ -1,6 +1,8 @@
 //! How a command ends if its lease expires or its server is silent.
 
-use crate::support::{Bench, ENDLESS, Logged, SHORT_LEASE, eventually, is_alive, output, patience};
+use crate::support::{
+    Bench, ENDLESS, Logged, SHORT_LEASE, becomes_true, is_alive, output, patience,
+};
 use nix::sys::signal::Signal;
 use redismutex_testkit::Proxy;
 use redismutex_testkit::proxy::Direction;
@@ -12,7 +14,7 @@ fn sigkill_ends_the_command_and_the_lock_expires() {
     assert!(is_alive(held.command));
     held.process.0.kill().unwrap();
     held.process.0.wait().unwrap();
-    assert!(eventually(|| !is_alive(held.command)), "the command outlived us");
+    assert!(becomes_true(|| !is_alive(held.command)), "the command outlived us");
     output(bench.run(&["-w", patience()], &["echo", "mine"])).code(0).stdout_is("mine\n");
 }
 
@@ -31,7 +33,7 @@ fn silent_at_the_end(name: &str, options: &[&str]) -> (Bench, Proxy, Logged) {
     // The default would end the wait for a reply within the patience.
     command.env("REDISMUTEX_URL", format!("{}?longest_lease={ENDLESS}", proxy.bare_url()));
     let running = Logged::start(command);
-    assert!(eventually(|| up.exists()));
+    assert!(becomes_true(|| up.exists()));
     proxy.blackhole(Direction::Both);
     std::fs::write(&go, "").unwrap();
     (bench, proxy, running)
@@ -55,7 +57,7 @@ fn min_hold_without_server_ends_at_once_and_is_no_loss() {
 fn a_lease_that_ends_while_it_is_given_back_was_not_lost() {
     for options in [&["--expiry", "2500ms"][..], &["--expiry", "2500ms", "--min-hold", "1s"]] {
         let (bench, proxy, mut run) = silent_at_the_end("late", options);
-        assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
+        assert!(becomes_true(|| !bench.server.admin().exists(&bench.key)));
         proxy.heal();
         run.end().code(7).stderr_has("not released");
     }

@@ -8,7 +8,7 @@
 
 mod judge;
 
-use crate::support::{binary, eventually};
+use crate::support::{becomes_true, binary};
 use judge::Notes;
 use redismutex_testkit::Server;
 use std::path::Path;
@@ -126,7 +126,7 @@ fn live(server: &Server, dir: &Path, periods: usize) -> Notes {
         host.stdin(Stdio::null()).spawn().unwrap()
     };
     let mut hosts: Vec<Child> = (0..HOSTS.len()).map(&mut switch_on).collect();
-    assert!(eventually(|| dir.join("runs").exists()), "no host runs anything");
+    assert!(becomes_true(|| dir.join("runs").exists()), "no host runs anything");
     let mut notes = Notes::new(PERIOD);
     for period in 0..periods {
         sleep(PERIOD);
