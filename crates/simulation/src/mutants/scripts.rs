@@ -99,7 +99,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "waiters take turns to watch by rank, not by process",
         Deadly,
         "protocol/lua/place.lua",
-        "return others < 4 and others or rank",
+        "return processes",
         "return rank",
     ),
     script(
