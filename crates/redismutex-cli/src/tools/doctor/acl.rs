@@ -85,7 +85,7 @@ pub(super) struct Missing {
     may_lack_tagged_keys: bool,
 }
 
-/// What the ACL of one server denies.
+/// A permission that the ACL of one server denies.
 pub(super) enum Lack {
     Database,
     Rules(Missing),

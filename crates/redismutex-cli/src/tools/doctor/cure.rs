@@ -17,7 +17,7 @@ pub(super) struct Cure {
     adds_risk: bool,
 }
 
-/// What a cure changes in the survey. `at` is the index of a node.
+/// The change that a cure makes in the survey. `at` is the index of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Change {
     Settings {
@@ -85,7 +85,7 @@ impl Cure {
         Self::new(Change::Wait, commands)
     }
 
-    /// What the user has to add to the commands, which never show a secret.
+    /// A note on the part that the user has to add, because the commands never show a secret.
     pub(super) fn caveat(&self) -> Option<&'static str> {
         match self.change {
             Change::Urls(_) => Some("Add your login and TLS parameters to that URL."),

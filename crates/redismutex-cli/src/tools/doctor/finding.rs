@@ -1,4 +1,4 @@
-//! What one check of `doctor` found: one row of its report.
+//! The finding of one check of `doctor`: one row of its report.
 
 use super::cure::Cure;
 use super::requirements::Requirement;
@@ -15,7 +15,7 @@ pub(super) enum Severity {
     Remedy,
 }
 
-/// What a finding means for locks, from the mildest to the worst.
+/// The kind of a finding: its effect on locks, from the mildest to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     /// A limit of this kind of set-up, which no setting removes.
@@ -30,7 +30,7 @@ pub(super) enum Kind {
     Blocks(Blocker),
 }
 
-/// What refuses new locks. If there are several, the verdict names the last.
+/// A reason why new locks are refused. If there are several, the verdict names the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Blocker {
     Servers,

@@ -16,7 +16,7 @@ use terminal_size::{Width, terminal_size_of};
 /// Findings are truncated, because they may quote INFO or CONFIG values of any length.
 const MAX_FINDING_BYTES: usize = 1024;
 
-/// What a terminal shows beside the rows.
+/// The summary that a terminal shows beside the rows.
 #[derive(Default)]
 pub(super) struct Summary {
     /// How many checks could not be made, and have no row that says so.

@@ -1,4 +1,4 @@
-//! What locks require of servers and URLs. The checks of `doctor` and the checklist in
+//! The requirements of locks on servers and URLs. The checks of `doctor` and the checklist in
 //! docs/operations/production.md both come from this table.
 
 use super::cure::{Cure, advice};
