@@ -1,8 +1,9 @@
 //! Exit codes and failures. `--help` and the man page print the same table of codes.
 
 use nix::sys::signal::SigSet;
-use redismutex::unstable::{names_limit, with_remedy};
+use redismutex::unstable::with_remedy;
 use redismutex_core::protocol::Fault;
+use redismutex_core::text::split_hint;
 use signal_hook::low_level::{emulate_default_handler, raise};
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -131,7 +132,8 @@ impl From<redismutex::Error> for Failure {
         };
         let failure = Self { fault: fault_of(&error).cloned(), ..Self::new(code, message) };
         // A limit of this host is not the server's fault, but it may pass as an outage does.
-        let is_local = failure.is_outage && names_limit(&failure.message);
+        let is_local =
+            failure.is_outage && failure.fault.as_ref().is_some_and(Fault::is_host_limit);
         if is_local { Self { code: OTHER, ..failure } } else { failure }
     }
 }
@@ -143,6 +145,19 @@ pub(crate) fn fault_of(error: &redismutex::Error) -> Option<&Fault> {
         Error::Unavailable { cause, .. } | Error::Denied { cause, .. } => Some(cause.fault()),
         _ => None,
     }
+}
+
+/// The text of `error` without its hint.
+pub(crate) fn without_hint(error: &redismutex::Error) -> String {
+    let mut text = error.to_string();
+    let end = match fault_of(error) {
+        // The text ends with the fault's message.
+        Some(fault) => text.len() - (fault.message.len() - fault.facts().len()),
+        // `Error::Config` has only a message.
+        None => split_hint(&text).0.len(),
+    };
+    text.truncate(end);
+    text
 }
 
 /// Kills this process with the signal, because a shell leaves a loop on Ctrl-C only if its child

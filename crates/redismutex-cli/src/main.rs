@@ -27,7 +27,6 @@ mod unstoppable;
 
 use args::{Command, RunArgs};
 use redismutex::unstable::set_refused_login_handler;
-use redismutex_core::engine::handshake::NO_MASTER_REPLID;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -69,8 +68,8 @@ fn dispatch(command: Command) -> u8 {
         let is_verbose = command.is_verbose();
         redismutex::unstable::set_refusal_handler(move |warning| {
             // Every healthy run behind such a proxy has this warning, which cron would mail.
-            if is_verbose || !warning.ends_with(NO_MASTER_REPLID) {
-                report::queue_warning(warning, json);
+            if is_verbose || !warning.lacks_history() {
+                report::queue_warning(&warning.message, json);
             }
         });
         set_refused_login_handler(move |warning| report::queue_warning(warning, json));

@@ -13,7 +13,6 @@ use crate::protocol::{
     failover,
 };
 use crate::sort;
-use crate::text::joined;
 use crate::{Instant, TimeLimits};
 use reading::{Reading, ReplyIndex};
 use std::time::Duration;
@@ -255,12 +254,14 @@ impl Ballot {
         let verb = if is_silence { "answered" } else { "accepted the request" };
         // A round ends once too many have failed, so a healthy server may not have replied yet.
         let unfailed = voters - self.faults().count();
-        let message = if answered >= majority(voters) {
+        let causes = in_order(faults.iter().copied());
+        let joined = if answered >= majority(voters) {
             self.disagreement()
         } else if (1..majority(voters)).contains(&unfailed) {
-            format!("at most {}", too_few(unfailed, voters, verb, faults.iter().copied()))
+            let summary = format!("at most {}", too_few(unfailed, voters, verb));
+            Fault::joined(FaultKind::Unknown, &summary, causes)
         } else {
-            too_few(answered, voters, verb, faults.iter().copied())
+            Fault::joined(FaultKind::Unknown, &too_few(answered, voters, verb), causes)
         };
         // The combined fault gets the first of these kinds that any server's fault has.
         let kinds = [FaultKind::Unknown, FaultKind::Refusing, FaultKind::NotSent];
@@ -276,7 +277,7 @@ impl Ballot {
         let fault = paused.unwrap_or_else(|| match (kind, faults.first()) {
             // If all faults are permanent, report the first.
             (None, Some(first)) => (*first).clone(),
-            (kind, _) => Fault::new(kind.unwrap_or(FaultKind::Unknown), message),
+            (kind, _) => Fault { kind: kind.unwrap_or(FaultKind::Unknown), ..joined },
         });
         let are_all = |is: fn(&Fault) -> bool| !faults.is_empty() && faults.iter().copied().all(is);
         let fault = match (are_all(Fault::is_timeout), are_all(Fault::is_wrong_setting)) {
@@ -306,16 +307,20 @@ impl Ballot {
         match decision.and_then(|ReplyIndex(index)| replies.nth(index)) {
             Some(response) => response.clone(),
             None if self.reading.has_majority() => {
-                self.answered(self.begun, Err(Fault::unknown(self.disagreement())))
+                self.answered(self.begun, Err(self.disagreement()))
             }
             None => self.unavailable(self.reading.replies.len()),
         }
     }
 
-    /// The message for a majority that has answered, but not alike.
-    fn disagreement(&self) -> String {
+    /// The fault for a majority that has answered, but not alike.
+    fn disagreement(&self) -> Fault {
         let why = "the servers that answered disagree about the lock's holder";
-        joined([why].into_iter().chain(self.faults().map(|it| &*it.message)))
+        Fault::joined(
+            FaultKind::Unknown,
+            "",
+            [&Fault::unknown(why)].into_iter().chain(self.faults()),
+        )
     }
 
     fn faults(&self) -> impl Iterator<Item = &Fault> {
@@ -339,19 +344,16 @@ pub(crate) fn is_wrong_for_quorum(wrong: usize, voters: usize) -> bool {
     voters - wrong < majority(voters)
 }
 
-/// The message for a missing majority. `did` is a verb phrase, such as "answered".
-pub(crate) fn too_few<'a>(
-    count: usize,
-    voters: usize,
-    did: &str,
-    faults: impl Iterator<Item = &'a Fault>,
-) -> String {
-    let mut says: Vec<_> = faults.map(|fault| &*fault.message).collect();
-    // Sorted, so that the message does not depend on the order of the failures.
-    says.sort_unstable();
-    let needed = majority(voters);
-    let says = joined(says);
-    format!("{count} of {voters} servers {did}, {needed} are needed: {says}")
+/// What precedes the causes of a missing majority. `did` is a verb phrase, such as "answered".
+pub(crate) fn too_few(count: usize, voters: usize, did: &str) -> String {
+    format!("{count} of {voters} servers {did}, {} are needed: ", majority(voters))
+}
+
+/// Sorts `faults`, so that their joined message does not depend on the order of the failures.
+pub(crate) fn in_order<'a>(faults: impl Iterator<Item = &'a Fault>) -> Vec<&'a Fault> {
+    let mut faults: Vec<_> = faults.collect();
+    faults.sort_unstable_by_key(|fault| &fault.message);
+    faults
 }
 
 #[cfg(test)]

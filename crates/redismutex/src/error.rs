@@ -9,6 +9,7 @@ use redismutex_core::machine::{LossReason, ReleaseOutcome};
 use redismutex_core::protocol::{Fault, FaultKind, Share, flight};
 use redismutex_core::text::{printable, rounded};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 const WAIT_LONGER: &str = "; hint: it is slow or keeps failing; raise block_time to wait longer";
@@ -180,10 +181,15 @@ impl fmt::Debug for Error {
 ///     assert_eq!(cause.code(), Some("OOM"));
 /// }
 /// ```
+// The `Arc` keeps `Error` below the limit of `clippy::result_large_err`.
 #[derive(Clone)]
-pub struct Cause(pub(crate) Fault);
+pub struct Cause(Arc<Fault>);
 
 impl Cause {
+    pub(crate) fn new(fault: Fault) -> Self {
+        Self(Arc::new(fault))
+    }
+
     /// The first word of the server's error, such as `OOM`; `None` if no server answered.
     pub fn code(&self) -> Option<&str> {
         Some(&*self.0.code).filter(|code| !code.is_empty())
@@ -529,17 +535,12 @@ impl Error {
                         .into(),
             },
             FaultKind::Denied | FaultKind::Nonsense | FaultKind::NoScript => {
-                Self::Denied { key, cause: Cause(fault), operation }
+                Self::Denied { key, cause: Cause::new(fault), operation }
             }
-            FaultKind::NotSent | FaultKind::Unknown | FaultKind::Refusing =>
-            {
+            FaultKind::NotSent | FaultKind::Unknown | FaultKind::Refusing => {
+                let cause = Cause::new(fault);
                 #[allow(deprecated, reason = "programs still read the field")]
-                Self::Unavailable {
-                    key,
-                    source: Cause(fault.clone()),
-                    cause: Cause(fault),
-                    operation,
-                }
+                Self::Unavailable { key, source: cause.clone(), cause, operation }
             }
         }
     }

@@ -82,7 +82,8 @@ fn connect_with_retries(
 fn with_default_limit(failure: Failure, args: &RunArgs) -> Failure {
     let is_default = !args.busy.nonblock && args.explicit_connect_timeout().is_none();
     // A hint of the cause is more specific, and a message has at most one.
-    if !is_default || !failure.is_outage || failure.message.contains("hint:") {
+    let has_hint = failure.fault.as_ref().is_some_and(|fault| fault.hint().is_some());
+    if !is_default || !failure.is_outage || has_hint {
         return failure;
     }
     let message = format!(

@@ -5,6 +5,7 @@ use super::slots::SLOTS;
 use crate::exit::fault_of;
 use crate::report;
 use redismutex::blocking::{RedisMutex, Server};
+use redismutex::unstable::{TopologyKind, UrlSummary};
 use redismutex::{Error, Value};
 use redismutex_core::protocol::{Fault, era_of};
 
@@ -13,9 +14,9 @@ const SLOT_STEP: usize = 128;
 
 /// The fault and its remedy, if the URL of `mutex` names one shard of several as a single server.
 pub(crate) fn fault(mutex: &RedisMutex) -> Option<String> {
-    let address = mutex.address();
-    let scheme = cluster_scheme(address);
-    (is_single(address) && mutex.servers().ok()?.iter().any(is_one_of_several)).then(|| {
+    let urls = redismutex::unstable::urls(mutex);
+    let scheme = cluster_scheme(urls.first()?);
+    (urls.iter().all(is_single) && mutex.servers().ok()?.iter().any(is_one_of_several)).then(|| {
         format!(
             "the URL reaches only one shard of a cluster, so the locks of the other shards can be \
              neither seen nor taken: write {scheme} in the URL"
@@ -29,14 +30,14 @@ pub(crate) fn warn(mutex: &RedisMutex) {
     }
 }
 
-/// The scheme for a cluster that has the TLS setting of `address`.
-pub(crate) fn cluster_scheme(address: &str) -> &'static str {
-    if address.starts_with("rediss") { "rediss+cluster://" } else { "redis+cluster://" }
+/// The scheme for a cluster that has the TLS setting of `url`.
+pub(crate) fn cluster_scheme(url: &UrlSummary) -> &'static str {
+    if url.is_encrypted { "rediss+cluster://" } else { "redis+cluster://" }
 }
 
-/// Whether `address` names `server` as a single server, although it is a cluster's only shard.
-pub(crate) fn is_only_shard(address: &str, server: &Server) -> bool {
-    if !is_single(address) || !may_be_node(server) {
+/// Whether `url` names `server` as a single server, although it is a cluster's only shard.
+pub(crate) fn is_only_shard(url: &UrlSummary, server: &Server) -> bool {
+    if !is_single(url) || !may_be_node(server) {
         return false;
     }
     // A sharding proxy shows no map, or one of several shards.
@@ -64,8 +65,8 @@ fn says_cluster(server: &Server) -> Option<bool> {
     }
 }
 
-fn is_single(address: &str) -> bool {
-    !address.contains("+cluster:") && !address.contains("+sentinel:")
+fn is_single(url: &UrlSummary) -> bool {
+    matches!(url.kind, TopologyKind::Standalone | TopologyKind::Unix)
 }
 
 fn is_one_of_several(server: &Server) -> bool {

@@ -4,7 +4,7 @@ use super::readings::{Reading, Readings, Sightings};
 use super::scan::{COMMANDS_PER_BATCH, KeyScanner, servers};
 use super::survey::readiness::{Readiness, without_pending_pauses};
 use super::survey::{Depth, Survey};
-use crate::exit::Failure;
+use crate::exit::{Failure, fault_of, without_hint};
 use crate::report::holders::HolderView;
 use crate::report::pause::Pause;
 use crate::text::elapsed;
@@ -239,21 +239,17 @@ impl LockFinder {
     /// A key that a scan without a pattern has found may be another user's, so the usual hint to
     /// allow it would be wrong.
     fn failure_of(&self, error: Error) -> Failure {
-        let failure = Failure::from(error);
-        let is_denied = failure
-            .fault
-            .as_ref()
+        let is_denied = fault_of(&error)
             .is_some_and(|fault| fault.is_acl_denial() && !fault.is_acl_denial_of_command());
-        match failure.message.split_once("; hint: ") {
-            Some((cause, _)) if is_denied && self.pattern.is_none() => {
-                let message = format!(
-                    "{cause}; hint: to list only this user's locks, give their pattern, such as \
-                     'app:*'; if this key is one of them, see `redismutex doctor`"
-                );
-                Failure { message, ..failure }
-            }
-            _ => failure,
+        if !is_denied || self.pattern.is_some() {
+            return error.into();
         }
+        let message = format!(
+            "{}; hint: to list only this user's locks, give their pattern, such as 'app:*'; if \
+             this key is one of them, see `redismutex doctor`",
+            without_hint(&error)
+        );
+        Failure { message, ..error.into() }
     }
 }
 

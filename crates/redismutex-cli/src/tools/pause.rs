@@ -12,6 +12,7 @@ use crate::report::pause::{JUST_STARTED, SKIPPED};
 use crate::server::{connect, is_pause_skipped, summaries};
 use crate::text::{clean, span};
 use redismutex::Error;
+use redismutex::unstable::TopologyKind;
 use redismutex::unstable::pause::{PauseStatus, Primary};
 use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::failover::PauseCause;
@@ -136,7 +137,7 @@ fn failure_at(node: &Node) -> Option<&Failure> {
 /// Finds the primaries and reads each. Asks again while the Sentinels name a former primary.
 fn read(args: &PauseArgs) -> Result<Report, Failure> {
     let urls = summaries(&args.server)?;
-    let has_sentinel = urls.iter().any(|it| it.address.contains("+sentinel://"));
+    let has_sentinel = urls.iter().any(|it| it.kind == TopologyKind::Sentinel);
     let deadline = Instant::now() + SENTINEL_TIMEOUT;
     let should_retry = |failure: &Failure| {
         let is_from_replica = failure.fault.as_ref().is_some_and(Fault::is_from_replica);

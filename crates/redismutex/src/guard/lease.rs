@@ -143,7 +143,7 @@ impl Lease {
         if !self.origin.is_here() {
             return None;
         }
-        self.all().find_map(|it| it.renewal_fault()).map(Cause)
+        self.all().find_map(|it| it.renewal_fault()).map(Cause::new)
     }
 
     /// Completes when the lock is lost, or at once in a forked child. Never completes after a

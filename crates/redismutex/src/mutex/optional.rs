@@ -33,7 +33,7 @@ impl OptionalMutex {
             Ok(_) if self.ends_outage(&key) => EventKind::LocksAgain,
             Err(error @ Error::Unavailable { cause, .. }) if allows_running(error) => {
                 let is_news = lock(&mutex.client.skip_log).skipped(&key, env.now());
-                EventKind::RunsWithoutLock { fault: cause.0.clone(), is_news }
+                EventKind::RunsWithoutLock { fault: cause.fault().clone(), is_news }
             }
             _ => return acquired.map(Some),
         };
@@ -54,7 +54,7 @@ impl OptionalMutex {
 /// is that of one key during the wait for another.
 pub fn allows_running(error: &Error) -> bool {
     match error {
-        Error::Unavailable { cause, .. } => !cause.0.is_wrong_setting(),
+        Error::Unavailable { cause, .. } => !cause.fault().is_wrong_setting(),
         Error::Lost { .. } => true,
         _ => false,
     }

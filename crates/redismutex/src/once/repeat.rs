@@ -138,8 +138,9 @@ impl TurnsInner {
                     self.last = Some(AttemptOutcome::Unavailable);
                     let Error::Unavailable { cause, .. } = error else { return Err(error) };
                     let client = &self.mutex.client;
-                    self.fault = Some(ShownFault::new(client, self.key.clone(), cause.0.clone()));
-                    self.report(EventKind::Unavailable(cause.0));
+                    self.fault =
+                        Some(ShownFault::new(client, self.key.clone(), cause.fault().clone()));
+                    self.report(EventKind::Unavailable(cause.fault().clone()));
                 }
             }
         }

@@ -4,7 +4,6 @@
 use super::finding::{Finding, Kind};
 use redismutex::Error;
 use redismutex::blocking::Server;
-use redismutex_core::text::HINT;
 
 const CHECK: &str = "commands";
 /// Reads the replication id, by which the lock's scripts recognise a restart or a failover. It is
@@ -71,7 +70,7 @@ pub(super) fn examine(server: &Server) -> Vec<Finding> {
 
 /// The error's text without the script's digest and without the library's advice on ACL rules.
 pub(super) fn reason(error: &Error) -> String {
-    let text = error.to_string();
-    let end = [" script: ", HINT].iter().filter_map(|tail| text.find(tail)).min();
-    text[..end.unwrap_or(text.len())].to_owned()
+    let text = crate::exit::without_hint(error);
+    // These are the server's words.
+    text.split(" script: ").next().unwrap_or_default().to_owned()
 }

@@ -195,8 +195,8 @@ impl Trial<'_> {
     }
 
     fn several_slots(&self) -> Refusal {
-        let scheme = cluster_scheme(&self.url.address);
-        let remedy = match is_only_shard(&self.url.address, self.server) {
+        let scheme = cluster_scheme(self.url);
+        let remedy = match is_only_shard(self.url, self.server) {
             true => format!("this server belongs to a cluster, so write {scheme} in the URL"),
             false => format!(
                 "use a database without shards, or {scheme} if the service offers that protocol"

@@ -1,4 +1,4 @@
-//! What `doctor` tries at each server during the survey, beyond reading its facts.
+//! The probes that `doctor` runs at each server during the survey, beyond reading its facts.
 
 use super::acl::Lack;
 use super::fallback::{self, Refusal};
@@ -32,7 +32,7 @@ pub(super) struct PrimaryProbe {
     /// The pause that a client with this URL asks for.
     pub(super) declared: Duration,
     pub(super) has_short_pause: bool,
-    /// What the server's records say about clients with other settings.
+    /// The signs of clients with other settings in the server's records.
     pub(super) mixed_settings: Vec<String>,
 }
 
@@ -67,7 +67,7 @@ pub(super) fn run(visit: &Visit<'_>, url: &UrlSummary, user: &AclUser) -> Probe 
                 .unwrap_or_default(),
             uptime: needs_uptime
                 .then(|| uptime::examine(server, facts).unwrap_or_else(|warning| *warning)),
-            is_only_shard: is_only_shard(&url.address, server),
+            is_only_shard: is_only_shard(url, server),
             declared: primary.declared(),
             has_short_pause: primary.has_short_pause(),
             mixed_settings: status.map(|it| mixed_settings(primary, it)).unwrap_or_default(),

@@ -9,7 +9,7 @@ use crate::exit::Failure;
 use facts::{Facts, PrimaryFacts};
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::pause::Primary;
-use redismutex::unstable::{UrlSummary, peers};
+use redismutex::unstable::{TopologyKind, UrlSummary, peers};
 use redismutex_core::Deployment;
 use std::collections::BTreeSet;
 use std::thread;
@@ -17,7 +17,7 @@ use std::thread;
 /// How much a survey asks. Each depth includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Depth {
-    /// What [`readiness`](readiness::readiness) judges, as far as it is known without waiting.
+    /// Reads the facts that [`readiness`](readiness::readiness) judges, without waiting for any.
     Glance,
     /// Also waits for the replicas that `acknowledged_by` needs to catch up.
     Replication,
@@ -60,7 +60,7 @@ impl Node {
         self.facts.as_ref().ok()?.primary.as_ref()
     }
 
-    /// What tells a server from others, under whichever address it answers.
+    /// The id that tells a server from others, under whichever address it answers.
     pub(crate) fn id(&self) -> Option<&str> {
         let facts = self.facts.as_ref().ok()?;
         facts.field("run_id").or_else(|| facts.sentinel.as_ref()?.id.as_deref())
@@ -81,7 +81,7 @@ pub(crate) struct Visit<'a> {
     pub(crate) primary: Option<&'a Primary>,
 }
 
-/// What the servers have answered.
+/// The answers of all servers.
 #[derive(Clone, Debug)]
 pub(crate) struct Survey {
     /// The URL of each voter. Only a quorum has several.
@@ -244,8 +244,9 @@ impl<P: Send> Surveyor<'_, P> {
 
 /// The `host:port` of each seed, if `url` is a cluster's.
 fn seeds(url: &UrlSummary) -> impl Iterator<Item = &str> {
-    let hosts = url.address.split_once("+cluster://").and_then(|(_, it)| it.split('/').next());
-    hosts.into_iter().flat_map(|hosts| hosts.split(','))
+    let is_cluster = url.kind == TopologyKind::Cluster;
+    let hosts = if is_cluster { &url.hosts[..] } else { &[] };
+    hosts.iter().map(String::as_str)
 }
 
 /// The index of each primary, with the address of each replica that anyone lists for it.

@@ -7,7 +7,6 @@ use crate::engine::failover_checks::dating::Dating;
 use crate::engine::failover_checks::phase::CheckPhase;
 use crate::engine::failover_state::era_cache::{Era, SlotRole};
 use crate::engine::failover_state::eras::EraTracker;
-use crate::engine::handshake::NO_MASTER_REPLID;
 use crate::engine::shared_reply::SharedReply;
 use crate::protocol::failover::promotion::SoleGranter;
 use crate::protocol::failover::proof::ProvableFailover;
@@ -224,6 +223,7 @@ pub(crate) fn warn_unknown(attempt: &impl RequestAttempt, why: Fault) {
 /// Warns once of a proxy that passes on a `run_id`, but keeps the connection when that changes.
 pub(crate) fn warn_of_proxy(attempt: &impl RequestAttempt) {
     if attempt.eras().is_some_and(EraTracker::should_warn_of_proxy) {
-        attempt.degraded(MAY_GRANT_TWICE, Fault::not_sent(NO_MASTER_REPLID));
+        let why = Fault::not_sent("INFO names no master_replid, as behind some proxies");
+        attempt.degraded(MAY_GRANT_TWICE, why.of_missing_history());
     }
 }

@@ -75,7 +75,9 @@ async fn connect_to_majority<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(),
 }
 
 fn unreachable(reached: usize, voters: usize, mut faults: Vec<Fault>) -> Fault {
-    let message = quorum::too_few(reached, voters, "can be reached", faults.iter());
-    let first = faults.swap_remove(0);
-    if voters == 1 { first } else { Fault { message, ..first } }
+    if voters == 1 {
+        return faults.swap_remove(0);
+    }
+    let summary = quorum::too_few(reached, voters, "can be reached");
+    faults[0].clone().reworded(summary).with_causes(quorum::in_order(faults.iter()))
 }

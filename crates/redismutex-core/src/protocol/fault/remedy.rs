@@ -2,26 +2,43 @@
 
 use super::server_error::{CLIENT_LIMIT, NO_CLUSTER};
 
-/// The remedy for a redirect, if the client follows none.
-const REMEDY_OF_SCHEME: &str =
-    "this server belongs to a cluster: write redis+cluster:// in the URL";
-/// The remedy for a redirect, if the client follows them.
-const REMEDY_IN_CLUSTER: &str =
+/// Replaces [`Remedy::Scheme`], if the client follows redirects.
+pub(super) const IN_CLUSTER: &str =
     "if this lasts, check that each announced address leads to its own node";
-/// The remedy for a refused login, if its source is not known.
-const REMEDY_OF_LOGIN: &str =
-    "check the password file, or the login in the URL: USER:PASSWORD@ or :PASSWORD@";
-/// The commands that an ACL may allow instead of `EVAL`.
-const OR_PLAIN_COMMANDS: &str = ", or +set +get with DELIFEQ or DELEX";
+/// Replaces [`Remedy::Commands`], if plain commands cannot execute the request.
+pub(super) const SCRIPTS_ONLY: &str = "allow this user +@scripting";
 const KEYS_OF_LOCK: &str = "the lock's key and redismutex's own keys, such as redismutex:{KEY}:*";
 /// A server's error does not show the user's prefix, on which the rules for keys depend.
 const SEE_RULES: &str = "`redismutex doctor 'PREFIX*'` prints the missing ACL rules for your keys";
 /// How Redis reports an ACL's denial inside a script: before version 7.2, and since.
 const DENIALS_IN_SCRIPT: [&str; 2] = ["The user executing the script", "ACL failure in script"];
 
-/// A remedy for the user, if the server's error names none.
-pub(super) fn of(code: &str, detail: &str) -> Option<String> {
-    let remedy = match code {
+/// Advice that a caller replaces if it knows more than the server's error says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Remedy {
+    /// For a redirect, if the client follows none.
+    Scheme,
+    /// For a refused login, if its source is not known.
+    Login,
+    /// For a denied command, if plain commands can stand in for the script.
+    Commands,
+}
+
+impl Remedy {
+    pub(super) fn text(self) -> &'static str {
+        match self {
+            Self::Scheme => "this server belongs to a cluster: write redis+cluster:// in the URL",
+            Self::Login => {
+                "check the password file, or the login in the URL: USER:PASSWORD@ or :PASSWORD@"
+            }
+            Self::Commands => "allow this user +@scripting, or +set +get with DELIFEQ or DELEX",
+        }
+    }
+}
+
+/// The hint for a server's error: the advice that can be replaced, and then that which cannot.
+pub(super) fn of(code: &str, detail: &str) -> (Option<Remedy>, Option<String>) {
+    let advice = match code {
         "NOPERM" if detail.contains("permissions to access") && detail.contains(" key") => {
             &format!("allow this user {KEYS_OF_LOCK}; {SEE_RULES}")
         }
@@ -31,11 +48,11 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
         }
         "NOPERM" if detail.contains("the 'wait' command") => "allow this user +wait",
         "NOPERM" if detail.contains("the 'info' command") => "allow this user +info",
-        "NOPERM" => &format!("allow this user +@scripting{OR_PLAIN_COMMANDS}; {SEE_RULES}"),
+        "NOPERM" => return (Some(Remedy::Commands), Some(SEE_RULES.to_owned())),
         "ERR" if DENIALS_IN_SCRIPT.iter().any(|words| detail.contains(words)) => {
             &format!("an ACL denies a command or a key of the lock's script; {SEE_RULES}")
         }
-        "NOAUTH" | "WRONGPASS" => REMEDY_OF_LOGIN,
+        "NOAUTH" | "WRONGPASS" => return (Some(Remedy::Login), None),
         "OOM" => "raise the server's maxmemory, or free some memory",
         "MISCONF" => "the server cannot save to disk and refuses writes: fix its persistence",
         "NOREPLICAS" => {
@@ -55,27 +72,12 @@ pub(super) fn of(code: &str, detail: &str) -> Option<String> {
             "redismutex opens connections of its own: raise the server's maxclients, or close other \
              clients"
         }
-        "MOVED" | "ASK" => REMEDY_OF_SCHEME,
+        "MOVED" | "ASK" => return (Some(Remedy::Scheme), None),
         "CROSSSLOT" => {
             "if the server belongs to a cluster, write redis+cluster:// in the URL, or else use a \
              database without shards"
         }
-        _ => return None,
+        _ => return (None, None),
     };
-    Some(remedy.to_owned())
-}
-
-/// `message` without the advice to allow plain commands.
-pub(super) fn without_plain_commands(message: &str) -> String {
-    message.replace(OR_PLAIN_COMMANDS, "")
-}
-
-/// `message` with the remedy for a client whose URL already has a cluster's scheme.
-pub(super) fn for_cluster_client(message: &str) -> String {
-    message.replace(REMEDY_OF_SCHEME, REMEDY_IN_CLUSTER)
-}
-
-/// `message` with `remedy` as the one for a refused login.
-pub(super) fn for_login(message: &str, remedy: &str) -> String {
-    message.replace(REMEDY_OF_LOGIN, remedy)
+    (None, Some(advice.to_owned()))
 }

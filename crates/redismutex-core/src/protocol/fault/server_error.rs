@@ -2,6 +2,7 @@
 //! `ERR`, which covers both a refused command and an outage behind a proxy.
 
 use super::{FaultKind, PAUSE_CODE};
+use std::ops::Range;
 
 /// The codes with which a server refuses a request for now.
 pub(super) const REFUSING_CODES: [&str; 13] = [
@@ -79,16 +80,17 @@ pub(super) enum Symptom {
     Refusal,
     NonLocalKey,
     Evalsha,
+    Eval,
 }
 
-/// A set of [`Symptom`]s. It has one byte, which is all that is left of the padding of `Fault`.
+/// A set of [`Symptom`]s.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Symptoms(u8);
+pub(super) struct Symptoms(u16);
 
 impl Symptoms {
     /// `error` must be the server's own text: a hint or a host name may contain the same words.
     pub(super) fn of(error: &str) -> Self {
-        let checks: [_; u8::BITS as usize] = [
+        let checks = [
             (Symptom::NoCluster, error.contains(NO_CLUSTER)),
             (Symptom::ClientLimit, error.contains(CLIENT_LIMIT)),
             (Symptom::DeniedCommand, error.contains("to run the")),
@@ -97,8 +99,9 @@ impl Symptoms {
             (Symptom::Refusal, mentions(error, &REFUSALS)),
             (Symptom::NonLocalKey, mentions(error, &["non local key"])),
             (Symptom::Evalsha, mentions(error, &["evalsha"])),
+            (Symptom::Eval, error.contains("'eval'")),
         ];
-        Self(checks.into_iter().map(|(symptom, is_met)| u8::from(is_met) << symptom as u8).sum())
+        Self(checks.into_iter().map(|(symptom, is_met)| u16::from(is_met) << symptom as u8).sum())
     }
 
     pub(super) fn has(self, symptom: Symptom) -> bool {
@@ -141,6 +144,31 @@ impl<'a> ServerError<'a> {
     }
 }
 
+/// Where an error names a slot or a key, and an address.
+#[derive(Default)]
+pub(super) struct Named {
+    pub(super) subject: Range<usize>,
+    pub(super) address: Range<usize>,
+}
+
+/// What a redirect or an ACL's denial names. `error` begins with its `code` and a space.
+pub(super) fn named_in(code: &str, error: &str) -> Option<Named> {
+    const BEFORE_KEY: &str = "permissions to access the '";
+    let word_at = |start| Some(start..start + error.get(start..)?.split(' ').next()?.len());
+    match code {
+        "MOVED" | "ASK" => {
+            let slot = word_at(code.len() + 1)?;
+            Some(Named { address: word_at(slot.end + 1)?, subject: slot })
+        }
+        "NOPERM" => {
+            let start = error.find(BEFORE_KEY)? + BEFORE_KEY.len();
+            let key = start..start + error[start..].find("' key")?;
+            Some(Named { subject: key, ..Named::default() })
+        }
+        _ => None,
+    }
+}
+
 /// The code and detail of an error that a command raised inside a script. Before version 7, Redis
 /// puts the location first, as in `@user_script: 24: -OOM command not allowed`, and sometimes `ERR
 /// Error running script` before that.
@@ -165,7 +193,7 @@ fn outage_inside_script<'a>(first_word: &str, error: &'a str) -> Option<(&'a str
 }
 
 /// Whether `text`, in lower case, contains one of the `words`.
-pub(super) fn mentions(text: &str, words: &[&str]) -> bool {
+fn mentions(text: &str, words: &[&str]) -> bool {
     let text = text.to_ascii_lowercase();
     words.iter().any(|word| text.contains(word))
 }

@@ -206,3 +206,42 @@ fn fault_for_any_key_names_no_slot_and_no_key() {
         |key| general(&format!("NOPERM User u has no permissions to access the '{key}' key"));
     assert_eq!(denial("a"), denial("b"));
 }
+
+#[test]
+fn facts_survive_joining() {
+    let tls = Fault::not_sent("a; hint: x").of_rejected_certificate();
+    let limit = Fault::not_sent("b").with_hint("x").with_hint("y").of_host_limit();
+    let login = Fault::of_server("WRONGPASS no.").at("c");
+    let sentinels = Fault::joined(FaultKind::NotSent, "none: ", [&tls, &limit, &login]);
+    let quorum = Fault::joined(FaultKind::NotSent, "few: ", [&Fault::unknown("d"), &sentinels]);
+    let quorum = quorum.at("URL").with_remedy_of_login("z");
+    assert!(quorum.is_rejected_certificate() && quorum.is_host_limit());
+    assert_eq!(quorum.message, "URL: few: d; none: a; b; c: WRONGPASS no; hint: x; y; z");
+    assert_eq!(quorum.facts(), "URL: few: d; none: a; b; c: WRONGPASS no");
+    assert_eq!(quorum.hint(), Some("x; y; z"));
+}
+
+#[test]
+fn redirect_survives_joining() {
+    let moved = Fault::of_server("MOVED 3999 h:1").at("URL").and(&Fault::unknown("a; hint: x"));
+    let moved = moved.in_cluster().for_any_key();
+    assert_eq!(moved.redirect_address(), Some("h:1"));
+    assert_eq!(moved.message, format!("URL: MOVED to h:1; a; hint: {}; x", remedy::IN_CLUSTER));
+}
+
+#[test]
+fn words_of_a_message_are_no_facts() {
+    let words = format!("MOVED 1 h:1 invalid peer certificate {}", Remedy::Scheme.text());
+    let fault = Fault::unknown(&words).in_cluster();
+    assert!(!fault.is_rejected_certificate());
+    assert_eq!((fault.redirect_address(), &fault.message), (None, &words));
+}
+
+#[test]
+fn message_that_a_program_has_replaced_causes_no_panic() {
+    for length in 0..60 {
+        let fault = Fault { message: "é".repeat(length), ..Fault::of_server("MOVED 1 hh:1") };
+        let joined = fault.clone().and(&fault).in_cluster().for_any_key().at("URL");
+        assert!(joined.facts().starts_with("URL: "), "{joined}");
+    }
+}

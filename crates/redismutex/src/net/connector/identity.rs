@@ -10,7 +10,6 @@ use crate::net::connection::Connection;
 use redismutex_core::engine::handshake::replies::optional_text;
 use redismutex_core::engine::{Connection as _, Reply};
 use redismutex_core::protocol::Fault;
-use redismutex_core::text::joined;
 
 /// Which server a new connection must reach. An announced address may lead to a different one.
 pub(crate) enum ExpectedServer<'a> {
@@ -55,8 +54,8 @@ impl ExpectedServer<'_> {
         }
     }
 
-    /// Adds the source of an announced address to the `message` of a failure to connect there.
-    pub(crate) fn with_origin(&self, message: &str, address: &ServerAddress) -> String {
+    /// Adds the source of an announced address to the `fault` of an attempt to connect there.
+    pub(crate) fn with_origin(&self, fault: Fault, address: &ServerAddress) -> Fault {
         let origin = match self {
             Self::Primary(_) => {
                 "the Sentinels announce this address as the primary; hint: if it is down, wait for \
@@ -71,9 +70,9 @@ impl ExpectedServer<'_> {
                  wait for a failover; otherwise check cluster-announce-ip and \
                  cluster-announce-port for NAT or port mapping"
             }
-            _ => return message.to_owned(),
+            _ => return fault,
         };
-        joined([message, origin])
+        fault.and(&Fault::not_sent(origin))
     }
 }
 

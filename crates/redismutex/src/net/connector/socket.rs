@@ -7,7 +7,7 @@ mod windows;
 
 use super::{Connector, unreachable};
 use crate::net::config::ServerAddress;
-use crate::sys::limits::with_remedy;
+use crate::sys::limits;
 use crate::sys::socket::detect_dead_peer;
 use redismutex_core::protocol::Fault;
 use redismutex_core::text::rounded;
@@ -28,8 +28,9 @@ impl Connector {
         let opened = self.within(limit, self.open_socket(socket_addr)).await;
         let slow =
             || unreachable(address, format!("no answer within {}", rounded(limit))).timed_out();
-        let socket =
-            opened.ok_or_else(slow)?.map_err(|error| unreachable(address, with_remedy(&error)))?;
+        let socket = opened
+            .ok_or_else(slow)?
+            .map_err(|error| limits::fault_of(&error, |why| unreachable(address, why)))?;
         if socket_addr.domain() != Domain::UNIX {
             let _ = socket.set_tcp_nodelay(true);
             detect_dead_peer(&socket, KEEP_ALIVE, self.limits().system_step());

@@ -104,9 +104,7 @@ async fn open(connector: &Connector, target: &DialTarget, options: &ConnectOptio
         _ => {}
     }
     opened.map_err(|fault| match fault.kind {
-        FaultKind::NotSent => {
-            Fault { message: peer.identity.with_origin(&fault.message, &address), ..fault }
-        }
+        FaultKind::NotSent => peer.identity.with_origin(fault, &address),
         _ if fault.is_refused_login() => with_login_hint(fault, &address.access),
         _ => fault,
     })
@@ -158,7 +156,8 @@ async fn open_at(
     let mut attempts = [&[Full][..], &[Bare, Full], &[Bare, WithoutHello], &[Bare]].into_iter();
     let mut levels = attempts.next().unwrap_or_default();
     loop {
-        connector.set_step(&identity.with_origin("connecting took too long", address));
+        let slow = identity.with_origin(Fault::not_sent("connecting took too long"), address);
+        connector.set_step(&slow.message);
         let (connection, mut close_on_drop) =
             connector.connect(socket_addr, address, &options.inbox).await?;
         let step = with_hint(NO_HANDSHAKE, MAY_BE_BLOCKED);

@@ -10,7 +10,7 @@ use self::fetches::{Failure, FetchNumber, Fetches, Step, Wait};
 use super::config::{Credentials, Login, ServerAddress};
 use super::connector::{Connector, helper_thread, unreachable, without_panic};
 use crate::sys::clock;
-use crate::sys::limits::with_remedy;
+use crate::sys::limits::{names_limit, with_remedy};
 use crate::sys::sleep::Sleep;
 use redismutex_core::Instant;
 use redismutex_core::engine::DialStage;
@@ -89,7 +89,9 @@ impl LoginFetcher {
                 Ok(FetchedLogin { login: login.or_user_of(address), number, first_unshared })
             }
             Err(Failure::OfSource(why)) => {
-                Err(unreachable(address, format!("the credentials: {why}")).of_wrong_setting())
+                let fault =
+                    unreachable(address, format!("the credentials: {why}")).of_wrong_setting();
+                Err(if names_limit(&why) { fault.of_host_limit() } else { fault })
             }
             // Optional work may run, but the server has not been asked, so no restart is suspected.
             Err(Failure::TimedOut) => {

@@ -9,7 +9,7 @@ use crate::net::config::TlsSettings;
 use crate::net::rejection::TlsRejection;
 use redismutex_core::sync::{Mutex, lock};
 use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, Error};
+use rustls::{AlertDescription, ClientConnection, Error};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
@@ -97,9 +97,16 @@ fn write_sealed(session: &mut ClientConnection, mut socket: impl Write) -> io::R
 fn explain(error: Error) -> io::Error {
     let remedy = remedy(&error).map(|remedy| format!(" ({remedy})")).unwrap_or_default();
     let message = format!("TLS: {error}{remedy}");
+    let is_about_certificate = matches!(
+        error,
+        Error::InvalidCertificate(_) | Error::AlertReceived(AlertDescription::HandshakeFailure)
+    );
     match error {
         Error::InvalidCertificate(_) | Error::NoCertificatesPresented | Error::AlertReceived(_) => {
-            io::Error::new(io::ErrorKind::InvalidData, TlsRejection(message))
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                TlsRejection { message, is_about_certificate },
+            )
         }
         _ => io::Error::new(io::ErrorKind::InvalidData, message),
     }

@@ -13,19 +13,19 @@ const MOST_UNREAD: usize = 16;
 static UNREAD: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static HAS_UNREAD: AtomicBool = AtomicBool::new(false);
 
-type Handler = Box<dyn Fn(&str) + Send + Sync>;
+type Handler = Box<dyn Fn(&Fault) + Send + Sync>;
 static HANDLER: OnceLock<Handler> = OnceLock::new();
 
 /// Passes each warning to `handler`, instead of keeping it for [`take_refusal_warnings`].
 ///
 /// `handler` must not block, because it may run on the thread that renews leases.
-pub fn set_refusal_handler(handler: impl Fn(&str) + Send + Sync + 'static) {
+pub fn set_refusal_handler(handler: impl Fn(&Fault) + Send + Sync + 'static) {
     let _ = HANDLER.set(Box::new(handler));
 }
 
 pub(super) fn record(fault: &Fault) {
     if let Some(handler) = HANDLER.get() {
-        handler(&fault.message);
+        handler(fault);
     } else if let Some(mut unread) = try_lock(&UNREAD).filter(|it| it.len() < MOST_UNREAD) {
         unread.push(fault.message.clone());
         HAS_UNREAD.store(true, Ordering::Relaxed);
