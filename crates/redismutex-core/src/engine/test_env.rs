@@ -68,6 +68,17 @@ pub(crate) struct TestConnection {
     is_closed: AtomicBool,
     is_subscribed: AtomicBool,
     pub(crate) asked: Mutex<Vec<ReplySlot>>,
+    /// The name of each script or plain command in `asked`.
+    pub(crate) written: Mutex<Vec<String>>,
+}
+
+impl TestConnection {
+    fn write(&self, name: String) -> Reply {
+        let (slot, reply) = Reply::new();
+        lock(&self.asked).push(slot);
+        lock(&self.written).push(name);
+        reply
+    }
 }
 
 /// Ends when it is polled after its instant. Wakes nobody.
@@ -107,6 +118,7 @@ impl Env for TestEnv {
             is_closed: AtomicBool::default(),
             is_subscribed: AtomicBool::default(),
             asked: Mutex::default(),
+            written: Mutex::default(),
         });
         connections.push(connection.clone());
         ready(Ok(connection))
@@ -134,14 +146,12 @@ impl Connection for TestConnection {
         None
     }
 
-    fn call(&self, _: Script, _: &Request, _: CallMode) -> Reply {
-        let (slot, reply) = Reply::new();
-        lock(&self.asked).push(slot);
-        reply
+    fn call(&self, script: Script, _: &Request, mode: CallMode) -> Reply {
+        self.write(format!("{script:?} {mode:?}"))
     }
 
-    fn send(&self, _: &[RawCommand]) -> Vec<Reply> {
-        Vec::new()
+    fn send(&self, commands: &[RawCommand]) -> Vec<Reply> {
+        commands.iter().map(|it| self.write(String::from_utf8_lossy(&it[0]).into())).collect()
     }
 
     fn subscribe(&self, _: &str) -> Reply {
