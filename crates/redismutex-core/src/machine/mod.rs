@@ -6,6 +6,7 @@ mod acquire;
 mod acquire_all;
 mod call_timer;
 mod cleanup;
+pub(crate) mod exchange;
 mod jitter;
 mod lease;
 mod loss;

@@ -4,6 +4,7 @@ use crate::Instant;
 use crate::engine::connection::{Connection, Lane};
 use crate::engine::failover_state::eras::EraTracker;
 use crate::engine::shared_reply::SharedReply;
+use crate::machine::exchange::Tries;
 use crate::protocol::{Fault, Request};
 use std::sync::Arc;
 
@@ -15,6 +16,8 @@ pub(crate) trait RequestAttempt {
     fn lane(&self) -> Lane;
     /// When the request, or a failover check that precedes it, was last written.
     fn sent(&self) -> Instant;
+    fn tries(&self) -> &Tries;
+    fn count_era_check(&mut self);
     fn now(&self) -> Instant;
     fn address(&self) -> String;
     fn client_name(&self) -> String;

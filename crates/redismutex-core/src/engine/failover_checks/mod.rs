@@ -9,7 +9,8 @@
 //! | What does an acquire hear at a server that is too young? | `withholding` |
 //! | What do we tell `check_era.lua`, and what do we learn? | `era_check` |
 //! | Does a pause begin, and how long is it? | the scripts `decide.lua` and `short_pause.lua` in `protocol/failover` |
-//! | What follows a reply: a restore, a repeat, or the replicas' word? | `request` |
+//! | Which check follows a reply: a restore, or the replicas' word? | `request` |
+//! | Is the request sent again? | [`machine::exchange`](crate::machine::exchange) |
 //!
 //! For example, a new client connects to a single server that has just restarted:
 //!

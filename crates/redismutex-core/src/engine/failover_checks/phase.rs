@@ -7,6 +7,7 @@ use crate::engine::failover_state::acknowledgements::ReplicaCheck;
 use crate::engine::reply::Reply;
 use crate::engine::shared_reply::{SharedReply, SharedResult};
 use crate::machine::Response;
+use crate::machine::exchange::Resend;
 use crate::protocol::{Fault, Value};
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,8 +58,9 @@ pub(crate) enum Preflight {
 /// The transport's next step after a failover check.
 pub(crate) enum NextStep {
     Wait(CheckPhase),
-    /// Write the request, possibly again.
-    Write,
+    /// The check has found nothing against the request, which it had held back.
+    Passed,
+    Resend(Resend<'static>),
     /// Handle this as the reply to the request, read at this instant.
     Reply(Result<Value, Fault>, Instant),
     /// Give this to the caller, although the request has not run. So it says nothing of a dialect.

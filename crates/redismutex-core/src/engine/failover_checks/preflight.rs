@@ -1,6 +1,6 @@
 //! Do we ask first? Decides what precedes a request, and which failover check its script makes.
 //!
-//! This module sends nothing. `checks.rs` sends what it decides, and asks again if a reply calls
+//! This module sends nothing. `request.rs` sends what it decides, and asks again if a reply calls
 //! for that.
 
 use crate::deployment::DEFAULT_LONGEST_LEASE;

@@ -1,4 +1,5 @@
-//! The failover state of one request. It sends what `preflight.rs` decides, and judges the replies.
+//! The failover state of one request. It sends what `preflight.rs` decides, and gathers the facts
+//! from which `machine::exchange` decides what follows a reply.
 
 use crate::engine::connection::Connection;
 use crate::engine::failover_checks::attempt::RequestAttempt;
@@ -13,22 +14,21 @@ use crate::engine::failover_state::young::{self, YoungStep};
 use crate::engine::handshake::replies::unless_refused;
 use crate::engine::lease::restorable::RestorableLease;
 use crate::machine::Response;
+use crate::machine::exchange::{
+    AfterRestore, AfterWait, GateFacts, PauseFacts, Resend, WrittenHistory, after_restore,
+    after_wait,
+};
 use crate::protocol::failover::operator::get_record;
 use crate::protocol::failover::{
     self, EraRecord, Grant, ScriptForm, Vote, WaitReply, confirmation, unacknowledged, unconfirmed,
 };
-use crate::protocol::{Effect, Fault, FaultKind, Gate, Value, Verdict, era_of};
+use crate::protocol::{Effect, Fault, Gate, Value, Verdict, era_of};
 use crate::{ConnectionId, Instant};
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-/// How often one request may ask a server for its replication id.
-const MAX_HISTORY_REQUESTS: u32 = 5;
-/// How often one acquire is sent again because the pause that it met may have ended: to read the
-/// pause, after waiting for a proof, and after a proof that crossed the acquire.
-const MAX_PAUSE_RETRIES: u32 = 3;
 /// How long a slot's pause is trusted. Another client's proof ends only the server's pause, and a
 /// slot learns of that from `check_era.lua`.
 const SLOT_PAUSE_FRESH_FOR: Duration = Duration::from_secs(1);
@@ -39,18 +39,12 @@ pub(crate) struct FailoverChecks {
     pub(crate) holder: Option<RestorableLease>,
     /// The index of the server in its quorum, if it is part of one.
     pub(crate) voter: Option<usize>,
-    history_requests: u32,
-    pause_retries: u32,
     /// Whether the replication id has to be read before the request is written again.
     needs_history: bool,
     /// Whether the request has looked for a recorded pause at a young server.
     has_looked: bool,
-    /// Whether a read was refused, and is to be repeated without the era record.
-    omits_era: bool,
     /// Whether the server seems to have forgotten the lock.
     is_missing: bool,
-    /// Whether the server has refused the restore that precedes a release.
-    was_restore_refused: bool,
     /// `None` unless replicas have to acknowledge writes, or to confirm the primary.
     write_point: Option<WritePoint>,
 }
@@ -123,25 +117,27 @@ impl FailoverChecks {
     /// `None` if the request need not wait for its reply.
     fn check_era(
         &mut self,
-        attempt: &impl RequestAttempt,
+        attempt: &mut impl RequestAttempt,
         connection: &impl Connection,
     ) -> Option<CheckPhase> {
         let eras = gated_eras(attempt)?;
-        let is_first_try = self.history_requests == 0 && self.pause_retries == 0;
         let check = preflight::slot_check(attempt, eras, connection.id());
-        if !matches!(check, SlotCheck::Home(_)) {
-            self.needs_history = false;
-            self.history_requests += 1;
-        }
-        match check {
-            SlotCheck::Idle(slot) if is_first_try && self.holder.is_none() => {
+        let phase = match check {
+            SlotCheck::Idle(slot)
+                if attempt.tries().is_before_first_check() && self.holder.is_none() =>
+            {
                 era_check::record_slot(attempt, eras, connection, slot);
                 None
             }
             SlotCheck::Home(slot) | SlotCheck::Own(slot) | SlotCheck::Idle(slot) => {
                 era_check::begin(attempt, connection, slot, None)
             }
+        };
+        if !matches!(check, SlotCheck::Home(_)) {
+            self.needs_history = false;
+            attempt.count_era_check();
         }
+        phase
     }
 
     /// Sends `restore.lua` if the request belongs to a valid holder and needs a restore.
@@ -204,92 +200,70 @@ impl FailoverChecks {
         }
     }
 
-    /// Whether to ask for the replication id and retry after [`Verdict::NotOurs`], because the
-    /// server may have forgotten the lock.
-    pub(crate) fn retries_not_ours(&mut self, attempt: &impl RequestAttempt) -> bool {
-        let is_valid = self.holder.as_ref().is_some_and(|holder| holder.is_valid(attempt.now()));
-        if gated_eras(attempt).is_none() || !is_valid || self.is_missing {
-            return false;
-        }
-        self.needs_history = match attempt.request().effect() {
-            Effect::Lengthens | Effect::Replaces => {
-                self.is_missing = true;
-                self.history_requests < MAX_HISTORY_REQUESTS
-            }
-            // A release reads the replication id only once, to learn whether to restore the lock.
-            Effect::Releases => self.history_requests == 0,
-            Effect::Takes | Effect::Records | Effect::Reads => false,
-        };
-        self.needs_history
-    }
-
-    /// The next step after [`Verdict::Paused`], unless the caller is to be told of the pause.
-    pub(crate) fn on_pause(
-        &mut self,
+    /// `None` unless the request's script has a failover check.
+    pub(crate) fn facts(
+        &self,
         attempt: &impl RequestAttempt,
         connection: ConnectionId,
-    ) -> Option<NextStep> {
-        let eras = gated_eras(attempt).filter(|eras| eras.protection.fails_over)?;
-        self.pause_retries += 1;
-        if self.pause_retries > MAX_PAUSE_RETRIES {
-            return None;
-        }
-        if eras.proof.holds_acquires() {
-            return Some(NextStep::Wait(CheckPhase::Proving));
-        }
+    ) -> Option<GateFacts> {
+        let eras = gated_eras(attempt)?;
+        let era = preflight::era(attempt, connection);
         let now = attempt.now();
-        let is_known = preflight::era(attempt, connection).is_some_and(|era| {
+        let shows_pause = |era: &Era| {
             let is_fresh =
                 !eras.protection.is_by_slot() || era.is_within(SLOT_PAUSE_FRESH_FOR, now);
             now < era.paused_until && is_fresh
-        });
-        // Reading the pause starts its proof, if one is possible.
-        self.needs_history = !is_known && self.history_requests == 0;
-        (self.needs_history || eras.proof.outdates(attempt.sent())).then_some(NextStep::Write)
+        };
+        let pause = || PauseFacts {
+            is_known: era.as_ref().is_some_and(shows_pause),
+            has_pending_proof: eras.proof.holds_acquires(),
+            has_newer_proof: eras.proof.outdates(attempt.sent()),
+        };
+        let has_valid_holder = self.holder.as_ref().is_some_and(|holder| holder.is_valid(now));
+        Some(GateFacts {
+            knows_era: era.is_some(),
+            may_restore: has_valid_holder && !self.is_missing,
+            pause: eras.protection.fails_over.then(pause),
+        })
+    }
+
+    /// Sets what precedes the next write, which has this `reason`.
+    pub(crate) fn on_resend(&mut self, reason: Resend<'_>) {
+        match reason {
+            Resend::ForgottenLease => {
+                self.is_missing = true;
+                self.needs_history = true;
+            }
+            Resend::StaleRestore => {
+                self.is_missing = false;
+                self.needs_history = true;
+            }
+            Resend::ForgottenAtRelease
+            | Resend::UnreadPause
+            | Resend::PendingProof
+            | Resend::UncheckedEra
+            | Resend::MissingEraScript
+            | Resend::NewHistory => self.needs_history = true,
+            // The acquire's own script tells whether the pause is over.
+            Resend::CrossedProof => self.needs_history = false,
+            _ => {}
+        }
     }
 
     /// The failover check of the request's own script.
-    pub(crate) fn gate(&self, attempt: &impl RequestAttempt, connection: ConnectionId) -> Gate {
-        if self.omits_era { Gate::Off } else { preflight::gate(attempt, connection) }
+    pub(crate) fn gate(attempt: &impl RequestAttempt, connection: ConnectionId) -> Gate {
+        if attempt.tries().omits_era() { Gate::Off } else { preflight::gate(attempt, connection) }
     }
 
-    /// Whether to read the replication id and retry after `fault`. That helps if the script replied
-    /// SETTLING (failover pause), or if an ACL may have denied only the era record.
-    pub(crate) fn retries_fault(
-        &mut self,
-        attempt: &impl RequestAttempt,
-        connection: ConnectionId,
-        fault: &Fault,
-    ) -> bool {
-        let may_concern_era = || {
-            let is_unknown = preflight::era(attempt, connection).is_none();
-            gated_eras(attempt).is_some() && is_unknown && fault.is_command_refusal()
-        };
-        // A read must not run `check_era.lua`, which can begin or lengthen a pause.
-        if attempt.request().effect() == Effect::Reads {
-            return may_concern_era() && !std::mem::replace(&mut self.omits_era, true);
-        }
-        let retries =
-            self.history_requests < MAX_HISTORY_REQUESTS && (fault.is_pause() || may_concern_era());
-        self.needs_history |= retries;
-        retries
-    }
-
-    /// Sends GET if a script still replies SETTLING after the last `check_era.lua`. Scripts take a
-    /// refused GET for a missing era record, so only a GET of our own shows the refusal.
-    pub(crate) fn explain_fault(
-        &self,
+    /// Sends the GET that shows why a script has replied `fault`, which is SETTLING.
+    pub(crate) fn explain(
         attempt: &impl RequestAttempt,
         connection: &impl Connection,
         fault: &Fault,
-    ) -> Option<NextStep> {
-        let is_unchecked = fault.is_pause() && fault.pause_left().is_none();
-        if !is_unchecked || self.history_requests < MAX_HISTORY_REQUESTS {
-            return None;
-        }
+    ) -> Option<CheckPhase> {
         let slot = attempt.eras()?.slot(&attempt.request().keys);
         let reply = connection.send(&[get_record(slot)]).pop()?;
-        Some(NextStep::Wait(CheckPhase::Explaining(reply, Box::new(fault.clone()))))
+        Some(CheckPhase::Explaining(reply, Box::new(fault.clone())))
     }
 
     pub(crate) fn on_verdict(
@@ -306,7 +280,7 @@ impl FailoverChecks {
         {
             eras.leases.on_verdict(attempt.request(), verdict, attempt.sent(), server_ms);
         }
-        if self.omits_era
+        if attempt.tries().omits_era()
             && let Some(eras) = attempt.eras()
         {
             eras.cache.on_refused_read(attempt.lane(), connection);
@@ -344,7 +318,7 @@ impl FailoverChecks {
 
     pub(crate) fn poll(
         &mut self,
-        attempt: &impl RequestAttempt,
+        attempt: &mut impl RequestAttempt,
         connection: &impl Connection,
         phase: &mut CheckPhase,
         cx: &mut Context<'_>,
@@ -355,15 +329,13 @@ impl FailoverChecks {
                 let (reply, read) = (*ready!(reply.poll(cx))).clone();
                 if let (Err(fault), Some(eras)) = (&reply, attempt.eras())
                     && eras.cache.on_fault(attempt.lane(), connection.id(), fault)
-                    && self.history_requests < MAX_HISTORY_REQUESTS
+                    && attempt.tries().allows(Resend::MissingEraScript)
                 {
-                    self.history_requests += 1;
-                    self.needs_history = true;
-                    return Poll::Ready(NextStep::Write);
+                    return Poll::Ready(NextStep::Resend(Resend::MissingEraScript));
                 }
                 match era_check::learn(attempt, connection, *slot, asked, reply) {
                     Ok(()) => replicas::confirm(attempt, connection, *slot)
-                        .map_or(NextStep::Write, NextStep::Wait),
+                        .map_or(NextStep::Passed, NextStep::Wait),
                     Err(fault) => NextStep::Reply(Err(fault), read),
                 }
             }
@@ -392,12 +364,12 @@ impl FailoverChecks {
                     dated: dated.as_ref(),
                 };
                 era_check::send(attempt, connection, *slot, evidence, ScriptForm::Source)
-                    .map_or(NextStep::Write, |it| {
+                    .map_or(NextStep::Passed, |it| {
                         NextStep::Wait(CheckPhase::CheckingEra(it, *slot))
                     })
             }
             CheckPhase::Confirming(check, slot) => {
-                self.on_confirmed(attempt, connection, *slot, ready!(check.poll(cx)))
+                on_confirmed(attempt, connection, *slot, ready!(check.poll(cx)))
             }
             CheckPhase::Acknowledging(check, response) => {
                 let outcome = ready!(check.poll(cx));
@@ -432,8 +404,7 @@ impl FailoverChecks {
             }
             CheckPhase::Proving => {
                 ready!(attempt.eras().map_or(Poll::Ready(()), |eras| eras.proof.poll_released(cx)));
-                self.needs_history = true;
-                NextStep::Write
+                NextStep::Passed
             }
             CheckPhase::Restoring(reply) => {
                 let (reply, read) = ready!(Pin::new(reply).poll(cx));
@@ -442,68 +413,40 @@ impl FailoverChecks {
         })
     }
 
-    fn on_confirmed(
-        &mut self,
-        attempt: &impl RequestAttempt,
-        connection: &impl Connection,
-        slot: u16,
-        outcome: Result<WaitReply, Fault>,
-    ) -> NextStep {
-        let needed = attempt.eras().map_or(0, |eras| eras.protection.replicas);
-        self.history_requests += 1;
-        let may_ask = self.history_requests <= MAX_HISTORY_REQUESTS;
-        let fault = match outcome {
-            Ok(it) if replicas::has_enough(attempt, &it) && may_ask => {
-                // `check_era.lua` checks that the confirmed replication id is still the current
-                // one. So the id that it has read before WAIT will do, if INFO names none.
-                let checked = || {
-                    let era = attempt.eras()?.cache.get(attempt.lane(), connection.id(), slot)?;
-                    Some(era.report?.history.clone())
-                };
-                let history = it.history.or_else(checked);
-                let phase = era_check::begin(attempt, connection, slot, history.as_deref());
-                return phase.map_or(NextStep::Write, NextStep::Wait);
-            }
-            Ok(it) => unconfirmed(it.replicas, needed),
-            Err(fault) => replicas::wait_failed(fault),
-        };
-        match attempt.request().effect() {
-            Effect::Takes | Effect::Lengthens | Effect::Replaces => NextStep::Fail(fault),
-            Effect::Releases | Effect::Records | Effect::Reads => NextStep::Write,
-        }
-    }
-
     fn on_acknowledged(
-        &mut self,
+        &self,
         attempt: &impl RequestAttempt,
         outcome: Result<WaitReply, Fault>,
         response: Response,
     ) -> NextStep {
         let needed = attempt.eras().map_or(0, |eras| eras.protection.replicas);
-        let era = self.write_point.as_ref().and_then(|written| written.era.clone());
-        // Without both replication ids, only the role and the replicas are checked.
-        let has_history =
-            gated_eras(attempt).is_some() && !era.as_ref().is_some_and(Era::lacks_history);
-        let before = era.and_then(|era| era.report);
-        let is_new = |history: &str| before.as_ref().is_none_or(|it| it.history != history);
         let fault = match outcome {
-            Ok(it) if !it.is_primary => {
-                attempt.leave_replica();
-                Fault::unknown("the server became a replica before the lease was acknowledged")
-            }
-            Ok(it) if has_history && it.history.as_deref().is_some_and(is_new) => {
-                // The replication id has changed, so the server may have lost the write.
-                if self.history_requests < MAX_HISTORY_REQUESTS {
-                    self.needs_history = true;
-                    return NextStep::Write;
+            Ok(it) => match after_wait(&it, self.written_history(attempt), attempt.tries()) {
+                AfterWait::CountReplicas if !replicas::has_enough(attempt, &it) => {
+                    unacknowledged(it.replicas, needed)
                 }
-                Fault::unknown("the replication id of the server keeps changing")
-            }
-            Ok(it) if !replicas::has_enough(attempt, &it) => unacknowledged(it.replicas, needed),
-            Ok(_) => return NextStep::Finish(response),
+                AfterWait::CountReplicas => return NextStep::Finish(response),
+                AfterWait::Resend(reason) => return NextStep::Resend(reason),
+                AfterWait::LeaveReplica => {
+                    attempt.leave_replica();
+                    Fault::unknown("the server became a replica before the lease was acknowledged")
+                }
+                AfterWait::GiveUp => {
+                    Fault::unknown("the replication id of the server keeps changing")
+                }
+            },
             Err(fault) => replicas::wait_failed(fault),
         };
         NextStep::Finish(Response { reply: Err(fault), ..response })
+    }
+
+    fn written_history(&self, attempt: &impl RequestAttempt) -> WrittenHistory<'_> {
+        let era = self.write_point.as_ref().and_then(|written| written.era.as_ref());
+        if gated_eras(attempt).is_none() || era.is_some_and(Era::lacks_history) {
+            return WrittenHistory::Unavailable;
+        }
+        let report = era.and_then(|era| era.report.as_ref());
+        report.map_or(WrittenHistory::Unread, |report| WrittenHistory::Known(&report.history))
     }
 
     fn on_restore_reply(
@@ -513,20 +456,47 @@ impl FailoverChecks {
         read: Instant,
     ) -> NextStep {
         // A restore has the same replies as the release that it precedes.
-        let verdict = reply.as_ref().map(|value| attempt.request().verdict(value));
-        if verdict == Ok(Verdict::NotOurs) && !self.was_restore_refused {
-            // `restore.lua` refuses a stale replication id, and a restarted primary changes its id
-            // when its first replica connects. So a release tries once more, as a renewal does.
-            self.was_restore_refused = true;
-            self.is_missing = false;
-            self.needs_history = true;
+        let verdict = reply.map(|value| attempt.request().verdict(&value));
+        match after_restore(verdict, attempt.tries()) {
+            AfterRestore::Release => NextStep::Passed,
+            AfterRestore::Resend(reason) => NextStep::Resend(reason),
+            AfterRestore::HandleAsReply(fault) => {
+                self.is_missing = false;
+                NextStep::Reply(Err(fault), read)
+            }
+            AfterRestore::Fail(fault) => NextStep::Fail(attempt.leave_if_replica(fault)),
         }
-        let Err(fault) = reply else { return NextStep::Write };
-        if fault.kind == FaultKind::NoScript || fault.is_redirect() || fault.refuses_digests() {
-            self.is_missing = false;
-            return NextStep::Reply(Err(fault), read);
+    }
+}
+
+/// Takes the reply to the WAIT that has to precede the beginning of a pause.
+fn on_confirmed(
+    attempt: &mut impl RequestAttempt,
+    connection: &impl Connection,
+    slot: u16,
+    outcome: Result<WaitReply, Fault>,
+) -> NextStep {
+    let needed = attempt.eras().map_or(0, |eras| eras.protection.replicas);
+    let may_ask = attempt.tries().may_check_era();
+    attempt.count_era_check();
+    let fault = match outcome {
+        Ok(it) if replicas::has_enough(attempt, &it) && may_ask => {
+            // `check_era.lua` checks that the confirmed replication id is still the current
+            // one. So the id that it has read before WAIT will do, if INFO names none.
+            let checked = || {
+                let era = attempt.eras()?.cache.get(attempt.lane(), connection.id(), slot)?;
+                Some(era.report?.history.clone())
+            };
+            let history = it.history.or_else(checked);
+            let phase = era_check::begin(attempt, connection, slot, history.as_deref());
+            return phase.map_or(NextStep::Passed, NextStep::Wait);
         }
-        NextStep::Fail(attempt.leave_if_replica(fault))
+        Ok(it) => unconfirmed(it.replicas, needed),
+        Err(fault) => replicas::wait_failed(fault),
+    };
+    match attempt.request().effect() {
+        Effect::Takes | Effect::Lengthens | Effect::Replaces => NextStep::Fail(fault),
+        Effect::Releases | Effect::Records | Effect::Reads => NextStep::Passed,
     }
 }
 
@@ -540,5 +510,5 @@ fn on_look(attempt: &impl RequestAttempt, reply: Result<Value, Fault>, read: Ins
         let has_pause = record.is_some_and(|record| young::is_pause(record.state));
         eras.on_look(attempt.sent(), has_pause, attempt.now());
     }
-    NextStep::Write
+    NextStep::Passed
 }
