@@ -31,6 +31,8 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const PATTERN_HINT: &str = "the list can miss the locks of other libraries, and of clients whose \
                             ACL denies scripts or redismutex's own keys. To see all, give a \
                             pattern such as 'jobs:*'";
+/// What follows the mutex's prefix in the key that Python's `MutexTask` leaves after each task.
+const CELERY_FINISHED: &str = "redismutex-finished:";
 
 pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     if let (Some(_), Some(time)) = (args.watch, args.pattern.as_ref().and_then(|it| it.to_str()))
@@ -158,7 +160,13 @@ impl ListPrinter {
             snapshot.runs.iter().try_for_each(|run| JsonRecord::ran(run).write(out))?;
             snapshot.pause.iter().try_for_each(|pause| JsonRecord::paused(*pause).write(out))?;
         } else {
-            write_table(out, locks(&snapshot.locks))?;
+            let folds = !self.has_pattern && io::stdout().is_terminal();
+            let (folded, shown): (Vec<_>, Vec<_>) =
+                snapshot.locks.iter().partition(|row| folds && is_finished_marker(row));
+            write_table(out, locks(&shown))?;
+            if !folded.is_empty() {
+                writeln!(out, "{}", folded_line(folded.len()))?;
+            }
             if !snapshot.runs.is_empty() {
                 writeln!(out)?;
                 write_table(out, last_runs(&snapshot.runs))?;
@@ -222,7 +230,21 @@ fn doubt(is_guess: bool) -> &'static str {
     if is_guess && io::stdout().is_terminal() { "?" } else { "" }
 }
 
-fn locks(rows: &[LockRow]) -> Vec<Vec<String>> {
+/// Whether `row` only records that a Celery task has finished. `MutexTask`'s other keys can explain
+/// why a task waits or is not sent, so they are never folded.
+fn is_finished_marker(row: &LockRow) -> bool {
+    row.waiting == 0 && String::from_utf8_lossy(&row.key).contains(CELERY_FINISHED)
+}
+
+fn folded_line(count: usize) -> String {
+    let markers = match count {
+        1 => "marker of a finished Celery task is",
+        _ => "markers of finished Celery tasks are",
+    };
+    format!("{count} {markers} not shown: ls '*{CELERY_FINISHED}*'")
+}
+
+fn locks(rows: &[&LockRow]) -> Vec<Vec<String>> {
     let cells = |row: &LockRow| {
         vec![
             key_text(&row.key),
@@ -234,7 +256,7 @@ fn locks(rows: &[LockRow]) -> Vec<Vec<String>> {
         ]
     };
     let head = ["KEY", "HOLDER", "HELD", "LEFT", "WAITERS", "FENCE"].map(str::to_owned);
-    [head.into()].into_iter().chain(rows.iter().map(cells)).collect()
+    [head.into()].into_iter().chain(rows.iter().copied().map(cells)).collect()
 }
 
 fn last_runs(runs: &[RunRecord]) -> Vec<Vec<String>> {

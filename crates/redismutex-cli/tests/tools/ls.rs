@@ -1,8 +1,9 @@
 //! `ls`: which locks it lists, what it shows of them, and servers that it cannot reach.
 
-use crate::support::{call, client, held, json, program_at, ran_once, until, url_of};
+use crate::support::{Terminal, call, client, held, json, program_at, ran_once, until, url_of};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
 use std::io::{BufRead, BufReader, Read as _};
+use std::path::Path;
 use std::process::Stdio;
 use std::thread;
 
@@ -92,6 +93,55 @@ fn ls_shows_the_last_runs_of_once() {
     let listed = call(&url, &["ls", "cron/*"]).code(0).stdout;
     let last: Vec<&str> = listed.lines().last().unwrap().split_whitespace().collect();
     assert_eq!(last[last.len() - 2..], ["3", "1"], "exit code and tries: {listed}");
+}
+
+/// The marker of the finished task `id`, by the f-strings with which `MutexTask` names it.
+fn finished_marker(id: &str) -> String {
+    let file = "../../python/python/redismutex/_frameworks/celery_delivery.py";
+    let source = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).unwrap();
+    let f_string = |name: &str| {
+        let (_, rest) = source.split_once(&format!("{name} = f\"")).expect(name);
+        rest.split('"').next().unwrap()
+    };
+    let key = f_string("._marker").replace("{self._tag}", f_string("._tag"));
+    let key = key.replace("{_digest(request.id)}", id).replace("{request.retries}", "0");
+    assert!(!key.contains('{'), "this test does not know a field of {key}");
+    key
+}
+
+#[test]
+fn ls_folds_the_markers_of_finished_celery_tasks_only_on_a_terminal() {
+    let server = Server::start();
+    let url = server.url();
+    let folded = [finished_marker("a1"), format!("shop:{}", finished_marker("b2"))];
+    let _markers = folded.each_ref().map(|key| held(&server, key, "worker"));
+    let line = "2 markers of finished Celery tasks are not shown: ls '*redismutex-finished:*'";
+    // A list of nothing but markers is not reported as empty.
+    Terminal::call(&url, &["ls"]).ends_with_line(0, line);
+
+    let awaited = finished_marker("c3");
+    let kept = ["tasks.send", "redismutex-running:d4:0", "redismutex-queued:e5", &awaited];
+    let locks = kept.map(|key| held(&server, key, "worker"));
+    thread::scope(|scope| {
+        scope.spawn(|| drop(client(&server, "second").acquire(&awaited).unwrap()));
+        let _locks = locks;
+        until("somebody waits", || call(&url, &["ls"]).stdout.contains(" 1  "));
+        let mut terminal = Terminal::call(&url, &["ls"]);
+        terminal.ends_with_line(0, line);
+        let shown = terminal.shown();
+        assert!(kept.iter().all(|key| shown.contains(key)), "{shown}");
+        assert!(!folded.iter().any(|key| shown.contains(key)), "{shown}");
+
+        for args in [&["ls"][..], &["ls", "--json"]] {
+            let piped = call(&url, args).code(0);
+            assert!(folded.iter().all(|key| piped.stdout.contains(key)), "{piped:?}");
+            assert!(!piped.stdout.contains("Celery") && piped.stderr.is_empty(), "{piped:?}");
+        }
+        for argument in [line.split('\'').nth(1).unwrap(), "--json"] {
+            let terminal = Terminal::call(&url, &["ls", argument]);
+            folded.iter().for_each(|key| terminal.shows(key));
+        }
+    });
 }
 
 #[test]
