@@ -15,18 +15,13 @@ use std::time::Duration;
 /// shell exits. If the lock is lost, the shell gets TERM before another client can acquire it, and
 /// KILL after 5 seconds.
 ///
-/// If the key is a variable, put -- before it, so that it cannot be read as an option. The exact
-/// lines for this and the following cases are in docs/guides/command-line.md.
+/// The script needs another first line if the key is a variable, redismutex may be missing or
+/// killed, the shell is fish, the system has no /proc, or steps use sudo. Those lines, and the
+/// precautions for a systemd unit and for PID 1 of a container, are in docs/guides/command-line.md.
 ///
-/// In fish, pipe the output to source. If the system has no /proc, as on macOS, add --pid with the
-/// process id of the shell, and see docs/reference/platforms.md. If the output is read by a program
-/// that is not a shell, add --pid with that program's process id. If the script has sudo steps, run
-/// hold with sudo too, and add --pid in the same way. If the lock must outlive the shell, as
-/// between the steps of a CI job, set --pid to 0, and end with release and its option --value.
-///
-/// If redismutex is missing or killed, it prints nothing, and eval succeeds without a lock. Where
-/// that can happen, store the output in a variable, exit if that fails, and then evaluate the
-/// variable.
+/// If the output is read by a program that is not a shell, add --pid with that program's process
+/// id. If the lock must outlive the shell, as between the steps of a CI job, set --pid to 0, and
+/// end with release and its option --value.
 ///
 /// With several locks, the variables describe the latest, and "release KEY" finds the right token
 /// and server. The lock belongs to the shell that evaluates the output. If you start this command
@@ -46,13 +41,10 @@ use std::time::Duration;
 /// counts as a loss within 2 seconds. If signal 9 hits all of them at once, the script keeps
 /// running and the lock expires.
 ///
-/// By default, "systemctl stop" sends TERM to those background processes too, which counts as a
-/// loss and cuts the script's cleanup short. Give the unit KillMode=mixed, or use "redismutex run".
-///
-/// PID 1 of a container ignores TERM and KILL. So if the script is PID 1 and has no trap for TERM,
-/// the output sets a trap for VTALRM. If the lock is lost, that trap ends the script with 79. That
-/// does not work in fish, after exec, or with -c in any shell but dash: use "redismutex run", or
-/// start the container with --init.
+/// After a loss, a background process has 10 seconds to stop the script, and is then killed itself.
+/// If it is frozen or starved of CPU for so long, as on a heavily overloaded host, the script can
+/// keep running. A script that is PID 1 and has no trap for TERM is stopped by a trap for VTALRM,
+/// which the output sets.
 ///
 /// This command is not the parent of the script, so it has to guess which processes are the
 /// script's, and that guess is never complete. Where it matters that the job stops, use "redismutex

@@ -150,6 +150,9 @@ impl Command {
 /// explains the output. Keys and labels are escaped, and are cut to 120 columns or to fit the
 /// terminal.
 ///
+/// On a terminal, the markers of finished Celery tasks are counted in one line. With a pattern, in
+/// a pipe or with --json, each has its row.
+///
 /// The exit code `died` means that a run's lock ended before the run had recorded a result. Its
 /// host may have died, or the run may have succeeded while Redis was down. `still running` means
 /// only that the lock has not expired.

@@ -15,8 +15,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// delays the next. REDISMUTEX_DUE_AT gives the command the Unix time at which its run was due,
 /// which is the same on every host.
 ///
-/// Without --wait or --repeat, it exits with 69 if its period has ended and the server has rejected
-/// its requests for 30 seconds, as when Redis is out of memory.
+/// Without --wait or --repeat, it exits with 69 if its period has ended by the host's clock, and
+/// the server has been gone or has rejected its requests for 30 seconds, as when Redis is out of
+/// memory. That does not happen within --wait-for-server, for a busy lock or in a failover pause.
 ///
 /// The other options are those of `run`, but `once` always takes one exclusive lock.
 #[derive(Args)]

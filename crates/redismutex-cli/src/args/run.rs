@@ -19,29 +19,11 @@ const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 /// The lock is held until the command exits. Background processes that outlive the command run
 /// without the lock.
 ///
-/// A signal that the command already got as part of a group (Ctrl-C, `timeout`, a cgroup) is not
-/// sent again. TERM, HUP, INT and QUIT reach all its descendants by default, and the lock is
-/// released when they have ended or were killed. A signal during the wait gives up the place in the
-/// queue. If a signal ends the command or the wait, redismutex dies of it too, so Ctrl-C ends a
-/// shell loop. A signal also ends a hook, and the final hook has one minute.
-///
-/// If the lock is lost, the command is signalled first and then its descendants. A process that is
-/// forked meanwhile gets TERM when its parent has exited, and gets KILL in any case. So a handler
-/// for TERM must wait for the cleanup that it starts. On a Linux kernel without
-/// `CONFIG_PROC_CHILDREN`, all of /proc is read after the command has had its signal. If /proc
-/// hides a process, each of its descendants is found when that descendant's parent has exited.
-/// Without a /proc of this PID namespace, as on macOS, /bin/ps lists the descendants. If that fails
-/// too, the signal goes to the command's process group, or on a terminal only to the command. On
-/// Linux, each remaining descendant is then found when its parent has exited.
-///
-/// A process of another user, such as one behind `sudo`, cannot be signalled, and is named in a
-/// message: write `sudo redismutex run` instead. After TERM the lock is kept until that process has
-/// ended, but not after a loss or past --max-hold. `lead` and `once --repeat` wait for its end
-/// before they start the command again.
-///
-/// Behind `docker run`, `docker compose` or podman, KILL ends only the client, and the container
-/// keeps running without the lock. So run redismutex inside the container. With `--on-lost kill`,
-/// such a command causes a warning at the start.
+/// TERM, HUP, INT and QUIT reach all the command's descendants by default, and the lock is released
+/// when they have ended or were killed. A process of another user, such as one behind `sudo`,
+/// cannot be signalled: write `sudo redismutex run` instead. Run redismutex inside a container, and
+/// not around `docker run`. The rare conditions of signals are in
+/// docs/reference/command-conditions.md.
 ///
 /// If the server does not answer the release, redismutex waits for 3 seconds or a signal. Before
 /// any exit it also waits for releases that are still on their way, for example to a distant server

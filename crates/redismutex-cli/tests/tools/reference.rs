@@ -11,7 +11,8 @@ const HEAD: &str = "# Command line reference
 <!-- Do not edit. This page is made from `--help`, as CONTRIBUTING.md describes. -->
 
 This page has the help of every command, with all options. If you are new to the command line, begin
-with [the guide](../guides/command-line.md).";
+with [the guide](../guides/command-line.md). The [exit codes](errors.md#exit-codes) are listed with
+the errors. `KEY` and `CMD` mean the same in every command, and are described under [`run`](#run).";
 
 /// The heading of the options that come before or after any command that uses a server.
 const SERVER: &str = "Server";
@@ -135,6 +136,7 @@ fn section(command: &str, described: &mut BTreeMap<Row, String>) -> Vec<String> 
                 (Some(option), Some(place)) if title == SERVER || rows.len() > 3 => {
                     elsewhere.entry(place.clone()).or_default().push(code(option));
                 }
+                (None, Some(_)) if ["<KEY>", "[CMD]..."].contains(&&*row.0) => {}
                 _ => own.push(row.clone()),
             }
         }
@@ -162,9 +164,7 @@ fn page() -> String {
     let server = whole.list(SERVER);
     let mut described = server.iter().map(|row| (row.clone(), SERVER.to_owned())).collect();
     blocks.extend(commands.iter().flat_map(|(name, _)| section(name, &mut described)));
-    for (heading, title) in
-        [("Server options", SERVER), ("Other options", "Options"), ("Exit codes", "Exit codes")]
-    {
+    for (heading, title) in [("Server options", SERVER), ("Other options", "Options")] {
         blocks.extend([format!("## {heading}"), table(title, whole.list(title), code)]);
     }
     blocks.join("\n\n") + "\n"
