@@ -173,22 +173,18 @@ pub(crate) fn mutants(first: u64) -> Result {
     }
 }
 
-/// Lets real servers fail over, and writes into `docs/internals/testing.md` how often two clients
-/// held one lock and how long no lock was granted.
+/// Lets real servers fail over, and writes into `target/failovers.md` how often two clients held
+/// one lock and how long no lock was granted.
 pub(crate) fn failovers(count: u64) -> Result {
     // The count applies to the cluster and to Sentinel separately, so each gets half.
     let rows = failover_rows("many_failovers", count / 2)?;
-    run::publish("internals/testing.md", "failovers", &failover_table("failovers", &rows))
+    run::write(&root().join("target/failovers.md"), failover_table("failovers", &rows))
 }
 
 /// Like [`failovers`], for planned maintenance with the default settings.
 pub(crate) fn planned_failovers() -> Result {
     let rows = failover_rows("planned_maintenance", 0)?;
-    run::publish(
-        "internals/testing.md",
-        "failovers --planned",
-        &failover_table("maintenance", &rows),
-    )
+    run::write(&root().join("target/planned-failovers.md"), failover_table("maintenance", &rows))
 }
 
 /// Checks the failover rules on real servers. The tests mostly sleep, so several run at once.

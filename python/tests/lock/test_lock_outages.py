@@ -1,6 +1,10 @@
 """`Lock` beside redis-py's lock through restarts and stalls, with clients of each patience.
 
-Each cell has its own client, and all cells of one outage run side by side."""
+Each cell has its own client, and all cells of one outage run side by side.
+
+Each lock makes every call with the default retries, none and long ones, and with short and long
+timeouts.
+"""
 
 from __future__ import annotations
 

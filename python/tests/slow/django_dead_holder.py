@@ -1,6 +1,9 @@
 """A Django site under gunicorn, with django-redis's `cache.lock` and `patch_redis_py(renew=True)`.
 
 It waits for the default lease, so it is not in the gate. `pytest -s` prints the figures.
+
+A worker that holds `cache.lock(timeout=600)` is killed, and the key must be served again within 35
+s.
 """
 
 import os

@@ -1,5 +1,8 @@
 """The manual's advice beside django-tenants, a second database, django-cachalot and django-cacheops,
-under gunicorn and uvicorn. `pytest -s` prints the updates that each form loses."""
+under gunicorn and uvicorn. `pytest -s` prints the updates that each form loses.
+
+Four clients make the updates, with 20 ms of added latency.
+"""
 
 from __future__ import annotations
 

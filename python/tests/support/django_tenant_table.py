@@ -1,5 +1,13 @@
 """The table of Django's tenants: each way to run async code and to set its tenant, with each async
-entry point. `django_tenant_site.py` has the rows, and `django_tenant_judge.py` judges the cells."""
+entry point. `django_tenant_site.py` has the rows, and `django_tenant_judge.py` judges the cells.
+
+A run without redismutex first shows which tenant the thread, the task and `cache.aget` see. A cell
+is wrong if a result leaks that one of them could have kept apart, if the key lacks a tenant on
+which they agree, or if the call raises or hangs without a reason.
+
+The gate also varies the cache. With 12 harmless key functions and prefixes, async code must skip
+the search. With 28 that only look harmless, such as a shadowed `str`, it must find the tenant.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,13 @@
 //! Real failovers, of which many forget grants: how often two clients hold one lock at the same
 //! time, with redismutex and with what other libraries do, in the same run.
 //!
-//! `cargo xtask failovers` runs many of them and writes the tables in
-//! `docs/internals/testing.md`.
+//! `cargo xtask failovers` runs many of them, and writes its table to `target/failovers.md`.
+//!
+//! Two clients contend for one lock of each kind, with leases and a `longest_lease` of 3 s. A third
+//! takes new keys, which shows the time without a new lock, the failover included. An acquire fails
+//! after 6 s. The rows without `INFO` show what happens without the failover pause, because such a
+//! client cannot notice a failover. The rows "faster" have the faster settings of
+//! `docs/operations/sentinel.md`, and crashes in which no replica is behind.
 
 #![cfg(feature = "blocking")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]

@@ -9,6 +9,9 @@
 //! | a restart, with `always_pause` or `acknowledged_by` | it is always promised | the holder was weakened |
 //! | a restart, with `longest_lease` alone | a process is weakened since, and one has come that did not know the server | as after a failover |
 //! | a restart, with the defaults | a process is weakened since, or the holder was | as after a failover |
+//!
+//! The order of waiters is not checked after a fallback. In the recovery, the wait for a young
+//! server counts as a failover pause.
 
 use super::Judge;
 use crate::plan::FaultMix;

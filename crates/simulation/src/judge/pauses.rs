@@ -1,5 +1,7 @@
 //! Checks that free locks meet no needless pause (P10): neither after a failover that was proved
 //! lossless, nor at a server that has neither restarted nor failed over.
+//!
+//! The second check applies without `acknowledged_by`, once the server is older than a full pause.
 
 use super::Judge;
 use crate::time::{SECOND, ms, nanos};

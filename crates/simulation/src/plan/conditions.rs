@@ -1,5 +1,11 @@
 //! The preconditions of mutual exclusion across failovers. The simulation shows that each is
 //! necessary: removing it eventually makes two guards of one key valid at once.
+//!
+//! Random runs keep the conditions of P15 and P16, and those for skipping the pause, except the
+//! ones that only the judge knows (`judge/excuses.rs`). `every_condition_of_failovers_is_necessary`
+//! drops fifteen of the seventeen, one at a time, and shows two valid guards each time. It leaves
+//! out two whose removal rarely has an effect: that a former primary syncs before it is promoted,
+//! and that a paused server gives no slot away.
 
 /// A precondition of the promises. A run can violate one to show that it is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,6 +2,16 @@
 //!
 //! One run in ten has a denial, on each topology whose servers may forget grants. All its processes
 //! run today's scripts, and at least half of these runs have `always_pause`.
+//!
+//! In half of the runs with a denial, the denial is permanent. In the others it comes and goes, at
+//! an interval of 0.3 to 10 s. The errors have the texts of Valkey 9.1.
+//!
+//! | the servers deny | the client |
+//! |---|---|
+//! | `TIME` | falls back to `lock_only.lua`, and gets no fence |
+//! | the commands of sorted sets | falls back when it has to queue |
+//! | every key that begins with `redismutex:` | falls back for each lock separately |
+//! | `EVAL`, the era record, or `INFO` inside scripts | keeps the full scripts, which then obey no pause |
 
 use super::{Fleet, Plan};
 use crate::time::{Nanos, ms, nanos};

@@ -3,6 +3,9 @@
 //! It begins when all work has ended, so its random choices change nothing before it. The first
 //! round follows the run's own faults. If the deployment can spare a server, a second round follows
 //! a [`Loss`]. `judge/recovery.rs` has the rule.
+//!
+//! Each old process must lock within two `reply_timeout`s of a new one. Three clusters in five have
+//! three to five nodes whose addresses change.
 
 use super::{DRAIN_TIME, Run};
 use crate::clients::probe::Client;

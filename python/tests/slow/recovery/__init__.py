@@ -19,4 +19,7 @@ These columns are about the whole row:
 
 A verdict in capitals fails. One in lower case is excused in excuses.py, or is of a column peer-*,
 which is redis-py's own lock. To add a row, write one function in events.py.
+
+From 2 s after a new client can lock, each old one must work within 10 s by default. Those that back
+off get more time.
 """

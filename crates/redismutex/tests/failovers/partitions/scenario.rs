@@ -1,4 +1,17 @@
 //! The servers, the URL and the fault of each scenario.
+//!
+//! In ten harder cases, a Sentinel is likely to vouch for a replaced primary. Each side keeps five
+//! locks with leases of 15 s, and waits for the five of the other side. Default clients meet these
+//! faults, the first three both with packets dropped and with the link down:
+//!
+//! - The isolated Sentinel has a `down-after-milliseconds` of 30 s, and the others of 3 s.
+//! - Servers with default settings get `SENTINEL FAILOVER` as the cut begins.
+//! - The isolated Sentinel restarts five times with its state.
+//! - Its pings resume a minute before anything else, with or without the hellos on its peers' old
+//!   connections.
+//!
+//! Recommended clients, with `acknowledged_by` of 1 for two replicas and 2 for three, meet
+//! `SENTINEL FAILOVER` while one side reaches the old primary but no Sentinel.
 
 use super::network::Cut;
 use super::servers::Topology;

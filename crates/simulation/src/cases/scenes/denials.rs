@@ -1,5 +1,11 @@
 //! Scenes in which a server that denies something restarts without a failover, under a frozen
 //! holder. Each URL asks for safety, and the judge excuses nothing.
+//!
+//! The scenes cross each denial with seven set-ups whose URL has `always_pause` or
+//! `acknowledged_by`, and with an empty and a clean restart under a frozen holder. An old and a new
+//! client must both wait out the lease, and must find a lock busy that the server has kept. The
+//! tests also demand that the scenes, and the seeds of each topology, reach the fallback and the
+//! wait.
 
 use super::{LONGEST, both, quiet_plan};
 use crate::clients::env::pause;

@@ -1,4 +1,30 @@
 //! Scenes in which one process holds locks and serves a crowd, while its servers fall behind.
+//!
+//! A server takes a fixed time for each message, and its connections take turns. One process holds
+//! 20 locks with the default settings. It also starts 25 calls a second, each for a free lock, and
+//! cancels each after 0.8 s. Every scene runs on a single server, a cluster of three nodes and a
+//! quorum of three, except that a silent node needs several.
+//!
+//! | scene | locks must return within |
+//! |---|--:|
+//! | A fast server stalls for 3 s, and calls are cancelled after exactly one second. | 1 s |
+//! | A server that takes 10 ms for a message stalls for 3 s. | 9 s |
+//! | A cluster stalls for 3 s while its busiest node works at half of its capacity. | 9 s |
+//! | The calls grow from half of the capacity to twice the capacity for 4 s. | 14 s |
+//! | One node is silent for 10 s. No call may fail unless it needs that node. | 6 s |
+//! | The capacity just suffices for the renewals, and then their connection dies unnoticed. | 1 s |
+//! | The server takes 400 ms for a message. Releases must be given up although it keeps answering. | 1 s |
+//!
+//! The judge demands that every held lease survives. It excuses only the leases on a cluster's
+//! silent node, those of the third scene, and those of the last, whose server cannot renew them.
+//! `judge/overload.rs` bounds the requests of a call. One whose connection has closed may cost
+//! more, because its release is then repeated until the lease is over.
+//!
+//! The third scene shows a limit that `docs/reference/limits.md` states. If a cluster's nodes take
+//! 13 ms or more for a message, its stall costs held leases, and their holders are told so. The
+//! client has closed the silent connection, and the new one shares the node with the backlog. Its
+//! handshake and the checks of the slots then outlast the leases. Holding back the releases of
+//! cancelled calls does not suffice.
 
 use super::{both, quiet_plan};
 use crate::clients::crowd::Crowd;
