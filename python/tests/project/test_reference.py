@@ -22,3 +22,17 @@ def test_entries_must_match_the_parameters(parameters: str) -> None:
     source = f'def f({parameters}):\n    """Locks.\n\n    Args:\n        key: The name.\n    """'
     with pytest.raises(ValueError, match="the docstring of f needs the entries"):
         list(GENERATOR["Reference"]().function(2, "f", ast.parse(source).body[0]))
+
+
+def test_page_for_asyncio_has_only_the_differences() -> None:
+    page = " ".join(GENERATOR["pages"]()[ROOT / "docs/reference/python-api-asyncio.md"].split())
+    assert "If cancelled, the release continues in the background." in page
+    assert "`acquire(blocking=None, blocking_timeout=None, token=None, *, sleep=None)`" in page
+    # The docstrings of both `try_acquire` have this sentence.
+    assert "Only the short pause after a restart" not in page
+
+
+def test_entries_must_match_the_parameters_of_a_coroutine() -> None:
+    twin, method = ast.parse('def f(key): ...\nasync def f(key):\n    """Locks."""').body
+    with pytest.raises(ValueError, match="the docstring of f needs the entries"):
+        GENERATOR["Reference"]().async_method("f", method, twin)

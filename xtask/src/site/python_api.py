@@ -2,6 +2,9 @@
 
 It parses the sources instead of importing them, so it needs neither a build nor any package.
 Docstrings are Markdown with Google's sections, and each entry of a section is one paragraph.
+
+The page for asyncio has only the differences from the blocking API. It leaves out the first
+paragraph of a docstring, so state a difference in a later one.
 """
 
 from __future__ import annotations
@@ -9,7 +12,7 @@ from __future__ import annotations
 import ast
 import re
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cache
 from itertools import groupby
 from pathlib import Path
@@ -20,9 +23,10 @@ PACKAGE = ROOT / "python/python/redismutex"
 COMMAND = "python3 xtask/src/site/python_api.py"
 WIDTH = 100
 
+MAIN_PAGE = "python-api.md"
 # The title and the modules of each page. A module contributes the names in its `__all__`.
 PAGES = {
-    "python-api.md": ("Python API", ["", "decorators"]),
+    MAIN_PAGE: ("Python API", ["", "decorators"]),
     "python-api-asyncio.md": ("Python API for asyncio", ["aio"]),
     "python-api-integrations.md": (
         "Python API for frameworks",
@@ -50,6 +54,24 @@ RETURNED = {"Acquisition", "Guard", "HeldMutex", "Lost", "MultiGuard", "Turn", "
 HOOKS = {"close", "on_bound", "send", "throw"}
 # The other parameters of an asyncio method mean the same as in its blocking twin.
 ASYNC_PARAMETERS = {"f", "work"}
+# `help()` repeats these entries for many functions. `MAIN_PAGE` has them once, at its top.
+USUAL_PARAMETERS = {
+    "key": "The name of the lock.",
+    "block_time": "The longest wait, in seconds. The default is that of the mutex.",
+    "expiry": "The length of the lease, in seconds. The default is that of the mutex.",
+    "blocking": "Whether to wait for a busy lock. The default is that of the mutex.",
+    "limit": "The size of the semaphore, as in `acquire`.",
+    "permits": "How many permits to take, as in `acquire`.",
+    "shared": "Whether to take a read lock, as in `acquire`.",
+    "conn": "The server, as a URL or a client. See `redis_conn` of `RedisMutex`.",
+}
+# Under each of these headings, the manual refers to another heading for the listed parameters.
+DESCRIBED_UNDER = {
+    "with_redismutex": ("RedisMutex", ["blocking", "block_time", "delay", "expiry"]),
+    "once": ("RedisMutex.once", ["tz", "max_late", "retries"]),
+    "single_flight": ("RedisMutex.get_or_compute", ["ttl"]),
+    "patch_redis_py": ("Lock", ["on_pause", "renew"]),
+}
 # `help()` needs these parameters and bold paragraphs in full. The manual links to their own pages.
 EXPLAINED_ELSEWHERE = {
     **dict.fromkeys(
@@ -170,6 +192,43 @@ def fill(text: str, indent: str = "") -> str:
     return "\n".join(lines).replace("\0", " ")
 
 
+def is_usual(parameter: str, text: str) -> bool:
+    return USUAL_PARAMETERS.get(parameter) == " ".join(text.split())
+
+
+def checked(name: str, doc: str, section: str, names: list[str]) -> str:
+    """Returns `doc`, whose `section` must have an entry for each of `names` and no other."""
+    wanted = [it.partition("=")[0] for it in names if it != "*"]
+    found = [it for it, _ in entries(doc, section)]
+    if not doc:
+        raise ValueError(f"{name} has no docstring")
+    if found != wanted:
+        raise ValueError(f"the docstring of {name} needs the entries {wanted} under {section}, but has {found}")
+    return doc
+
+
+def public_members(file: Path, cls: ast.ClassDef) -> dict[str, Function]:
+    return {key: it for key, it in members(file, cls).items() if key[0] != "_" and key not in HOOKS}
+
+
+def public_fields(cls: ast.ClassDef) -> list[str]:
+    fields = [ast.unparse(it.target) for it in cls.body if isinstance(it, ast.AnnAssign)]
+    return [it for it in fields if it[0] != "_"]
+
+
+def additions(node: Definition, twin: Definition) -> list[str]:
+    """The paragraphs after the summary of `node` that `twin` lacks, without examples and sections."""
+    known = " ".join((ast.get_docstring(twin) or "").split())
+    paragraphs = (ast.get_docstring(node) or "").split("\n\n")[1:]
+    texts = [" ".join(it.split()) for it in paragraphs if not re.match(r" |\w+:\n", it)]
+    return [it for it in texts if it not in known]
+
+
+def listed(names: Iterable[str]) -> str:
+    *others, last = (f"`{it}`" for it in names)
+    return f"{', '.join(others)} and {last}" if others else last
+
+
 class Reference:
     """Renders each definition once. Where it appears again, a link leads to that place."""
 
@@ -178,8 +237,6 @@ class Reference:
         self.pages: dict[str, str] = {}
         #: The heading under which each definition is described.
         self.shown: dict[Definition, str] = {}
-        #: The docstring under each heading.
-        self.docs: dict[str, str] = {}
         #: The first heading that has each parameter with this description.
         self.first_use: dict[tuple[str, str], str] = {}
         self.page = self.prefix = self.current = ""
@@ -206,13 +263,18 @@ class Reference:
     def parameter_list(self, found: list[tuple[str, str]]) -> Iterator[tuple[str, str]]:
         """Merges neighbouring parameters that one other place describes into a link to it."""
 
+        home, referred = DESCRIBED_UNDER.get(self.current, ("", []))
+
         def place(entry: tuple[str, str]) -> str:
+            if entry[0] in referred:
+                return self.link(home)
             first = self.first_use.setdefault((entry[0], " ".join(entry[1].split())), self.current)
             return EXPLAINED_ELSEWHERE.get(entry[0], "" if first == self.current else self.link(first))
 
         for link, group in groupby(found, place):
             run = dict(group)
-            yield from [("`, `".join(run), f"See {link}.")] if link and len(run) > 1 else run.items()
+            is_merged = link and (len(run) > 1 or run.keys() <= set(referred))
+            yield from [("`, `".join(run), f"See {link}.")] if is_merged else run.items()
 
     def prose(self, doc: str) -> Iterator[str]:
         for title, link in EXPLAINED_ELSEWHERE.items():
@@ -222,10 +284,13 @@ class Reference:
             text, _, example = block.partition("\n\n")
             section, _, rest = text.partition(":\n")
             if section in ("Args", "Attributes", "Raises"):
-                yield "Parameters:" if section == "Args" else f"{section}:"
                 found = [(name, self.linked(it)) for name, it in entries(text, section)]
-                shown = self.parameter_list(found) if section == "Args" else found
-                yield "\n".join(fill(f"- `{name}`: {it}", "  ") for name, it in shown)
+                if section == "Args":
+                    unusual = [it for it in found if self.page != MAIN_PAGE or not is_usual(*it)]
+                    found = list(self.parameter_list(unusual))
+                if found:
+                    yield "Parameters:" if section == "Args" else f"{section}:"
+                    yield "\n".join(fill(f"- `{name}`: {it}", "  ") for name, it in found)
             elif section == "Returns":
                 yield fill(f"Returns: {self.linked(rest)}")
             elif text.startswith("- "):
@@ -236,25 +301,7 @@ class Reference:
                 yield f"```py\n{textwrap.dedent(example)}\n```"
 
     def described(self, name: str, doc: str, section: str, names: list[str]) -> Iterator[str]:
-        """Renders `doc`, whose `section` must have an entry for each of `names` and no other."""
-        wanted = [it.partition("=")[0] for it in names if it != "*"]
-        found = [it for it, _ in entries(doc, section)]
-        if not doc:
-            raise ValueError(f"{name} has no docstring")
-        if found != wanted:
-            raise ValueError(f"the docstring of {name} needs the entries {wanted} under {section}, but has {found}")
-        self.docs[name] = doc
-        twin = name.removeprefix("aio.")
-        if section != "Args" or twin == name or twin not in self.docs:
-            yield from self.prose(doc)
-            return
-        blocking = dict(entries(self.docs[twin], section))
-        same = [it for it in entries(doc, section) if it[0] in blocking and it[0] not in ASYNC_PARAMETERS]
-        for parameter, text in same:
-            doc = doc.replace(f"\n    {parameter}: {text}", "")
-        yield from self.prose(re.sub(r"\n\nArgs:(?!\n )", "", doc))
-        if same and twin not in doc:
-            yield fill(f"See {self.link(twin)} for the {'' if len(same) == len(found) else 'other '}parameters.")
+        return self.prose(checked(name, doc, section, names))
 
     def function(self, level: int, name: str, node: Function) -> Iterator[str]:
         self.shown[node] = name
@@ -263,18 +310,11 @@ class Reference:
             yield signature(node.name, node)
         yield from self.described(name, ast.get_docstring(node) or "", "Args", parameters(node))
 
-    def repeats_twin(self, name: str, node: Function) -> bool:
-        """Whether `node` is a coroutine whose docstring has no word that its blocking twin lacks."""
-        twin, words = name.removeprefix("aio."), set((ast.get_docstring(node) or "").split())
-        nodes = [it for it, heading in self.shown.items() if heading == twin and isinstance(it, ast.FunctionDef)]
-        is_alike = isinstance(node, ast.AsyncFunctionDef) and parameters(node) in map(parameters, nodes)
-        return is_alike and bool(words) and words <= set(self.docs[twin].split())
-
     def cls(self, name: str, file: Path, node: ast.ClassDef) -> Iterator[str]:
         self.shown[node] = name
         yield self.heading(2, name)
-        doc, found = ast.get_docstring(node) or "", members(file, node)
-        init = None if node.name in RETURNED else found.get("__init__")
+        doc, found = ast.get_docstring(node) or "", public_members(file, node)
+        init = None if node.name in RETURNED else members(file, node).get("__init__")
         if init and init not in self.shown:
             self.shown[init] = name
             yield signature(node.name, init)
@@ -282,9 +322,8 @@ class Reference:
             summary, bold, details = doc.partition("\n\n**")
             doc = f"{summary}\n\n{ast.get_docstring(init) or ''}".strip() + bold + details
             yield from self.described(name, doc, "Args", parameters(init))
-        elif fields := [ast.unparse(it.target) for it in node.body if isinstance(it, ast.AnnAssign)]:
-            public = [it for it in fields if it[0] != "_"]
-            yield from self.described(name, doc, "Attributes", public)
+        elif fields := public_fields(node):
+            yield from self.described(name, doc, "Attributes", fields)
         else:
             yield from self.described(name, doc, "Args", [])
         bases = [it[1] for base in node.bases if (it := find(file, ast.unparse(base).partition("[")[0]))]
@@ -292,19 +331,12 @@ class Reference:
         is_subclass = bool(notes)
         if init and self.shown[init] != name and not is_subclass:
             notes.append(f"It takes the parameters of {self.link(self.shown[init])}.")
-        found = {key: it for key, it in found.items() if key[0] != "_" and key not in HOOKS}
         notes += [f"`{key}` is another name for `{it.name}`." for key, it in found.items() if key != it.name]
         own = [it for key, it in found.items() if key == it.name and it not in self.shown]
         own.sort(key=lambda it: rank(f"{node.name}.{it.name}"))
         shared = [it for key, it in found.items() if key == it.name and it in self.shown]
         if shared and not is_subclass:
             notes.append(f"It also has {', '.join(self.link(self.shown[it], it.name) for it in shared)}.")
-        needed = [it for it in own if f"{node.name}.{it.name}" in MOST_NEEDED]
-        twins = [it for it in own if self.repeats_twin(f"{name}.{it.name}", it) and it not in needed]
-        own = [it for it in own if it not in twins]
-        if twins:
-            links = (self.link(f"{name}.{it.name}".removeprefix("aio."), it.name) for it in twins)
-            notes.append(f"These methods are coroutines, and otherwise as in the blocking API: {', '.join(links)}.")
         if notes:
             yield fill(" ".join(notes))
         sections = [block for it in own for block in self.function(3, f"{name}.{it.name}", it)]
@@ -312,9 +344,67 @@ class Reference:
             yield fill(f"Its members are {', '.join(self.link(self.shown[it], it.name) for it in own)}.")
         yield from sections
 
-    def render(self, page: str) -> str:
-        title, modules = PAGES[page]
-        self.page, body, contents = page, [], []
+    def async_method(self, name: str, node: Function, twin: Function) -> str:
+        """An item of a list that says how `node` differs from its blocking twin, or else `""`."""
+        self.shown[node] = name
+        doc = checked(name, ast.get_docstring(node) or "", "Args", parameters(node))
+        notes = additions(node, twin)
+        if parameters(node) != parameters(twin):
+            notes.insert(0, f"The signature is `{node.name}({', '.join(parameters(node))})`.")
+        notes += [
+            f"`{it}` is {text[0].lower()}{text[1:]}" for it, text in entries(doc, "Args") if it in ASYNC_PARAMETERS
+        ]
+        link = self.link(self.shown[twin], node.name)
+        return fill(f"- {link}: {self.linked(' '.join(notes))}", "  ") if notes else ""
+
+    def async_cls(self, name: str, file: Path, node: ast.ClassDef) -> Iterator[str]:
+        """Renders how a class of `aio` differs from the blocking class of the same name."""
+        blocking = find(module_file(PACKAGE), node.name)
+        if not blocking or not isinstance(blocking[1], ast.ClassDef):
+            yield from self.cls(name, file, node)
+            return
+        fields = public_fields(node)
+        checked(name, ast.get_docstring(node) or "", "Attributes" if fields else "Args", fields)
+        yield self.heading(2, name)
+        yield from (fill(self.linked(it)) for it in additions(node, blocking[1]))
+        found, twins = public_members(file, node), public_members(blocking[0], blocking[1])
+        own = {key: it for key, it in found.items() if it not in self.shown}
+        awaited = [key for key, it in own.items() if isinstance(it, ast.AsyncFunctionDef)]
+        acquiring = [key for key, it in own.items() if it.returns and "Acquisition" in ast.unparse(it.returns)]
+        kinds = {
+            "Await {}.": awaited,
+            "You get an `Acquisition` from {}.": acquiring,
+            "The class lacks {}.": [key for key in twins if key not in found],
+        }
+        yield fill(" ".join(sentence.format(listed(keys)) for sentence, keys in kinds.items() if keys))
+        methods = {key: it for key, it in own.items() if key == it.name}
+        items = [self.async_method(f"{name}.{key}", it, twins[key]) for key, it in methods.items() if key in twins]
+        yield "\n".join(filter(None, items))
+        for key, method in methods.items():
+            if key not in twins:
+                yield from self.function(3, f"{name}.{key}", method)
+
+    def differences(self) -> list[str]:
+        """The blocks of the page for asyncio."""
+        self.prefix = "aio."
+        blocks = [
+            fill(
+                "`redismutex.aio` has the classes of [the blocking API](python-api.md), and this page lists "
+                "only the differences. Write `async with` instead of `with`, and `async for` instead of `for`."
+            )
+        ]
+        for file, node in exports(module_file(PACKAGE / "aio")):
+            if node not in self.shown:
+                name = self.prefix + node.name
+                if isinstance(node, ast.ClassDef):
+                    blocks += self.async_cls(name, file, node)
+                else:
+                    blocks += self.function(2, name, node)
+        return [it for it in blocks if it]
+
+    def full_description(self, modules: list[str]) -> list[str]:
+        """The blocks of a page that describes all of `modules`."""
+        page, body, contents = self.page, [], []
         for module in modules:
             file = module_file(PACKAGE / module)
             self.prefix = f"{module}." if module else ""
@@ -332,11 +422,9 @@ class Reference:
         needed = [
             fill(f"- {self.link(name)} {purpose}.", "  ")
             for name, here in self.pages.items()
-            if here == page and (purpose := MOST_NEEDED.get(name.removeprefix("aio.")))
+            if here == page and (purpose := MOST_NEEDED.get(name))
         ]
         head = [
-            f"# {title}",
-            f"<!-- Do not edit. `{COMMAND}` writes this page from the docstrings. -->",
             *(["Most programs need only these:", "\n".join(needed)] if needed else []),
             fill(
                 f"This page describes each class, function and parameter. The other parts are {others}. "
@@ -345,6 +433,16 @@ class Reference:
             ),
             "\n".join(contents),
         ]
+        if page == MAIN_PAGE:
+            head.append("A parameter without an entry of its own has its usual meaning:")
+            head.append("\n".join(fill(f"- `{name}`: {text}", "  ") for name, text in USUAL_PARAMETERS.items()))
+        return [*head, *body]
+
+    def render(self, page: str) -> str:
+        title, modules = PAGES[page]
+        self.page = page
+        head = [f"# {title}", f"<!-- Do not edit. `{COMMAND}` writes this page from the docstrings. -->"]
+        body = self.differences() if modules == ["aio"] else self.full_description(modules)
         return "\n\n".join([*head, *body]) + "\n"
 
 

@@ -23,7 +23,10 @@ _CHECK_SECONDS = 1.0
 
 class Lost(_BaseLostEvent["Guard"]):
     """An event that is set when the lock is lost, before the server can grant the lock to another
-    client. A release does not set it."""
+    client. A release does not set it.
+
+    You can await the event itself, as in `await guard.lost`.
+    """
 
     __slots__ = ()
 
@@ -61,6 +64,8 @@ async def _wait_by_own_clock(grant: AsyncGrant, waiter: asyncio.Future[None]) ->
 
 class Guard(Holding, AsyncBlock):
     """A held lock. As an `async with` context manager, it releases the lock on exit.
+
+    Use a guard only in the event loop that acquired it.
 
     Attributes:
         key: The key in Redis. Without a `prefix`, it is the object that was passed to `acquire`.
@@ -107,8 +112,10 @@ class Guard(Holding, AsyncBlock):
         self._extended()
 
     async def downgrade(self) -> None:
-        """Turns this write lock into a read lock; see `redismutex.Guard.downgrade`. If cancelled,
-        the lock may be lost."""
+        """Turns this write lock into a read lock; see `redismutex.Guard.downgrade`.
+
+        If cancelled, the lock may be lost.
+        """
         try:
             with self._downgrading():
                 await self._guard_inner.grant.downgrade()
@@ -117,8 +124,9 @@ class Guard(Holding, AsyncBlock):
             self._cancel_waiters()
 
     async def release(self) -> None:
-        """Releases the lock and hands it to the next waiter. If cancelled, the release continues in
-        the background.
+        """Releases the lock and hands it to the next waiter.
+
+        If cancelled, the release continues in the background.
 
         Raises `LockLost` if the lock was lost, and `MutexUnlockError` if it was already released.
         """
@@ -143,7 +151,7 @@ class Guard(Holding, AsyncBlock):
 
 
 class Acquisition(Coroutine[Any, Any, T]):
-    """The result of `acquire` and `acquire_lock`: a coroutine that also supports `async with`."""
+    """The result of `acquire` and the like: a coroutine that also supports `async with`."""
 
     def __init__(self, acquire: Coroutine[Any, Any, T]) -> None:
         self._acquire = acquire

@@ -57,8 +57,10 @@ class MultiGuard(MultiHolding[Guard], AsyncBlock):
             await guard.extend(expiry)
 
     async def release(self) -> None:
-        """Releases all locks; see `redismutex.MultiGuard.release`. If cancelled, the release
-        continues in the background."""
+        """Releases all locks; see `redismutex.MultiGuard.release`.
+
+        If cancelled, the release continues in the background.
+        """
         with self._releasing() as failures:
             self._end()
             if batch := ReleaseBatch(self._guard_inner.guards, self._requested):

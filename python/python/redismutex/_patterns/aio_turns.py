@@ -15,8 +15,10 @@ if TYPE_CHECKING:
 
 
 class Turns(AsyncIterator[Turn]):
-    """The turns of a repeating job, from `RedisMutex.repeat`. It can go on after an exception or a
-    cancellation."""
+    """The turns of a repeating job, from `RedisMutex.repeat`.
+
+    The iteration can go on after an exception or a cancellation.
+    """
 
     def __init__(self, mutex: RedisMutex, job: Job) -> None:
         self._mutex = mutex
