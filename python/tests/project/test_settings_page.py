@@ -47,7 +47,8 @@ def plain(value: Any) -> str:
 
 def rust_default(name: str) -> str:
     """Where the core states no default, the setting is an unset `Option`."""
-    core = source(*(f"redismutex-core/src/{file}.rs" for file in ("settings", "deployment", "time_limits")))
+    modules = ("settings", "defaults", "deployment", "time_limits")
+    core = source(*(f"redismutex-core/src/{module}.rs" for module in modules))
     fields = core.split("impl Default for Settings")[1].split("\n}")[0]
     found = (
         re.search(rf"pub\S* const DEFAULT_{name.upper()}: Duration = (.*);", core)
