@@ -66,6 +66,12 @@ def outcome(client):
         return response.status
 
 
+def _kill_group(process):
+    # A test may have ended the server itself.
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+
+
 @contextlib.contextmanager
 def serve(text, server, place, command=UVICORN):
     text = text.replace("redis://localhost:6379/1", server.url).replace("renew=True", "renew=True, **PATIENT")
@@ -77,5 +83,5 @@ def serve(text, server, place, command=UVICORN):
         arguments = [sys.executable, "-m", *command.format(fd=fd).split(), "--log-level", "warning"]
         process = subprocess.Popen(arguments, cwd=place, pass_fds=[fd], start_new_session=True)
     with process, contextlib.ExitStack() as cleanup:
-        cleanup.callback(os.killpg, process.pid, signal.SIGKILL)
+        cleanup.callback(_kill_group, process)
         yield Site(port, server.client(), process, cleanup)
