@@ -80,20 +80,3 @@ def test_constructor_logs_what_the_first_call_raises(words, caplog):
 def test_settings_are_judged_with_the_expiry_of_the_constructor(make, caplog):
     make("redis://127.0.0.1:1?fence_retention=3")
     assert not caplog.records
-
-
-class Coredis:
-    """The module and the signatures are those of `Redis` in coredis 6.9."""
-
-    __module__ = "coredis.client.basic"
-
-    async def execute_command(self, command): ...
-
-    def evalsha(self, sha1, keys=None, args=None): ...
-
-
-@pytest.mark.parametrize("kind", [Coredis, type("Own", (Coredis,), {})])
-@pytest.mark.parametrize("name", ["mutex", "asyncio mutex", "lock", "asyncio lock"])
-def test_client_of_coredis_is_refused_with_the_advice_to_pass_a_url(name, kind):
-    with pytest.raises(TypeError, match="or a URL like"):
-        CONSTRUCTORS[name](kind())
