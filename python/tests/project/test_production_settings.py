@@ -10,6 +10,7 @@ from support.host import ROOT
 
 PRODUCTION = ROOT / "docs/operations/production.md"
 SERVICES = ROOT / "docs/operations/managed-services.md"
+TOKENS = ROOT / "docs/operations/tokens.md"
 FILES = [
     ROOT / "README.md",
     ROOT / "python/README.md",
@@ -51,7 +52,7 @@ def test_settings_are_those_of_the_page_on_production() -> None:
     models = advice_in(PRODUCTION)
     assert {model.topology for model in models} == {"", "sentinel", "cluster"}
     assert all({"after_restart", "acknowledged_by"} & model.settings.keys() for model in models)
-    found = [advice for path in FILES if path not in (PRODUCTION, SERVICES) for advice in advice_in(path)]
+    found = [advice for path in FILES if path not in (PRODUCTION, SERVICES, TOKENS) for advice in advice_in(path)]
     assert {advice.place.split("/")[0] for advice in found} >= {"docs", "deploy"}
     assert [advice for advice in found if not any(map(advice.follows, models))] == []
 
@@ -59,9 +60,10 @@ def test_settings_are_those_of_the_page_on_production() -> None:
 def test_settings_of_managed_services_differ_only_in_their_lease() -> None:
     """A provider's failover takes longer than one that the reader has tuned."""
     models = advice_in(PRODUCTION)
-    found = advice_in(SERVICES)
+    found = advice_in(SERVICES) + advice_in(TOKENS)
     assert found
     for advice in found:
-        assert advice.settings["expiry"] == advice.settings["longest_lease"], advice
+        lease = advice.settings["longest_lease"]
+        assert advice.settings.get("expiry", lease) == lease, advice
         shortened = advice._replace(settings={**advice.settings, "expiry": "15", "longest_lease": "15"})
         assert any(map(shortened.follows, models)), advice

@@ -44,7 +44,7 @@ use std::time::Duration;
 /// After a loss, a background process has 10 seconds to stop the script, and is then killed itself.
 /// If it is frozen or starved of CPU for so long, as on a heavily overloaded host, the script can
 /// keep running. A script that is PID 1 and has no trap for TERM is stopped by a trap for VTALRM,
-/// which the output sets.
+/// which the output sets. That does not work in fish, after exec, or with -c in any shell but dash.
 ///
 /// This command is not the parent of the script, so it has to guess which processes are the
 /// script's, and that guess is never complete. Where it matters that the job stops, use "redismutex

@@ -36,7 +36,7 @@ def commands(client, service, recipe):
 def client_example(client, service):
     """The manual's code that makes `client` and `mutex`, with this service and a short lease."""
     text = example(PAGE, "asyncio" if client in ASYNCIO_CLIENTS else "Blocking code and gevent")
-    text = text.replace("15", str(SHORT_LEASE))
+    text = text.replace("30", str(SHORT_LEASE))
     text = text.replace('"redis.example.com", port=6379', f'"127.0.0.1", port={service.nodes[0].tls_port}')
     return text.replace(".Redis(", ".RedisCluster(") if service.is_cluster else text
 
