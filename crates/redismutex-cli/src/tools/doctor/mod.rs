@@ -108,6 +108,8 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let failures: Option<Vec<_>> =
         primaries(&survey).map(|it| it.node().facts.as_ref().err()).collect();
     if let Some([failure, ..]) = failures.as_deref() {
+        // A further connection that fails has the exit code of a first one, as at `maxclients`.
+        connect_quietly(&args.server)?;
         first.push(blocked("server", format!("it stopped answering: {}", failure.message)));
         return print(&first);
     }
