@@ -1,16 +1,31 @@
-//! Warns of a URL whose own settings allow two holders.
+//! Warns of a URL whose own settings allow two holders, and of a quorum whose URLs differ.
 
 use super::cure::Cure;
+use super::failover::MIX;
 use super::finding::{Finding, Kind, merged};
 use super::requirements::PROTECTION;
 use super::url::{self, skips_pause};
 use crate::tools::survey::Survey;
 use redismutex_core::Deployment;
+use redismutex_core::text::split_hint;
 
 /// Whether a client with these settings distrusts a server that has just started, even if it has
 /// never seen that server before.
 pub(super) fn protects_new_client(settings: &Deployment) -> bool {
     !skips_pause(settings) && (settings.always_pauses || settings.acknowledged_by > Some(0))
+}
+
+/// The warning for a quorum whose URLs differ. [`examine`] says if one of them allows two holders.
+pub(super) fn uneven(survey: &Survey) -> Option<Finding> {
+    let urls: Vec<_> = survey.urls.iter().map(|it| it.deployment).collect();
+    let has_one_lease = urls.windows(2).all(|pair| pair[0].longest_lease == pair[1].longest_lease);
+    let text = match Deployment::uneven_protection(&urls) {
+        Some(warning) => split_hint(&warning).0.to_owned(),
+        None if has_one_lease => return None,
+        None => "the URLs of the quorum differ in longest_lease, and each server pauses by its own"
+            .to_owned(),
+    };
+    Some(Finding::warning(Kind::Slows, MIX, text).with_note("give every URL the same settings"))
 }
 
 /// Judges each URL by itself, as a client does.
