@@ -4,7 +4,7 @@ use super::confirm::confirm;
 use super::json::{JsonRecord, cause_name};
 use super::output::Stdout;
 use super::survey::facts::Facts;
-use super::survey::readiness::{Readiness, readiness};
+use super::survey::readiness::{Readiness, at_server, readiness};
 use super::survey::{Node, Survey};
 use crate::args::PauseArgs;
 use crate::exit::{BUSY, Failure, print_error};
@@ -62,7 +62,7 @@ impl Report {
         let surveyed = &self.survey.nodes[node];
         let address = &surveyed.address;
         if let Some(Failure { code, message, .. }) = failure_at(surveyed) {
-            self.failure = Some(Failure::new(*code, format!("{address}: {message}")).report());
+            self.failure = Some(Failure::new(*code, at_server(address, message)).report());
             // The refusal that hides the pause also makes clients fall back.
             if let Some(wait) = primary.as_ref().and_then(fallback_wait) {
                 print_error(&format!("{address}: {wait}"));

@@ -7,6 +7,7 @@ use crate::report::pause::{JUST_STARTED, Pause};
 use crate::server::slots::SLOTS;
 use redismutex::unstable::pause::PauseStatus;
 use redismutex_core::AfterFailover;
+use redismutex_core::protocol::Fault;
 use redismutex_core::text::joined;
 use std::fmt;
 use std::time::Duration;
@@ -94,9 +95,16 @@ impl Obstacle {
 
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let causes: Vec<_> = self.causes.iter().map(|(at, why)| format!("{at}: {why}")).collect();
+        let causes: Vec<_> =
+            self.causes.iter().map(|(at, why)| at_server(at, &why.to_string())).collect();
         f.write_str(&joined(causes.iter().map(String::as_str)))
     }
+}
+
+/// Puts `address` before `message`, unless that names it already, as an error of a connection does.
+pub(crate) fn at_server(address: &str, message: &str) -> String {
+    let prefix = format!("{address}: ");
+    if message.contains(&prefix) { message.to_owned() } else { prefix + message }
 }
 
 /// The answer without the pauses that no client has begun. They last for as long as none comes.
@@ -201,7 +209,9 @@ pub(crate) fn refusal(failure: &Failure) -> Option<Cause> {
     // ERR is also what a proxy says to a command that it does not know.
     let is_generic =
         failure.fault.as_ref().is_some_and(|it| it.has_generic_code() && !it.is_client_limit());
-    (failure.is_outage && !is_generic).then(|| Cause::Refusal(failure.message.clone()))
+    // A limit such as that on open files is this process's own.
+    let is_local = failure.fault.as_ref().is_some_and(Fault::is_host_limit);
+    (failure.is_outage && !is_generic && !is_local).then(|| Cause::Refusal(failure.message.clone()))
 }
 
 fn is_full(facts: &Facts) -> bool {
