@@ -3,7 +3,7 @@
 use super::readings::{Reading, Readings, Sightings};
 use super::scan::{COMMANDS_PER_BATCH, KeyScanner, servers};
 use super::survey::readiness::{Readiness, without_pending_pauses};
-use super::survey::{Depth, Survey};
+use super::survey::{Depth, Node, Survey};
 use crate::exit::{Failure, fault_of, without_hint};
 use crate::report::holders::HolderView;
 use crate::report::pause::Pause;
@@ -11,6 +11,7 @@ use crate::text::elapsed;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::UrlSummary;
 use redismutex::{Error, Inspection, LastRun, Shares};
+use redismutex_core::protocol::Fault;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::thread::sleep;
@@ -90,7 +91,8 @@ pub(super) struct LockFinder {
     readings: Readings,
     /// The URLs of `mutex`, if snapshots say whether locks are granted.
     urls: Option<Vec<UrlSummary>>,
-    depth: Depth,
+    /// Whether many keys take turns, and keep their rows meanwhile.
+    takes_turns: bool,
 }
 
 impl LockFinder {
@@ -104,7 +106,7 @@ impl LockFinder {
             last_keys: Vec::new(),
             readings: Readings::default(),
             urls: None,
-            depth: Depth::Replication,
+            takes_turns: true,
         }
     }
 
@@ -114,15 +116,25 @@ impl LockFinder {
         Self { urls: Some(urls), ..self }
     }
 
-    fn judge(&mut self, snapshot: &mut Snapshot) {
-        let Some(urls) = &self.urls else { return };
-        let survey = Survey::take(&self.mutex, urls, self.depth);
-        // While locks are granted, the wait for replicas would slow each refresh at a busy server.
-        self.depth = Depth::Glance;
-        if let Readiness::No(obstacle) = without_pending_pauses(survey) {
+    /// Makes each snapshot inspect every key, so that a program never reads an old row as new.
+    pub(super) fn without_turns(self) -> Self {
+        Self { takes_turns: false, ..self }
+    }
+
+    /// Adds the pause and the obstacle to `snapshot`.
+    fn judge(&self, snapshot: &mut Snapshot, survey: Option<Survey>, inspected: Inspected) {
+        let is_silent = |node: &Node| {
+            node.facts.as_ref().is_err_and(|it| it.fault.as_ref().is_some_and(Fault::is_timeout))
+        };
+        snapshot.pause = match inspected {
+            Inspected::Keys { settles } => Pause::of(&self.mutex, PROBE_KEY, settles),
+            // An inspection would wait as long again, as under CLIENT PAUSE WRITE.
+            _ if survey.as_ref().is_some_and(|it| it.nodes.iter().all(is_silent)) => None,
+            Inspected::Nothing => current_pause(&self.mutex),
+        };
+        if let Some(Readiness::No(obstacle)) = survey.map(without_pending_pauses) {
             snapshot.pause = snapshot.pause.or(obstacle.pause);
             snapshot.obstacle = obstacle.unless_paused();
-            self.depth = Depth::Replication;
         }
     }
 
@@ -194,6 +206,7 @@ impl LockFinder {
             let mut is_complete = !voter.is_empty();
             for scanner in voter {
                 scanner.examined = self.examined.clone();
+                scanner.takes_turns = self.takes_turns;
                 // The step also shows that the server answers when no key is known.
                 match scanner.step().and_then(|()| find(scanner, self.pattern.as_deref())) {
                     Ok(found) => found.into_iter().for_each(|it| *keys.entry(it).or_default() += 1),
@@ -218,18 +231,22 @@ impl LockFinder {
                 keys.entry(key.clone()).or_default();
             }
         }
+        if !self.takes_turns {
+            self.readings.by_key.clear();
+        }
         let snapshot = snapshot(&self.mutex, &keys, &mut self.readings);
         if let Err(Error::Config { .. }) = snapshot {
             // The keys are no longer locks, and would fail every later refresh too.
             self.last_keys.clear();
             self.readings.by_key.clear();
         }
-        let mut snapshot = snapshot.map_err(|it| self.failure_of(it))?;
+        let (mut snapshot, inspected) = snapshot.map_err(|it| self.failure_of(it))?;
         snapshot.is_paced |= is_paced;
         // A server that has failed the scan would be waited for again.
-        if failure.is_none() {
-            self.judge(&mut snapshot);
-        }
+        let urls = self.urls.as_ref().filter(|_| failure.is_none());
+        // A deeper survey would wait for the replicas of each busy server.
+        let survey = urls.map(|urls| Survey::take(&self.mutex, urls, Depth::Glance));
+        self.judge(&mut snapshot, survey, inspected);
         let ours =
             snapshot.locks.iter().filter(|row| row.holder.fence.is_some()).map(|row| &row.key);
         self.last_keys = ours.chain(snapshot.runs.iter().map(|run| &run.key)).cloned().collect();
@@ -253,12 +270,19 @@ impl LockFinder {
     }
 }
 
+/// What the inspections of one refresh have shown of a pause.
+#[derive(Clone, Copy)]
+enum Inspected {
+    Nothing,
+    Keys { settles: Option<Duration> },
+}
+
 /// Inspects the keys that are due, and takes the rows of the others from `readings`.
 fn snapshot(
     mutex: &RedisMutex,
     keys: &Sightings,
     readings: &mut Readings,
-) -> Result<Snapshot, Error> {
+) -> Result<(Snapshot, Inspected), Error> {
     let due = readings.due(keys);
     let mut fresh = Vec::with_capacity(due.len());
     let mut refused = None;
@@ -298,16 +322,14 @@ fn snapshot(
     {
         return Err(error);
     }
-    Ok(Snapshot {
+    let snapshot = Snapshot {
         locks: all().filter_map(|reading| reading.lock.as_deref().cloned()).collect(),
         runs: all().filter_map(|reading| reading.run.as_deref().cloned()).collect(),
-        pause: match has_inspected {
-            true => Pause::of(mutex, PROBE_KEY, settles),
-            false => current_pause(mutex),
-        },
+        pause: None,
         obstacle: None,
         is_paced,
-    })
+    };
+    Ok((snapshot, if has_inspected { Inspected::Keys { settles } } else { Inspected::Nothing }))
 }
 
 /// The server's pause, without a lock to inspect.

@@ -45,12 +45,15 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     let pattern = args.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec());
     let mut finder =
         LockFinder::new(connect(&args.server)?, pattern).judging(summaries(&args.server)?);
+    let in_place = args.watch.is_some() && !args.json && text::is_interactive(&io::stdout());
+    if !in_place {
+        finder = finder.without_turns();
+    }
     let examined = finder.examined.clone();
     let mut scan = || finder.reachable_locks_and_runs();
     // An error in the first scan is fatal. Later errors may be transient.
     let (snapshot, failure) =
         if args.json { scan() } else { with_progress(began, &examined, scan) }?;
-    let in_place = args.watch.is_some() && !args.json && text::is_interactive(&io::stdout());
     let mut list = ListPrinter::new(&finder, args.json, in_place);
     list.show(&snapshot)?;
     if snapshot.pause.is_some() && !args.json && is_pause_skipped(&args.server) {

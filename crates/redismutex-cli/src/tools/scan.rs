@@ -47,6 +47,8 @@ pub(super) struct KeyScanner {
     /// Whether each key that last matched the pattern was short enough to be an owner token.
     is_short: BTreeMap<Vec<u8>, bool>,
     length_turns: Turns,
+    /// Whether the checks of many values' lengths take turns.
+    pub(super) takes_turns: bool,
 }
 
 /// A scan that is repeated without end, one step at a time.
@@ -67,6 +69,7 @@ pub(super) fn servers(mutex: &RedisMutex) -> Result<Vec<Vec<KeyScanner>>, Error>
         sampler: KeySampler::default(),
         is_short: BTreeMap::new(),
         length_turns: Turns::default(),
+        takes_turns: true,
     };
     let voters = mutex.servers_by_voter()?.into_iter();
     Ok(voters.map(|servers| servers.into_iter().map(scanner).collect()).collect())
@@ -194,7 +197,8 @@ impl KeyScanner {
             // Many of the known keys may be gone by now.
             keys = self.held(keys)?;
         }
-        self.is_short.retain(|key, _| keys.len() > FEW_KEYS && keys.binary_search(key).is_ok());
+        let takes_turns = self.takes_turns && keys.len() > FEW_KEYS;
+        self.is_short.retain(|key, _| takes_turns && keys.binary_search(key).is_ok());
         let mut due = self.length_turns.next(self.is_short.keys().collect());
         due.extend(keys.iter().filter(|key| !self.is_short.contains_key(*key)).cloned());
         let lengths = self.pipeline(&due, |key| vec![b"STRLEN", key])?;

@@ -2,6 +2,8 @@
 
 use crate::support::{call, held, program_at, until, url_of};
 use redismutex_testkit::{PATIENCE, Proxy, Server};
+use std::collections::HashSet;
+use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -137,4 +139,19 @@ fn ls_watch_outlives_a_restart_and_says_so() {
     watching.wait().unwrap();
     let errors = std::fs::read_to_string(errors.path()).unwrap();
     assert!(errors.lines().count() < 5, "one line for one trouble: {errors}");
+}
+
+#[test]
+fn ls_watch_into_a_pipe_reads_each_of_many_locks_in_each_refresh() {
+    const LOCKS: usize = 1500;
+    let server = Server::start();
+    grants(&server, "lk:", LOCKS, true);
+    let mut command = program_at(&server.url(), &["ls", "--watch=0.05", "--json"]);
+    let mut watching = command.stdout(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(watching.stdout.take().unwrap()).lines();
+    let rows: HashSet<_> = lines.take(2 * LOCKS).map(Result::unwrap).collect();
+    watching.kill().unwrap();
+    watching.wait().unwrap();
+    // Each row has the server's time of its inspection.
+    assert_eq!(rows.len(), 2 * LOCKS);
 }

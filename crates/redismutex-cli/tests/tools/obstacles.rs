@@ -2,9 +2,10 @@
 
 use crate::exporter::Exporter;
 use crate::exporter_grants::becomes;
-use crate::support::{call, until, url_of};
+use crate::support::{call, level, row, until, url_of};
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, Sentinels, Server};
+use redismutex_testkit::proxy::{Action, Matcher, Rule};
+use redismutex_testkit::{Cluster, Proxy, Sentinels, Server};
 
 const NO_LOCK: &str = "no lock can be granted";
 
@@ -151,4 +152,87 @@ fn ls_shows_the_pause_of_any_shard() {
         call(&format!("{}&longest_lease=600", cluster.url()), &["pause", "--prove"]).code == 1
     });
     call(&cluster.url(), &["ls"]).code(0).stdout_has("paused for");
+}
+
+#[test]
+fn doctor_is_unavailable_if_only_its_first_connection_has_room() {
+    let server = Server::start();
+    let admin = server.admin();
+    until("only this test is connected", || {
+        admin.info("clients", "connected_clients").as_deref() == Some("1")
+    });
+    admin.config_set("maxclients", "2");
+    call(&server.url(), &["doctor"]).code(69).stderr_has("max number of clients");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn own_limit_on_files_is_no_obstacle_for_other_clients() {
+    let server = Server::start();
+    for (files, name) in (5..12).flat_map(|it| ["ls", "pause", "doctor"].map(|name| (it, name))) {
+        let mut command = std::process::Command::new("prlimit");
+        command.args([&format!("--nofile={files}"), env!("CARGO_BIN_EXE_redismutex"), name]);
+        let output = command.env("REDISMUTEX_URL", server.url()).output().unwrap();
+        let said = crate::support::CommandOutput::from(output);
+        assert!(!said.stderr.contains(NO_LOCK), "{name}, {files}: {said:?}");
+        assert!(!said.stdout.contains("stopped answering"), "{name}, {files}: {said:?}");
+    }
+}
+
+#[test]
+fn pause_names_each_failed_voter_once_in_a_message() {
+    let servers = [(); 3].map(|()| Server::start());
+    let mut urls = servers.each_ref().map(|it| url_of(it, "app", &["~*", "+@all"]));
+    urls[2] = urls[2].replace(":pw@", ":wrong@");
+    servers[1].admin().config_set("maxmemory", "1");
+    servers[0].admin().config_set("maxmemory", "1");
+    let said = call(&urls.join(" "), &["pause"]).stderr_has("WRONGPASS").stderr_has(NO_LOCK);
+    let port = format!(":{}/", servers[2].port());
+    assert!(said.stderr.lines().all(|line| line.matches(&port).count() <= 1), "{said:?}");
+}
+
+#[test]
+fn doctor_warns_of_a_mix_if_the_urls_of_a_quorum_differ() {
+    let servers = [(); 3].map(|()| Server::start());
+    let doctor = |first: &str, others: &str| {
+        let [one, two, three] = servers.each_ref().map(Server::url);
+        call(&format!("{one}{first} {two}{others} {three}{others}"), &["doctor"])
+    };
+    for others in ["", "&longest_lease=20"] {
+        let said = doctor("&longest_lease=10", others);
+        assert!(level(&said, "mix") == "warning" && row(&said, "mix").contains("longest_lease"));
+    }
+    assert!(!doctor("", "").stdout.contains(" mix "));
+}
+
+#[test]
+fn ls_waits_only_for_a_replica_that_lags() {
+    let primary = Server::start();
+    let replica = Server::replica_of(&primary);
+    let url = format!("{}&acknowledged_by=1", primary.url());
+    call(&url, &["pause", "--end", "--yes"]).code(0);
+    let proxy = Proxy::start(primary.address());
+    let asks = Matcher::test(|args| args == [b"INFO".to_vec(), b"replication".to_vec()]);
+    // A healthy replica is behind like this until its next report.
+    let info = "role:master\r\nconnected_slaves:1\r\nmaster_repl_offset:9\r\n\
+                slave0:ip=127.0.0.1,port=1,state=online,offset=1,lag=1\r\n";
+    let reply = format!("${}\r\n{info}\r\n", info.len()).leak();
+    proxy.rule(Rule::when(asks).then(Action::Answer(reply)));
+    let said = call(&format!("{}&acknowledged_by=1", proxy.url()), &["ls"]).code(0);
+    assert!(!said.stderr.contains(NO_LOCK), "{said:?}");
+
+    let _hung = replica.pause();
+    primary.admin().cmd(&["SET", "key", "value"]);
+    until("the lag shows", || call(&url, &["ls"]).stderr.contains("0 of the 1 required"));
+}
+
+#[test]
+fn ls_waits_once_for_a_server_that_holds_back_writes() {
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    server.admin().cmd(&["CLIENT", "PAUSE", "600000", "WRITE"]);
+    call(&proxy.bare_url(), &["ls"]).code(0).stderr_has(NO_LOCK);
+    let log = proxy.log();
+    let inspects = log.iter().flatten().any(|word| word == b"redismutex:unused");
+    assert!(!inspects, "the inspection of a pause waits as long again");
 }

@@ -17,7 +17,8 @@ use std::thread;
 /// How much a survey asks. Each depth includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Depth {
-    /// Reads the facts that [`readiness`](readiness::readiness) judges, without waiting for any.
+    /// Reads the facts that [`readiness`](readiness::readiness) judges. Waits for replicas only
+    /// if their `lag` shows that they have missed a report.
     Glance,
     /// Also waits for the replicas that `acknowledged_by` needs to catch up.
     Replication,

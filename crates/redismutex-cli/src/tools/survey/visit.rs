@@ -31,6 +31,8 @@ const SETTINGS: [&str; 12] = [
 const EMPTY_WRITE: &str = "#!lua\nreturn";
 /// A replica reports its offset once a second.
 const CATCHES_UP_WITHIN: Duration = Duration::from_millis(1500);
+/// A greater `lag` in INFO means that a replica has missed a report.
+const USUAL_LAG_SECONDS: u64 = 1;
 const OFFSET_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The outer error ends the visit. The inner one is the refusal of one command.
@@ -199,23 +201,36 @@ impl<'a> Visitor<'a> {
         let Some(target) = self.facts.number("master_repl_offset") else { return Ok(None) };
         let deadline = Instant::now() + CATCHES_UP_WITHIN;
         let mut info = self.facts.info.clone();
+        let mut may_send_wait = depth >= Depth::Slots;
         loop {
             let online =
                 ReplicaLine::all_in(&info).filter(|it| it.field("state") == Some("online"));
             let offsets: Vec<u64> =
                 online.filter_map(|it| it.field("offset")?.parse().ok()).collect();
             let count = |least| offsets.iter().map(|it| u32::from(*it >= least)).sum::<u32>();
-            if count(0) < needed || depth == Depth::Glance {
+            if count(0) < needed || depth == Depth::Glance && reporting(&info) >= needed {
                 return Ok(Some(count(0)));
             }
             if count(target) >= needed || Instant::now() >= deadline {
                 return Ok(Some(count(target)));
             }
-            std::thread::sleep(OFFSET_POLL_INTERVAL);
+            if std::mem::take(&mut may_send_wait) {
+                // A WAIT that cannot be met makes the primary ask its replicas for a report now.
+                let _ = self.ask(&["WAIT", &(count(0) + 1).to_string(), "1"])?;
+            } else {
+                std::thread::sleep(OFFSET_POLL_INTERVAL);
+            }
             let Some(text) = self.text(&["INFO", "replication"])? else { return Ok(None) };
             info = text;
         }
     }
+}
+
+/// How many replicas in `info` are online and have missed no report.
+fn reporting(info: &str) -> u32 {
+    let online = ReplicaLine::all_in(info).filter(|it| it.field("state") == Some("online"));
+    let lags = online.map(|it| it.field("lag").and_then(|lag| lag.parse().ok()).unwrap_or(0));
+    lags.map(|lag: u64| u32::from(lag <= USUAL_LAG_SECONDS)).sum()
 }
 
 fn parse_time(reply: &Value) -> Option<SystemTime> {
