@@ -184,7 +184,7 @@ class Play:
         if self.refusal:
             self.expect(MAY_RESTART not in pause.stdout, "agreeing: pause allows a restart")
             self.expect(pause.stderr, "agreeing: pause names no obstacle")
-            if not self.scene.is_hidden_from_observers:
+            if not (self.scene.is_hidden_from_observers or self.scene.is_hidden_from_ls):
                 self.expect(ls.stderr or "settling" in ls.stdout, "agreeing: ls names no obstacle")
             return
         # Its exit code also reports a voter that is paused or cannot be read.

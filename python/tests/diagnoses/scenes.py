@@ -59,6 +59,8 @@ class Scene:
     restricts_exporter: bool = False
     #: The manual's limit: `ls` and the exporter do not send WAIT, which their user need not have.
     is_hidden_from_observers: bool = False
+    #: The manual's limit: `ls` does not wait for a replica that shows no lag.
+    is_hidden_from_ls: bool = False
 
     @property
     def name(self):
@@ -180,7 +182,8 @@ STATES = [
     *outage("dead", do.kill, "replica", [(Replicated, "replicas"), (Sentinel, "replicas"), (Cluster, "replicas")]),
     *outage("min-replicas-to-write 3", do.config("min-replicas-to-write", 3, repair=1), "(?i)replicas",
             [(Unacknowledged, "primary")]),
-    *outage("no writes applied", do.apply_no_writes, "replica", [(Replicated, "replicas"), (Sentinel, "replicas")]),
+    *outage("no writes applied", do.apply_no_writes, "replica", [(Replicated, "replicas"), (Sentinel, "replicas")],
+            is_hidden_from_ls=True),
     *survived("no writes applied", do.apply_no_writes, "", [REPLICA]),
     *outage("no WAIT", do.acl("-wait"), "(?i)wait", [PRIMARY], is_hidden_from_observers=True),
     *survived("no SCAN", do.acl("-scan"), r"\+scan", [SERVER]),
