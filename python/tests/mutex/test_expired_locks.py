@@ -14,8 +14,10 @@ from redismutex import LockLost, MutexUnlockError, aio
 from redismutex._compat.stack import HeldLock
 from support.waiting import PATIENT
 
-MANY = 60
-FEW = 20
+ORDINARY = 200
+MANY = 1060
+MOST_KEPT = 1004
+CALLS_UNTIL_SWEEP = 51
 BRIEF = 0.2
 
 pytestmark = pytest.mark.timed
@@ -26,11 +28,12 @@ def kept(key):
 
 
 def abandon(mutex, key, call=lambda work, *args, **options: work(*args, **options)):
-    """Leaves MANY locks to expire, and makes one more call."""
+    """Leaves MANY locks to expire, and makes enough further calls to have the oldest dropped."""
     for number in range(MANY):
         call(mutex.acquire_lock, f"{key}:{number}", expiry=BRIEF)
     time.sleep(BRIEF)
-    mutex.acquire_lock(f"{key}:last").release_lock()
+    for _ in range(CALLS_UNTIL_SWEEP):
+        mutex.acquire_lock(f"{key}:last").release_lock()
 
 
 def release_lost(mutex, count):
@@ -39,12 +42,26 @@ def release_lost(mutex, count):
             mutex.release_lock()
 
 
+def test_expired_locks_that_are_taken_again_uncover_the_live_lock_beneath(mutex, conn, key):
+    items = [f"{key}:{number}" for number in range(ORDINARY)]
+    mutex.acquire_lock(key)
+    for item in items:
+        mutex.acquire_lock(item, expiry=BRIEF)
+    time.sleep(BRIEF)
+    for item in items:
+        mutex.acquire_lock(item)
+        mutex.release_lock()
+    assert mutex.key == key
+    mutex.release_lock()
+    assert not conn.exists(key)
+
+
 def test_expired_locks_are_bounded_and_hide_the_live_locks_beneath(mutex, conn, key, caplog):
     live = [f"{key}:outer", f"{key}:inner"]
     for name in live:
         mutex.acquire_lock(name)
         abandon(mutex, name)
-    assert kept(key) <= FEW
+    assert kept(key) <= MOST_KEPT
     assert not caplog.records
     for name in reversed(live):
         release_lost(mutex, MANY - 1)
@@ -65,8 +82,9 @@ def test_expired_locks_of_a_task_are_bounded_and_hide_the_live_lock_beneath(serv
         for number in range(MANY):
             await mutex.acquire_lock(f"{key}:{number}", expiry=BRIEF)
         await asyncio.sleep(BRIEF)
-        await (await mutex.acquire_lock(f"{key}:last")).release_lock()
-        assert kept(key) <= FEW
+        for _ in range(CALLS_UNTIL_SWEEP):
+            await (await mutex.acquire_lock(f"{key}:last")).release_lock()
+        assert kept(key) <= MOST_KEPT
         for _ in range(MANY):
             with pytest.raises(LockLost):
                 await mutex.release_lock()
@@ -80,7 +98,7 @@ def test_expired_locks_of_a_task_are_bounded_and_hide_the_live_lock_beneath(serv
 def test_expired_locks_are_bounded_when_each_call_has_its_own_context(conn, key):
     mutex = redismutex.RedisMutex(conn, **PATIENT)
     abandon(mutex, key, lambda *args, **options: contextvars.Context().run(*args, **options))
-    assert kept(key) <= FEW
+    assert kept(key) <= MOST_KEPT
 
 
 def test_expired_lock_stays_for_its_block_or_its_handle(conn, key):
@@ -111,7 +129,7 @@ def test_expired_reentrant_locks_are_bounded_and_the_outer_block_reports_its_los
         with mutex.acquire_lock(key, expiry=BRIEF):
             mutex.acquire_lock(key)
             abandon(mutex, key)
-            assert kept(key) <= FEW
+            assert kept(key) <= MOST_KEPT
 
     with pytest.raises(LockLost):
         nested()

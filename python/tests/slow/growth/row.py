@@ -24,6 +24,8 @@ from support.waiting import PATIENCE, done, finish
 
 CALLS_IN_A_ROUND = 150
 WARM_UP_ROUNDS = 2
+# A mutex keeps the last 1 000 locks that were left to expire.
+ROUNDS_TO_FILL_STACK = 7
 REST_SECONDS = 1
 # How much more of each a round may leave: far less than one for each call.
 SLACK = {"objects": 75, "connections": 2, "descriptors": 4, "threads": 2, "requests at rest": 10, "lasting keys": 2}
@@ -36,7 +38,7 @@ LEASES = {"denied": 1, "denied with a long lease": 3600}
 # What the manual lets stay for each distinct server setting of the native transport, and for each
 # release that is still being repeated.
 STATED_LIMITS = {"objects", "connections", "descriptors"}
-# Each refused release is tried once in 30 s, which takes up to four requests.
+# The release after each denied acquire is tried once in 30 s, which takes up to four requests.
 BACKED_OFF_REQUESTS = (WARM_UP_ROUNDS + 1) * CALLS_IN_A_ROUND * 4 * REST_SECONDS // 30
 DATABASES = 1000
 NO_EXPIRY = -1
@@ -49,6 +51,7 @@ class Row:
         self.transport = transport
         self.call = getattr(calls, call)
         self.scene = scene
+        self.fills_stack = self.call is calls.left_to_expire and scene == "new key"
         self.admin = server.admin()
         self.numbers = itertools.count()
         login = {}
@@ -121,6 +124,11 @@ class Row:
     async def play_round(self):
         for _ in range(CALLS_IN_A_ROUND):
             await self.call_once()
+        if self.fills_stack:
+            # Only later calls drop the expired locks beyond the mutex's bound.
+            await self.rest()
+            for _ in range(CALLS_IN_A_ROUND):
+                await calls.acquire_lock(self.mutex, "later")
 
     def has_stated_limit(self):
         keeps_mutexes = self.scene in SETTING_SCENES and self.transport == "native"
@@ -128,7 +136,7 @@ class Row:
 
     async def growth(self):
         """What the last round has left beyond its slack, once the background has had time to clean up."""
-        for _ in range(WARM_UP_ROUNDS):
+        for _ in range(WARM_UP_ROUNDS + (ROUNDS_TO_FILL_STACK if self.fills_stack else 0)):
             await self.play_round()
         before = await self.count()
         before["requests at rest"] = BACKED_OFF_REQUESTS if self.scene == "denied with a long lease" else 0
