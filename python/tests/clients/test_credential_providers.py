@@ -1,4 +1,4 @@
-"""A credential provider is asked where its client would ask it. `test_gevent.py` has the greenlets."""
+"""Where a credential provider is asked. `test_gevent.py` has the greenlets."""
 
 from __future__ import annotations
 
@@ -48,6 +48,11 @@ class Both(AsyncOnly):
         return LOGIN
 
 
+class Streaming(Both):
+    def on_next(self, callback):
+        pass
+
+
 def mutex_with(server, provider, **settings):
     client = redis.asyncio.Redis(host="127.0.0.1", port=server.port, db=1, credential_provider=provider)
     return aio.RedisMutex(client, reply_timeout=PATIENCE, **{**PATIENT, **settings})
@@ -79,7 +84,7 @@ def wait_for_renewal(server, key):
     eventually(has_grown)
 
 
-@pytest.mark.parametrize("kind", [AsyncOnly, RefusesToBlock, Both])
+@pytest.mark.parametrize("kind", [AsyncOnly, RefusesToBlock, Streaming])
 async def test_provider_is_awaited_on_the_loop_in_the_first_callers_context(server, key, kind):
     """redis-entraid starts its client's token refresh in the style of its first caller."""
     tenant = contextvars.ContextVar("tenant", default=None)
@@ -94,6 +99,20 @@ async def test_provider_is_awaited_on_the_loop_in_the_first_callers_context(serv
     await lock_once(mutex_with(server, provider), key)
     assert provider.calls[0] == "awaited"
     assert seen == {(asyncio.get_running_loop(), "first")}
+
+
+async def test_provider_with_both_methods_is_not_awaited(server, key):
+    """Its async method may block the loop, or wait for an executor that the holder's work fills."""
+    provider = Both()
+    await lock_once(mutex_with(server, provider), key)
+    assert set(provider.calls) == {"blocking"}
+
+
+async def test_streaming_provider_is_not_awaited_if_redis_py_awaits_none(server, key, monkeypatch):
+    monkeypatch.delattr(redis.CredentialProvider, "get_credentials_async", raising=False)
+    provider = Streaming()
+    await lock_once(mutex_with(server, provider), key)
+    assert set(provider.calls) == {"blocking"}
 
 
 def test_context_of_the_first_caller_does_not_keep_its_loop_alive(server, key):
@@ -123,7 +142,7 @@ def test_error_that_outlives_its_fetch_does_not_delay_the_exit():
 
 
 async def test_first_login_waits_for_a_blocked_loop(server, key):
-    class Provider(Both):
+    class Provider(Streaming):
         async def fetch(self):
             block_loop(1)
             self.calls.append("answered")
@@ -147,8 +166,9 @@ async def test_blocking_provider_stays_off_the_loop(server, key, base):
 
 
 @pytest.mark.timed
-async def test_blocked_loop_costs_no_lock(quiet_server, key):
-    provider = Both()
+@pytest.mark.parametrize("kind", [Both, Streaming])
+async def test_blocked_loop_costs_no_lock(quiet_server, key, kind):
+    provider = kind()
     async with mutex_with(quiet_server, provider, renew=True, expiry=SHORT_LEASE).acquire(key) as guard:
         expire_logins(quiet_server)
         wait_for_renewal(quiet_server, key)
@@ -159,7 +179,7 @@ async def test_blocked_loop_costs_no_lock(quiet_server, key):
 @pytest.mark.parametrize("state", ["stopped", "closed"])
 def test_loop_that_has_ended_costs_no_lock(quiet_server, key, state):
     async def acquire():
-        return await mutex_with(quiet_server, Both(), renew=True, expiry=SHORT_LEASE).acquire(key)
+        return await mutex_with(quiet_server, Streaming(), renew=True, expiry=SHORT_LEASE).acquire(key)
 
     loop = asyncio.new_event_loop()
     guard = loop.run_until_complete(acquire())
@@ -171,22 +191,14 @@ def test_loop_that_has_ended_costs_no_lock(quiet_server, key, state):
     loop.close()
 
 
-@pytest.mark.parametrize("trouble", ["short blocks", "cancelled"])
-async def test_blocking_method_takes_over_a_fetch_that_the_loop_does_not_finish(quiet_server, key, trouble):
-    async def fetch():
-        if trouble == "cancelled":
-            asyncio.current_task().cancel()
-        while "blocking" not in provider.calls:
-            block_loop(0.2)
-            await asyncio.sleep(0)
-
-    provider = Both()
+async def test_streaming_provider_is_awaited_only_for_the_first_login(quiet_server, key):
+    provider = Streaming()
     mutex = mutex_with(quiet_server, provider)
     await lock_once(mutex, key)
-    provider.fetch = fetch
+    provider.calls.clear()
     expire_logins(quiet_server)
     await lock_once(mutex, key)
-    assert "blocking" in provider.calls
+    assert set(provider.calls) == {"blocking"}
 
 
 async def test_async_only_provider_may_block_its_own_loop(quiet_server, key):
@@ -202,7 +214,7 @@ async def test_async_only_provider_may_block_its_own_loop(quiet_server, key):
 
 
 async def test_error_of_a_provider_reaches_the_caller(server, key):
-    class Provider(Both):
+    class Provider(Streaming):
         async def fetch(self):
             raise OSError("no vault")
 
@@ -227,7 +239,7 @@ async def test_provider_that_hangs_is_cancelled(server, key, monkeypatch):
 
 
 def test_provider_of_another_loop_is_asked_by_its_blocking_method(server, key):
-    class Provider(Both):
+    class Provider(Streaming):
         async def fetch(self):
             await other.create_future()
 

@@ -1,4 +1,4 @@
-"""Asks a credential provider where its client would: on the event loop, or on gevent's hub.
+"""Asks a credential provider on its client's event loop, or on gevent's hub.
 
 A provider may keep sockets there, and redis-entraid starts the client's own token refresh wherever
 it is first asked. But a renewal must be able to log in while that place, its *home*, is blocked.
