@@ -49,4 +49,4 @@ def _may_use_tls(url: str) -> bool:
 
 def _log_error(error: str) -> None:
     """A constructor must not raise this, because programs build mutexes that they never use."""
-    _log.once(_log.logger, f"no lock can be acquired until this is corrected: {error}")
+    _log.once(_log.logger, f"no lock can be acquired while this error lasts: {error}")
