@@ -80,15 +80,19 @@ def test_releases_of_refused_calls_slow_down(own_server):
     assert [name for name, case in cases.items() if not case.result()] == []
 
 
-def test_denied_release_succeeds_once_it_is_allowed(own_server, transport):
+def test_denied_release_succeeds_soon_after_it_is_allowed(own_server, transport):
     server = own_server()
     set_rules(server)
     guard = RedisMutex(app_client(server), transport=transport, expiry=HOUR).acquire("key")
     set_rules(server, "resetkeys")
     with pytest.raises((MutexError, redis.RedisError)):
         guard.release()
+    # By then, a back-off that doubles has reached 4 s.
+    time.sleep(4.2)
     set_rules(server)
+    allowed = time.monotonic()
     eventually(lambda: not server.client().exists("key"))
+    assert time.monotonic() - allowed < 3
 
 
 def test_grant_is_released_when_wait_is_denied(own_server):

@@ -287,6 +287,7 @@ impl Acquisition {
             return None;
         }
         let mut pending = PendingRelease::new(keys, token, until);
+        pending.is_precaution = self.granted.is_none();
         pending.was_turned_away = self.was_turned_away;
         let first_entry = self.machine.first_entry();
         Some(Cleanup::new(PendingRelease { entry, first_entry, doubt, ..pending }))
