@@ -309,3 +309,28 @@ def test_lock_does_not_retry_a_login_that_has_never_worked(server, key):
     provider.stale_tokens = 10
     with pytest.raises(MutexError, match="WRONGPASS"):
         lock_with(server, key, provider, Retry(ConstantBackoff(1), PATIENCE)).acquire()
+
+
+def test_one_hung_fetch_costs_a_lone_holder_no_lock(own_server):
+    server = own_server()
+    hangs = []
+    healed = threading.Event()
+
+    class HangsOnce(redis.CredentialProvider):
+        def get_credentials(self):
+            if hangs:
+                hangs.pop().wait(PATIENCE)
+            return LOGIN
+
+    # The lease ends before an attempt to connect does.
+    expiry = 4.5
+    conn = server.client(credential_provider=HangsOnce())
+    with RedisMutex(conn, expiry=expiry, renew=True, transport="native").acquire("key") as guard:
+        # The first renewal opens its connection, and its login must be too old for reuse.
+        time.sleep(expiry / 3 + REUSE_SECONDS)
+        hangs.append(healed)
+        server.admin().client_kill_filter(_type="normal")
+        is_lost = guard.lost.wait(expiry)
+        healed.set()
+        assert not is_lost
+        assert not hangs

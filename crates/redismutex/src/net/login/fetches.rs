@@ -7,17 +7,17 @@ use std::time::Duration;
 
 /// For how long new connections reuse the outcome of a fetch.
 const REUSED_FOR: Duration = Duration::from_secs(1);
-/// For how long new connections wait for a running fetch of their own lane.
-const JOINED_FOR: Duration = Duration::from_secs(5);
-/// The same for a fetch of the other lane. A renewal can use either lane, so one hung call must not
-/// stop both.
-const JOINED_BY_OTHER_LANE_FOR: Duration = Duration::from_secs(1);
+/// For how long a connection relies on a running fetch before it starts another. That is short,
+/// because one hung call must not cost a lease.
+const JOINED_FOR: Duration = Duration::from_millis(800);
+/// The same if the connection and the fetch are both for callers, who can wait for a slow source.
+const JOINED_AMONG_CALLERS_FOR: Duration = Duration::from_secs(5);
 /// For how long a source counts as overdue after its time limit, unless a fetch ends.
 const OVERDUE_FOR: Duration = Duration::from_secs(3);
-/// With this many threads in the source, only one is added in each [`HUNG_FETCH_INTERVAL`]. So a
-/// source that heals is still found, even if its hung calls never return.
-const MANY_THREADS: usize = 8;
-const HUNG_FETCH_INTERVAL: Duration = Duration::from_secs(30);
+/// The interval between fetches is at least the length of the source's hang, divided by this. So
+/// threads grow slowly, and a source that heals is found even if its hung calls never return.
+const HANG_DIVISOR: u32 = 10;
+const MAX_INTERVAL_IN_HANG: Duration = Duration::from_secs(30);
 const MAX_THREADS: usize = 64;
 
 /// Fetches are numbered from 1, in the order of their start.
@@ -50,16 +50,15 @@ struct Outcome<T> {
 /// The wait of one connection for its login.
 pub(super) struct Wait {
     lane: Lane,
-    is_shared: bool,
     since: Instant,
     limit: Duration,
     /// `limit` counts from the start of the first fetch that was joined.
     deadline: Instant,
     first_unshared: FetchNumber,
     oldest_accepted: FetchNumber,
-    /// The fetch whose error ends the wait.
+    /// The first fetch that was joined or started. Its error, or a newer one, ends the wait.
     joined: Option<FetchNumber>,
-    /// When to stop relying on a `joined` fetch of the other lane.
+    /// When to look for another fetch. `None` means at the next step.
     leaves_at: Option<Instant>,
 }
 
@@ -78,7 +77,8 @@ pub(super) enum Failure {
 
 impl Running {
     fn joined_until(&self, lane: Lane) -> Instant {
-        self.begun + if lane == self.lane { JOINED_FOR } else { JOINED_BY_OTHER_LANE_FOR }
+        let is_among_callers = lane == Lane::Callers && self.lane == Lane::Callers;
+        self.begun + if is_among_callers { JOINED_AMONG_CALLERS_FOR } else { JOINED_FOR }
     }
 }
 
@@ -101,6 +101,12 @@ impl Wait {
         self.oldest_accepted = self.oldest_accepted.max(number);
     }
 
+    fn join(&mut self, fetch: &Running) {
+        self.joined.get_or_insert(fetch.number);
+        self.deadline = self.deadline.min(fetch.begun + self.limit);
+        self.leaves_at = Some(fetch.joined_until(self.lane));
+    }
+
     fn has_joined_up_to(&self, number: FetchNumber) -> bool {
         self.joined.is_some_and(|joined| joined <= number)
     }
@@ -110,7 +116,6 @@ impl Fetches {
     pub(super) fn wait(&self, lane: Lane, is_shared: bool, limit: Duration, now: Instant) -> Wait {
         Wait {
             lane,
-            is_shared,
             since: now,
             limit,
             deadline: now + limit,
@@ -134,10 +139,13 @@ impl Fetches {
             self.timed_out_at = Some(now);
             return Step::Done(Err(Failure::TimedOut));
         }
-        let needs_fetch = wait.joined.is_none() || wait.leaves_at.is_some_and(|at| at <= now);
-        if needs_fetch {
-            wait.leaves_at = None;
-            if !self.join(wait, now) && self.has_room(now) {
+        wait.leaves_at.take_if(|at| *at <= now);
+        if wait.leaves_at.is_none() {
+            if let Some(fetch) = self.joinable(wait, now) {
+                wait.join(fetch);
+            } else if let Some(due) = self.next_due().filter(|due| now < *due) {
+                wait.leaves_at = Some(due);
+            } else if self.running.len() < MAX_THREADS {
                 return Step::Start(self.start(wait, now));
             }
         }
@@ -157,34 +165,33 @@ impl Fetches {
             .then(|| Err(Failure::OfSource(error.value.clone())))
     }
 
-    /// Joins a running fetch, unless a newer one has ended or it has run for too long.
-    fn join(&self, wait: &mut Wait, now: Instant) -> bool {
+    /// The running fetches that are newer than every outcome. Older ones are left from a hang that
+    /// is over.
+    fn unanswered(&self) -> &[Running] {
         let last_ended = number_of(self.answer.as_ref()).max(number_of(self.error.as_ref()));
-        let is_joinable = |it: &&Running| {
-            it.number > last_ended
-                && it.number >= wait.oldest_accepted
-                && now < it.joined_until(wait.lane)
-        };
-        let Some(fetch) = self.running.iter().rfind(is_joinable) else { return false };
-        wait.joined = Some(fetch.number);
-        wait.deadline = wait.deadline.min(fetch.begun + wait.limit);
-        wait.leaves_at = (fetch.lane != wait.lane).then(|| fetch.joined_until(wait.lane));
-        true
+        &self.running[self.running.partition_point(|it| it.number <= last_ended)..]
     }
 
-    fn has_room(&self, now: Instant) -> bool {
-        let is_due = self.running.last().is_none_or(|it| it.begun + HUNG_FETCH_INTERVAL <= now);
-        self.running.len() < if is_due { MAX_THREADS } else { MANY_THREADS }
+    fn joinable(&self, wait: &Wait, now: Instant) -> Option<&Running> {
+        let is_joinable =
+            |it: &&Running| it.number >= wait.oldest_accepted && now < it.joined_until(wait.lane);
+        self.unanswered().iter().rfind(is_joinable)
+    }
+
+    /// The earliest start of another fetch, while the source has not answered.
+    fn next_due(&self) -> Option<Instant> {
+        let (oldest, newest) = (self.unanswered().first()?, self.unanswered().last()?);
+        let hang = oldest.begun.until(newest.begun);
+        Some(newest.begun + (hang / HANG_DIVISOR).min(MAX_INTERVAL_IN_HANG))
     }
 
     fn start(&mut self, wait: &mut Wait, now: Instant) -> FetchNumber {
         self.last_number += 1;
         let number = self.last_number;
-        self.running.push(Running { number, lane: wait.lane, begun: now });
-        wait.joined = Some(number);
-        if !wait.is_shared {
-            wait.oldest_accepted = number;
-        }
+        let fetch = Running { number, lane: wait.lane, begun: now };
+        wait.join(&fetch);
+        wait.oldest_accepted = wait.oldest_accepted.min(number);
+        self.running.push(fetch);
         number
     }
 

@@ -81,13 +81,13 @@ fn late_answer_never_replaces_a_newer_one() {
 }
 
 #[test]
-fn other_lane_leaves_a_hung_fetch_after_a_second() {
+fn other_lane_leaves_a_hung_fetch_within_a_second() {
     let fetches = &mut Fetches::default();
     let first = &mut wait(fetches, Callers, 0);
     assert_eq!(step(fetches, first, 0), "start 1");
     let other = &mut wait(fetches, Background, 10);
-    assert_eq!(step(fetches, other, 10), "wait until 1000");
-    assert_eq!(step(fetches, other, 1000), "start 2");
+    assert_eq!(step(fetches, other, 10), "wait until 800");
+    assert_eq!(step(fetches, other, 800), "start 2");
     fetches.on_ended(2, token("two"), at(1010));
     assert_eq!(step(fetches, first, 1010), "two");
     assert_eq!(connect(fetches, 3000), "start 3", "the answer of the first would be dropped");
@@ -107,25 +107,72 @@ fn refused_login_is_not_replaced_by_an_older_fetch() {
 #[test]
 fn unshared_wait_starts_its_own_fetch_once_there_is_room() {
     let fetches = &mut Fetches::default();
-    let unshared = |fetches: &Fetches| fetches.wait(Callers, false, JOINED_FOR, at(0));
-    for number in 1..=MANY_THREADS {
+    let unshared = |fetches: &Fetches| fetches.wait(Callers, false, Duration::from_secs(5), at(0));
+    for number in 1..=MAX_THREADS {
         let wait = &mut unshared(fetches);
         assert_eq!(step(fetches, wait, 0), format!("start {number}"));
     }
     let last = &mut unshared(fetches);
     assert_eq!(step(fetches, last, 0), "wait until 5000");
     fetches.on_ended(1, token("one"), at(1));
-    assert_eq!(step(fetches, last, 1), "start 9");
+    assert_eq!(step(fetches, last, 1), format!("start {}", MAX_THREADS + 1));
+}
+
+#[test]
+fn renewal_leaves_its_own_hung_fetch_and_takes_the_first_outcome() {
+    for is_shared in [true, false] {
+        for (number, outcome) in [(1, token("it")), (2, token("it")), (1, Err("it".into()))] {
+            let fetches = &mut Fetches::default();
+            let renewal = &mut fetches.wait(Background, is_shared, Duration::from_secs(5), at(0));
+            assert_eq!(step(fetches, renewal, 0), "start 1");
+            assert_eq!(step(fetches, renewal, 0), "wait until 800");
+            assert_eq!(step(fetches, renewal, 800), "start 2");
+            fetches.on_ended(number, outcome, at(1500));
+            assert_eq!(step(fetches, renewal, 1500), "it");
+        }
+    }
+}
+
+/// When the fetches start, if one attempt to connect follows the other and no fetch ends.
+fn starts_in_hang(fetches: &mut Fetches, lane: Lane, span: std::ops::Range<u64>) -> Vec<u64> {
+    let mut attempt = wait(fetches, lane, span.start);
+    let mut starts = Vec::new();
+    for ms in span.step_by(100) {
+        let mut next = fetches.step(&mut attempt, at(ms));
+        if matches!(next, Step::Done(_)) {
+            attempt = wait(fetches, lane, ms);
+            next = fetches.step(&mut attempt, at(ms));
+        }
+        if matches!(next, Step::Start(_)) {
+            starts.push(ms);
+        }
+    }
+    starts
+}
+
+#[test]
+fn healed_source_is_found_within_a_tenth_of_its_hang() {
+    for (lane, shortest) in [(Background, 800), (Callers, 5000)] {
+        let starts = starts_in_hang(&mut Fetches::default(), lane, 0..600_000);
+        assert!(starts.last().unwrap() >= &570_000, "{starts:?}");
+        for pair in starts.windows(2) {
+            let interval = (pair[0] / 10).clamp(shortest, 30_000);
+            assert!((interval..=interval + 100).contains(&(pair[1] - pair[0])), "{pair:?}");
+        }
+    }
+}
+
+#[test]
+fn threads_of_an_earlier_hang_do_not_slow_a_later_one() {
+    let fetches = &mut Fetches::default();
+    starts_in_hang(fetches, Background, 0..60_000);
+    fetches.on_ended(fetches.last_number, token("healed"), at(60_000));
+    assert_eq!(starts_in_hang(fetches, Background, 70_000..72_000), [70_000, 70_800, 71_600]);
 }
 
 #[test]
 fn hung_source_takes_a_bounded_number_of_threads() {
-    let fetches = &mut Fetches::default();
-    let mut threads_after = |seconds: std::ops::Range<u64>| {
-        seconds.for_each(|second| drop(connect(fetches, second * 1000)));
-        fetches.running.len()
-    };
-    assert_eq!(threads_after(0..60), MANY_THREADS);
-    assert_eq!(threads_after(60..90), MANY_THREADS + 1);
-    assert_eq!(threads_after(90..10_000), MAX_THREADS);
+    let starts = starts_in_hang(&mut Fetches::default(), Background, 0..3_600_000);
+    assert_eq!(starts.len(), MAX_THREADS);
+    assert!(starts[MAX_THREADS - 1] > 600_000, "{starts:?}");
 }
