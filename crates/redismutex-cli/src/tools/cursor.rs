@@ -1,8 +1,10 @@
 //! One iteration of SCAN over the keys of a server, step by step, within limits.
 
-use crate::exit::{Failure, OTHER};
-use redismutex::Value;
+use crate::exit::{Failure, OTHER, fault_of, without_hint};
 use redismutex::blocking::Server;
+use redismutex::{Error, Value};
+use redismutex_core::protocol::Fault;
+use redismutex_core::text::with_hint;
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher as _;
 
@@ -35,7 +37,7 @@ impl ScanCursor {
         let cursor = self.next.as_deref().unwrap_or(b"0");
         let mut args: Vec<&[u8]> = vec![b"SCAN", cursor, b"COUNT", count.as_bytes()];
         args.extend(filter.iter().map(Vec::as_slice));
-        let (next, found) = parts(server.command(&args)?)?;
+        let (next, found) = parts(server.command(&args).map_err(failure_of_scan)?)?;
         for key in found {
             let size = key.len() + BYTES_PER_KEY;
             self.bytes += if self.keys.insert(key) { size } else { 0 };
@@ -71,7 +73,15 @@ impl ScanCursor {
 
 /// Checks that the server answers SCAN.
 pub(super) fn probe(server: &Server) -> Result<(), Failure> {
-    parts(server.command(&["SCAN", "0", "COUNT", "1"])?).map(drop)
+    parts(server.command(&["SCAN", "0", "COUNT", "1"]).map_err(failure_of_scan)?).map(drop)
+}
+
+/// The library's hint for a denied command names those of a lock, and no lock needs SCAN.
+fn failure_of_scan(error: Error) -> Failure {
+    let is_denied = fault_of(&error).is_some_and(Fault::is_acl_denial_of_command);
+    let message = is_denied.then(|| with_hint(&without_hint(&error), "allow this user +scan"));
+    let failure = Failure::from(error);
+    Failure { message: message.unwrap_or(failure.message), ..failure }
 }
 
 fn endless(why: &str) -> Failure {

@@ -73,11 +73,40 @@ fn healthy_server_takes_three_lines_of_a_terminal() {
     let url = url + "&longest_lease=1&after_restart=always_pause";
     until("the first pause is over", || call(&url, &["run", "-n", "key", "true"]).code == 0);
     let mut terminal = Terminal::call(&url, &["doctor"]);
-    terminal.ends_with_line(0, "Locks work. 1 warning: read-only.");
+    terminal.ends_with_line(0, "Locks work.");
     let shown = terminal.shown();
     assert!(shown.starts_with("Locks work.") && shown.lines().count() == 3, "{shown}");
     assert!(shown.contains("3 could not be made"), "{shown}");
-    Terminal::call(&url, &["doctor", "--all"]).shows("\nok ");
+    let mut all = Terminal::call(&url, &["doctor", "--all"]);
+    all.shows("\nok ");
+    all.ends_with_line(0, "Locks work. 1 warning: read-only.");
+}
+
+#[test]
+fn commands_to_paste_have_no_login_and_say_so_once() {
+    let server = Server::builder().arg("maxmemory-policy", "allkeys-lru").start();
+    let mut terminal = Terminal::call(&url_of(&server, "app", &["~*", "&*", "+@all"]), &["doctor"]);
+    terminal.shows("could not be made");
+    terminal.ends(0);
+    let shown = terminal.shown();
+    assert_eq!(shown.matches("--user NAME --askpass or --cacert FILE").count(), 1, "{shown}");
+}
+
+#[test]
+fn wait_for_the_pause_is_offered_only_with_enough_replicas() {
+    let server = Server::start();
+    let url = format!("{}&acknowledged_by=1", server.url());
+    let doctor = || call(&url, &["doctor", "--json"]).stdout_has("\"settling\"").stdout;
+    assert!(!doctor().contains("until redismutex"));
+    let _replica = Server::replica_of(&server);
+    until("the loop is offered", || doctor().contains("until redismutex"));
+}
+
+#[test]
+fn denied_scan_names_its_own_rule() {
+    let server = Server::start();
+    let url = url_of(&server, "app", &["~*", "&*", "+@all", "-scan"]);
+    call(&url, &["ls"]).code(70).stderr_has("'scan' command; hint: allow this user +scan\n");
 }
 
 #[test]

@@ -88,9 +88,12 @@ impl Cure {
     /// A note on the part that the user has to add, because the commands never show a secret.
     pub(super) fn caveat(&self) -> Option<&'static str> {
         match self.change {
+            _ if self.commands.is_empty() => None,
             Change::Urls(_) => Some("Add your login and TLS parameters to that URL."),
             Change::Wait => Some("Add any --url and login that you gave to doctor."),
-            Change::Settings { .. } | Change::SentinelReset { .. } | Change::Acl => None,
+            Change::Settings { .. } | Change::SentinelReset { .. } | Change::Acl => {
+                Some("If needed, give each redis-cli --user NAME --askpass or --cacert FILE.")
+            }
         }
     }
 

@@ -31,9 +31,11 @@ pub(super) fn examine(
         [url] if is_cluster(url) => Blocker::ShardPause,
         _ => Blocker::Pause,
     });
-    // The cure's loop never ends while `pause` cannot read a server, or its replicas' confirmation.
+    // The cure's loop never ends while `pause` cannot read a server, or too few replicas confirm.
     let can_end = |host: Host<'_>| {
+        let has_replicas = host.connected().is_none_or(|count| count >= host.acknowledged_by());
         host.pause().is_some()
+            && has_replicas
             && (host.acknowledged_by() == 0 || host.cannot_acknowledge().is_none())
     };
     let cure = primaries(survey).all(can_end).then(Cure::wait);

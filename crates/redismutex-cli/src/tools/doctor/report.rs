@@ -10,6 +10,7 @@ use crate::tools::output::Stdout;
 use crate::tools::table::wrapped_table;
 use redismutex_core::text::printable;
 use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::io::{self, IsTerminal as _, Write};
 use terminal_size::{Width, terminal_size_of};
 
@@ -69,8 +70,9 @@ fn write_for_terminal(
     width: usize,
 ) -> io::Result<()> {
     let paragraph = |out: &mut dyn Write, text: String| wrapped_table(out, &[vec![text]], width);
-    let is_problem = |it: &Finding| it.kind > Some(Kind::Unchecked);
+    let is_problem = |it: &Finding| it.kind > Some(Kind::Unchecked) || it.level == Severity::Remedy;
     let mut rows: Vec<_> = findings.iter().filter(|it| shows_all || is_problem(it)).collect();
+    let verdict = verdict::counting(findings, &rows);
     if !shows_all {
         rows.sort_by_key(|it| Reverse((it.level == Severity::Remedy, it.kind)));
     }
@@ -79,6 +81,7 @@ fn write_for_terminal(
     let gap = if rows.is_empty() { "" } else { "\n" };
     write!(out, "{gap}")?;
     let title_width = rows.iter().map(|it| it.title().len()).max().unwrap_or_default();
+    let mut caveats = HashSet::new();
     for finding in &rows {
         let level = format!("{:7}", finding.level_name());
         let title = format!("{:title_width$}", finding.title());
@@ -87,7 +90,9 @@ fn write_for_terminal(
         for command in finding.cures.iter().flat_map(|it| &it.commands) {
             writeln!(out, "         {command}")?;
         }
-        if let Some(caveat) = finding.cures.iter().find_map(Cure::caveat) {
+        if let Some(caveat) = finding.cures.iter().find_map(Cure::caveat)
+            && caveats.insert(caveat)
+        {
             writeln!(out, "         {caveat}")?;
         }
     }
@@ -103,7 +108,7 @@ fn write_for_terminal(
         summary.unread + findings.iter().filter(|it| it.kind == Some(Kind::Unchecked)).count();
     let rest = if shows_all { "" } else { " --all shows them." };
     paragraph(out, format!("{passed} checks passed, and {unchecked} could not be made.{rest}"))?;
-    paragraph(out, verdict::of(findings))
+    paragraph(out, verdict)
 }
 
 fn row(finding: &Finding, text: String) -> Vec<String> {

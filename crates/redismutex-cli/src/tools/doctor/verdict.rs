@@ -3,8 +3,13 @@
 use super::finding::{Blocker, Finding, Kind, Severity, add_new};
 
 pub(super) fn of(findings: &[Finding]) -> String {
-    let errors = tally(findings, Severity::Remedy, "error to remedy", "errors to remedy");
-    let warnings = tally(findings, Severity::Warning, "warning", "warnings");
+    counting(findings, &findings.iter().collect::<Vec<_>>())
+}
+
+/// The verdict on all `findings`, which counts only those among `rows`.
+pub(super) fn counting(findings: &[Finding], rows: &[&Finding]) -> String {
+    let errors = tally(rows, Severity::Remedy, "error to remedy", "errors to remedy");
+    let warnings = tally(rows, Severity::Warning, "warning", "warnings");
     format!("{}.{errors}{warnings}", state(findings))
 }
 
@@ -28,7 +33,7 @@ pub(super) fn state(findings: &[Finding]) -> &'static str {
 }
 
 /// A space and a sentence that counts the rows of `level` and names their checks, if it has any.
-fn tally(findings: &[Finding], level: Severity, singular: &str, plural: &str) -> String {
+fn tally(findings: &[&Finding], level: Severity, singular: &str, plural: &str) -> String {
     let rows: Vec<_> = findings.iter().filter(|it| it.level == level).collect();
     let mut titles = Vec::new();
     add_new(&mut titles, rows.iter().map(|row| row.title()));
