@@ -225,6 +225,12 @@ fn failure_is_named_without_the_output_or_the_command() {
 }
 
 #[test]
+fn failure_does_not_advise_a_longer_wait_for_redis() {
+    let said = Service::new().call("exit 127", "run $K true").code(69).stderr_has("code 127");
+    assert!(!said.stderr.contains("--wait-for-server"), "{said:?}");
+}
+
+#[test]
 fn command_inherits_standard_error() {
     let said = Service::new().call("echo note >&2; cat $D/token", "run $K true");
     said.code(0).stderr_is("note\n");
