@@ -132,7 +132,7 @@ async def test_cancelled_leader_holds_its_lock_until_the_work_has_ended(aio_mute
     assert leading.cancelled() and steps == ["began", True] and leftovers(conn, key) == []
 
 
-async def test_loss_cancels_the_task_before_the_next_term(aio_mutex, conn, key):
+async def test_loss_cancels_the_task_before_the_next_term(aio_mutex, conn, key, caplog):
     steps = []
 
     async def work(guard):
@@ -149,6 +149,7 @@ async def test_loss_cancels_the_task_before_the_next_term(aio_mutex, conn, key):
     with pytest.raises(OSError, match="second term"):
         await asyncio.wait_for(aio_mutex.lead(key, work), PATIENCE)
     assert steps == ["began", "ended", "began"] and leftovers(conn, key) == []
+    assert "lost lock" in caplog.text and "could not be released" not in caplog.text
     assert await aio_mutex.lead(key, lambda _: asyncio.sleep(0, "value")) == "value"
 
 

@@ -13,8 +13,9 @@ from .._runtime.exits import exit_code_of
 T = TypeVar("T")
 
 
-async def run_until_lost(guard: Guard, work: Awaitable[T], expiry: float) -> T:
+async def run_until_lost(guard: Guard, work: Awaitable[T], expiry: float) -> Optional[T]:
     """Runs `work` as a task. After a loss or a cancellation, cancels it and waits for its end.
+    Returns `None` if a loss has cancelled it.
 
     anyio cancels at every turn of the loop, which would cut the work's clean-up short. So a
     repeated cancellation is passed on only when that has taken `expiry` seconds.
@@ -58,7 +59,9 @@ async def run_until_lost(guard: Guard, work: Awaitable[T], expiry: float) -> T:
             _log.logger.error("the leader's work for %r has failed at its shutdown", guard.key, exc_info=failure)
         raise cancellation
     if task.cancelled() and guard.lost.is_set():
-        raise _log.lost_error(guard.key, guard._guard_inner.loss())
+        # The guard's block would log an exception as an error of the work.
+        guard._guard_inner.log_loss()
+        return None
     if task.cancelled():
         # Raised as it is, this would end `lead` as silently as a shutdown.
         raise RuntimeError("the leader's work was cancelled, although `lead` was not")
