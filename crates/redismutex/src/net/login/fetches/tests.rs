@@ -54,6 +54,17 @@ fn error_is_reused_from_the_second_in_a_row() {
     assert_eq!(connect(fetches, 1000), "start 3");
 }
 
+/// A holder missed the short pause, because its retries reached the source only every 1.5 s.
+#[test]
+fn renewal_reuses_no_error() {
+    let fetches = &mut Fetches::default();
+    for number in 1..=3 {
+        let renewal = &mut wait(fetches, Background, 0);
+        assert_eq!(step(fetches, renewal, 0), format!("start {number}"));
+        fetches.on_ended(number, Err("sealed".into()), at(0));
+    }
+}
+
 #[test]
 fn late_answer_serves_a_later_wait_and_a_late_error_does_not() {
     for (outcome, expected) in [(token("late"), "late"), (Err("x".into()), "wait until 10000")] {
