@@ -83,8 +83,8 @@ fn with_default_limit(failure: Failure, args: &RunArgs) -> Failure {
     let is_default = !args.busy.nonblock && args.explicit_connect_timeout().is_none();
     // A hint of the cause is more specific, and a message has at most one.
     let has_hint = failure.fault.as_ref().is_some_and(|fault| fault.hint().is_some());
-    // The library passes the error of a callback on only as text.
-    let blames_command = failure.message.contains("--password-command ");
+    let blames_command = args.server.password_command.is_some()
+        && failure.fault.as_ref().is_some_and(|fault| fault.is_wrong_setting());
     if !is_default || !failure.is_outage || has_hint || blames_command {
         return failure;
     }
