@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// For how long new connections reuse the outcome of a fetch.
 const REUSED_FOR: Duration = Duration::from_secs(1);
-/// For how long a connection relies on a running fetch before it starts another. That is short,
+/// For how long a connection relies on another's fetch before it starts its own. That is short,
 /// because one hung call must not cost a lease.
 const JOINED_FOR: Duration = Duration::from_millis(800);
 /// The same if the connection and the fetch are both for callers, who can wait for a slow source.
@@ -192,6 +192,9 @@ impl Fetches {
         let number = self.last_number;
         let fetch = Running { number, lane: wait.lane, begun: now };
         wait.join(&fetch);
+        // Only a new attempt starts another fetch. Those of one attempt would pile up at a slow
+        // source, where each token may replace the one that is on its way.
+        wait.leaves_at = Some(wait.deadline);
         wait.oldest_accepted = wait.oldest_accepted.min(number);
         self.running.push(fetch);
         number

@@ -129,36 +129,37 @@ fn unshared_wait_starts_its_own_fetch_once_there_is_room() {
     assert_eq!(step(fetches, last, 1), format!("start {}", MAX_THREADS + 1));
 }
 
+/// Further fetches piled up at a slow source, and each token replaced the one that was on its way.
 #[test]
-fn renewal_leaves_its_own_hung_fetch_and_takes_the_first_outcome() {
-    for is_shared in [true, false] {
-        for (number, outcome) in [(1, token("it")), (2, token("it")), (1, Err("it".into()))] {
-            let fetches = &mut Fetches::default();
-            let renewal = &mut fetches.wait(Background, is_shared, Duration::from_secs(5), at(0));
-            assert_eq!(step(fetches, renewal, 0), "start 1");
-            assert_eq!(step(fetches, renewal, 0), "wait until 800");
-            assert_eq!(step(fetches, renewal, 800), "start 2");
-            fetches.on_ended(number, outcome, at(1500));
-            assert_eq!(step(fetches, renewal, 1500), "it");
-        }
+fn attempt_starts_at_most_one_fetch() {
+    let fetches = &mut Fetches::default();
+    let renewal = &mut wait(fetches, Background, 0);
+    assert_eq!(step(fetches, renewal, 0), "start 1");
+    assert_eq!(step(fetches, renewal, 800), "wait until 5000");
+}
+
+#[test]
+fn spare_attempt_leaves_a_hung_fetch_and_both_take_the_first_outcome() {
+    for (number, outcome) in [(1, token("it")), (2, token("it")), (1, Err("it".into()))] {
+        let fetches = &mut Fetches::default();
+        let first = &mut wait(fetches, Background, 0);
+        assert_eq!(step(fetches, first, 0), "start 1");
+        let spare = &mut wait(fetches, Background, 750);
+        assert_eq!(step(fetches, spare, 750), "wait until 800");
+        assert_eq!(step(fetches, spare, 800), "start 2");
+        fetches.on_ended(number, outcome, at(1500));
+        assert_eq!(step(fetches, first, 1500), "it");
+        assert_eq!(step(fetches, spare, 1500), "it");
     }
 }
 
-/// When the fetches start, if one attempt to connect follows the other and no fetch ends.
+/// When the fetches start, if a new attempt to connect begins every 100 ms and no fetch ends.
 fn starts_in_hang(fetches: &mut Fetches, lane: Lane, span: std::ops::Range<u64>) -> Vec<u64> {
-    let mut attempt = wait(fetches, lane, span.start);
-    let mut starts = Vec::new();
-    for ms in span.step_by(100) {
-        let mut next = fetches.step(&mut attempt, at(ms));
-        if matches!(next, Step::Done(_)) {
-            attempt = wait(fetches, lane, ms);
-            next = fetches.step(&mut attempt, at(ms));
-        }
-        if matches!(next, Step::Start(_)) {
-            starts.push(ms);
-        }
-    }
-    starts
+    let starts_fetch = |ms: &u64| {
+        let mut attempt = wait(fetches, lane, *ms);
+        matches!(fetches.step(&mut attempt, at(*ms)), Step::Start(_))
+    };
+    span.step_by(100).filter(starts_fetch).collect()
 }
 
 #[test]
