@@ -3,7 +3,7 @@
 use super::readings::{Reading, Readings, Sightings};
 use super::scan::{COMMANDS_PER_BATCH, KeyScanner, servers};
 use super::survey::readiness::{Readiness, without_pending_pauses};
-use super::survey::{Depth, Node, Survey};
+use super::survey::{Depth, Survey};
 use crate::exit::{Failure, fault_of, without_hint};
 use crate::report::holders::HolderView;
 use crate::report::pause::Pause;
@@ -11,7 +11,6 @@ use crate::text::elapsed;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::UrlSummary;
 use redismutex::{Error, Inspection, LastRun, Shares};
-use redismutex_core::protocol::Fault;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::thread::sleep;
@@ -121,18 +120,13 @@ impl LockFinder {
         Self { takes_turns: false, ..self }
     }
 
-    /// Adds the pause and the obstacle to `snapshot`.
-    fn judge(&self, snapshot: &mut Snapshot, survey: Option<Survey>, inspected: Inspected) {
-        let is_silent = |node: &Node| {
-            node.facts.as_ref().is_err_and(|it| it.fault.as_ref().is_some_and(Fault::is_timeout))
-        };
-        snapshot.pause = match inspected {
-            Inspected::Keys { settles } => Pause::of(&self.mutex, PROBE_KEY, settles),
-            // An inspection would wait as long again, as under CLIENT PAUSE WRITE.
-            _ if survey.as_ref().is_some_and(|it| it.nodes.iter().all(is_silent)) => None,
-            Inspected::Nothing => current_pause(&self.mutex),
-        };
-        if let Some(Readiness::No(obstacle)) = survey.map(without_pending_pauses) {
+    /// Adds the obstacle to `snapshot`. Call it after an inspection, because the survey's connection
+    /// waits for a back-off until a request has succeeded.
+    fn judge(&self, snapshot: &mut Snapshot) {
+        let Some(urls) = &self.urls else { return };
+        // A deeper survey would wait for the replicas of each busy server.
+        let survey = Survey::take(&self.mutex, urls, Depth::Glance);
+        if let Readiness::No(obstacle) = without_pending_pauses(survey) {
             snapshot.pause = snapshot.pause.or(obstacle.pause);
             snapshot.obstacle = obstacle.unless_paused();
         }
@@ -240,13 +234,12 @@ impl LockFinder {
             self.last_keys.clear();
             self.readings.by_key.clear();
         }
-        let (mut snapshot, inspected) = snapshot.map_err(|it| self.failure_of(it))?;
+        let mut snapshot = snapshot.map_err(|it| self.failure_of(it))?;
         snapshot.is_paced |= is_paced;
         // A server that has failed the scan would be waited for again.
-        let urls = self.urls.as_ref().filter(|_| failure.is_none());
-        // A deeper survey would wait for the replicas of each busy server.
-        let survey = urls.map(|urls| Survey::take(&self.mutex, urls, Depth::Glance));
-        self.judge(&mut snapshot, survey, inspected);
+        if failure.is_none() {
+            self.judge(&mut snapshot);
+        }
         let ours =
             snapshot.locks.iter().filter(|row| row.holder.fence.is_some()).map(|row| &row.key);
         self.last_keys = ours.chain(snapshot.runs.iter().map(|run| &run.key)).cloned().collect();
@@ -270,19 +263,12 @@ impl LockFinder {
     }
 }
 
-/// What the inspections of one refresh have shown of a pause.
-#[derive(Clone, Copy)]
-enum Inspected {
-    Nothing,
-    Keys { settles: Option<Duration> },
-}
-
 /// Inspects the keys that are due, and takes the rows of the others from `readings`.
 fn snapshot(
     mutex: &RedisMutex,
     keys: &Sightings,
     readings: &mut Readings,
-) -> Result<(Snapshot, Inspected), Error> {
+) -> Result<Snapshot, Error> {
     let due = readings.due(keys);
     let mut fresh = Vec::with_capacity(due.len());
     let mut refused = None;
@@ -322,14 +308,16 @@ fn snapshot(
     {
         return Err(error);
     }
-    let snapshot = Snapshot {
+    Ok(Snapshot {
         locks: all().filter_map(|reading| reading.lock.as_deref().cloned()).collect(),
         runs: all().filter_map(|reading| reading.run.as_deref().cloned()).collect(),
-        pause: None,
+        pause: match has_inspected {
+            true => Pause::of(mutex, PROBE_KEY, settles),
+            false => current_pause(mutex),
+        },
         obstacle: None,
         is_paced,
-    };
-    Ok((snapshot, if has_inspected { Inspected::Keys { settles } } else { Inspected::Nothing }))
+    })
 }
 
 /// The server's pause, without a lock to inspect.

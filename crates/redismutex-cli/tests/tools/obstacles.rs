@@ -227,12 +227,21 @@ fn ls_waits_only_for_a_replica_that_lags() {
 }
 
 #[test]
-fn ls_waits_once_for_a_server_that_holds_back_writes() {
+fn ls_names_a_server_that_holds_back_writes() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     server.admin().cmd(&["CLIENT", "PAUSE", "600000", "WRITE"]);
     call(&proxy.bare_url(), &["ls"]).code(0).stderr_has(NO_LOCK);
-    let log = proxy.log();
-    let inspects = log.iter().flatten().any(|word| word == b"redismutex:unused");
-    assert!(!inspects, "the inspection of a pause waits as long again");
+}
+
+/// A second connection waits for a back-off unless a request has succeeded on the first.
+#[test]
+fn ls_inspects_an_idle_server_before_it_connects_again() {
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    call(&proxy.url(), &["ls"]).code(0);
+    let words: Vec<_> = proxy.log().into_iter().flatten().collect();
+    let inspection = words.iter().position(|word| word == b"redismutex:unused").unwrap();
+    let last_handshake = words.iter().rposition(|word| word == b"HELLO").unwrap();
+    assert!(inspection < last_handshake);
 }
