@@ -53,7 +53,7 @@ async def test_exception_in_one_completion_loses_none(server, conn, key, monkeyp
 
 
 @unix_only
-async def test_exception_while_a_socket_is_added_leaves_it_watched(server, key, monkeypatch):
+async def test_exception_while_a_socket_is_added_leaves_it_watched(quiet_server, key, monkeypatch):
     loop = asyncio.get_running_loop()
     errors = loop_errors()
     event_loop.current()
@@ -61,7 +61,11 @@ async def test_exception_while_a_socket_is_added_leaves_it_watched(server, key, 
     add_reader = loop.add_reader
     monkeypatch.setattr(loop, "add_reader", lambda fd, *rest: (added.append(fd), add_reader(fd, *rest)))
     interrupt_once(loop, "add_reader", monkeypatch)
-    call = asyncio.ensure_future(RedisMutex(server.url, **PATIENT).holder(key))
+    # A connection that is ready within the call's own turn would raise in the caller instead.
+    quiet_server.signal("SIGSTOP")
+    call = asyncio.ensure_future(RedisMutex(quiet_server.url, **PATIENT).holder(key))
+    await asyncio.sleep(0)
+    quiet_server.signal("SIGCONT")
     await eventually_async(lambda: added)
     assert await call is None
     assert [type(error) for error in errors] == [TimeLimit]
