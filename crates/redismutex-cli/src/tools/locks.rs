@@ -120,8 +120,8 @@ impl LockFinder {
         Self { takes_turns: false, ..self }
     }
 
-    /// Adds the obstacle to `snapshot`. Call it after an inspection, because the survey's connection
-    /// waits for a back-off until a request has succeeded.
+    /// Adds the obstacle to `snapshot`. Call it after an inspection, because the survey's
+    /// connection waits for a back-off until a request has succeeded.
     fn judge(&self, snapshot: &mut Snapshot) {
         let Some(urls) = &self.urls else { return };
         // A deeper survey would wait for the replicas of each busy server.
