@@ -79,6 +79,8 @@ class Scene(contextlib.ExitStack):
             text = re.sub(label, rf"web-{number}:4711 \1", text)
         # A fencing token.
         text = re.sub(r"\b\d{16}\b", "1798346851204417", text)
+        # Redis names the user since version 7.2.
+        text = text.replace("User app has no permissions to run", "this user has no permissions to run")
         # The words of Redis 7.0 and older.
         text = text.replace(
             "this user has no permissions to access one of the keys used as arguments",
