@@ -156,18 +156,7 @@ fn request(call: Call) -> Request {
     let token = Arc::<str>::from("token");
     let expiry = Duration::from_secs(10);
     let command = match call {
-        Acquire => Command::Acquire {
-            token,
-            expiry,
-            label: "".into(),
-            entry: None,
-            first_entry: None,
-            window: Duration::ZERO,
-            ticket: 0,
-            giver: None,
-            caller_age: None,
-            reserved_bytes: None,
-        },
+        Acquire => Command::bare_acquire(token, expiry),
         Renew => Command::Renew { token, expiry },
         Release => Command::release_by_token(token),
         Read => Command::INSPECT_HOLDERS,

@@ -67,23 +67,8 @@ impl Server {
     }
 }
 
-fn acquire_as(token: &str) -> Command {
-    Command::Acquire {
-        token: token.into(),
-        expiry: LEASE,
-        label: "".into(),
-        entry: None,
-        first_entry: None,
-        window: Duration::ZERO,
-        ticket: 0,
-        giver: None,
-        caller_age: None,
-        reserved_bytes: None,
-    }
-}
-
 fn acquire() -> Command {
-    acquire_as("token")
+    Command::bare_acquire("token".into(), LEASE)
 }
 
 #[test]
@@ -195,7 +180,7 @@ fn conditional_extension_is_sent_again_with_the_end_of_the_lease() {
 
 #[test]
 fn large_result_is_read_by_a_second_request() {
-    let flight = acquire_as(&crate::protocol::flight::token("token"));
+    let flight = Command::bare_acquire(crate::protocol::flight::token("token"), LEASE);
     let too_large = Value::List(vec![Value::Int(0), Value::Int(1 << 20)]);
     let steps = Server::new().play(flight, &[Ok(too_large), Ok(Value::Int(1))]);
     assert_eq!(
