@@ -344,7 +344,7 @@ pub(crate) fn is_wrong_for_quorum(wrong: usize, voters: usize) -> bool {
     voters - wrong < majority(voters)
 }
 
-/// What precedes the causes of a missing majority. `did` is a verb phrase, such as "answered".
+/// The summary of a missing majority, before its causes. `did` is a verb, such as "answered".
 pub(crate) fn too_few(count: usize, voters: usize, did: &str) -> String {
     format!("{count} of {voters} servers {did}, {} are needed: ", majority(voters))
 }

@@ -31,7 +31,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const PATTERN_HINT: &str = "the list can miss the locks of other libraries, and of clients whose \
                             ACL denies scripts or redismutex's own keys. To see all, give a \
                             pattern such as 'jobs:*'";
-/// What follows the mutex's prefix in the key that Python's `MutexTask` leaves after each task.
+/// The start of the key that Python's `MutexTask` leaves after each task, behind any prefix.
 const CELERY_FINISHED: &str = "redismutex-finished:";
 
 pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {

@@ -5,7 +5,7 @@ use crate::Instant;
 use crate::protocol::plain::Dialect;
 use crate::protocol::{Effect, Fault, FaultKind, Request, Value, Verdict};
 
-/// What has become of the last write.
+/// The outcome of the last write.
 pub(crate) enum Outcome<'a> {
     /// A batch has replied nil for the request.
     Skipped,
@@ -32,7 +32,7 @@ pub(crate) struct Answer {
     pub(crate) server_ms: Option<u64>,
 }
 
-/// What is known of the request and its server when the reply is read.
+/// The facts about the request and its server when the reply is read.
 pub(crate) struct Facts<'a> {
     pub(crate) request: &'a Request,
     pub(crate) dialect: Dialect,
@@ -80,7 +80,7 @@ pub(crate) struct PauseFacts {
     pub(crate) has_newer_proof: bool,
 }
 
-/// What an exchange does next.
+/// The next step of an `Exchange`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step<'a> {
     /// Give this to the caller, after the replicas' word where that is needed.

@@ -75,7 +75,7 @@ pub(crate) enum Resend<'a> {
     NewHistory,
 }
 
-/// What one request has used up of its limits.
+/// The tries of one request so far, counted for each limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tries {
     redirects: u32,

@@ -151,7 +151,8 @@ pub(super) struct Named {
     pub(super) address: Range<usize>,
 }
 
-/// What a redirect or an ACL's denial names. `error` begins with its `code` and a space.
+/// The slot and address of MOVED or ASK, or the key of NOPERM. `error` begins with its `code` and a
+/// space.
 pub(super) fn named_in(code: &str, error: &str) -> Option<Named> {
     const BEFORE_KEY: &str = "permissions to access the '";
     let word_at = |start| Some(start..start + error.get(start..)?.split(' ').next()?.len());

@@ -1,4 +1,4 @@
-//! What an `Exchange` writes after each reply, at a server without failover protection.
+//! The writes of an `Exchange` after each reply, at a server without failover protection.
 
 use super::Exchange;
 use crate::Instant;
@@ -34,7 +34,7 @@ impl Server {
         Exchange::new(&self.route, Lane::Callers, request, Instant(0), Instant::NEVER.into())
     }
 
-    /// What `exchange` writes when it is polled, or how it ends.
+    /// The writes of `exchange` in one poll, or its response.
     fn poll(&self, exchange: &mut Exchange<TestEnv>) -> String {
         match Pin::new(exchange).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(response) => match response.reply {
