@@ -396,7 +396,7 @@ def test_only_a_missing_login_or_tool_allows_another_hook(start, tmp_path):
 
 def test_hook_on_a_replica_records_the_primary(service):
     service.settings["PORT"] = port_of(service.replicas[0])
-    assert service.hook(["sh", ROOT / "docs/sentinel-prestop.sh"]).returncode == 0
+    assert service.hook().returncode == 0
     assert set(service.primary.keys()) > {b"written"} and service.failovers() == 0
 
 

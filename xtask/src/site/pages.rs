@@ -21,7 +21,7 @@ const RENAMED: &[(&str, &str)] = &[
     (INDEX, "contents.md"),
     ("compat/README.md", "internals/compat.md"),
     ("python/README.md", "python.md"),
-    ("CHANGELOG.md", "changelog/index.md"),
+    ("CHANGELOG.md", "changelog.md"),
     ("CONTRIBUTING.md", "contributing.md"),
     ("SECURITY.md", "security.md"),
     ("LICENSE-APACHE", "LICENSE-APACHE.txt"),
@@ -32,10 +32,7 @@ const RENAMED: &[(&str, &str)] = &[
 pub(super) const RUSTDOC: &str = "rustdoc/";
 
 /// The folders of the site whose pages are reached by links, and not by the menu.
-const OUTSIDE_MENU: &[&str] = &["internals/", "changelog/", "examples/"];
-
-/// Pages that only lead on to their subject. A released message or README names their addresses.
-const FORWARDS: &[&str] = &["concepts/two-holders.md", "reference/rare-conditions.md"];
+const OUTSIDE_MENU: &[&str] = &["internals/", "examples/"];
 
 const TUTORIAL: &str = "start/tutorial.md";
 
@@ -92,13 +89,9 @@ pub(super) fn all(root: &Path) -> Result<Vec<Page>> {
     dead.extend(missing_in_menu(root, &pages)?);
     dead.extend(missing_in_index(&files, &documents[INDEX]));
     let pages_of_docs = documents.keys().filter(|file| file.starts_with("docs/") && *file != INDEX);
-    let orphans = pages_of_docs.filter(|file| !linked.contains(*file) && !is_forward(file));
+    let orphans = pages_of_docs.filter(|file| !linked.contains(*file));
     dead.extend(orphans.map(|file| format!("{file}: no other document links to it")));
     if dead.is_empty() { Ok(pages) } else { Err(format!("dead links:\n{}", dead.join("\n"))) }
-}
-
-fn is_forward(file: &str) -> bool {
-    FORWARDS.contains(&file.strip_prefix("docs/").unwrap_or(file))
 }
 
 /// Lists pages without a menu entry, and entries without a page.
@@ -109,7 +102,7 @@ fn missing_in_menu(root: &Path, pages: &[Page]) -> Result<Vec<String>> {
     let gone = menu.iter().filter(|place| !places.contains(place));
     let unlisted = places.iter().filter(|place| {
         let is_outside = OUTSIDE_MENU.iter().any(|folder| place.starts_with(folder));
-        place.ends_with(".md") && !is_outside && !is_forward(place) && !menu.contains(place)
+        place.ends_with(".md") && !is_outside && !menu.contains(place)
     });
     let gone = gone.map(|place| format!("docs/zensical.toml: {place}: there is no such page"));
     let unlisted = unlisted.map(|place| format!("docs/zensical.toml: {place} is not in `nav`"));
@@ -148,7 +141,7 @@ fn listing(file: &str, source: &str) -> String {
 fn place(file: &str) -> Option<String> {
     let renamed = RENAMED.iter().find(|(from, _)| *from == file).map(|(_, to)| *to);
     let inside = file.strip_prefix("docs/").filter(|file| *file != "zensical.toml");
-    let beside = Some(file).filter(|it| it.starts_with("deploy/") || it.starts_with("changelog/"));
+    let beside = Some(file).filter(|it| it.starts_with("deploy/"));
     let program = example(file).map(|(name, language)| format!("examples/{language}-{name}.md"));
     renamed.or(inside).or(beside).map(str::to_owned).or(program)
 }

@@ -1,1 +1,0 @@
-../deploy/sentinel-prestop.sh
