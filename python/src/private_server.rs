@@ -20,12 +20,7 @@ impl<'py> PythonFrontend<'py> {
 }
 
 impl Frontend for PythonFrontend<'_> {
-    const STOP: &'static str = "stop_local_server()";
     const FORCE_STOP: &'static str = "stop_local_server(force=True)";
-
-    fn program(&self) -> io::Result<Option<PathBuf>> {
-        Ok(Some(call_method(&self.callbacks()?, "_program", ())?.extract()?))
-    }
 
     fn launch(&self, launch: &Launch<'_>) -> io::Result<bool> {
         let Launch { wrapper, command, environment, directory, log } = launch;
@@ -55,11 +50,6 @@ impl PrivateServer {
     }
 
     #[staticmethod]
-    fn legacy_warnings(py: Python<'_>) -> PyResult<Vec<String>> {
-        Ok(open(py)?.legacy_warnings())
-    }
-
-    #[staticmethod]
     fn ensure_running(py: Python<'_>) -> PyResult<Option<String>> {
         open(py)?.ensure_running().map_err(|error| to_exception(py, error))
     }
@@ -83,8 +73,8 @@ impl PrivateServer {
     }
 
     #[staticmethod]
-    fn program(py: Python<'_>, fallback: Option<PathBuf>) -> PyResult<OsString> {
-        let program = local::program_on_path().or(fallback);
+    fn program(py: Python<'_>) -> PyResult<OsString> {
+        let program = local::program_on_path();
         program.map(Into::into).ok_or_else(|| to_exception(py, Error::NoProgram))
     }
 

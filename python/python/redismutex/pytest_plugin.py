@@ -35,7 +35,7 @@ def _redismutex_server() -> Iterator[str]:
     from . import _core, local
 
     # On Windows this raises the error that explains why there is no `TestServer`.
-    program = local._program()
+    program = local._server().program()
     server = _core.TestServer(program)
     # redis-py knows a socket only as `unix://`.
     yield server.url().removeprefix("redis+")

@@ -17,7 +17,7 @@ import pytest
 from freezegun import freeze_time
 
 import redismutex
-from redismutex import MutexConfigError, MutexError, MutexUnavailableError, RedisMutex, local
+from redismutex import MutexConfigError, MutexError, MutexUnavailableError, RedisMutex
 from redismutex._core import PrivateServer
 from support.processes import run_script
 from support.waiting import PATIENT
@@ -173,7 +173,7 @@ def test_only_the_start_inside_a_service_is_logged(tmp_path: Path, monkeypatch: 
 
 
 def test_servers_bind_the_path_that_the_cleaning_of_tmp_spares() -> None:
-    test_server = redismutex._core.TestServer(local._program())
+    test_server = redismutex._core.TestServer(PrivateServer.program())
     try:
         for url in (redismutex.local_server(), test_server.url()):
             path = url.removeprefix("redis+unix://")
@@ -214,7 +214,7 @@ def test_it_is_nobody_s_child(key: str, place: Path) -> None:
 def test_a_machine_without_a_server_is_told_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "")
     with pytest.raises(MutexConfigError, match="install Valkey or Redis"):
-        local._program()
+        PrivateServer.program()
     monkeypatch.setenv("CONDA_PREFIX", "env")
     monkeypatch.setenv("CONDA_EXE", "conda")
     with pytest.raises(MutexConfigError, match="`conda install -c conda-forge valkey-server`"):
@@ -227,17 +227,3 @@ def test_a_directory_of_others_is_refused(place: Path) -> None:
     with pytest.raises(MutexConfigError, match="700"):
         redismutex.local_server()
     place.chmod(0o700)
-
-
-def test_server_in_the_former_directory_is_warned_of(local_place, monkeypatch, caplog) -> None:
-    redismutex.local_server()
-    monkeypatch.setenv("XDG_RUNTIME_DIR", str(local_place.parent))
-    redismutex.local_server()
-    assert "earlier release" not in caplog.text, "it is the same server"
-    with monkeypatch.context() as patched:
-        patched.setenv("REDISMUTEX_LOCAL_DIR", str(local_place.parent / "new"))
-        try:
-            redismutex.local_server()
-        finally:
-            redismutex.stop_local_server(force=True)
-    assert f"earlier release runs in {local_place}" in caplog.text

@@ -30,7 +30,7 @@ OTHER_FLAGS = [
     "--on-failure",
     "--hook-output",
 ]
-WORDS = {"false": "off", "true": "on", "": "none", "wait for as long as it takes": "none", "settle": "pause"}
+WORDS = {"false": "off", "true": "on", "": "none", "wait for as long as it takes": "none"}
 
 
 def source(*files: str) -> str:

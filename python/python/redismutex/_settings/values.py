@@ -20,10 +20,10 @@ OnUnavailable = Literal["raise", "compute"]
 WorkOnUnavailable = Literal["raise", "run"]
 #: The action of a decorated function or task whose lock is busy.
 OnBusy = Literal["raise", "skip", "retry", "requeue"]
-#: Whether a mutex waits for the end of a failover pause. "settle" is an old name of "pause".
-AfterFailover = Literal["pause", "settle", "grant_at_once"]
+#: Whether a mutex waits for the end of a failover pause.
+AfterFailover = Literal["pause", "grant_at_once"]
 #: Whether a restarted server waits for earlier leases to end before granting locks.
-AfterRestart = Literal["pause", "settle", "always_pause", "grant_at_once"]
+AfterRestart = Literal["pause", "always_pause", "grant_at_once"]
 TransportChoice = Literal["auto", "native", "client"]
 
 
