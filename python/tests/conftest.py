@@ -7,7 +7,6 @@ import contextlib
 import functools
 import gc
 import logging
-import subprocess
 import sys
 import tempfile
 import uuid
@@ -25,7 +24,7 @@ import redismutex
 from redismutex._runtime import dropped
 from support.dropped_guards import forbid_dropped_guards
 from support.postgres import Database, Postgres
-from support.servers import Server, follows, knows, port_of, promoted, server_binary
+from support.servers import Server, follows, knows, port_of, promoted, running_sentinel
 from support.tls import Encrypted
 from support.waiting import PATIENT, eventually
 
@@ -146,18 +145,12 @@ def cluster(own_server: Callable[..., Server]) -> redis.StrictRedis:
 
 
 @pytest.fixture
-def sentinel(own_server: Callable[..., Server], tmp_path: Path) -> Iterator[tuple[int, redis.StrictRedis]]:
+def sentinel(own_server: Callable[..., Server]) -> Iterator[tuple[int, redis.StrictRedis]]:
     """The port of a Sentinel that knows the service `it`, and the primary of that."""
-    server, place = own_server(), own_server()
-    place.kill()
-    config = tmp_path / "sentinel.conf"
-    config.write_text(f"port {place.port}\nsentinel monitor it 127.0.0.1 {server.port} 1\n")
-    with subprocess.Popen([server_binary(), str(config), "--sentinel"], stdout=subprocess.DEVNULL) as process:
-        try:
-            eventually(lambda: knows(redis.Sentinel([("127.0.0.1", place.port)])))
-            yield place.port, redis.StrictRedis(host="127.0.0.1", port=server.port)
-        finally:
-            process.kill()
+    server = own_server()
+    with running_sentinel(f"sentinel monitor it 127.0.0.1 {server.port} 1") as port:
+        eventually(lambda: knows(redis.Sentinel([("127.0.0.1", port)])))
+        yield port, redis.StrictRedis(host="127.0.0.1", port=server.port)
 
 
 @pytest.fixture

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -12,7 +11,7 @@ import cases
 import redis
 from cases import Outcome, Testbed
 
-from support.servers import free_port, knows, server_binary
+from support.servers import knows, running_sentinel
 from support.tls import Encrypted
 from support.waiting import eventually
 
@@ -109,14 +108,9 @@ def clean_restart(testbed: Testbed) -> Outcome:
 
 def flush_under_sentinel(testbed: Testbed) -> Outcome:
     """A running process gets a free lock at once after `FLUSHDB` under Sentinel"""
-    port, config = free_port(), Path(testbed.server.dir, "sentinel.conf")
-    config.write_text(f"port {port}\nbind 127.0.0.1\nsentinel monitor it 127.0.0.1 {testbed.server.port} 1\n")
-    with subprocess.Popen([server_binary(), str(config), "--sentinel"], stdout=subprocess.DEVNULL) as process:
-        try:
-            eventually(lambda: knows(redis.Sentinel([("127.0.0.1", port)])))
-            return _try_again_after(testbed, f"sentinel://127.0.0.1:{port}", testbed.admin.flushdb)
-        finally:
-            process.kill()
+    with running_sentinel(f"sentinel monitor it 127.0.0.1 {testbed.server.port} 1") as port:
+        eventually(lambda: knows(redis.Sentinel([("127.0.0.1", port)])))
+        return _try_again_after(testbed, f"sentinel://127.0.0.1:{port}", testbed.admin.flushdb)
 
 
 def full_cache(testbed: Testbed) -> Outcome:

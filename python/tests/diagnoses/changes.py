@@ -6,11 +6,12 @@ describe the repair, as in "start the replica", the change returns a function th
 
 from __future__ import annotations
 
-from server_settings.deployments import SERVICE
-from server_settings.nodes import USER, wait_for
-from server_settings.rows import ALL_RULES, PASSWORD
+from server_settings.rows import ALL_RULES
 from support import clusters
 from support.clusters import cluster_command
+from support.deployments import SERVICE
+from support.nodes import PASSWORD, USER
+from support.waiting import wait_for
 
 #: In seconds. No scene lasts that long.
 FOREVER = 3600
@@ -130,8 +131,6 @@ def restart_empty(site, nodes):
     site.set_parameters(site.parameters.replace("longest_lease=15", "longest_lease=600"))
     site.take_locks()
     kill(site, nodes)()
-    if len(site.keys) > 1:
-        wait_for(lambda: all(map(clusters.is_ready, site.primaries)))
     wait_for(site.is_ready)
     return site.end_pause
 
@@ -146,7 +145,7 @@ def replace(site, nodes):
         count = "num-slaves"
     else:
         site.sentinels.remove(old)
-        site.sentinels.append(site.new_sentinel(quorum=2, down_after=3))
+        site.sentinels.append(site.new_sentinel())
         site.set_parameters(site.parameters)
         count = "num-other-sentinels"
     wait_for(lambda: site.sentinels[0].admin().sentinel_master(SERVICE)[count] == 3)

@@ -12,9 +12,9 @@ from pathlib import Path
 from diagnoses import changes
 from diagnoses.scenes import PLACES
 from diagnoses.tools import PROGRAM
-from server_settings.nodes import POLL_SECONDS, USER
+from support.nodes import USER
 from support.processes import run_program
-from support.waiting import PATIENCE
+from support.waiting import PATIENCE, POLL_SECONDS
 
 #: The health check of the image allows `doctor` this many seconds.
 DOCTOR_LIMIT = 10

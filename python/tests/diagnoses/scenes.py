@@ -21,7 +21,7 @@ from diagnoses.sites import (
     Shards,
     Unacknowledged,
 )
-from server_settings.deployments import ACKNOWLEDGED, ALWAYS_PAUSE
+from server_settings.columns import ACKNOWLEDGED, ALWAYS_PAUSE
 from server_settings.rows import ERA_KEYS, LOCK_KEYS, MANUAL_COMMANDS
 
 #: The servers that a scene changes. The last of a kind is the easiest to overlook.

@@ -12,7 +12,7 @@ import sys
 import urllib.request
 from pathlib import Path
 
-from server_settings.rows import PASSWORD
+from support.nodes import PASSWORD
 from support.processes import run_program
 from support.waiting import PATIENCE
 

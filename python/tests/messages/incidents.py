@@ -7,12 +7,11 @@ closed connection and a refused one, the incident waits for the lasting cause or
 from __future__ import annotations
 
 import signal
-import subprocess
 import time
 from typing import Callable
 
 from support.clusters import NODE_OPTIONS, form_cluster
-from support.servers import free_port, listens, server_binary
+from support.servers import free_port, running_sentinel
 from support.waiting import PATIENCE, SHORT_LEASE, eventually
 
 from .scene import PASSWORD, Command, Python, Scene, url
@@ -398,14 +397,8 @@ def sentinel_primary_down(scene: Scene) -> None:
     """The primary is down, and Sentinel has not yet replaced it. The work does not run."""
     primary = scene.server()
     primary.kill()
-    port = free_port()
-    config = scene.folder / "sentinel.conf"
-    config.write_text(
-        f"bind 127.0.0.1\nport {port}\nsentinel monitor locks 127.0.0.1 {primary.port} 1\n"
-        f"sentinel down-after-milliseconds locks {HOUR_MS}\n"
-    )
-    scene.spawn([server_binary(), config, "--sentinel"], stdout=subprocess.DEVNULL)
-    eventually(lambda: listens(port))
+    watch = f"sentinel monitor locks 127.0.0.1 {primary.port} 1"
+    port = scene.enter_context(running_sentinel(watch, f"sentinel down-after-milliseconds locks {HOUR_MS}"))
     scene.aliases[f"127.0.0.1:{port}"] = "10.0.0.9:26379"
     scene.urls = [url(port, "redis+sentinel", "/locks/0")]
     try_both(scene)

@@ -23,7 +23,7 @@ import redis
 
 from support.host import ROOT, unix_only
 from support.locks import queued
-from support.servers import free_port, server_binary
+from support.servers import free_port, launch
 from support.waiting import PATIENCE, eventually
 
 PAGE = ROOT / "docs/start/tutorial.md"
@@ -115,7 +115,7 @@ def install(language: str, folder: Path) -> None:
 @contextlib.contextmanager
 def server_of(page: str, port: int, folder: Path) -> Iterator[redis.Redis]:
     (command,) = (block for block in blocks(page, "sh") if block.startswith("redis-server "))
-    server = subprocess.Popen([server_binary(), *shlex.split(command)[1:]], cwd=folder)
+    server = launch(*shlex.split(command)[1:], cwd=folder)
     client = redis.Redis("127.0.0.1", port, socket_timeout=PATIENCE)
 
     def answers() -> bool:

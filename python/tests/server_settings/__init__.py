@@ -1,6 +1,6 @@
 """The table of settings: no setting of a server switches safety off in silence.
 
-A cell is one of the `rows`, on one of the `deployments`, with one server program. It asks:
+A cell is one of the `rows`, on one of the `columns`, with one server program. It asks:
 
 1. Does a free lock work where redis-py's does?
 2. After an empty restart under a frozen holder, are an old client and a new one refused until the

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import itertools
 
-from server_settings.deployments import OneShard
+from server_settings.columns import OneShard
 from server_settings.limits import limits_of
 from server_settings.rows import DEFAULTS
 

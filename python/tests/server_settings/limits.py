@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 from typing import Callable
 
-from server_settings.deployments import ACKNOWLEDGED
+from server_settings.columns import ACKNOWLEDGED
 from server_settings.table import Cell
 
 

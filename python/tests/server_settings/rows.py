@@ -9,9 +9,10 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass, field
 
+from support.nodes import PASSWORD
+
 ALL_KEYS = "~* &*"
 ALL_RULES = f"{ALL_KEYS} +@all"
-PASSWORD = "secret"
 # The rules of docs/reference/connection.md, for a lock whose key begins with `app:`.
 LOCK_KEYS = "~app:* ~redismutex:{app:* ~redismutex:{*}:app:*"
 ERA_KEYS = "~redismutex:*:era ~redismutex:*:lineage ~redismutex:*:inherited"

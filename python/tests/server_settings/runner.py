@@ -10,13 +10,16 @@ import sys
 import time
 from pathlib import Path
 
+import redis
+
 from server_settings.clients import KEY, Answer, Client
 from server_settings.judge import Verdict, judge
-from server_settings.nodes import POLL_SECONDS, wait_for
 from server_settings.outcome import Attempt, Outcome, Restart
-from server_settings.rows import DEFAULTS, PASSWORD
+from server_settings.rows import DEFAULTS
+from support.deployments import SERVICE, Cluster, Sentinel
+from support.nodes import PASSWORD, USER, Loopback
 from support.processes import run_program
-from support.waiting import LONG_LEASE, PATIENCE
+from support.waiting import LONG_LEASE, PATIENCE, POLL_SECONDS, wait_for
 
 #: If a busy machine leaves a cell without a result, it is played with the next longer lease.
 LEASE_FACTORS = (1, 2, 5)
@@ -30,7 +33,7 @@ class LeaseTooShort(Exception):
 def run(cell, factory):
     """Every other verdict is final, so no repetition can hide a fault."""
     for factor in LEASE_FACTORS:
-        outcome = Outcome(lease=factor * cell.deployment.topology.lease)
+        outcome = Outcome(lease=factor * cell.deployment.lease)
         with contextlib.ExitStack() as stack:
             try:
                 Play(cell, factory, outcome, stack).run()
@@ -45,11 +48,14 @@ class Play:
     def __init__(self, cell, factory, outcome, stack):
         self.factory = factory
         self.outcome = outcome
-        self.servers = cell.deployment.topology(cell.program, cell.row, stack)
+        self.stack = stack
+        self.row = row = cell.row
+        self.username = USER if row.rules else "default"
+        self.servers = cell.deployment.topology(Loopback(cell.program, stack, row.config, row.rules, row.renamed))
         self.servers.build()
         wait_for(self.servers.is_ready)
-        lease = outcome.lease
-        self.urls = self.servers.urls(f"expiry={lease}&longest_lease={lease}&{cell.deployment.protection}")
+        parameters = f"expiry={outcome.lease}&longest_lease={outcome.lease}&{cell.deployment.protection}"
+        self.urls = self.servers.urls_for(f"{self.username}:{PASSWORD}", parameters)
 
     def run(self):
         """Each rival has a restart of its own, or it could rely on a pause that the other has begun."""
@@ -61,7 +67,7 @@ class Play:
                 return
             self.release(old)
             # It takes more CPU time than the rest of a cell, and only these verdicts depend on it.
-            if self.servers.row.lacks_info or self.servers.row is DEFAULTS:
+            if self.row.lacks_info or self.row is DEFAULTS:
                 outcome.findings = self.ask_doctor()
             with self.new_client() as holder:
                 error = self.take_free_lock(holder)
@@ -75,9 +81,19 @@ class Play:
     def new_client(self):
         return Client(self.factory, self.urls)
 
+    def redis_py_client(self):
+        options = {"username": self.username, "password": PASSWORD, "protocol": 2, "socket_timeout": PATIENCE}
+        entry = self.servers.entry_points()[0]
+        if self.servers.scheme == Sentinel.scheme:
+            sentinel = redis.Sentinel([(entry.host, entry.port)], sentinel_kwargs={"protocol": 2})
+            self.stack.callback(sentinel.sentinels[0].close)
+            return sentinel.master_for(SERVICE, **options)
+        kind = redis.RedisCluster if self.servers.scheme == Cluster.scheme else redis.StrictRedis
+        return kind(entry.host, entry.port, **options)
+
     def try_redis_py(self):
         try:
-            with self.servers.redis_py_client() as client:
+            with self.redis_py_client() as client:
                 lock = client.lock(f"{KEY}:redis-py", timeout=LONG_LEASE)
                 assert lock.acquire(blocking=False)
                 lock.release()
@@ -113,7 +129,10 @@ class Play:
         if not any(node.admin().exists(KEY) for node in self.servers.primaries):
             raise LeaseTooShort("the holder's lock has expired before the restart")
         killed = time.monotonic()
-        self.servers.restart_empty()
+        for node in self.servers.primaries:
+            node.kill()
+        for node in self.servers.primaries:
+            node.start()
         restart = Restart(name, lease_end - killed)
         self.compete(rival, restart, killed)
         restart.log = rival.call("log")
@@ -128,7 +147,7 @@ class Play:
             if began > restart.lease_end:
                 block_time = self.outcome.lease + PATIENCE
             answer, text = rival.acquire(block_time)
-            if self.servers.row.needs_outage and not restart.attempts:
+            if self.row.needs_outage and not restart.attempts:
                 restart.missed_outage = not self.servers.is_down()
             restart.attempts.append(Attempt(began, time.monotonic() - killed, is_ready, answer, text))
             if answer in (Answer.GRANTED, Answer.ERROR) or began > restart.lease_end:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from server_settings.deployments import DEPLOYMENTS, Deployment
-from server_settings.nodes import Program
+from server_settings.columns import DEPLOYMENTS, Deployment
 from server_settings.rows import DEFAULTS, ROWS, Row
+from support.nodes import Program
 
 
 @dataclass(frozen=True)

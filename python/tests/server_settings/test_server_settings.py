@@ -6,15 +6,15 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from server_settings.clients import Answer, client_factory
-from server_settings.deployments import DEPLOYMENTS
+from server_settings.columns import DEPLOYMENTS
 from server_settings.irrelevant import IN_ROWS, IRRELEVANT, forgotten
 from server_settings.judge import Verdict, explain, judge
-from server_settings.nodes import Program
 from server_settings.outcome import Attempt, Outcome, Restart
 from server_settings.rows import ROWS
 from server_settings.runner import run
 from server_settings.table import Cell, cells_of
 from support.host import ROOT, unix_only
+from support.nodes import Program
 from support.servers import server_binary
 
 pytestmark = unix_only

@@ -22,7 +22,7 @@ from redismutex import MutexError, RedisMutex
 from support.host import ROOT, unix_only
 from support.processes import run_program
 from support.relay import Relay
-from support.servers import free_port, listens, server_binary
+from support.servers import free_port, launch, listens, server_binary
 from support.tls import Encrypted
 from support.waiting import PATIENCE, eventually
 
@@ -94,7 +94,7 @@ class Service:
                 tls-ca-cert-file {self.place}/ca.pem"""
         config = self.place / f"{plain}.conf"
         config.write_text(f"port {plain}\nbind {HOST}\nloglevel warning\ndbfilename {plain}.rdb\n{settings}\n")
-        process = self.stack.enter_context(subprocess.Popen([server_binary(), config, *arguments], cwd=self.place))
+        process = self.stack.enter_context(launch(config, *arguments, cwd=self.place))
         self.stack.callback(process.kill)
         self.processes.append(process)
         eventually(lambda: listens(plain))

@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import inspect
 import itertools
-import subprocess
 import sys
 import time
 import uuid
@@ -31,7 +30,7 @@ from redismutex import Lock, MutexConfigError, MutexUnavailableError, RedisMutex
 from support.host import unix_only
 from support.processes import run_program
 from support.relay import Relay
-from support.servers import Server, free_port, server_binary
+from support.servers import Server, running_sentinel
 from support.tls import Encrypted
 from support.waiting import LONG_LEASE, PATIENT, done, eventually
 
@@ -80,12 +79,8 @@ def with_tls(server: Server, place: Path, stack: contextlib.ExitStack) -> SlowLi
 
 
 def with_sentinel(server: Server, place: Path, stack: contextlib.ExitStack) -> SlowLink:
-    primary, port = stack.enter_context(Relay(server.port, ROUND_TRIP)), free_port()
-    config = place / "sentinel.conf"
-    config.write_text(f"bind {HOST}\nport {port}\nsentinel monitor it {HOST} {primary.port} 1\n")
-    process = subprocess.Popen([server_binary(), str(config), "--sentinel"], stdout=subprocess.DEVNULL)
-    stack.enter_context(process)
-    stack.callback(process.kill)
+    primary = stack.enter_context(Relay(server.port, ROUND_TRIP))
+    port = stack.enter_context(running_sentinel(f"sentinel monitor it {HOST} {primary.port} 1"))
 
     def hears_the_primary() -> bool:
         with contextlib.suppress(redis.ConnectionError), redis.Redis(HOST, port) as sentinel:

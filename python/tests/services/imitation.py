@@ -5,14 +5,14 @@ from __future__ import annotations
 import contextlib
 import time
 
-from server_settings.nodes import USER, Node, wait_for
-from server_settings.rows import PASSWORD
 from services.dialect import Dialect
 from services.facts import Form
 from services.front import Front
 from support import clusters
 from support.clusters import cluster_command
+from support.nodes import PASSWORD, USER, Node
 from support.servers import follows, free_port, promoted
+from support.waiting import wait_for
 
 
 class Imitation:

@@ -12,13 +12,12 @@ from types import SimpleNamespace
 
 from diagnoses.tools import Tools
 from server_settings.clients import Answer, Client
-from server_settings.nodes import POLL_SECONDS, USER, wait_for
-from server_settings.rows import PASSWORD
 from services import page
 from services.dialect import shows
 from services.facts import SERVICES, Form
 from services.imitation import Imitation
-from support.waiting import PATIENCE
+from support.nodes import PASSWORD, USER
+from support.waiting import PATIENCE, POLL_SECONDS, wait_for
 
 #: Leases and outages are this many times shorter than the page's and the provider's.
 SPEED_UP = 3

@@ -25,7 +25,7 @@ import redis
 
 from support.lock_patience_cells import HOST, OUTAGES, RECOVERY, Cell, Outcome
 from support.processes import run_program
-from support.servers import Server, free_port, knows, server_binary
+from support.servers import Server, free_port, knows, running_sentinel
 from support.waiting import eventually
 
 # The oldest, the newest, and the versions on both sides of each change in `_redis_py/patience.py`.
@@ -147,19 +147,11 @@ def outages(own_server: Callable[..., Server]) -> Outages:
 
 
 @pytest.fixture
-def sentinel_port(outages: Outages, tmp_path: Path) -> Iterator[int]:
+def sentinel_port(outages: Outages) -> Iterator[int]:
     """A Sentinel that watches the server which restarts."""
-    port = free_port()
-    config = tmp_path / "sentinel.conf"
-    config.write_text(
-        f"bind {HOST}\nport {port}\nsentinel monitor it {HOST} {outages.servers['restarts'].port} 1\n"
-    )
-    with subprocess.Popen([server_binary(), str(config), "--sentinel"], stdout=subprocess.DEVNULL) as process:
-        try:
-            eventually(lambda: knows(redis.Sentinel([(HOST, port)])))
-            yield port
-        finally:
-            process.kill()
+    with running_sentinel(f"sentinel monitor it {HOST} {outages.servers['restarts'].port} 1") as port:
+        eventually(lambda: knows(redis.Sentinel([(HOST, port)])))
+        yield port
 
 
 def installed(requirement: str, tmp_path: Path) -> Path:

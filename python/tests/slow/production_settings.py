@@ -21,7 +21,7 @@ from redismutex import LockLost
 from support.documents import example
 from support.host import ROOT
 from support.recipe_site import outcome, replaced, serve
-from support.servers import Server, follows, free_port, listens, server_binary
+from support.servers import Server, follows, free_port, listens, running_sentinel
 from support.waiting import PATIENCE, eventually
 
 PAGE = "operations/production.md"
@@ -116,28 +116,25 @@ def test_web_service_outlasts_a_worker(locks, quiet_server, tmp_path, monkeypatc
 
 
 @pytest.fixture
-def sentinels(own_server, tmp_path, request):
+def sentinels(own_server):
     """The page's URL for three Sentinels with the page's timeout, and their primary."""
     primary = own_server("--repl-diskless-sync-delay", "0")
     options = ["--repl-diskless-sync-delay", "0", "--replicaof", f"127.0.0.1 {primary.port}"]
     replicas = [own_server(*options).admin() for _ in range(2)]
     eventually(lambda: all(map(follows, replicas)))
     timeout = re.search("`(sentinel down-after-milliseconds .*?)`", TEXT)[1]
-    ports = [free_port() for _ in range(3)]
-    for port in ports:
-        config = tmp_path / f"{port}.conf"
-        watch = f"sentinel monitor mymaster 127.0.0.1 {primary.port} 2"
-        config.write_text(f"bind 127.0.0.1\nport {port}\n{watch}\n{timeout}\n")
-        start(request, [server_binary(), config, "--sentinel"], stdout=subprocess.DEVNULL)
+    watch = f"sentinel monitor mymaster 127.0.0.1 {primary.port} 2"
 
     def knows_all(port):
         with redis.Redis("127.0.0.1", port, protocol=2) as sentinel:
             view = sentinel.sentinel_master("mymaster")
         return view["num-slaves"] == view["num-other-sentinels"] == 2
 
-    eventually(lambda: all(map(listens, ports)) and all(map(knows_all, ports)))
-    url = re.search(r"`(redis\+sentinel://.*?)`", TEXT)[1]
-    return replaced(url, "a,b,c", ",".join(f"127.0.0.1:{port}" for port in ports)), primary
+    with contextlib.ExitStack() as stack:
+        ports = [stack.enter_context(running_sentinel(watch, timeout)) for _ in range(3)]
+        eventually(lambda: all(map(knows_all, ports)))
+        url = re.search(r"`(redis\+sentinel://.*?)`", TEXT)[1]
+        yield replaced(url, "a,b,c", ",".join(f"127.0.0.1:{port}" for port in ports)), primary
 
 
 def start(request, command, **options):

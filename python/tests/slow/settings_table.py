@@ -20,10 +20,10 @@ from diagnoses.scenes import SCENES
 from server_settings.clients import client_factory
 from server_settings.irrelevant import IN_ROWS, forgotten
 from server_settings.judge import explain, judge
-from server_settings.nodes import Program
 from server_settings.runner import run
 from server_settings.table import cells_of
 from services.trial import trials
+from support.nodes import Program
 
 # Far more than the cores of a small machine, because a cell mostly waits for leases to end.
 MOST_CELLS = 48

@@ -11,6 +11,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
@@ -35,6 +36,11 @@ def server_binary() -> str:
         if binary and os.access(binary, os.X_OK):
             return binary
     pytest.exit("no server: install redis-server or valkey-server, or set REDISMUTEX_SERVER to its path")
+
+
+def launch(*arguments: Any, binary: str | None = None, **options: Any) -> subprocess.Popen[bytes]:
+    """Starts the process of a test server or Sentinel. `options` are those of `Popen`."""
+    return subprocess.Popen([binary or server_binary(), *map(str, arguments)], **options)
 
 
 # A UDP socket on a port's number keeps other test processes from choosing it while nothing listens
@@ -95,7 +101,7 @@ class Server:
         else:
             place = ["--unixsocket", self.path, "--dir", self.dir]
             # Its warnings go to the captured output of the test.
-            self.process = subprocess.Popen([server_binary(), *place, *options])
+            self.process = launch(*place, *options)
         eventually(self._answers)
 
     def _answers(self) -> bool:
@@ -134,6 +140,21 @@ class Server:
     def end(self) -> None:
         self.kill()
         shutil.rmtree(self.dir, ignore_errors=True)
+
+
+@contextlib.contextmanager
+def running_sentinel(*lines: str) -> Iterator[int]:
+    """Yields the port of a Sentinel whose configuration has these `lines`, once it listens."""
+    port = free_port()
+    with tempfile.TemporaryDirectory(prefix="redismutex-test-") as folder:
+        config = Path(folder, "sentinel.conf")
+        config.write_text("\n".join(["bind 127.0.0.1", f"port {port}", *lines, ""]))
+        with launch(config, "--sentinel", stdout=subprocess.DEVNULL) as process:
+            try:
+                eventually(lambda: listens(port))
+                yield port
+            finally:
+                process.kill()
 
 
 def listens(port: int) -> bool:

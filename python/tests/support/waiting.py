@@ -16,6 +16,8 @@ PATIENCE = 45
 LONG_LEASE = 60
 # The expiry for a test that waits for a renewal, which comes after 2 s and may be 4 s late.
 SHORT_LEASE = 6
+# The time between two questions of `wait_for`.
+POLL_SECONDS = 0.2
 # The settings of a mutex whose times are not the subject of the test.
 PATIENT = {"block_time": PATIENCE, "expiry": LONG_LEASE}
 # Defines the same names at the top of a script for a child process.
@@ -32,6 +34,14 @@ def eventually(holds: Callable[[], Any], patience: float = PATIENCE) -> Any:
         assert time.monotonic() < until, "it did not come about"
         time.sleep(0.01)
     return result
+
+
+def wait_for(holds: Callable[[], Any]) -> None:
+    """Like `eventually`, but asks rarely enough for dozens of deployments to wait at once."""
+    until = time.monotonic() + PATIENCE
+    while not holds():
+        assert time.monotonic() < until, "the servers did not get ready"
+        time.sleep(POLL_SECONDS)
 
 
 async def eventually_async(holds: Callable[[], Any]) -> Any:

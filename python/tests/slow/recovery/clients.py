@@ -31,8 +31,8 @@ from typing import NamedTuple
 
 import redismutex
 
-from .deployments import Quorum
 from .settings import PASSWORD, PORT, TAGS, WHOLE_ROW_SECONDS, key_of
+from .sites import Quorum
 
 COMMAND_LINE = Path(sys.executable).with_name("redismutex")
 # The judge holds the keys of these columns during the event.

@@ -18,9 +18,9 @@ from redis.crc import key_slot
 from support.clusters import SLOT_COUNT, add_replica, cluster_command, fail_over, form_cluster, slots_of
 
 from . import judge
-from .deployments import Address, Cluster, Cluster3, Quorum, Sentinel
 from .network import Node, Stranger
 from .settings import PORT, TAGS, USER
+from .sites import Address, Cluster, Cluster3, Quorum, Sentinel
 
 ALL = (Address, Sentinel, Cluster, Quorum)
 
@@ -245,7 +245,7 @@ def old_address_is_reused(site, how):
     if how == "other_password":
         Stranger(site.network, host=old.host, password="another")
     else:
-        stranger = site.new_node(Stranger, old.host)
+        stranger = site.new_node(kind=Stranger, host=old.host)
         if how == "other_cluster":
             cluster_command(stranger, "ADDSLOTS", *range(SLOT_COUNT))
 
@@ -255,7 +255,7 @@ def old_address_is_reused(site, how):
 @event(Cluster, how=("nodes_are_slow",))
 def name_leads_to_a_foreign_cluster(site, how):
     """For good, while our cluster lives."""
-    stranger = site.new_node(Stranger)
+    stranger = site.new_node(kind=Stranger)
     form_cluster([stranger])
     site.network.point(site.abandon_names()[0], stranger)
     if how == "connections_close":
@@ -324,7 +324,8 @@ def planned_switch(site):
 def sentinels_lose_their_state_before_a_failover(site):
     for sentinel in site.sentinels:
         sentinel.stop()
-    site.install_sentinels()
+    site.start_sentinels()
+    site.refresh_names()
     site.replace_primary(lambda old: old.stop("frozen"))
 
 

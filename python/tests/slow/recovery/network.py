@@ -13,7 +13,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from support.servers import Server
+from support.servers import Server, launch
 from support.tls import certify
 from support.waiting import PATIENCE, eventually
 
@@ -59,6 +59,12 @@ class Network:
         with (self.folder / "hosts").open("r+b", buffering=0) as file:
             file.write(text.ljust(4000).encode())
 
+    def start_server(self, *lines, kind=None, host=None):
+        return (kind or Node)(self, *lines, host=host)
+
+    def start_sentinel(self, *lines):
+        return Node(self, *lines, is_sentinel=True)
+
     def living(self):
         return [node for node in self.nodes if node.is_up]
 
@@ -78,19 +84,20 @@ class Network:
 
 
 class Node(Server):
-    """A server with an address of its own, or a Sentinel if it has a `sentinel_config`."""
+    """A server or a Sentinel with an address of its own, whose configuration has `lines`."""
 
     port = PORT
 
-    def __init__(self, network, *options, host=None, password=PASSWORD, sentinel_config=()):
+    def __init__(self, network, *lines, host=None, password=PASSWORD, is_sentinel=False):
         self.network = network
         self.host = host or network.new_address()
         self.dir = tempfile.mkdtemp(dir=network.folder)
         self.path = f"{self.dir}/s"
-        self.options = ("--sentinel",) if sentinel_config else options
+        self.options = ("--sentinel",) if is_sentinel else ()
         self._placeholders = []
-        server_config = ('save ""', "repl-diskless-sync-delay 0", f"user {USER} on >{password} ~* &* +@all")
-        Path(self.dir, "conf").write_text("\n".join(sentinel_config or server_config) + "\n")
+        if not is_sentinel:
+            lines = ('save ""', "repl-diskless-sync-delay 0", f"user {USER} on >{password} ~* &* +@all", *lines)
+        Path(self.dir, "conf").write_text("\n".join(lines) + "\n")
         network.nodes.append(self)
         self.start()
 
@@ -98,8 +105,8 @@ class Node(Server):
         """Starts at `host`, with the files of its last run."""
         for placeholder in self._placeholders:
             placeholder.close()
-        command = [
-            *(self.network.server_binary, "conf", *self.options, *self.network.port_options()),
+        arguments = [
+            *("conf", *self.options, *self.network.port_options()),
             *("--bind", self.host),
             *("--bind-source-addr", self.host),
             *("--cluster-announce-ip", self.host),
@@ -107,7 +114,7 @@ class Node(Server):
             *("--unixsocket", self.path),
             *("--logfile", "log"),
         ]
-        self.process = subprocess.Popen(command, cwd=self.dir)
+        self.process = launch(*arguments, binary=self.network.server_binary, cwd=self.dir)
         eventually(self._answers)
         # A Sentinel closes the connections of a server whose role it changes.
         reconnect = Retry(NoBackoff(), 1)

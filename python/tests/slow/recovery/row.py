@@ -14,10 +14,10 @@ from support.waiting import PATIENCE
 
 from . import judge
 from .clients import WAITERS, Clients, Waiter
-from .deployments import Quorum
 from .events import ROWS
 from .network import Network, Stranger
 from .settings import TAGS, WHOLE_ROW_SECONDS, key_of, new_mutex
+from .sites import Quorum
 
 # The tools that list locks have to show these, so that old figures do not count. `top` draws only
 # the letters that change, so the second shares no letter with a key that it may replace.

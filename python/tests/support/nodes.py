@@ -1,11 +1,9 @@
-"""Server programs, and their processes with the settings of a row."""
+"""Server programs, and their processes with a configuration file, users and renamed commands."""
 
 from __future__ import annotations
 
 import shutil
-import subprocess
 import tempfile
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -13,22 +11,14 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from server_settings.rows import PASSWORD
-from support.servers import Server
-from support.waiting import PATIENCE
+from support.deployments import SERVICE
+from support.servers import Server, launch
+from support.waiting import PATIENCE, POLL_SECONDS, wait_for
 
 USER = "app"
-#: The user of the table itself, the replicas and the Sentinels. No row restricts it.
+#: The user of the test itself, the replicas and the Sentinels. Nothing restricts it.
 OPERATOR = "operator"
-POLL_SECONDS = 0.2
-
-
-def wait_for(holds):
-    """Like `eventually`, but asks rarely enough for dozens of cells to wait at once."""
-    until = time.monotonic() + PATIENCE
-    while not holds():
-        assert time.monotonic() < until, "the servers did not get ready"
-        time.sleep(POLL_SECONDS)
+PASSWORD = "secret"
 
 
 def secret_name(command):
@@ -84,7 +74,7 @@ class Node(Server):
             lines.append(f"cluster-config-file {self.dir}/nodes.conf")
         (self.data / "conf").write_text("\n".join(lines) + "\n")
         (self.data / "log").touch()
-        self.process = subprocess.Popen([self.binary, "conf", *self.options], cwd=self.data)
+        self.process = launch("conf", *self.options, binary=self.binary, cwd=self.data)
         try:
             wait_for(self._answers)
         except AssertionError as error:
@@ -125,3 +115,35 @@ class Program:
         brand = info.get("server_name", "redis")
         major, minor, _ = map(int, info[f"{brand}_version"].split("."))
         return cls(node.binary, f"{brand}-{major}.{minor}", (major, minor), settings)
+
+
+class Loopback:
+    """The machines of a deployment on this host. Its processes end with `stack`.
+
+    Each server gets those of the settings in `config` that `program` knows, whatever the deployment
+    asks for. It has `USER` if there are ACL `rules` for it.
+    """
+
+    def __init__(self, program, stack, config, rules, renamed=()):
+        self.program = program
+        self.stack = stack
+        self.renamed = renamed
+        self.lines = [f"masteruser {OPERATOR}", f"masterauth {PASSWORD}"]
+        self.lines += [f"{name} {value}" for name, value in config.items() if name in program.settings]
+        if rules:
+            self.lines.append(f"user {USER} on >{PASSWORD} {rules}")
+
+    def start_server(self, *lines):
+        node = Node(self.program.binary, [*lines, *self.lines], self.renamed)
+        self.stack.callback(node.end)
+        return node
+
+    def start_sentinel(self, *lines):
+        login = [f"sentinel auth-user {SERVICE} {OPERATOR}", f"sentinel auth-pass {SERVICE} {PASSWORD}"]
+        names = [f"sentinel rename-command {SERVICE} {it} {secret_name(it)}" for it in self.renamed]
+        sentinel = Node(self.program.binary, [*lines, *login, *names], options=["--sentinel"])
+        self.stack.callback(sentinel.end)
+        # Clients distrust a primary whose run id the Sentinel does not know. By default that lasts
+        # for up to 10 s, which would hide a missing pause.
+        sentinel.admin().execute_command("SENTINEL", "DEBUG", "INFO-PERIOD", int(2000 * POLL_SECONDS))
+        return sentinel

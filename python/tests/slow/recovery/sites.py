@@ -1,4 +1,4 @@
-"""The topologies, and what an operator or a failure does to their servers."""
+"""Deployments behind names, and what an operator or a failure does to their servers."""
 
 from __future__ import annotations
 
@@ -9,41 +9,44 @@ from urllib.parse import urlencode
 import redis
 from redis.crc import key_slot
 
-from support import clusters
+from support import clusters, deployments
 from support.clusters import cluster_command
+from support.deployments import SERVICE
 from support.servers import follows, promoted
 from support.waiting import PATIENCE, eventually
 
-from .network import Node
 from .settings import PASSWORD, PORT, TAGS, USER
 
 
-class Deployment:
+class Site(deployments.Single):
     """Servers behind names. `primaries[0]` has the clients' keys."""
 
     name_count = 1
 
     def __init__(self, network, lease):
+        super().__init__(network)
         self.network = network
         self.lease = lease
-        self.primaries = []
         self.names = [network.new_name() for _ in range(self.name_count)]
 
+    def build(self):
+        super().build()
+        self.refresh_names()
+
     def urls(self, password=PASSWORD, **parameters):
-        scheme = "redis"
+        scheme = self.scheme
         if self.network.ca_file:
-            scheme = "rediss"
+            scheme = scheme.replace("redis", "rediss")
             parameters["ssl_ca_certs"] = self.network.ca_file
-        hosts = [f"{name}:{PORT}" for name in self.names]
-        urls = self.format_urls(scheme, f"{USER}:{password}", hosts)
-        return [f"{url}?{urlencode(parameters)}".rstrip("?") for url in urls]
+        locations = self.locations([f"{name}:{PORT}" for name in self.names])
+        return [f"{scheme}://{USER}:{password}@{it}?{urlencode(parameters)}".rstrip("?") for it in locations]
 
     def point_names(self, nodes):
         for name, node in itertools.zip_longest(self.names, nodes[: self.name_count]):
             self.network.point(name, node)
 
     def refresh_names(self):
-        self.point_names(self.primaries)
+        self.point_names(self.entry_points())
 
     def abandon_names(self):
         """The old clients' names stay where they are, like IP addresses. New clients get others."""
@@ -60,20 +63,8 @@ class Deployment:
         for node in self.network.living():
             node.stop(how)
 
-    def new_replica(self, primary):
-        replica = Node(self.network, "--replicaof", primary.host, str(PORT))
-        eventually(lambda: follows(replica.admin()))
-        return replica
 
-
-class Address(Deployment):
-    def build(self):
-        self.primaries = [Node(self.network) for _ in self.names]
-        self.refresh_names()
-
-    def format_urls(self, scheme, login, hosts):
-        return [f"{scheme}://{login}@{host}/0" for host in hosts]
-
+class Address(Site):
     def replace_primary(self, fate, index=0):
         """Promotes a new replica once `fate` has befallen the primary, and returns the old one."""
         old = self.primaries[index]
@@ -90,63 +81,46 @@ class Address(Deployment):
             time.sleep(1)
 
 
-class Quorum(Address):
+class Quorum(Address, deployments.Quorum):
     name_count = 3
 
     def voters(self):
         return self.primaries[:2]
 
 
-class Sentinel(Deployment):
-    name_count = 3
-
-    def build(self):
-        self.primaries = [Node(self.network)]
-        self.replica = self.new_replica(self.primaries[0])
-        self.install_sentinels()
-
-    def format_urls(self, scheme, login, hosts):
-        return [f"{scheme}+sentinel://{login}@{','.join(hosts)}/main/0"]
-
-    def new_sentinel(self, *more_config):
-        config = (
-            f"sentinel monitor main {self.primaries[0].host} {PORT} 2",
-            "sentinel down-after-milliseconds main 1500",
-            "sentinel failover-timeout main 3000",
-        )
-        return Node(self.network, sentinel_config=config + more_config)
-
-    def install_sentinels(self):
-        self.sentinels = [self.new_sentinel() for _ in self.names]
-        self.refresh_names()
+class Sentinel(Site, deployments.Sentinel):
+    name_count = sentinel_count = 3
+    down_after = 1.5
+    sentinel_lines = (f"sentinel failover-timeout {SERVICE} 3000",)
 
     def refresh_names(self):
-        self.point_names(self.sentinels)
+        super().refresh_names()
         self.await_sentinels(lambda state: state["num-other-sentinels"] >= 2 and state["num-slaves"])
 
     def await_sentinels(self, check):
         living = [it.admin() for it in self.sentinels if it.is_up]
         # After a stall, a Sentinel does nothing for 30 s.
-        eventually(lambda: all(check(it.sentinel_master("main")) for it in living), 2 * PATIENCE)
+        eventually(lambda: all(check(it.sentinel_master(SERVICE)) for it in living), 2 * PATIENCE)
 
     def replace_primary(self, fate):
         old = self.primaries[0]
-        self.primaries = [self.replica]
+        new = self.replicas.pop()
+        self.primaries = [new]
         fate(old)
-        self.await_sentinels(lambda state: state["ip"] == self.replica.host)
+        self.await_sentinels(lambda state: state["ip"] == new.host)
         return old
 
     def switch_over(self):
         def begins():
             """Once the Sentinel knows the replica well."""
             try:
-                return self.sentinels[0].ask("SENTINEL", "FAILOVER", "main")
+                return self.sentinels[0].ask("SENTINEL", "FAILOVER", SERVICE)
             except redis.ResponseError:
                 return False
 
         old = self.replace_primary(lambda _: eventually(begins))
-        old.ask("REPLICAOF", self.replica.host, PORT)
-        self.replica = old
+        old.ask("REPLICAOF", self.primaries[0].host, PORT)
+        self.replicas.append(old)
         eventually(lambda: follows(old.admin()))
 
     def roll(self, how):
@@ -157,34 +131,28 @@ class Sentinel(Deployment):
             self.sentinels[index] = self.new_sentinel(f"sentinel myid {identity}")
             self.refresh_names()
         self.replace_primary(lambda old: old.stop(how))
-        self.replica = self.new_replica(self.primaries[0])
+        self.add_replica()
 
 
 def announced_owners(node):
     return {entry[2][0].decode() for entry in cluster_command(node, "SLOTS")}
 
 
-class Cluster(Deployment):
-    OPTIONS = (
-        *clusters.NODE_OPTIONS,
-        *("--cluster-require-full-coverage", "no"),
-        *("--cluster-allow-replica-migration", "no"),
-        # Only an event changes the roles, and never a stall.
-        *("--cluster-replica-no-failover", "yes"),
-    )
+class Cluster(Site, deployments.Cluster):
+    primary_count = len(TAGS)
+    replica_count = 0
 
-    def new_node(self, kind=Node, host=None):
-        # A holder can outlast a failover only if the timeout is shorter than its lease.
-        timeout_ms = 1000 * (self.lease - 1)
-        return kind(self.network, *self.OPTIONS, "--cluster-node-timeout", str(timeout_ms), host=host)
-
-    def build(self):
-        self.primaries = [self.new_node() for _ in TAGS]
-        clusters.form_cluster(self.primaries)
-        self.refresh_names()
-
-    def format_urls(self, scheme, login, hosts):
-        return [f"{scheme}+cluster://{login}@{','.join(hosts)}"]
+    @property
+    def lines(self):
+        return (
+            *deployments.Cluster.lines,
+            "repl-ping-replica-period 1",
+            "cluster-allow-replica-migration no",
+            # Only an event changes the roles, and never a stall.
+            "cluster-replica-no-failover yes",
+            # A holder can outlast a failover only if the timeout is shorter than its lease.
+            f"cluster-node-timeout {1000 * (self.lease - 1)}",
+        )
 
     def give_name(self, node):
         name = self.network.new_name()
@@ -206,8 +174,7 @@ class Cluster(Deployment):
     def replace_primary(self, fate, index=0, is_planned=False):
         old = self.primaries[index]
         old_id = cluster_command(old, "MYID")
-        new = self.new_node()
-        clusters.add_replica(new, old, self.primaries)
+        new = self.new_replica(old)
         self.primaries[index] = new
         if is_planned:
             clusters.fail_over(new)
