@@ -186,7 +186,6 @@ def _extended(base: type[MutexError], *also: type[Exception]) -> Any:
         if isinstance(self, MutexConfigError):
             return _refused, (str(self), self.key, self._code)
         if isinstance(self, tuple(_client_errors("TimeoutError"))):
-            # Not a function of its own, which earlier releases could not load.
             return _unavailable, (str(self), self.key), {"_is_timeout": True}
         return _lost_in_outage if isinstance(self, LockLost) else _unavailable, (str(self), self.key)
 

@@ -22,7 +22,7 @@ HOUR = 3600
 
 def use(client, key, **settings):
     with Lock(client, key, HOUR, **settings) as lock:
-        return lock._mutex.transport
+        return lock._redismutex_mutex.transport
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_later_change_of_the_pool_is_noticed(server, conn, key):
     with Lock(conn, key, HOUR), redis.Redis("127.0.0.1", server.port, db=2) as other:
         assert other.exists(key)
     conn.connection_pool.connection_kwargs["unknown"] = True
-    assert Lock(conn, key, HOUR)._mutex.transport == "client"
+    assert Lock(conn, key, HOUR)._redismutex_mutex.transport == "client"
 
 
 def test_single_connection_on_a_known_pool_is_noticed(conn, key):
@@ -130,10 +130,10 @@ def test_later_change_of_the_sentinels_is_noticed(key):
     """Makes no request, so the Sentinels need not exist."""
     manager = redis.Sentinel([("127.0.0.1", free_port())])
     client = manager.master_for("it")
-    first = Lock(client, key)._mutex._mutex_inner.binding
-    assert Lock(client, key)._mutex._mutex_inner.binding is first
+    first = Lock(client, key)._redismutex_mutex._mutex_inner.binding
+    assert Lock(client, key)._redismutex_mutex._mutex_inner.binding is first
     manager.sentinels[0] = redis.Redis("127.0.0.1", port := free_port())
-    assert f":{port}/" in Lock(client, key)._mutex._mutex_inner.binding.server["url"]
+    assert f":{port}/" in Lock(client, key)._redismutex_mutex._mutex_inner.binding.server["url"]
 
 
 def test_cluster_client_may_change_or_be_collected(cluster, key):

@@ -108,7 +108,7 @@ def marker_key(task, conn):
     return key.decode()
 
 
-def test_call_without_a_tenant_has_the_marker_of_2_8(server, conn):
+def test_call_without_a_tenant_has_the_released_marker(server, conn):
     task = unique_task(server.url)
     task.apply_async([7], priority=3)
     assert marker_key(task, conn) == f"redismutex-queued:{task.name}:e2f0ab192ae32c30699bfb79ec6c9848"

@@ -98,12 +98,12 @@ def test_subclass_keeps_its_state(server, key):
 
 
 @pytest.mark.parametrize("kind", [Lock, OwnState])
-def test_pickle_has_and_needs_only_the_names_of_2_6(server, conn, key, kind):
-    loaded = pickle.loads(pickle.dumps(kind(server.url, key, 3600, on_pause="raise", renew=True)))
-    for name in [name for name in vars(loaded) if name.startswith("_redismutex_")]:
-        del vars(loaded)[name]
-    assert {"_mutex", "_on_pause", "_renews_in_block"} <= vars(loaded).keys()
-    with pickle.loads(pickle.dumps(loaded)) as twin:
+def test_pickle_with_the_names_of_2_6_loads(server, conn, key, kind):
+    lock = kind(server.url, key, 3600, on_pause="raise", renew=True)
+    state = vars(lock)
+    for stored, name in {"_mutex": "mutex", "_on_pause": "on_pause", "_renews_in_block": "renews"}.items():
+        state[stored] = state.pop(f"_redismutex_{name}")
+    with pickle.loads(pickle.dumps(lock)) as twin:
         assert conn.ttl(key) <= 30 and twin._redismutex_on_pause == "raise"
 
 

@@ -8,7 +8,7 @@ from redismutex import Lock, aio
 from support.processes import read_program, run_script
 from support.waiting import LIMITS, LONG_LEASE, PATIENCE, done
 
-# What 2.6 has used, and what a subclass is likely to. The table adds all that today's classes have.
+# Names that a subclass is likely to use. The table adds all that today's classes have.
 NAMES = """
 fence transport redis valkey raise_on_release_error _mutex _on_pause _renews_in_block _last_block _origin
 _unswitched _mutex_class _replaced_module _own_methods _script_owner _local_token _last_hold _guard_place

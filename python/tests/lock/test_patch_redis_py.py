@@ -28,7 +28,8 @@ conn = redis.from_url(URL)
 logging.basicConfig(stream=sys.stdout, format="%(message)s")
 
 def failover(lock):
-    return {{name: value for name, value in lock._mutex._mutex_inner.options.failover.items() if value is not None}}
+    settings = lock._redismutex_mutex._mutex_inner.options.failover
+    return {{name: value for name, value in settings.items() if value is not None}}
 
 def is_plain(lock):
     return not isinstance(lock, (redismutex.Lock, redismutex.aio.Lock))
@@ -39,9 +40,6 @@ def works(lock):
     return True
 """
 IGNORED = "patch_redis_py ignores a setting"
-
-# What docs/switching/packages.md of 2.4 had users paste.
-RECIPE = read_program("pasted_recipe")
 
 
 @pytest.fixture
@@ -177,8 +175,7 @@ assert treatment("qo_task") == "plain" and treatment("lock:a") == {}
     run(script)
 
 
-@pytest.mark.parametrize("pastes", [0, 1, 2])
-def test_second_call_replaces_the_settings_also_of_a_pasted_recipe(run, pastes):
+def test_second_call_replaces_the_settings(run):
     script = """
 from redis.lock import Lock as Imported
 
@@ -191,12 +188,13 @@ patch_redis_py(fence_retention=90, on_pause="raise")
 patch_redis_py(reply_timeout=PATIENCE)
 held.release()
 for lock in conn.lock(KEY), Imported(conn, KEY), Derived(conn, KEY):
-    assert works(lock) and failover(lock) == {"reply_timeout": PATIENCE} and lock._on_pause == "return_false"
+    assert works(lock) and failover(lock) == {"reply_timeout": PATIENCE}
+    assert lock._redismutex_on_pause == "return_false"
 assert is_plain(Imported(conn, "qo_task")) and is_plain(Imported(conn.pipeline(), KEY))
 assert is_plain(conn.lock("unacked_mutex"))
 assert failover(redis.asyncio.from_url(URL).lock(KEY)) == {"reply_timeout": PATIENCE}
 """
-    run(RECIPE * pastes + script)
+    run(script)
 
 
 def test_class_that_a_program_has_replaced_with_ours_is_put_back(run):
@@ -331,7 +329,8 @@ client.close()
 def test_max_hold_does_not_refuse_a_longer_timeout(run):
     script = """
 patch_redis_py(max_hold=LONG_LEASE)
-assert works(conn.lock(KEY, timeout=10 * LONG_LEASE)) and conn.lock(KEY)._mutex.max_hold == LONG_LEASE
+assert works(conn.lock(KEY, timeout=10 * LONG_LEASE))
+assert conn.lock(KEY)._redismutex_mutex.max_hold == LONG_LEASE
 """
     run(script)
 

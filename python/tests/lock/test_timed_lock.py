@@ -362,13 +362,6 @@ async def test_pickle_omits_the_guard(server, conn, key, kind):
         assert not conn.exists(key)
 
 
-def test_state_of_an_extended_lock_of_2_3_loads(conn, key):
-    state = b"\x80\x02credismutex._lock.base\nOwnGrant\n(C\x01tK\x07K\x00K\x00K\x00\x89t\x81."
-    lock = Lock(conn, key, HOUR)
-    lock.local.token, lock.local.grant = b"t", pickle.loads(state)
-    assert lock.fence == 7
-
-
 @pytest.mark.parametrize("settings", [{}, {"max_hold": HOUR}], ids=["guard", "token"])
 async def test_block_that_anyio_cancels_is_released(quiet_server, quiet_conn, transport, settings):
     client = redis.asyncio.from_url(quiet_server.url)

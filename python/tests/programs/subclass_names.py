@@ -90,7 +90,7 @@ async def check(name, lock):
         assert value_of(lock, name) == VALUE
         assert name == "fence" or lock.fence > 0
         assert name == "transport" or lock.transport == "native"
-        assert name == "_mutex" or lock._mutex.redis is client
+        assert lock._redismutex_mutex.redis is client
     assert not await done(lock.locked())
     assert value_of(copy.copy(lock), name) == VALUE
 

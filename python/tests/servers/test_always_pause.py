@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import pickle
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -21,7 +20,6 @@ from redismutex import (
     single_flight,
     with_redismutex,
 )
-from redismutex._settings import connection
 from support.host import ROOT, unix_only
 from support.processes import run_program, run_script
 from support.waiting import LONG_LEASE, PATIENCE, PATIENT, done
@@ -44,7 +42,7 @@ def test_every_signature_passes_the_value_on(quiet_server, local_place):
     assert result.returncode == 0, result.stderr
 
 
-@pytest.mark.parametrize("after_restart", [None, "pause", "settle", "always_pause", "grant_at_once"])
+@pytest.mark.parametrize("after_restart", [None, "pause", "always_pause", "grant_at_once"])
 def test_only_grant_at_once_cancels_the_value_of_the_url(quiet_server, key, after_restart):
     mutex = RedisMutex(quiet_server.url_with(**ALWAYS), after_restart=after_restart)
     if after_restart == "grant_at_once":
@@ -80,16 +78,6 @@ assert redis.from_url({quiet_server.url!r}, single_connection_client=True).lock(
     result = run_script(script)
     assert result.returncode == 0, result.stderr
     assert result.stderr.count("patch_redis_py ignores a setting") == 1
-
-
-def test_release_without_the_value_refuses_a_pickle_that_has_it(server, monkeypatch):
-    with_value = pickle.dumps(RedisMutex(server.url, **ALWAYS))
-    without = pickle.dumps(RedisMutex(server.url, after_restart="pause"))
-    # So it was up to 2.6.
-    monkeypatch.setattr(connection, "AfterRestart", connection.AfterFailover)
-    with pytest.raises(MutexConfigError, match="not 'always_pause'"):
-        pickle.loads(with_value)
-    assert b"always_pause" not in without
 
 
 @pytest.mark.parametrize(("mutex_kind", "lock_kind"), [(RedisMutex, Lock), (aio.RedisMutex, aio.Lock)])

@@ -6,7 +6,6 @@ import asyncio
 import inspect
 import signal
 import ssl
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from unittest import mock
@@ -17,7 +16,7 @@ import redis.asyncio
 
 from redismutex import Lock, MutexError, MutexUnavailableError, RedisMutex, aio
 from support.host import unix_only
-from support.servers import free_port, listens, server_binary
+from support.servers import running_sentinel
 from support.tls import Encrypted
 from support.waiting import PATIENCE, PATIENT, eventually
 
@@ -60,7 +59,7 @@ def test_locks_share_a_binding_until_the_authorities_change(encrypted: Encrypted
 
     def snapshot() -> Any:
         with Lock(client, key, 3600) as lock:
-            return lock._mutex._mutex_inner.binding.snapshot
+            return lock._redismutex_mutex._mutex_inner.binding.snapshot
 
     # The first request decides whether locks fall back to the client.
     assert snapshot() is None
@@ -215,17 +214,9 @@ def test_self_signed_certificate_as_the_authority(encrypted: Encrypted, key: str
 
 @unix_only
 def test_plain_sentinel_with_an_encrypted_primary(encrypted: Encrypted, key: str) -> None:
-    port, config = free_port(), encrypted.place / "sentinel.conf"
+    watch = f"sentinel monitor it 127.0.0.1 {encrypted.port} 1"
     # This Sentinel speaks no TLS itself, so it must not give up on the primary.
-    config.write_text(
-        f"port {port}\nbind 127.0.0.1\nsentinel monitor it 127.0.0.1 {encrypted.port} 1\n"
-        "sentinel down-after-milliseconds it 600000\n"
-    )
-    sentinel = redis.Sentinel([("127.0.0.1", port)])
-    with subprocess.Popen([server_binary(), str(config), "--sentinel"], stdout=subprocess.DEVNULL) as process:
-        try:
-            eventually(lambda: listens(port))
-            mutex = RedisMutex(sentinel.master_for("it", ssl=True, **encrypted.files()), transport="native")
-            assert mutex.holder(key) is None
-        finally:
-            process.kill()
+    with running_sentinel(watch, "sentinel down-after-milliseconds it 600000") as port:
+        sentinel = redis.Sentinel([("127.0.0.1", port)])
+        mutex = RedisMutex(sentinel.master_for("it", ssl=True, **encrypted.files()), transport="native")
+        assert mutex.holder(key) is None

@@ -72,9 +72,9 @@ def in_each_schema(task, *args):
     return [schema_context(schema)(task.delay)(*args) for schema in {SCHEMAS}]
 """
 THIRTY_CALLS = """
-# The key of 2.8 must keep out the task of each tenant.
+# The key without a tenant must keep out the task of each tenant.
 key = 'tasks.index:{"pk": 7}'
-conn.set(key, "an older worker")
+conn.set(key, "another worker")
 results = [result for _ in range(10) for result in in_each_schema(index, 7)]
 while conn.scard("requeued") < len(set(results)):
     time.sleep(0.01)

@@ -207,9 +207,6 @@ class _TaskDelivery:
         return headers
 
     def _is_predecessor(self, holder: Holder) -> bool:
-        if ":" not in holder.value:
-            # Older versions of redismutex write no tag, so compare their default label.
-            return holder.label == self.name
         if self._requeues:
             return self._has_duplicates and holder.value.endswith(self._tag)
         return any(tag in holder.value for tag in self._predecessors)

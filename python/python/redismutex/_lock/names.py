@@ -12,7 +12,6 @@ has only three kinds of names:
 
 from __future__ import annotations
 
-import inspect
 from operator import attrgetter
 from typing import Any, Callable, Optional, TypeVar
 
@@ -91,9 +90,3 @@ def free(*names: str) -> Callable[[C], C]:
 def alias(name: str) -> FreeName:
     """A free name whose default is the attribute `name`."""
     return FreeName(attrgetter(name))
-
-
-def is_taken(lock: object, name: str) -> bool:
-    """Whether a program has given the free `name` a value of its own."""
-    member = inspect.getattr_static(type(lock), name)
-    return name in vars(lock) or not isinstance(member, FreeName) or member._hidden_in(type(lock)) is not _ABSENT

@@ -4,8 +4,8 @@ A copy is to the lock what another thread is: with `thread_local`, it has no tok
 the calling thread holds is refused, because its copy could not release it. Without `thread_local`,
 the copy gets the token.
 
-Pickles pass between releases in both directions, and a subclass may have its own `__getstate__` and
-`__setstate__`. So `Lock` defines neither, and the state is one that needs only `dict.update`.
+A subclass may have its own `__getstate__` and `__setstate__`. So `Lock` defines neither, and the
+state is one that needs only `dict.update`.
 
 `copy.copy`, `copy.deepcopy` and `pickle` all call `Lock.__reduce_ex__`, which cannot tell them
 apart. They differ in what they do with its result. So the result contains stand-ins, which act only
@@ -28,9 +28,7 @@ from importlib import import_module
 from operator import methodcaller
 from typing import Any, NoReturn
 
-from . import names
-
-#: The names that pickles have for our attributes, and under which releases up to 2.6 read them.
+#: The names that our attributes have in the pickles of releases up to 2.6.
 _RELEASED_NAMES = {
     "_redismutex_mutex": "_mutex",
     "_redismutex_on_pause": "_on_pause",
@@ -64,18 +62,18 @@ class FromReleasedName:
         return attributes.setdefault(self._name, value)
 
 
-def with_portable_state(lock: object, reduced: Any) -> Any:
+def with_portable_state(reduced: Any) -> Any:
     """Puts a `_PortableState` into `reduced`, a result of `object.__reduce_ex__`."""
     if isinstance(reduced, str) or len(reduced) < 3:
         # A subclass's `__reduce__` has returned a global's name, or a call without state.
         return reduced
     constructor, arguments, state, *rest = reduced
     if type(state) is dict:
-        state = _PortableState(lock, state)
+        state = _PortableState(state)
     elif type(state) is tuple and len(state) == 2 and type(state[0]) is dict:
         # A subclass has `__slots__`.
         attributes, slots = state
-        state = _PortableState(lock, attributes), slots
+        state = _PortableState(attributes), slots
     return constructor, arguments, state, *rest
 
 
@@ -83,22 +81,15 @@ class _PortableState(dict[str, Any]):
     """Stands in for the attributes of a lock. `copy.copy` does not reduce it, so a shallow copy
     shares `local`, as in redis-py."""
 
-    def __init__(self, lock: object, attributes: dict[str, Any]) -> None:
-        super().__init__(attributes)
-        self._lock = lock
-
     def __reduce__(self) -> tuple[Any, ...]:
-        return dict, (_portable_attributes(self._lock, self),)
+        return dict, (_portable_attributes(self),)
 
 
-def _portable_attributes(lock: object, attributes: dict[str, Any]) -> dict[str, Any]:
-    """What a pickle or a deep copy gets of the `attributes` of `lock`."""
+def _portable_attributes(attributes: dict[str, Any]) -> dict[str, Any]:
+    """What a pickle or a deep copy gets of the `attributes` of a lock."""
     portable = dict(attributes)
     # It has the token of a block in any thread, which the copy cannot leave.
     portable.pop("_redismutex_last_block", None)
-    for name, released_name in _RELEASED_NAMES.items():
-        if name in portable and not names.is_taken(lock, released_name):
-            portable[released_name] = portable[name]
     local = portable.get("local")
     if _is_thread_local(local):
         is_held = local.__dict__.get("token") is not None

@@ -1,31 +1,19 @@
-"""The failover settings in a pickle, which may pass between releases in both directions."""
+"""The failover settings in a pickle."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, cast
+from typing import cast
 
 from .._types import FailoverSettings
-from .connection import NO_FAILOVER, failover
+from .connection import NO_FAILOVER
 
 # Pickles keep the released names.
 _PICKLED_AS = {"skips_restart_pause": "grants_at_once", "skips_failover_pause": "skips_pause"}
 
 
-class _AlwaysPausing(dict[str, object]):
-    """Settings with `always_pause`. A release before 2.7 would skip that field, and take locks
-    without the protection. So the pickle calls `failover`, which refuses the value there."""
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return failover, (None, "always_pause"), None, None, iter(self.items())
-
-
 def to_pickled(settings: FailoverSettings) -> dict[str, object]:
-    stored = {_PICKLED_AS.get(name, name): value for name, value in settings.items()}
-    if settings["always_pauses"]:
-        return _AlwaysPausing(stored)
-    del stored["always_pauses"]
-    return stored
+    return {_PICKLED_AS.get(name, name): value for name, value in settings.items()}
 
 
 def from_pickled(stored: Mapping[str, object]) -> FailoverSettings:
