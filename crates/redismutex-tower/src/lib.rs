@@ -5,14 +5,8 @@
 #[cfg(feature = "axum")]
 mod extract;
 mod layer;
-#[cfg(feature = "axum")]
-#[allow(deprecated, reason = "it implements `Locked`")]
-mod locked;
 mod refusal;
 
 #[cfg(feature = "axum")]
 pub use extract::{ExtractedKey, LockKey};
 pub use layer::{MutexLayer, MutexService, OnUnavailable};
-#[cfg(feature = "axum")]
-#[allow(deprecated, reason = "programs still use it")]
-pub use locked::Locked;

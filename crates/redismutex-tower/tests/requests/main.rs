@@ -156,17 +156,18 @@ impl LockKey for Export {
 }
 
 #[tokio::test]
-#[allow(deprecated, reason = "`Locked` keeps working")]
-async fn handler_with_a_lock_runs_once_at_a_time() {
+async fn handler_gets_the_parts_of_its_key_and_runs_once_at_a_time() {
     let (server, job) = (Server::start(), Job::default());
     let export = {
         let job = job.clone();
-        async move |lock: redismutex_tower::Locked<Export>, _: State<RedisMutex>| {
-            assert_eq!(lock.guard.key().to_string(), format!("export:{}", lock.parts.0));
+        async move |Path(user): Path<u64>, State(mutex): State<RedisMutex>| {
+            assert!(mutex.holder(format!("export:{user}")).await.unwrap().is_some());
             job.run().await
         }
     };
-    let app = Router::new().route("/{user}", get(export)).with_state(mutex(&server));
+    let mutex = mutex(&server);
+    let export = get(export).route_layer(MutexLayer::of::<Export, _>(mutex.clone()));
+    let app = Router::new().route("/{user}", export).with_state(mutex);
     let first = sending(&app, "/7");
     job.begun.notified().await;
     assert_eq!(send(&app, "/7").await.status(), StatusCode::CONFLICT);
@@ -191,7 +192,6 @@ async fn request_that_is_given_up_frees_its_lock() {
 }
 
 #[tokio::test]
-#[allow(deprecated, reason = "`Locked` keeps working")]
 async fn failover_pause_is_503_until_its_end() {
     struct Fixed;
     impl LockKey for Fixed {
@@ -206,10 +206,9 @@ async fn failover_pause_is_503_until_its_end() {
     mutex.acquire("warm").await.unwrap().release().await.unwrap();
     server.restart_empty();
     let layered = with_layer(&Job::default(), MutexLayer::new(mutex.clone(), path_of));
-    let handler = get(async |_: redismutex_tower::Locked<Fixed>| "done");
-    let extracting = Router::new().route("/a", handler).with_state(mutex.clone());
+    let of = with_route_layer(&Job::default(), MutexLayer::of::<Fixed, _>(mutex.clone()));
     while mutex.try_acquire("warm").await.unwrap_err().retry_after().is_none() {}
-    for app in [layered, extracting] {
+    for app in [layered, of] {
         let response = send(&app, "/a").await;
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         let seconds: u64 = response.headers()[RETRY_AFTER].to_str().unwrap().parse().unwrap();
@@ -219,7 +218,6 @@ async fn failover_pause_is_503_until_its_end() {
 }
 
 #[tokio::test]
-#[allow(deprecated, reason = "`Locked` keeps working")]
 async fn semaphore_lets_its_limit_through() {
     struct Two;
     impl LockKey for Two {
@@ -237,12 +235,8 @@ async fn semaphore_lets_its_limit_through() {
     let mutex = RedisMutex::connect(server.url()).await.unwrap();
     let mutex = mutex.with_expiry(LONG_LEASE);
     let layered = with_layer(&job, MutexLayer::new(mutex.clone().with_limit(2), path_of));
-    let handler = {
-        let job = job.clone();
-        get(async move |_lock: redismutex_tower::Locked<Two>| job.run().await)
-    };
-    let of = with_route_layer(&job, MutexLayer::of::<Two, _>(mutex.clone()));
-    for app in [layered, of, Router::new().route("/a", handler).with_state(mutex)] {
+    let of = with_route_layer(&job, MutexLayer::of::<Two, _>(mutex));
+    for app in [layered, of] {
         let first = sending(&app, "/a");
         job.begun.notified().await;
         let second = sending(&app, "/a");
@@ -310,7 +304,7 @@ async fn free_in_is_the_end_of_the_earliest_shares_that_free_enough_permits() {
     assert_eq!(free_in(mutex).await, None, "without min_hold, a lease predicts nothing");
 }
 
-/// The future of such a closure captures only what it names, which drops the guard of a `Locked`.
+/// The future of such a closure captures only what it names, so the lock must not depend on it.
 #[tokio::test]
 async fn closure_handlers_run_once_at_a_time() {
     let (server, job) = (Server::start(), Job::default());
