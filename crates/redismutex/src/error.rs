@@ -103,10 +103,6 @@ pub enum Error {
         key: Option<Key>,
         /// The underlying error of the server or the operating system.
         cause: Cause,
-        /// The former name of `cause`.
-        // `r#` keeps thiserror from returning it in `source()`, so reports print it only once.
-        #[deprecated(note = "renamed to `cause`")]
-        r#source: Cause,
         /// The operation that has failed.
         #[doc(hidden)]
         operation: Operation,
@@ -538,9 +534,7 @@ impl Error {
                 Self::Denied { key, cause: Cause::new(fault), operation }
             }
             FaultKind::NotSent | FaultKind::Unknown | FaultKind::Refusing => {
-                let cause = Cause::new(fault);
-                #[allow(deprecated, reason = "programs still read the field")]
-                Self::Unavailable { key, source: cause.clone(), cause, operation }
+                Self::Unavailable { key, cause: Cause::new(fault), operation }
             }
         }
     }

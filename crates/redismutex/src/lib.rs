@@ -76,7 +76,3 @@ mod sys;
 mod test_server;
 #[doc(hidden)]
 pub mod unstable;
-
-/// The former name of [`Waiter`].
-#[deprecated(note = "renamed to `Waiter`")]
-pub type Waiting = Waiter;

@@ -67,16 +67,6 @@ fn futures_of_several_keys_and_downgrades_are_sent(
     is_sent(guard.downgrade());
 }
 
-#[test]
-#[allow(deprecated, reason = "programs use these names")]
-fn former_names_still_work() {
-    let _: fn(redismutex::Waiting) -> redismutex::Waiter = |waiting| waiting;
-    let error = redismutex::Error::of_reply("key", "OOM command not allowed");
-    let redismutex::Error::Unavailable { source, cause, .. } = &error else { panic!("{error:?}") };
-    let source: &dyn std::error::Error = source;
-    assert_eq!(source.to_string(), cause.to_string());
-}
-
 /// A program that ignores `Once` would run its job on every host.
 #[deny(unfulfilled_lint_expectations)]
 #[expect(unused_must_use)]

@@ -10,7 +10,7 @@ use crate::report::warn;
 use crate::text;
 use redismutex::unstable::local::{Error, Frontend, Launch, LocalServer, StopOutcome};
 use std::io::{self, IsTerminal as _, Write as _};
-use std::sync::{Once, OnceLock};
+use std::sync::OnceLock;
 
 const MAX_LISTED_LOCKS: usize = 3;
 
@@ -27,7 +27,6 @@ struct WarningStyle {
 struct CliFrontend;
 
 impl Frontend for CliFrontend {
-    const STOP: &str = "`redismutex local stop`";
     const FORCE_STOP: &str = "redismutex local stop --force";
 
     fn launch(&self, launch: &Launch<'_>) -> io::Result<bool> {
@@ -55,9 +54,7 @@ pub(crate) fn set_warning_style(command: &Command) {
 
 /// Starts the private server unless it is running, and returns its URL.
 pub(crate) fn ensure() -> Result<String, Failure> {
-    static WARNED: Once = Once::new();
     let server = LocalServer::open(CliFrontend)?;
-    WARNED.call_once(|| server.legacy_warnings().iter().for_each(|warning| warn(warning, false)));
     let style = WARNING_STYLE.get().copied().unwrap_or_default();
     let start_warning = server.ensure_running()?;
     if let Some(warning) = start_warning

@@ -63,21 +63,6 @@ fn configured_server_that_fails_is_not_replaced_by_a_local_one() {
     assert!(!home.runs());
 }
 
-#[test]
-fn local_warns_of_a_server_in_the_former_directory() {
-    let (home, former) = (Home::new(), Home::new());
-    let run = || {
-        let mut command = home.program(&["run", "--local", "key", "true"]);
-        command.env("XDG_RUNTIME_DIR", former.0.path());
-        output(command).code(0)
-    };
-    // The start has a warning of its own if these tests run inside a service.
-    output(home.program(&["local", "start"])).code(0);
-    run().stderr_is("");
-    output(former.program(&["local", "start"])).code(0);
-    run().stderr_has(former.dir().to_str().unwrap()).stderr_has("local stop");
-}
-
 /// A private server apart from that of the user; it is stopped at the end.
 struct Home(tempfile::TempDir);
 

@@ -1,5 +1,5 @@
 //! The subcommands for operators, such as `ls`, `doctor` and `pause`, on real servers. Also checks
-//! the program against its help, the manual and earlier releases.
+//! the program against its help, the manual and the last release.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -34,11 +34,11 @@ mod ls;
 mod obstacles;
 mod one_address;
 mod pause;
+mod pause_word;
 mod paused_server;
 mod reference;
 mod release;
 mod released;
-mod settle_alias;
 mod shares;
 #[cfg(target_os = "linux")]
 mod small_screen;

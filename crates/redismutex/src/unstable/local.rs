@@ -40,9 +40,7 @@ pub(crate) const START_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parts that differ between the command line and the Python package.
 pub trait Frontend {
-    /// The command or call that stops the server, for messages.
-    const STOP: &str;
-    /// Like `STOP`, but even if locks are held.
+    /// The command or call that stops the server even if locks are held, for messages.
     const FORCE_STOP: &str;
 
     /// The server program, if one is installed.
@@ -136,7 +134,8 @@ impl<F: Frontend> LocalServer<F> {
 
     /// Whether the server answers `PING`.
     pub fn is_ready(&self) -> bool {
-        self.ping(&self.socket())
+        let socket = self.socket();
+        self.frontend.blocking(|| ping(&socket))
     }
 
     /// Starts the server unless it is running, and waits until it is ready.
@@ -199,33 +198,6 @@ impl<F: Frontend> LocalServer<F> {
         };
         let timed_out = || unavailable("the private server does not stop");
         has_stopped.then_some(StopOutcome::Stopped).ok_or_else(timed_out)
-    }
-
-    /// Returns a warning for each server that runs in a directory that earlier releases used.
-    /// Programs of those releases lock there, so their locks do not exclude ours.
-    pub fn legacy_warnings(&self) -> Vec<String> {
-        let legacy = [
-            path_variable("XDG_RUNTIME_DIR").map(|it| it.join("redismutex")),
-            path_variable("TMPDIR").map(|it| it.join(format!("redismutex-{}", Uid::current()))),
-        ];
-        let has_other_server = |directory: &PathBuf| {
-            directory.canonicalize().ok() != self.directory.canonicalize().ok()
-                && self.ping(&directory.join(SOCKET_FILE))
-        };
-        let warning = |directory: PathBuf| {
-            let directory = directory.display();
-            let stop = F::STOP;
-            format!(
-                "the private server of an earlier release runs in {directory}, and its locks do \
-                 not exclude ours. Set {DIRECTORY_VARIABLE}={directory} to share it; with that, \
-                 {stop} ends it"
-            )
-        };
-        legacy.into_iter().flatten().filter(has_other_server).map(warning).collect()
-    }
-
-    fn ping(&self, socket: &Path) -> bool {
-        self.frontend.blocking(|| ping(socket))
     }
 
     fn held_locks(&self) -> Result<Vec<String>, Error> {

@@ -66,11 +66,11 @@ pub struct PauseStatus {
     pub waits_for_replicas: bool,
     /// Whether the previous primary is known, so that a proof may end the pause.
     pub is_provable: bool,
-    /// `None` without a pause, or if a client of an older version began it.
+    /// `None` without a pause, or if its cause is not recorded.
     pub cause: Option<PauseCause>,
     /// The stored length of a pause; `None` if the server has no era record.
     pub length: Option<Duration>,
-    /// The client that set `length`; `None` if it was of an older version.
+    /// The client that set `length`; `None` if it is not recorded.
     pub setter: Option<String>,
     /// The `acknowledged_by` with which the last pause began, if it is lower than the operator's.
     pub begun_with: Option<u32>,

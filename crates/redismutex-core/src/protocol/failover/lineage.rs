@@ -28,7 +28,7 @@ pub struct Lineage {
     pub history: String,
     /// The server's earlier replication ids, newest first, then byte counts and marks.
     pub ancestors: String,
-    /// Why the last pause began; `None` if a client of an older version began it.
+    /// Why the last pause began; `None` if the record does not say.
     pub cause: Option<PauseCause>,
     /// The `run_id` of the previous primary, while a proof may still end the pause.
     pub former_run: Option<String>,
