@@ -15,7 +15,7 @@ use std::time::Duration;
 /// standard error says "no lock can be granted" and names it. That does not change the exit code.
 ///
 /// The cause is `failover`, `restart`, `flush`, `eviction`, or `acknowledged_by` for the first
-/// client with that setting. It is `unknown` if an older client began the failover pause. At a
+/// client with that setting. It is `unknown` if the server holds no record of the reason. At a
 /// single server, `kind` says whether the pause is short (3 seconds, for clients to reconnect) or
 /// full (until lost locks would have expired). With `longest_lease` in the URL, the command shows
 /// the full pause that such a client makes.

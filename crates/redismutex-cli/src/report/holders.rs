@@ -5,7 +5,7 @@ use redismutex::{Holder, Inspection, Shares, Waiter};
 use redismutex_core::protocol::Share;
 use std::time::{Duration, SystemTime};
 
-/// Explains the name "another program" to a person. Scripts parse that name, so it stays.
+/// Explains the name "another program", which is a guess, to a person.
 pub(crate) const NO_RECORD_LEGEND: &str = "no holder is recorded: either another program set the \
     key, or this user's ACL hides the record, which `redismutex doctor` checks";
 

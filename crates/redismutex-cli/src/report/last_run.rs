@@ -107,7 +107,7 @@ pub(crate) fn has_no_result(run: &LastRun) -> bool {
     run.exit_code.is_none() && !run.is_running
 }
 
-/// Explains [`unfinished_state`] and [`took`] to a person. Scripts parse those words, so they stay.
+/// Explains [`unfinished_state`] and [`took`] to a person.
 pub(crate) fn legend(run: &LastRun) -> Option<&'static str> {
     /// A shorter run has met no outage that matters.
     const LONG_RUN: Duration = Duration::from_secs(2);

@@ -115,7 +115,7 @@ pub(crate) fn protection_warning(args: &ServerArgs) -> Option<String> {
     Some(format!("{origin}: {}", Deployment::uneven_protection(&urls)?))
 }
 
-/// Warns if a variable names another server, because earlier releases preferred it to `--local`.
+/// Warns if a variable names another server, whose clients `--local` does not exclude.
 fn warn_of_ignored_variable(local: &ServerUrls) {
     static WARNED: Once = Once::new();
     let set = VARIABLES.into_iter().find_map(|name| Some((name, ServerUrls::of_variable(name)?)));

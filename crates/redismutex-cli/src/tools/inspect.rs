@@ -58,8 +58,7 @@ fn write_text(out: &mut dyn Write, key: &[u8], lock: &LockState) -> io::Result<(
         }
         (Some(holder), None) => {
             let holder = HolderView::of(holder, inspection.server_time);
-            // A script gets the released words, which are a guess.
-            let is_unknown = holder.is_unrecorded() && io::stdout().is_terminal();
+            let is_unknown = holder.is_unrecorded();
             lines.push(("holder", if is_unknown { "unknown".into() } else { holder.name() }));
             lines.extend(holder.age.map(|age| ("since", format!("{} ago", span(age)))));
             let lease = holder.remaining.map(|left| format!("{} left", span(left)));

@@ -3,11 +3,11 @@
 //!
 //! `event` names the type of an object, as in the reports of `run`. Durations end in `_ms`, and
 //! `server_time_ms` is Unix time by the server's clock. Owner tokens are never included, as they
-//! prove ownership. `age`, `remaining`, `since` and `time` are in seconds, and deprecated.
+//! prove ownership.
 
 use super::locks::{LockRow, RunRecord};
 use crate::report::holders::{HolderView, oldest_first};
-use crate::report::json::{KeyJson, escape_controls, millis, unix_ms, unix_seconds};
+use crate::report::json::{KeyJson, escape_controls, millis, unix_ms};
 use crate::report::last_run;
 use crate::report::pause::{LockState, Pause};
 use crate::text::elapsed;
@@ -33,8 +33,6 @@ pub(super) enum JsonRecord {
         waiting: u64,
         longest_wait_ms: Option<u64>,
         server_time_ms: u64,
-        age: Option<f64>,
-        time: f64,
     },
     /// `ls`: the last run of a key of `once`.
     Ran {
@@ -57,7 +55,6 @@ pub(super) enum JsonRecord {
         settles_ms: Option<u64>,
         young: bool,
         server_time_ms: u64,
-        time: f64,
     },
     /// `pause`: one primary.
     Pause {
@@ -84,7 +81,6 @@ pub(super) enum JsonRecord {
     },
 }
 
-/// A holder. A field that only some records have is omitted if `None`, and null if `Some(None)`.
 #[derive(Serialize)]
 pub(super) struct HolderJson {
     label: Option<String>,
@@ -94,12 +90,6 @@ pub(super) struct HolderJson {
     held_ms: Option<u64>,
     left_ms: Option<u64>,
     fence: Option<u64>,
-    /// Deprecated: `left_ms` in seconds. Not in [`SharesJson`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    remaining: Option<Option<f64>>,
-    /// Deprecated: the Unix time of the grant. Only for the `holder` of `inspect`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    since: Option<Option<f64>>,
 }
 
 impl HolderJson {
@@ -110,8 +100,6 @@ impl HolderJson {
             held_ms: holder.age.map(millis),
             left_ms: holder.remaining.map(millis),
             fence: holder.fence,
-            remaining: Some(holder.remaining.map(|left| left.as_secs_f64())),
-            since: None,
         }
     }
 }
@@ -129,7 +117,6 @@ impl SharesJson {
     fn of(shares: &Shares, now: SystemTime) -> Self {
         let holder = |holder: &Holder| HolderJson {
             permits: holder.permits(),
-            remaining: None,
             ..HolderJson::of(&HolderView::of(holder, now))
         };
         let holders = oldest_first(shares).into_iter().map(holder).collect();
@@ -145,7 +132,6 @@ pub(super) struct WaiterJson {
     waited_ms: u64,
     /// Whether the waiter asks the server repeatedly, instead of waiting for a message.
     polls: bool,
-    since: f64,
 }
 
 /// A cluster slot that pauses for longer than its server.
@@ -201,8 +187,6 @@ impl JsonRecord {
             waiting: row.waiting,
             longest_wait_ms: row.longest_wait.map(millis),
             server_time_ms: unix_ms(row.server_time),
-            age: row.holder.age.map(|age| age.as_secs_f64()),
-            time: unix_seconds(row.server_time),
         }
     }
 
@@ -221,16 +205,12 @@ impl JsonRecord {
     pub(super) fn inspected(key: &[u8], lock: &LockState) -> Self {
         let LockState { inspection, pause } = lock;
         let now = inspection.server_time;
-        let holder = inspection.holder.as_ref().map(|holder| HolderJson {
-            since: Some(holder.since.map(unix_seconds)),
-            ..HolderJson::of(&HolderView::of(holder, now))
-        });
+        let holder = inspection.holder.as_ref().map(|it| HolderJson::of(&HolderView::of(it, now)));
         let waiters = inspection.waiters.iter().map(|waiter| WaiterJson {
             label: waiter.label.clone(),
             permits: Share::of_token(&waiter.value).map(|share| share.permits),
             waited_ms: millis(elapsed(waiter.since, now)),
             polls: waiter.polls,
-            since: unix_seconds(waiter.since),
         });
         Self::Inspected {
             key: KeyJson::of(key),
@@ -242,7 +222,6 @@ impl JsonRecord {
             settles_ms: pause.map(|pause| millis(pause.left)),
             young: pause.is_some_and(|pause| pause.is_young),
             server_time_ms: unix_ms(now),
-            time: unix_seconds(now),
         }
     }
 

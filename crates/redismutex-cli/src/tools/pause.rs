@@ -16,7 +16,7 @@ use redismutex::unstable::TopologyKind;
 use redismutex::unstable::pause::{PauseStatus, Primary};
 use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::failover::PauseCause;
-use std::io::{self, IsTerminal as _, Write};
+use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 /// The exit code if a pause remains, or the requested change was not made.
@@ -171,9 +171,7 @@ pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
     let mut text = Vec::new();
     report.write(&mut text, args.json)?;
     let has_action = args.prove || args.end || args.set_length.is_some();
-    // A script may count the lines of the servers.
-    let is_for_person = !args.json && io::stdout().is_terminal();
-    if !has_action && is_for_person && report.answers.len() > 1 {
+    if !has_action && !args.json && report.answers.len() > 1 {
         writeln!(text, "{}", report.verdict())?;
     }
     match &outcome {
@@ -185,7 +183,7 @@ pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
     } else {
         let _ = io::stdout().write_all(&text);
     }
-    // Hooks wait for the exit code and for "no pause", so an obstacle changes neither.
+    // The exit code is only about the pause, which hooks wait for, so an obstacle leaves it alone.
     if let Some(obstacle) = report.obstacle() {
         print_error(&obstacle);
     }
@@ -302,8 +300,7 @@ fn store_length(report: &mut Report, length: Duration) -> Outcome {
     ))
 }
 
-/// Scripts compare the lines `cause` and `length`, so an explanation goes into a line `note`. They
-/// also search for "no pause", which only the server's state may say.
+/// Writes the state of one primary, and below it the details.
 fn describe(
     out: &mut dyn Write,
     primary: &Primary,

@@ -38,7 +38,7 @@ fn private_server_inherits_no_descriptor_without_proc() {
 
 #[test]
 fn stalled_private_server_gets_no_rival_without_proc() {
-    // The log's lock is missing in the second case, as with a server of an earlier release.
+    // In the second case, the log's lock does not show the server either.
     for accident in ["rm local/redis.sock", "rm local/server.log", ":"] {
         let bench = Bench::new("stalled");
         let script = format!(

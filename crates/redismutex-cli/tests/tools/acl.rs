@@ -83,7 +83,7 @@ fn user_that_is_denied_the_era_record_can_inspect() {
     let rules = ["on", ">PASSWORD", "~app:*", "~redismutex:{app:*", "+@all"];
     server.admin().acl_setuser("app", &rules);
     server.admin().cmd(&["SET", KEY, "token"]);
-    call(&as_app(&sentinel.url()), &["inspect", KEY]).code(0).stdout_has("another program");
+    call(&as_app(&sentinel.url()), &["inspect", KEY]).code(0).stdout_has("unknown");
 }
 
 #[test]

@@ -48,5 +48,5 @@ fn no_value_is_shown() {
         let shown = call(&server.url(), args).code(0).stdout;
         assert!(!shown.contains("a-secret") && !shown.contains(lock.value()), "{args:?}: {shown}");
     }
-    assert!(call(&server.url(), &["inspect", "session:7"]).stdout.contains("another program"));
+    assert!(call(&server.url(), &["inspect", "session:7"]).stdout.contains("unknown"));
 }

@@ -73,32 +73,3 @@ fn json_of_a_run_tells_exact_keys_and_harmless_labels() {
     assert_eq!(had_turn["last_run"]["label"], label);
     assert!(!output.stderr.contains('\u{9b}'), "{output:?}");
 }
-
-#[test]
-fn deprecated_fields_tell_the_same_times_in_seconds() {
-    let server = Server::start();
-    let url = server.url();
-    let lock = held(&server, "build", "first");
-    let json = |args: &[&str]| serde_json::from_str::<Value>(&call(&url, args).stdout).unwrap();
-    let (listed, inspected) = std::thread::scope(|scope| {
-        scope.spawn(|| drop(client(&server, "second").acquire("build").unwrap()));
-        until("it waits", || call(&url, &["inspect", "build"]).stdout.contains("second"));
-        let seen = (json(&["ls", "--json"]), json(&["inspect", "build", "--json"]));
-        lock.release().unwrap();
-        seen
-    });
-    let seconds = |value: &Value| value.as_f64().unwrap_or_else(|| panic!("{listed} {inspected}"));
-    let (holder, waiter, now) =
-        (&inspected["holder"], &inspected["waiters"][0], &inspected["time"]);
-    for (old, new) in [
-        (seconds(&listed["age"]), &listed["held_ms"]),
-        (seconds(&listed["remaining"]), &listed["left_ms"]),
-        (seconds(&listed["time"]), &listed["server_time_ms"]),
-        (seconds(now), &inspected["server_time_ms"]),
-        (seconds(&holder["remaining"]), &holder["left_ms"]),
-        (seconds(now) - seconds(&holder["since"]), &holder["held_ms"]),
-        (seconds(now) - seconds(&waiter["since"]), &waiter["waited_ms"]),
-    ] {
-        assert!((old * 1000.0 - new.as_f64().unwrap()).abs() < 1.1, "{old} s, {new} ms");
-    }
-}

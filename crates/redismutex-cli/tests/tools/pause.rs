@@ -1,12 +1,10 @@
 //! `pause` shows, proves, ends and sets the failover pause, on real servers.
 
-use crate::support::{
-    CommandOutput, ENDLESS, Terminal, call, keyspace, plant_foreign_era, told, until,
-};
+use crate::support::{CommandOutput, ENDLESS, call, keyspace, plant_foreign_era, told, until};
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::era_of;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, PATIENCE, Release, Sentinels, Server};
+use redismutex_testkit::{Cluster, PATIENCE, Sentinels, Server, released_script};
 use serde_json::Value;
 
 const ERA: &str = "redismutex:{0}:era";
@@ -28,14 +26,14 @@ fn grants(url: &str, key: &str) -> bool {
     guard.is_ok_and(|guard| guard.unwrap().release().is_ok())
 }
 
-/// Runs `settle.lua` of 2.0.0-b for a client that knew another replication id and declares a day.
-/// Returns whether the server pauses afterwards.
+/// Runs `check_era.lua` of the last release for a client that knew another replication id and
+/// declares a day. Returns whether the server pauses afterwards.
 fn released_client_pauses(server: &Server, key: &str) -> bool {
-    let script = Release::V2_0_0B.script("settle.lua", false);
+    let script = released_script("check_era.lua", false);
     let script = format!("return tostring((function() {script}\nend)()[2] > 0)");
     let known = format!("{:040x}", 1);
     let reply =
-        server.admin().cmd(&["EVAL", &script, "1", key, "86400000", &known, "-", "service"]);
+        server.admin().cmd(&["EVAL", &script, "1", key, "86400000", &known, "-", "old", "service"]);
     reply.text().unwrap().parse().unwrap()
 }
 
@@ -90,7 +88,7 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
 }
 
 #[test]
-fn script_finds_no_pause_once_for_a_server_that_grants_and_never_for_a_paused_one() {
+fn no_pause_is_said_once_of_a_server_that_grants_and_never_of_a_paused_one() {
     let server = Server::start();
     let young = format!("{}&longest_lease={ENDLESS}&after_restart=always_pause", server.url());
     for (url, code, count) in [(young, 1, 0), (server.url(), 0, 1)] {
@@ -160,9 +158,7 @@ fn length_is_set_on_every_voter_and_begins_no_pause() {
     }
     servers[1].kill9();
     let output = call(&url, &["pause"]);
-    assert!(output.code == 69 && output.stdout.matches("no pause").count() == 2, "{output:?}");
-    Terminal::call(&url, &["pause"])
-        .shows("\nno pause on any of 2 servers; 1 more could not be read");
+    output.code(69).stdout_has("\nno pause on any of 2 servers; 1 more could not be read");
 }
 
 #[test]
@@ -174,7 +170,6 @@ fn prove_lets_an_idle_cluster_restart_its_former_primary() {
     assert!(grants(&url, &key));
     cluster.failover(former, Failover::Planned);
     until("the failover is seen", || statuses(&url).iter().any(|it| it["provable"] == true));
-    // Scripts may compare these released lines.
     call(&url, &["pause"]).stdout_has("  cause   failover; --prove ends it if nothing was lost\n");
     succeeds(&url, &["pause", "--prove"])
         .stdout_has("\nno pause: a former primary may be restarted now\n");

@@ -31,8 +31,7 @@ pub(crate) fn step() -> Option<u8> {
     let on_lost = OnLost::from_str(args.next()?.to_str()?, false).ok()?;
     let kill_after = Duration::from_millis(args.next()?.to_str()?.parse().ok()?);
     let restarts = args.next()?.to_str()?.parse().ok()?;
-    // A supervisor of 2.3 omits this, and may start a program file that was upgraded meanwhile.
-    let command_only = args.next().is_some_and(|word| word == "true");
+    let command_only = args.next()?.to_str()?.parse().ok()?;
     // Errors are not printed, as standard error belongs to the command. The supervisor notices the
     // exit.
     Some(monitor(StopPolicy { on_lost, kill_after, restarts, command_only }).map_or(OTHER, |()| 0))

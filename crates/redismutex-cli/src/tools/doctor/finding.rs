@@ -3,7 +3,7 @@
 use super::cure::Cure;
 use super::requirements::Requirement;
 
-/// The check `pause`, by its released name in JSON.
+/// The check `pause`, by its name in JSON.
 pub(super) const PAUSE: &str = "settling";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
