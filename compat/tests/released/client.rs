@@ -1,7 +1,7 @@
-//! A client that sends the scripts, keys and arguments that a release sent.
+//! A client that sends the scripts, keys and arguments that the last release sends.
 
 use crate::{ERA, KEY, companion};
-use redismutex_testkit::{Admin, LONG_LEASE, Release, Reply, Server};
+use redismutex_testkit::{Admin, LONG_LEASE, Reply, Server, released_script};
 use std::time::Duration;
 
 /// How long a grant record outlives its lease.
@@ -11,26 +11,23 @@ const FENCE_RETENTION_MS: u128 = 600_000;
 pub(crate) struct ReleasedClient {
     pub(crate) connection: Admin,
     token: &'static str,
-    release: Release,
-    /// The argument `scope` of `settle.lua`, which 2.0.0-b does not have.
+    /// The argument `scope` of `check_era.lua`.
     scope: &'static str,
 }
 
 impl ReleasedClient {
     /// A client that has sent nothing yet.
-    pub(crate) fn new(release: Release, server: &Server, token: &'static str) -> Self {
-        Self { connection: server.admin(), token, release, scope: "server" }
+    pub(crate) fn new(server: &Server, token: &'static str) -> Self {
+        Self { connection: server.admin(), token, scope: "server" }
     }
 
     pub(crate) fn behind_sentinel(self) -> Self {
         Self { scope: "service", ..self }
     }
 
-    pub(crate) fn connect(release: Release, server: &Server, token: &'static str) -> Self {
-        let client = Self::new(release, server, token);
-        if release >= Release::V2_0_0B {
-            client.settle("");
-        }
+    pub(crate) fn connect(server: &Server, token: &'static str) -> Self {
+        let client = Self::new(server, token);
+        client.check_era("");
         client
     }
 
@@ -41,15 +38,13 @@ impl ReleasedClient {
     /// The keys of the queue and of the failover pause, followed by these companion keys.
     fn lock_keys(&self, more: &[&str]) -> Vec<String> {
         let mut keys = queue_keys();
-        if self.release >= Release::V2_0_0B {
-            keys.extend([ERA.to_owned(), companion("shown")]);
-        }
+        keys.extend([ERA.to_owned(), companion("shown")]);
         keys.extend(more.iter().copied().map(companion));
         keys
     }
 
     fn eval(&self, name: &str, keys: &[String], args: &[&str]) -> Reply {
-        let head = ["EVAL".to_owned(), self.release.script(name, true), keys.len().to_string()];
+        let head = ["EVAL".to_owned(), released_script(name, true), keys.len().to_string()];
         let words = head.iter().chain(keys).map(String::as_str).chain(args.iter().copied());
         let reply = self.connection.cmd(&words.collect::<Vec<_>>());
         assert!(!reply.is_error(), "{name}: {reply:?}");
@@ -61,33 +56,11 @@ impl ReleasedClient {
     }
 
     /// Returns the server's replication id, and for how many ms it grants no free lock.
-    pub(crate) fn settle(&self, known_id: &str) -> (String, i64) {
+    pub(crate) fn check_era(&self, known_id: &str) -> (String, i64) {
         let [lease, _] = lease_and_retention();
-        let mut args = vec![&*lease, known_id, "-"];
-        if self.release >= Release::V2_0_0C {
-            args.extend(["released", self.scope]);
-        }
-        let name = if self.release >= Release::V2_1_0 { "check_era.lua" } else { "settle.lua" };
-        let reply = self.eval(name, &[ERA.to_owned()], &args);
+        let args = [&lease, known_id, "-", "released", self.scope];
+        let reply = self.eval("check_era.lua", &[ERA.to_owned()], &args);
         (reply.parts()[0].text().unwrap(), reply.parts()[1].int().unwrap())
-    }
-
-    /// As `settle` at a single server with the default settings, for a client without any write.
-    /// Returns the rest of the pause in ms.
-    pub(crate) fn settle_with_defaults(&self, known_id: &str) -> i64 {
-        if self.release < Release::V2_5_0 {
-            return self.settle(known_id).1;
-        }
-        let [lease, _] = lease_and_retention();
-        let args = [&lease, known_id, "-", "released", self.scope, "short", ""];
-        self.eval("check_era.lua", &[ERA.to_owned()], &args).parts()[1].int().unwrap()
-    }
-
-    /// As `settle` with `acknowledged_by=1`, when a replica has just connected and confirmed `id`.
-    pub(crate) fn settle_with_new_replica(&self, id: &str) -> i64 {
-        let [lease, _] = lease_and_retention();
-        let args = [&lease, "", id, "released", self.scope, "replicas=1,0"];
-        self.eval("check_era.lua", &[ERA.to_owned()], &args).parts()[1].int().unwrap()
     }
 
     fn owner(&self) -> String {
@@ -99,10 +72,6 @@ impl ReleasedClient {
         let (owner, [lease, kept]) = (self.owner(), lease_and_retention());
         let mut args = vec![self.token, &lease, &owner, &kept];
         args.extend(waiter);
-        if waiter.len() == 1 && self.release == Release::V2_0_0A {
-            // The waiter is subscribed, and has not queued before.
-            args.extend(["0", "0"]);
-        }
         if self.is_share() {
             self.eval_share("acquire.lua", &args)
         } else if self.token.starts_with("~flight:") {
@@ -118,7 +87,7 @@ impl ReleasedClient {
     }
 
     /// Returns the connection that gets this client's grants and hints.
-    pub(crate) fn subscribe(&self, server: &Server) -> Admin {
+    fn subscribe(&self, server: &Server) -> Admin {
         let subscriber = server.admin();
         subscriber.cmd(&["SUBSCRIBE", &format!("redismutex:{}", self.token)]);
         subscriber
@@ -140,18 +109,7 @@ impl ReleasedClient {
     /// lock, which admits the shares behind it.
     pub(crate) fn acquire_as_waiter(&self) -> Option<u64> {
         // The digits before the last 14 are a block time, here of an hour.
-        let id = if self.release >= Release::V2_1_0 { 360_000_000_000_000_001 } else { 1 };
-        self.acquire(Some(&self.entry(id)))
-    }
-
-    /// Queues a subscribed waiter that already has a ticket, as after a failover.
-    pub(crate) fn requeue(&self, id: u64, ticket: u64) {
-        self.send_acquire(&[&self.entry(id), "0", &ticket.to_string()]);
-    }
-
-    pub(crate) fn extend(&self, lease: Duration) {
-        let (lease, [_, kept]) = (lease.as_millis().to_string(), lease_and_retention());
-        self.eval("extend.lua", &queue_keys(), &[self.token, &lease, &kept]);
+        self.acquire(Some(&self.entry(360_000_000_000_000_001)))
     }
 
     pub(crate) fn renew(&self) -> bool {

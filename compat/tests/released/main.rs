@@ -1,27 +1,20 @@
-//! The Rust API and the Lua scripts of the releases, beside today's library.
+//! The Rust API and the Lua scripts of the last release, beside today's library.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 #[path = "../../rust_api.rs"]
 #[allow(dead_code, deprecated, reason = "compiling it is the test")]
 mod api;
-mod block_time;
-mod bookmark;
 mod client;
-mod digests;
 mod flight;
-mod marks;
 mod once;
 mod shares;
-mod short_pause;
+mod stored;
 
 use client::ReleasedClient;
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::{
-    Admin, LONG_LEASE, ManualSentinel, PATIENCE, Release, Server, eventually,
-};
-use std::time::Duration;
+use redismutex_testkit::{Admin, LONG_LEASE, ManualSentinel, PATIENCE, Server, eventually};
 
 const KEY: &str = "job";
 const ERA: &str = "redismutex:{0}:era";
@@ -57,103 +50,120 @@ fn wait_for_waiters(mutex: &RedisMutex, count: u64) {
 
 #[test]
 fn released_and_current_clients_exclude_each_other() {
-    for release in Release::since(Release::V2_0_0B) {
-        let server = Server::start();
-        let (released, current) =
-            (ReleasedClient::connect(release, &server, "old"), current_client(&server));
+    let server = Server::start();
+    let (released, current) = (ReleasedClient::connect(&server, "old"), current_client(&server));
 
-        let first = released.acquire(None).unwrap();
-        assert!(current.try_acquire(KEY).unwrap().is_none());
-        let holder = current.holder(KEY).unwrap().unwrap();
-        assert_eq!(
-            (holder.label.as_deref(), holder.fence.map(u64::from)),
-            (Some("released"), Some(first))
-        );
-        assert!(released.renew() && released.release());
+    let first = released.acquire(None).unwrap();
+    assert!(current.try_acquire(KEY).unwrap().is_none());
+    let holder = current.holder(KEY).unwrap().unwrap();
+    assert_eq!(
+        (holder.label.as_deref(), holder.fence.map(u64::from)),
+        (Some("released"), Some(first))
+    );
+    assert!(released.renew() && released.release());
 
-        let guard = current.acquire(KEY).unwrap();
-        assert!(guard.fence().unwrap().0 > first);
-        assert_eq!(released.acquire(None), None);
-        assert!(!released.renew() && !released.release());
-        guard.release().unwrap();
-    }
+    let guard = current.acquire(KEY).unwrap();
+    assert!(guard.fence().unwrap().0 > first);
+    assert_eq!(released.acquire(None), None);
+    assert!(!released.renew() && !released.release());
+    guard.release().unwrap();
+}
+
+#[test]
+fn released_and_current_clients_renew_only_their_own_lease() {
+    let server = Server::start();
+    let (released, current) = (ReleasedClient::connect(&server, "old"), current_client(&server));
+    let admin = server.admin();
+    let cut_lease = || admin.cmd(&["PEXPIRE", KEY, &PATIENCE.as_millis().to_string()]);
+    let is_renewed = || admin.pttl(KEY) > PATIENCE.as_millis() as i64;
+
+    // Each side gets its lease from the script of the other.
+    let guard = current.clone().with_renew(false).acquire(KEY).unwrap();
+    let subscriber = released.enqueue(&server);
+    cut_lease();
+    assert!(!released.renew() && !is_renewed());
+    guard.release().unwrap();
+    pushed_fence(&subscriber);
+    cut_lease();
+    assert!(released.renew() && is_renewed());
+
+    let waiter = std::thread::spawn({
+        let current = current.clone().with_expiry(LONG_LEASE / 10);
+        move || current.acquire(KEY).unwrap()
+    });
+    wait_for_waiters(&current, 1);
+    assert!(released.release());
+    let guard = waiter.join().unwrap();
+    let mut left = admin.pttl(KEY);
+    eventually(|| std::mem::replace(&mut left, admin.pttl(KEY)) < left);
+    guard.release().unwrap();
 }
 
 #[test]
 fn a_current_client_goes_on_from_the_fence_that_a_released_one_raised() {
     const HOUR_US: u64 = 3_600_000_000;
-    for release in Release::since(Release::V2_4_0) {
-        let server = Server::start();
-        let released = ReleasedClient::connect(release, &server, "old");
-        let raised = released.acquire(None).unwrap() + HOUR_US;
-        assert!(released.release_with_fence(raised));
-        assert_eq!(current_client(&server).acquire(KEY).unwrap().fence().unwrap().0, raised + 1);
-    }
+    let server = Server::start();
+    let released = ReleasedClient::connect(&server, "old");
+    let raised = released.acquire(None).unwrap() + HOUR_US;
+    assert!(released.release_with_fence(raised));
+    assert_eq!(current_client(&server).acquire(KEY).unwrap().fence().unwrap().0, raised + 1);
 }
 
 #[test]
 fn released_and_current_waiters_share_one_queue() {
-    for release in Release::since(Release::V2_0_0A) {
-        let server = Server::start();
-        let current = current_client(&server);
-        let [first, third] =
-            ["first", "third"].map(|token| ReleasedClient::connect(release, &server, token));
+    let server = Server::start();
+    let current = current_client(&server);
+    let [first, third] = ["first", "third"].map(|token| ReleasedClient::connect(&server, token));
 
-        let guard = current.acquire(KEY).unwrap();
-        let mut fences = vec![guard.fence().unwrap().0];
-        let first_subscriber = first.enqueue(&server);
-        std::thread::scope(|scope| {
-            let second = scope.spawn(|| current_client(&server).acquire(KEY).unwrap());
-            wait_for_waiters(&current, 2);
-            let third_subscriber = third.enqueue(&server);
+    let guard = current.acquire(KEY).unwrap();
+    let mut fences = vec![guard.fence().unwrap().0];
+    let first_subscriber = first.enqueue(&server);
+    std::thread::scope(|scope| {
+        let second = scope.spawn(|| current_client(&server).acquire(KEY).unwrap());
+        wait_for_waiters(&current, 2);
+        let third_subscriber = third.enqueue(&server);
 
-            guard.release().unwrap();
-            fences.push(pushed_fence(&first_subscriber));
-            assert!(first.release());
-            let second = second.join().unwrap();
-            fences.push(second.fence().unwrap().0);
-            second.release().unwrap();
-            fences.push(pushed_fence(&third_subscriber));
-            assert!(third.release());
-        });
-        assert!(fences.is_sorted_by(|a, b| a < b), "{fences:?}");
-    }
+        guard.release().unwrap();
+        fences.push(pushed_fence(&first_subscriber));
+        assert!(first.release());
+        let second = second.join().unwrap();
+        fences.push(second.fence().unwrap().0);
+        second.release().unwrap();
+        fences.push(pushed_fence(&third_subscriber));
+        assert!(third.release());
+    });
+    assert!(fences.is_sorted_by(|a, b| a < b), "{fences:?}");
 }
 
 #[test]
 fn a_current_client_obeys_the_pause_that_a_released_one_began() {
-    for release in Release::since(Release::V2_0_0B) {
-        let server = Server::start();
-        let (earlier_id, _) = ReleasedClient::connect(release, &server, "old").settle("");
-        server.restart_empty();
-        let released = ReleasedClient::new(release, &server, "old");
-        assert!(released.settle(&earlier_id).1 > 0);
+    let server = Server::start();
+    let (earlier_id, _) = ReleasedClient::connect(&server, "old").check_era("");
+    server.restart_empty();
+    let released = ReleasedClient::new(&server, "old");
+    assert!(released.check_era(&earlier_id).1 > 0);
 
-        let current = current_client(&server);
-        assert!(matches!(current.try_acquire(KEY), Err(Error::Unavailable { .. })));
-        assert!(current.inspect(KEY).unwrap().settles.is_some());
-    }
+    let current = current_client(&server);
+    assert!(matches!(current.try_acquire(KEY), Err(Error::Unavailable { .. })));
+    assert!(current.inspect(KEY).unwrap().settles.is_some());
 }
 
 #[test]
 fn a_released_client_obeys_the_pause_that_a_current_one_began() {
-    for release in Release::since(Release::V2_0_0B) {
-        let server = Server::start();
-        let current = current_client(&server);
-        current.acquire(KEY).unwrap().release().unwrap();
-        server.restart_empty();
-        eventually(|| {
-            assert!(current.try_acquire(KEY).is_err());
-            server.admin().exists(ERA)
-        });
+    let server = Server::start();
+    let current = current_client(&server);
+    current.acquire(KEY).unwrap().release().unwrap();
+    server.restart_empty();
+    eventually(|| {
+        assert!(current.try_acquire(KEY).is_err());
+        server.admin().exists(ERA)
+    });
 
-        assert_eq!(ReleasedClient::connect(release, &server, "old").acquire(None), None);
-    }
+    assert_eq!(ReleasedClient::connect(&server, "old").acquire(None), None);
 }
 
 /// A primary and its replica behind a Sentinel. A released client wrote the era record a day ago.
 struct Service {
-    release: Release,
     old: Server,
     new: Server,
     sentinel: ManualSentinel,
@@ -162,18 +172,18 @@ struct Service {
 }
 
 impl Service {
-    fn start(release: Release) -> Self {
+    fn start() -> Self {
         let old = Server::start();
         let (new, sentinel) = (Server::replica_of(&old), ManualSentinel::start(old.address()));
-        let released = ReleasedClient::new(release, &old, "old").behind_sentinel();
-        released.settle("");
+        let released = ReleasedClient::new(&old, "old").behind_sentinel();
+        released.check_era("");
         let record = released.connection.get(ERA).unwrap();
         let mut fields: Vec<_> = record.split(' ').map(str::to_owned).collect();
         for time in &mut fields[1..3] {
             *time = (time.parse::<u64>().unwrap() - 86_400_000_000).to_string();
         }
         released.connection.cmd(&["SET", ERA, &fields.join(" ")]);
-        Self { release, first_id: old.history(), old, new, sentinel }
+        Self { first_id: old.history(), old, new, sentinel }
     }
 
     fn current_client(&self) -> RedisMutex {
@@ -183,14 +193,7 @@ impl Service {
     /// Fails over without losing a write. Returns a released client that has sent nothing since.
     fn fail_over(&self) -> ReleasedClient {
         self.sentinel.fail_over(&self.old, &self.new);
-        ReleasedClient::new(self.release, &self.new, "old").behind_sentinel()
-    }
-
-    fn assert_paused(&self) {
-        // Long enough for a proof, if there were one.
-        let current = self.current_client().with_block_time(Duration::from_secs(1));
-        assert!(matches!(current.acquire(KEY), Err(Error::Unavailable { .. })));
-        assert!(current.inspect(KEY).unwrap().settles.is_some());
+        ReleasedClient::new(&self.new, "old").behind_sentinel()
     }
 
     /// A released client begins the pause of a failover, and a current one ends it by a proof after
@@ -198,85 +201,53 @@ impl Service {
     fn assert_proof_outlasts_the_backlog(&self) {
         self.old.admin().config_set("repl-backlog-size", "16kb");
         let released = self.fail_over();
-        assert!(released.settle(&self.first_id).1 > 0);
+        assert!(released.check_era(&self.first_id).1 > 0);
         for _ in 0..20 {
             released.connection.cmd(&["SET", "data", &"x".repeat(100_000)]);
         }
         self.old.wait_until_caught_up(&self.new);
         self.current_client().acquire(KEY).unwrap().release().unwrap();
-
-        // The parser of 2.0.0-c takes the first item of the third field for the former id.
-        let lineage = released.connection.get("redismutex:{0}:lineage").unwrap();
-        let fields: Vec<_> = lineage.splitn(10, ' ').collect();
-        assert_eq!(fields[2].split(',').next(), Some(&*self.first_id), "{lineage}");
-        assert_eq!((fields[3], fields[9]), ("failover", "released"), "{lineage}");
     }
-}
-
-/// 2.0.0-b records nothing from which a proof could be made.
-#[test]
-fn a_planned_failover_pauses_if_a_released_client_comes_first() {
-    let service = Service::start(Release::V2_0_0B);
-    service.current_client().acquire(KEY).unwrap().release().unwrap();
-    assert!(service.fail_over().settle(&service.first_id).1 > 0);
-    service.assert_paused();
-}
-
-/// 2.0.0-b records nothing from which a proof could be made.
-#[test]
-fn a_planned_failover_pauses_if_only_released_clients_knew_the_former_primary() {
-    let service = Service::start(Release::V2_0_0B);
-    let released = service.fail_over();
-    service.assert_paused();
-    assert_eq!(released.acquire(None), None);
 }
 
 #[test]
 fn a_released_client_accepts_the_proof_of_a_current_one() {
-    for release in Release::since(Release::V2_0_0B) {
-        let service = Service::start(release);
-        service.current_client().acquire(KEY).unwrap().release().unwrap();
-        let released = service.fail_over();
-        let guard = service.current_client().acquire(KEY).unwrap();
+    let service = Service::start();
+    service.current_client().acquire(KEY).unwrap().release().unwrap();
+    let released = service.fail_over();
+    let guard = service.current_client().acquire(KEY).unwrap();
 
-        let record = released.connection.get(ERA);
-        assert_eq!(released.settle(&service.first_id).1, 0);
-        assert_eq!(released.connection.get(ERA), record);
-        assert_eq!(released.acquire(None), None);
-        guard.release().unwrap();
-        assert!(released.acquire(None).is_some());
-    }
+    let record = released.connection.get(ERA);
+    assert_eq!(released.check_era(&service.first_id).1, 0);
+    assert_eq!(released.connection.get(ERA), record);
+    assert_eq!(released.acquire(None), None);
+    guard.release().unwrap();
+    assert!(released.acquire(None).is_some());
 }
 
 #[test]
 fn a_current_client_ends_the_pause_that_a_released_one_began_by_a_proof() {
-    for release in Release::since(Release::V2_0_0C) {
-        let service = Service::start(release);
-        let released = service.fail_over();
-        assert!(released.settle(&service.first_id).1 > 0);
-        service
-            .current_client()
-            .with_block_time(LONG_LEASE / 2)
-            .acquire(KEY)
-            .unwrap()
-            .release()
-            .unwrap();
-        assert!(released.acquire(None).is_some());
-    }
+    let service = Service::start();
+    let released = service.fail_over();
+    assert!(released.check_era(&service.first_id).1 > 0);
+    service
+        .current_client()
+        .with_block_time(LONG_LEASE / 2)
+        .acquire(KEY)
+        .unwrap()
+        .release()
+        .unwrap();
+    assert!(released.acquire(None).is_some());
 }
 
 #[test]
 fn a_released_client_keeps_the_byte_count_that_outlasts_the_backlog() {
-    for release in Release::since(Release::V2_0_0C) {
-        let service = Service::start(release);
-        service.current_client().acquire(KEY).unwrap().release().unwrap();
-        service.assert_proof_outlasts_the_backlog();
-    }
+    let service = Service::start();
+    service.current_client().acquire(KEY).unwrap().release().unwrap();
+    service.assert_proof_outlasts_the_backlog();
 }
 
 #[test]
 fn a_current_client_proves_a_failover_with_the_byte_count_of_a_released_one() {
-    for release in Release::since(Release::V2_1_0) {
-        Service::start(release).assert_proof_outlasts_the_backlog();
-    }
+    Service::start().assert_proof_outlasts_the_backlog();
 }

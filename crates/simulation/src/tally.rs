@@ -1,6 +1,5 @@
 //! The statistics of a run.
 
-use crate::plan::Release;
 use crate::time::{MILLISECOND, Nanos, SECOND};
 use std::fmt;
 
@@ -75,8 +74,8 @@ pub struct Tally {
     pub planned: u64,
     /// The failovers whose pause a proof has ended.
     pub proved: u64,
-    /// Requests of processes that run the scripts of an earlier release, for each release.
-    pub old_scripts: [u64; Release::ALL.len()],
+    /// Requests of processes that run the scripts of the last release.
+    pub released_scripts: u64,
     /// In `FaultMix::Vanishing`, how often a grant passed over a waiter after its block time.
     pub overdue: u64,
     /// Locks acquired by processes with other settings.
@@ -141,9 +140,7 @@ impl Tally {
         sum!(shares, joined, downgrades, several_keys);
         sum!(timed_locks, block_restores, heartbeat_restores, token_extensions);
         sum!(computations, results, passed, invalidations, overtaken);
-        for (own, more) in self.old_scripts.iter_mut().zip(other.old_scripts) {
-            *own += more;
-        }
+        sum!(released_scripts);
         self.longest_free = self.longest_free.max(other.longest_free);
         self.longest_over = self.longest_over.max(other.longest_over);
         self.longest_recovery = self.longest_recovery.max(other.longest_recovery);
@@ -238,12 +235,12 @@ impl fmt::Display for Tally {
              during the work, and {lost_servers} servers went for good after it",
             self.longest_recovery / MILLISECOND
         )?;
-        let old_scripts: u64 = self.old_scripts.iter().sum();
+        let released = self.released_scripts;
         let Self { planned, proved, outsider_acquisitions, long_acquisitions, .. } = self;
         writeln!(
             f,
-            "{planned} failovers were planned, {proved} were proved lossless; {old_scripts} requests \
-             with earlier scripts, {long_acquisitions} acquisitions above longest_lease, \
+            "{planned} failovers were planned, {proved} were proved lossless; {released} requests \
+             with released scripts, {long_acquisitions} acquisitions above longest_lease, \
              {outsider_acquisitions} by outsiders"
         )?;
         write!(

@@ -11,7 +11,7 @@
 //! - [`Relay`] is a slow link that also carries TLS.
 //! - [`RealProxy`] starts twemproxy or Envoy in front of a server.
 //! - [`SimulatedServer`] runs real scripts in memory, in virtual time.
-//! - [`Release`] assembles the recorded scripts of a released version.
+//! - [`released_script`] assembles a script of the last release.
 //! - [`Rng`] is a seeded random number generator.
 //! - [`history`] records when each process held a lock, and finds overlaps.
 //! - [`child`] runs parts of a test in child processes.
@@ -58,7 +58,7 @@ pub use random::{random_key, random_key_named};
 #[cfg(unix)]
 pub use real_proxy::RealProxy;
 pub use relay::Relay;
-pub use release::Release;
+pub use release::released_script;
 pub use resp::Reply;
 pub use rng::Rng;
 pub use sentinels::Sentinels;

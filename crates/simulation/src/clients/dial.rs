@@ -2,7 +2,6 @@
 
 use crate::clients::connection::SimConnection;
 use crate::clients::env::{Endpoint, SimEnv, Sleep};
-use crate::plan::Release;
 use crate::world::World;
 use crate::world::addresses::node_at;
 use crate::world::client::{ClientEnd, ConnectionPhase};
@@ -27,16 +26,11 @@ pub(crate) struct Dial {
 }
 
 impl Dial {
-    pub(super) fn begin(env: &SimEnv, mut options: ConnectOptions) -> Self {
+    pub(super) fn begin(env: &SimEnv, options: ConnectOptions) -> Self {
         let process = env.process;
         env.judge(|judge, world| judge.on_connect(world, process, &options.inbox));
         let wire = env.sim.with(|world| open_wire(world, env, &options));
-        let (is_old, skips_confirmation) = env.sim.with(|world| {
-            let is_old = world.plan.predates(process, Release::V2_5_0);
-            (is_old, world.processes[process].skips_confirmation)
-        });
-        // An earlier release does not yield to the holders of a server that has just started.
-        options.checks_load &= !is_old;
+        let skips_confirmation = env.sim.with(|world| world.processes[process].skips_confirmation);
         let is_watched = env.endpoint == Endpoint::Sentinels && !skips_confirmation;
         let connection = SimConnection { sim: env.sim.clone(), wire, identity: None, is_watched };
         let expected = match env.endpoint {

@@ -2,7 +2,7 @@
 
 use crate::clients::env::{SimEnv, pause, with_timeout};
 use crate::judge::Guard;
-use crate::plan::{FaultMix, Plan, Release};
+use crate::plan::{FaultMix, Plan};
 use crate::time::ms;
 use crate::world::World;
 use redismutex_core::Settings;
@@ -90,7 +90,7 @@ impl SimEnv {
     }
 
     pub(super) fn random_settings(&self) -> Settings {
-        let settings = self.draw(|rng, plan| settings(rng, plan, self.process));
+        let settings = self.draw(|rng, plan| settings(rng, plan));
         assert_eq!(settings.check(), Ok(()), "{settings:?}");
         settings
     }
@@ -102,7 +102,7 @@ impl SimEnv {
             if world.plan.is_outsider(self.process) {
                 return None;
             }
-            let (given, giver) = random_offered_lock(world, self.process)?;
+            let (given, giver) = random_offered_lock(world)?;
             // An adoption never waits.
             (key, settings.block_time) = (given, Duration::ZERO);
             Some(giver)
@@ -164,7 +164,7 @@ impl SimEnv {
         let Attempt { key, keys, token, settings, timeout, .. } = writer;
         // Without renewals the read lock gets the rest of the lease, which the judge does not know.
         let may = settings.renew && Share::of_token(token).is_none();
-        if !self.draw(|rng, plan| may && plan.takes_shares(self.process) && rng.chance(0.3)) {
+        if !self.draw(|rng, plan| may && plan.takes_shares() && rng.chance(0.3)) {
             return None;
         }
         self.note(|| format!("downgrades {token}"));
@@ -197,7 +197,7 @@ impl SimEnv {
 
     /// Returns the new lease length, and the timeout after which to cancel the extension.
     pub(super) fn begin_extension(&self, key: usize, token: &str) -> (Duration, Option<Duration>) {
-        let length = self.draw(|rng, plan| plan.random_expiry(rng, self.process));
+        let length = self.draw(|rng, plan| plan.random_expiry(rng));
         self.judge(|judge, world| judge.on_extend(world, key, token, length));
         let timeout = self.draw(|rng, _| rng.chance(0.3).then(|| rng.between(ms(1), ms(500))));
         self.note(|| format!("extends {token} to {length:?}, timeout {timeout:?}"));
@@ -207,9 +207,9 @@ impl SimEnv {
 
 /// Picks a lock that is offered for adoption. Half of the time the offer stays in the list, so that
 /// two workers try to adopt the same lock.
-fn random_offered_lock(world: &mut World, process: usize) -> Option<(usize, Arc<str>)> {
+fn random_offered_lock(world: &mut World) -> Option<(usize, Arc<str>)> {
     let last = world.given.last().cloned()?;
-    if Share::of_token(&last.1).is_some() && !world.plan.takes_shares(process) {
+    if Share::of_token(&last.1).is_some() && !world.plan.takes_shares() {
         return None;
     }
     if world.rng.chance(0.5) {
@@ -232,9 +232,9 @@ fn share(rng: &mut Rng, plan: &Plan) -> ShareSettings {
     ShareSettings { limit: Some(limit as u32), permits: Some(permits as u32), is_shared: false }
 }
 
-fn settings(rng: &mut Rng, plan: &Plan, process: usize) -> Settings {
+fn settings(rng: &mut Rng, plan: &Plan) -> Settings {
     let is_calm = plan.fault_mix == FaultMix::Calm;
-    let expiry = plan.random_expiry(rng, process);
+    let expiry = plan.random_expiry(rng);
     let renew = is_calm || rng.chance(if plan.has_timed_locks { 0.3 } else { 0.8 });
     let mut block_time = match rng.below(7) {
         0 => Duration::ZERO,
@@ -248,17 +248,15 @@ fn settings(rng: &mut Rng, plan: &Plan, process: usize) -> Settings {
     let may_end = !matches!(plan.fault_mix, FaultMix::Calm | FaultMix::Deadly);
     let max_hold = (may_end && rng.chance(0.1)).then(|| rng.between(expiry, expiry.mul_f64(3.0)));
     let label = (*rng.pick(&["", "somebody"])).into();
-    let share =
-        if plan.takes_shares(process) { share(rng, plan) } else { ShareSettings::default() };
+    let share = if plan.takes_shares() { share(rng, plan) } else { ShareSettings::default() };
     let delay = Some(delay);
     // As in Python's `Lock` with a long `timeout`.
     let is_lock = !renew && plan.seed.is_multiple_of(3);
     let handed_expiry = is_lock.then(|| (expiry / 2).max(ms(10)));
-    let hands_expiry_at_first = !plan.predates(process, Release::V2_3_0);
     let base = Settings {
         needs_first_reply: is_lock,
         handed_expiry,
-        hands_expiry_at_first,
+        hands_expiry_at_first: true,
         ..Settings::default()
     };
     Settings { share, block_time, delay, expiry, renew, max_hold, label, ..base }

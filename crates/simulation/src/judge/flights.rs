@@ -6,8 +6,7 @@
 //!
 //! In one run of four, the engine's workers mostly call `get_or_compute` and `invalidate`, on the
 //! keys of the other locks. Computations take up to 1.2 leases; some fail, and some calls are
-//! cancelled. A quorum and processes with earlier scripts take no part, and `on_unavailable` is not
-//! simulated.
+//! cancelled. A quorum takes no part, and `on_unavailable` is not simulated.
 //!
 //! The judge checks that a result was computed for its key. Where the server keeps its data, a call
 //! that begins after an `invalidate` has returned gets no result whose computation began before
@@ -20,7 +19,7 @@
 //!   block time, so *vanishing* does not check how late it gets a lock.
 //! - **P10**: a polling flight may take one more `delay`, because a stored result reserves no lock.
 //! - **P11**: of consecutive flights at the head of the queue, the newest caller gets the lock.
-//!   The scripts of shares and of earlier releases serve the oldest.
+//!   The scripts of shares serve the oldest.
 //! - **P13**: the record of an overtaken computation expires after a day.
 
 use super::Judge;

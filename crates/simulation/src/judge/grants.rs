@@ -2,10 +2,10 @@
 //!
 //! P8: every fence is greater than all earlier fences. P11: no live waiter is skipped.
 
-use super::overdue::{is_overdue, skips_overdue};
+use super::overdue::is_overdue;
 use super::shares::{Holder, holders_of};
 use super::{Judge, holder_of, is_holder, waiters};
-use crate::plan::{Condition, FaultMix, Release};
+use crate::plan::{Condition, FaultMix};
 use crate::world::message::Call;
 use crate::world::{RequestObserver, World};
 use redismutex_core::protocol::{Command, Push, Request, Script, Share, Waiter, flight};
@@ -220,7 +220,7 @@ impl Judge {
             .split(|it| !is_flight(&it))
             .find(|run| run.iter().any(|(waiter, _)| waiter == new));
         let mut rivals = live.filter(|it| consecutive.is_some_and(|run| run.contains(it)));
-        // The scripts of shares and those before 2.1.0 serve the oldest flight.
+        // The scripts of shares serve the oldest flight.
         let is_of_share = match command {
             Command::Acquire { token, .. } | Command::Release { token, .. } => {
                 Share::of_token(token).is_some()
@@ -230,7 +230,6 @@ impl Judge {
         if let Some((newer, _)) = rivals.find(|(waiter, _)| began_us(waiter) > began_us(new))
             && !self.is_unordered
             && !is_of_share
-            && !world.plan.predates(world.caller, Release::V2_1_0)
         {
             let text =
                 format!("{} is newer than the flight that got key{}", newer.token, before.key);
@@ -246,8 +245,8 @@ fn add_returning_share(world: &World, call: &Call, queue: &mut Members) {
         && queue.iter().all(|(_, other)| **other != **entry)
     {
         let now_us = world.server().script_us(world.now);
-        let is_overdue = skips_overdue(world)
-            && Waiter::parse(entry).is_some_and(|it| is_overdue(world, &it, *ticket as f64));
+        let is_overdue =
+            Waiter::parse(entry).is_some_and(|it| is_overdue(world, &it, *ticket as f64));
         let score = if is_overdue { now_us } else { now_us.min(*ticket) } as f64;
         let rank = queue.partition_point(|(other, _)| *other < score);
         Rc::make_mut(queue).insert(rank, (score, (**entry).into()));

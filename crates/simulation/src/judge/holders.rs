@@ -253,11 +253,8 @@ impl Judge {
         world.note(|_| format!("p{process} has released {token}: {outcome:?}"));
         let is_released = self.released_tokens.contains(token.as_bytes());
 
-        // The `release.lua` of 2.0.0-b does not check the server's role, so a former primary that
-        // has loaded its successor's older data answers "not ours".
-        let must_keep = self.keeps_lock(world, process, token)
-            && !world.plan.predates_shares(process)
-            && !Self::is_release_excused(world, token);
+        let must_keep =
+            self.keeps_lock(world, process, token) && !Self::is_release_excused(world, token);
         match outcome {
             ReleaseOutcome::Lost(_) if in_lease && must_keep => {
                 let text = format!("{token} could not be released within its lease");

@@ -231,8 +231,7 @@ fn waiters(world: &World, queue: &Members, seen: &Members) -> impl Iterator<Item
     };
     let read = move |(ticket, entry): &(f64, Rc<[u8]>)| {
         let waiter = Waiter::parse(entry)?;
-        let is_skipped =
-            overdue::skips_overdue(world) && overdue::is_overdue(world, &waiter, *ticket);
+        let is_skipped = overdue::is_overdue(world, &waiter, *ticket);
         let is_alive = is_alive(entry, &waiter) && !is_skipped;
         Some((waiter, is_alive))
     };

@@ -3,7 +3,7 @@
 //! P5: a vanished host gets no lock then. P11: no waiter is skipped before.
 
 use super::{Judge, one_way, seconds};
-use crate::plan::{FaultMix, Release};
+use crate::plan::FaultMix;
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::World;
 use redismutex_core::Settings;
@@ -31,11 +31,6 @@ impl BlockTime {
 pub(super) fn is_overdue(world: &World, waiter: &Waiter, ticket: f64) -> bool {
     let (limit, now_us) = (waiter.id / 10u64.pow(14), world.server().script_us(world.now));
     limit > 0 && now_us > ticket as u64 + (limit + 1) * 1_000_000
-}
-
-/// Whether the running script skips overdue waiters. Those before 2.1.0 do not.
-pub(super) fn skips_overdue(world: &World) -> bool {
-    !world.plan.predates(world.caller, Release::V2_1_0)
 }
 
 impl Judge {
@@ -75,7 +70,7 @@ impl Judge {
                     self.report(world, "P11 (first come, first served)", &text);
                 }
                 let late = world.now.saturating_sub(end);
-                if is_holder && skips_overdue(world) && late > latest_grant(world) {
+                if is_holder && late > latest_grant(world) {
                     let text = format!("{} got the lock {} too late", waiter.token, seconds(late));
                     self.report(world, "P5 (a vanished host is passed over)", &text);
                 }

@@ -41,7 +41,7 @@ impl Plan {
         let always_pauses = self.fleet.always_pauses || (!self.has_defaults() && rng.chance(0.5));
         Self {
             denials: Some(Denials { denial, interval }),
-            fleet: Fleet { always_pauses, old_release: None, ..self.fleet },
+            fleet: Fleet { always_pauses, has_released_scripts: false, ..self.fleet },
             ..self
         }
     }

@@ -1,13 +1,13 @@
 //! The plan of `FaultMix::Vanishing`.
 
-use super::{FaultMix, Fleet, Plan, Release};
+use super::{FaultMix, Fleet, Plan};
 use crate::time::{SECOND, ms};
 
 impl Plan {
     /// Starts from a calm plan, with enough workers that a host vanishes with several waiters. In
-    /// one run of three, every second process runs the scripts of 2.0.0-c.
+    /// one run of three, every second process runs the scripts of the last release.
     pub(super) fn vanishing(self) -> Self {
-        let old_release = (self.seed % 3 == 2).then_some(Release::V2_0_0C);
+        let has_released_scripts = self.seed % 3 == 2;
         Self {
             fault_mix: FaultMix::Vanishing,
             processes: self.processes.clamp(2, 4),
@@ -15,7 +15,7 @@ impl Plan {
             length: 30 * SECOND,
             fault_interval: self.fault_interval.clamp(ms(3_000), ms(6_000)),
             pollers: self.pollers.min(0.3),
-            fleet: Fleet { old_release, ..Fleet::default() },
+            fleet: Fleet { has_released_scripts, ..Fleet::default() },
             ..self.calm()
         }
     }

@@ -9,11 +9,11 @@ pub(crate) mod faults;
 pub(crate) mod losses;
 pub(crate) mod message;
 pub(crate) mod network;
-mod old_scripts;
 pub(crate) mod peers;
 pub(crate) mod planned;
 pub(crate) mod process;
 mod rate_limit;
+mod released_scripts;
 pub(crate) mod replicas;
 pub(crate) mod restarts;
 pub(crate) mod sentinels;
@@ -151,8 +151,6 @@ pub(crate) struct World {
     pub(crate) keys: Vec<Arc<LockKeys>>,
     /// Counts the faults and promotions after which processes may reconnect at once.
     pub(crate) disruptions: u64,
-    /// The process whose request the server runs, or ran last.
-    pub(crate) caller: usize,
     pub(crate) trace: RefCell<Trace>,
     pub(crate) tally: Tally,
     pub(crate) timers: HashMap<u64, TimerAction>,
@@ -200,7 +198,6 @@ impl World {
             wires: Vec::new(),
             keys: (0..plan.all_keys()).map(named).collect(),
             disruptions: 0,
-            caller: 0,
             trace: trace.into(),
             tally: Tally::default(),
             timers: HashMap::new(),

@@ -1,6 +1,6 @@
 //! Faults of independent primaries (quorum or cluster): data loss and partitions.
 
-use crate::plan::{Condition, FaultMix, Release};
+use crate::plan::{Condition, FaultMix};
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::World;
 use crate::world::restarts::{Downtime, SurvivingData};
@@ -52,7 +52,6 @@ impl World {
             4 => self.pause_server(),
             5..=7 => self.cut_off_from_some(),
             12 | 13 => self.switch_shard_over(),
-            14 if self.plan.fleet.old_release == Some(Release::V2_0_0B) => {}
             14 => self.free_backlog_if_safe(),
             _ => {
                 use SurvivingData::{All, Nothing, OldData};
@@ -156,14 +155,6 @@ impl World {
         self.start_from_disk(kept, downtime);
         let now = Replication { history: self.new_id(), ..Replication::default() };
         self.server().machine.set_replication(now);
-        // The old `settle.lua` misses a node's pause if a first replica changes the replication
-        // id between its runs for the node and for a slot. So no replica returns here.
-        if self.plan.fleet.old_release == Some(Release::V2_0_0B) {
-            let primary = Some(self.primary);
-            for replica in self.servers.iter_mut().filter(|it| it.follows == primary) {
-                replica.follows = None;
-            }
-        }
         self.keep_slots();
         self.record_restart(kept);
     }

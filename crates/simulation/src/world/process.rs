@@ -33,7 +33,7 @@ pub(crate) struct Process {
     pub(crate) told_of_pause_until: Nanos,
     pub(crate) active_workers: usize,
     pub(crate) known: SentinelView,
-    /// Whether the process relies on a primary without confirming it, as releases before 2.1 do.
+    /// Whether the process relies on a primary without confirming it.
     pub(crate) skips_confirmation: bool,
     /// The servers with which the process has completed a handshake.
     pub(crate) known_servers: BTreeSet<usize>,

@@ -44,8 +44,8 @@ pub(crate) struct Restart {
     informed: BTreeSet<usize>,
     /// Whether one of them has asked the server for a lease.
     pub(crate) is_noticed: bool,
-    /// The other processes that have connected before that.
-    pub(crate) newcomers: BTreeSet<usize>,
+    /// Whether another process has connected before that.
+    pub(crate) has_newcomer: bool,
 }
 
 impl World {
@@ -106,7 +106,7 @@ impl World {
             has_record: server.machine.keys().iter().any(|key| is_era(key)),
             informed: processes.filter(|it| self.knows_server(*it, self.primary)).collect(),
             is_noticed: false,
-            newcomers: BTreeSet::new(),
+            has_newcomer: false,
         };
         self.restarts.push(restart);
     }
@@ -137,7 +137,7 @@ impl World {
             // Of the handshake's commands, only GET is answered with LOADING.
             restart.informed.extend(call.is_get().then_some(process));
         } else if !restart.informed.contains(&process) {
-            restart.newcomers.insert(process);
+            restart.has_newcomer = true;
         } else if call.asks_for_lease() {
             restart.is_noticed = true;
         }

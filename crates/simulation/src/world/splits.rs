@@ -20,8 +20,7 @@
 //!
 //! In three of ten partitions of the primary, one process reaches every server and hears no
 //! Sentinel. The judge checks P15 and P16 as in any failover, and that the Sentinels confirm a
-//! running primary while at most one host is away (P10). Processes with earlier scripts take part,
-//! but their engine confirms the primary: a real client of an earlier release does not.
+//! running primary while at most one host is away (P10).
 //!
 //! Fixed scenes add `SENTINEL FAILOVER` at the start of a partition and with a client that hears no
 //! Sentinel, and a holder that keeps its lock without a replica's host, without the former

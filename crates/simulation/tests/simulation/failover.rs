@@ -3,7 +3,6 @@
 use redismutex_simulation::{
     Condition, FaultMix, FiveServers, Plan, Tally, do_without, mutant, play_late_client, run,
 };
-use redismutex_testkit::Release;
 use std::time::Duration;
 
 /// No condition that is dropped here needs more runs to be missed.
@@ -38,7 +37,7 @@ fn simulated_short_pauses_keep_the_locks_of_holders_that_can_return() {
     let has_defaults = |seed: &u64| Plan::of(*seed).under(FaultMix::Restarts).has_defaults();
     let all = sound(FaultMix::Restarts, (0..).filter(has_defaults).take(24));
     assert!(all.short_pauses > 10 && all.acquisitions > 500, "{all:?}");
-    assert!(all.old_scripts[Release::V2_4_0 as usize] > 10, "{all:?}");
+    assert!(all.released_scripts > 10, "{all:?}");
 }
 
 #[test]
@@ -50,12 +49,10 @@ fn simulated_slots_keep_locks_exclusive_and_alive_while_they_move() {
 
 #[test]
 fn simulated_failovers_keep_locks_exclusive_and_alive() {
-    // The last two seeds are the first with the scripts of 2.7.0 and 2.8.0.
-    let all = sound(FaultMix::Failovers, (0..38).chain([45, 46]));
+    let all = sound(FaultMix::Failovers, 0..40);
     assert!(all.failovers > 100 && all.acquisitions > 500 && all.by_message > 200, "{all:?}");
     assert!(all.planned > 10 && all.proved > 10, "{all:?}");
-    let releases = &all.old_scripts[Release::V2_0_0B as usize..];
-    assert!(releases.iter().all(|count| *count > 10), "{all:?}");
+    assert!(all.released_scripts > 10, "{all:?}");
     let mixed = [all.long_acquisitions, all.outsider_acquisitions, all.joined];
     assert!(mixed.iter().all(|count| *count > 10), "{all:?}");
 }
@@ -76,7 +73,7 @@ fn simulated_partitions_keep_locks_exclusive_with_default_settings() {
     let has_splits = |seed: &u64| Plan::of(*seed).under(FaultMix::Failovers).has_splits();
     let all = sound(FaultMix::Failovers, (16..).filter(has_splits).take(8));
     assert!(all.splits > 10 && all.unconfirmed > 10 && all.acquisitions > 200, "{all:?}");
-    assert!(all.old_scripts[Release::V2_0_0C as usize] > 10, "{all:?}");
+    assert!(all.released_scripts > 10, "{all:?}");
 }
 
 #[test]
@@ -131,19 +128,13 @@ fn first_client_outwaits_the_old_primary_whenever_it_comes() {
 }
 
 #[test]
-fn five_servers_get_a_false_proof_only_from_a_client_of_2_3() {
+fn five_servers_prove_a_planned_failover_and_no_lossy_one() {
     for seed in 0..32 {
-        let scene = FiveServers {
-            seed,
-            has_plain_rival: seed & 1 > 0,
-            has_old_client: seed & 2 > 0,
-            mutant: None,
-        };
+        let scene = FiveServers { seed, has_plain_rival: seed & 1 > 0, mutant: None };
         let planned = scene.play_planned_failover();
         assert_eq!((planned.verdict, planned.tally.proved), (None, 1), "{scene:?}");
         let lossy = scene.play_two_failovers();
-        assert_eq!(lossy.tally.proved > 0, scene.has_old_rival(), "{scene:?}");
-        assert!(lossy.verdict.is_none() || scene.has_old_rival(), "{scene:?}: {:?}", lossy.verdict);
+        assert_eq!((lossy.verdict, lossy.tally.proved), (None, 0), "{scene:?}");
     }
 }
 

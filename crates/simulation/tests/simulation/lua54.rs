@@ -20,8 +20,7 @@ fn runs_are_the_same_as_in_lua_5_1() {
     }
     let mut joined = 0;
     for seed in 0..4 {
-        // The scripts of 2.0.0-b were written for Lua 5.1 only.
-        let run = || traced(&Plan::of(seed).without_old_scripts(), 1_000);
+        let run = || traced(&Plan::of(seed), 1_000);
         let (expected, outcome) = (run(), with_lua54(run));
         assert_eq!(outcome.verdict, None, "seed {seed}");
         assert!(outcome.trace == expected.trace, "seed {seed}");

@@ -1,7 +1,6 @@
 //! What the gate runs of the simulation. Many seeds: `cargo xtask simulate`.
 
 use redismutex_simulation::{FaultMix, Outcome, Plan, Tally, hold_over_slow_link, run, traced};
-use redismutex_testkit::Release;
 use std::time::Duration;
 
 /// Panics with all that there is to know where a promise is broken.
@@ -41,7 +40,7 @@ fn simulated_hosts_that_vanish_get_no_lock_after_their_block_time() {
     let mut all = Tally::default();
     (0..6).for_each(|seed| all.add(&sound(&Plan::of(seed).under(FaultMix::Vanishing))));
     assert!(all.crashes > 10 && all.overdue > 10, "{all:?}");
-    assert!(all.old_scripts[Release::V2_0_0C as usize] > 10, "{all:?}");
+    assert!(all.released_scripts > 10, "{all:?}");
 }
 
 #[test]

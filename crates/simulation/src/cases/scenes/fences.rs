@@ -5,7 +5,7 @@ use crate::clients::env::{SimEnv, pause};
 use crate::clients::worker::Worker;
 use crate::judge::Guard;
 use crate::mutant::Mutant;
-use crate::plan::{FaultMix, Fleet, Plan, Release};
+use crate::plan::FaultMix;
 use crate::run::{Outcome, play};
 use crate::time::{SECOND, ms};
 use redismutex_core::engine::{Env as _, HeldLock, extend, extend_timed, leak, write};
@@ -26,13 +26,10 @@ enum Ending {
     ByToken,
 }
 
-/// Plays the scene with today's clients alone, and beside those of 2.3 and 2.4.
-pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 3] {
-    [None, Some(Release::V2_3_0), Some(Release::V2_4_0)].map(|old_release| {
-        let fleet = Fleet { old_release, ..Fleet::default() };
-        let plan = Plan { fleet, ..quiet_plan(FaultMix::Quorum, mutant) };
-        ("a fence falls when another majority votes", play(plan, change_majorities))
-    })
+/// Plays the scene, and returns it with a description of its failure.
+pub(super) fn play_majorities(mutant: Option<&'static Mutant>) -> (&'static str, Outcome) {
+    let plan = quiet_plan(FaultMix::Quorum, mutant);
+    ("a fence falls when another majority votes", play(plan, change_majorities))
 }
 
 /// One holder takes its fence from the fast clock, and the next one from the two others.
@@ -53,8 +50,7 @@ async fn change_majorities(workers: [Worker; 3]) {
             let held = next.acquires_without(0, &format!("after{token}")).await;
             let after = held.as_ref().and_then(HeldLock::fence);
             holder.env.judge(|judge, world| {
-                // Nothing is promised after a holder of 2.3, but such a client may be the next one.
-                if after <= before && !world.plan.predates(holder.env.process, Release::V2_4_0) {
+                if after <= before {
                     let text = format!("{after:?} follows {before:?} after {ending:?}");
                     judge.report(world, "P8 (fences grow)", &text);
                 }

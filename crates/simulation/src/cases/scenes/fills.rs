@@ -1,12 +1,11 @@
-//! Scenes in which the holder of a bare majority fills its missing vote, beside a rival that runs
-//! the scripts of 2.3.
+//! Scenes in which the holder of a bare majority fills its missing vote.
 
 use super::{LONGEST, quiet_plan};
 use crate::clients::env::{SimEnv, pause};
 use crate::clients::worker::Worker;
 use crate::judge::Guard;
 use crate::mutant::Mutant;
-use crate::plan::{FaultMix, Fleet, Plan, Release};
+use crate::plan::{FaultMix, Plan};
 use crate::run::{Outcome, play};
 use crate::time::{ms, nanos};
 use redismutex_core::Settings;
@@ -24,15 +23,13 @@ enum Interruption {
 
 /// Plays the scenes of fills, and returns each with a description of its failure.
 pub fn play_fills(mutant: Option<&'static Mutant>) -> Vec<(&'static str, Outcome)> {
-    // With this seed, the first and the third process run the old scripts.
-    let fleet = Fleet { old_release: Some(Release::V2_3_0), ..Fleet::default() };
-    let plan = Plan { fleet, has_fixed_latency: true, ..quiet_plan(FaultMix::Quorum, mutant) };
+    let plan = Plan { has_fixed_latency: true, ..quiet_plan(FaultMix::Quorum, mutant) };
     let mut outcomes = vec![
         ("a contested lock keeps its bare majority", play(plan.clone(), fills_after_a_rival)),
         ("a lock that needs no fill sends requests", play(plan.clone(), stays_silent)),
     ];
-    use Interruption::{Adoption, ForcedRelease, Release as OwnRelease, Shortening};
-    for interruption in [OwnRelease, ForcedRelease, Adoption, Shortening] {
+    use Interruption::{Adoption, ForcedRelease, Release, Shortening};
+    for interruption in [Release, ForcedRelease, Adoption, Shortening] {
         // A round trip takes 2 ms, so this meets every step of the first fill.
         for after in (46..76).step_by(2) {
             let outcome = play(plan.clone(), |it| is_overtaken(it, interruption, ms(after)));

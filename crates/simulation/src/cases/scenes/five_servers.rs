@@ -5,7 +5,7 @@ use super::{both, quiet_plan};
 use crate::clients::env::pause;
 use crate::clients::worker::Worker;
 use crate::mutant::Mutant;
-use crate::plan::{FaultMix, Fleet, Plan, Release};
+use crate::plan::{FaultMix, Fleet, Plan};
 use crate::run::{Outcome, play};
 use crate::time::ms;
 use crate::world::World;
@@ -20,28 +20,19 @@ const RIVAL: usize = 1;
 /// The clients of a scene with five servers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FiveServers {
-    /// Chooses the clocks, the latencies, and which client has the scripts of 2.3.
+    /// Chooses the clocks and the latencies.
     pub seed: u64,
     /// Whether the rival has no `acknowledged_by`.
     pub has_plain_rival: bool,
-    /// Whether either the holder or the rival has the scripts of 2.3.
-    pub has_old_client: bool,
     pub mutant: Option<&'static Mutant>,
 }
 
 impl FiveServers {
     fn plan(self) -> Plan {
-        let fleet = Fleet {
-            old_release: self.has_old_client.then_some(Release::V2_3_0),
-            plain_process: self.has_plain_rival.then_some(RIVAL),
-            ..Fleet::default()
-        };
+        let fleet =
+            Fleet { plain_process: self.has_plain_rival.then_some(RIVAL), ..Fleet::default() };
         let quiet = quiet_plan(FaultMix::Failovers, self.mutant);
         Plan { seed: self.seed, replicas: 4, acknowledged_by: 2, fleet, ..quiet }
-    }
-
-    pub fn has_old_rival(self) -> bool {
-        self.plan().release_of(RIVAL).is_some()
     }
 
     /// A replica stays with the replaced primary, and is promoted in a second failover.

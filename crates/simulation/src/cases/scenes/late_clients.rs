@@ -75,7 +75,7 @@ fn cut_off(world: &mut World, process: usize) {
 }
 
 /// The holder takes a whole lease on the old primary as late as it can: when the first client
-/// comes, or when the old primary is demoted. Like a client of 2.0, it confirms no primary. With
+/// comes, or when the old primary is demoted. It confirms no primary. With
 /// `acknowledged_by`, the replica stays on the old primary until then.
 async fn first_client_comes([holder, late, idle]: [Worker; 3], after: Duration) {
     holder.with(|world| world.processes[holder.env.process].skips_confirmation = true);

@@ -1,7 +1,6 @@
-//! Cases about a run of `once` whose start the server has lost. The other hosts have version 2.4.
+//! Cases about a run of `once` whose start the server has lost.
 
 use super::{Case, ScriptFixture};
-use crate::plan::Release;
 use crate::world::message::{Call, value};
 use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::{BeginReply, BegunRun, Command, DuePeriod, Request, Script, Turn};
@@ -21,7 +20,7 @@ const LATER: u64 = 3_000;
 
 impl ScriptFixture {
     /// Ends the second attempt of "first" with `exit_code`, while the server has this `record` of
-    /// another host: its period, attempt and exit code. Returns what a client of 2.4 then reads.
+    /// another host: its period, attempt and exit code. Returns what the last release reads.
     fn ends_run_over(&mut self, record: Option<(u64, u32, u8)>, exit_code: u8) -> BeginReply {
         let last = self.keys.last().to_vec();
         self.send(match record {
@@ -38,7 +37,7 @@ impl ScriptFixture {
         let command = Command::OnceBegin { token, label, due: DUE, tries: 3, retry_delay };
         let request = Request { keys: self.keys.clone(), command };
         let read = Call::Script { script: Script::OnceBegin, mode: CallMode::InFull, request };
-        let reply = value(self.server.run_old(Release::V2_4_0, &read));
+        let reply = value(self.server.run_released(&read));
         reply.and_then(|it| BeginReply::parse(&it)).expect("the script answers")
     }
 }

@@ -3,7 +3,7 @@
 use super::{Bench, By, SECOND, START, locks_in_every_state, value};
 use redismutex_core::Fence;
 use redismutex_core::protocol::{Batch, Command, Gate, Push, Request, Script, Value};
-use redismutex_testkit::Release;
+use redismutex_testkit::released_script;
 use std::time::Duration;
 
 const AHEAD: u64 = START + 5 * SECOND;
@@ -63,15 +63,13 @@ fn release_goes_on_if_the_record_cannot_be_raised() {
 
 #[test]
 fn released_scripts_go_on_from_a_raised_record() {
-    for old in Release::since(Release::V2_0_0B) {
-        let mut bench = held();
-        bench.run(release("holder", AHEAD, false));
-        let script = bench.machine.load(&old.script("acquire.lua", false));
-        let keys = [b"key", bench.keys.queue(), bench.keys.seen(), bench.keys.grant()];
-        let args = ["old", "1000", " 3 old", "9000"].map(Vec::from);
-        let reply = bench.machine.run(script, &keys.map(Vec::from), &args);
-        assert_eq!(reply.int(), Some(AHEAD as i64 + 1), "{old:?}");
-    }
+    let mut bench = held();
+    bench.run(release("holder", AHEAD, false));
+    let script = bench.machine.load(&released_script("acquire.lua", false));
+    let keys = [b"key", bench.keys.queue(), bench.keys.seen(), bench.keys.grant()];
+    let args = ["old", "1000", " 3 old", "9000"].map(Vec::from);
+    let reply = bench.machine.run(script, &keys.map(Vec::from), &args);
+    assert_eq!(reply.int(), Some(AHEAD as i64 + 1));
 }
 
 #[test]

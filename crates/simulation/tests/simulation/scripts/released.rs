@@ -1,8 +1,8 @@
-//! The scripts of the locks give the replies, data and messages of 2.10.0, in generated states.
+//! In generated states, the scripts of the locks reply, store and publish as in the last release.
 
 use super::{SECOND, START};
 use redismutex_core::protocol::{Gate, assemble};
-use redismutex_testkit::{LoadedScript, Release, Reply, Rng, SimulatedServer};
+use redismutex_testkit::{LoadedScript, Reply, Rng, SimulatedServer, released_script};
 use std::collections::BTreeMap;
 
 const PROTOCOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../redismutex-core/src/protocol");
@@ -156,7 +156,7 @@ fn disturb(server: &SimulatedServer, rng: &mut Rng, now: u64) {
     };
 }
 
-/// The first difference from 2.10.0 of today's scripts, after `edit`.
+/// The first difference from the last release of today's scripts, after `edit`.
 fn difference(edit: impl Fn(String) -> String) -> Option<String> {
     let (mut old, mut new) = (SimulatedServer::new(), SimulatedServer::new());
     let mut load = |file: &str, gate| -> [LoadedScript; 2] {
@@ -166,7 +166,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
         let name = ["kinds/", "mutex/", "once/", "failover/"]
             .iter()
             .fold(file, |it, folder| it.trim_start_matches(folder));
-        let released = Release::V2_10_0.script(&format!("{name}.lua"), gate != Gate::Off);
+        let released = released_script(&format!("{name}.lua"), gate != Gate::Off);
         [old.load(&released), new.load(&edit(assemble(&text, gate)))]
     };
     let scripts: Vec<_> =

@@ -1,8 +1,8 @@
-//! In generated states, `check_era.lua` replies and stores what its released versions do.
+//! In generated states, `check_era.lua` replies and stores what that of the last release does.
 
 use super::short_pause::LOADED_KEYS;
 use super::*;
-use redismutex_testkit::{Release, Rng};
+use redismutex_testkit::{Rng, released_script};
 
 const OTHER_ERAS: [&str; 2] = ["redismutex:{1}:era", "redismutex:{2}:era"];
 const NONE: &str = "0000000000000000000000000000000000000000";
@@ -11,13 +11,8 @@ fn state_count() -> u64 {
     std::env::var("STATES").map_or(20_000, |count| count.parse().unwrap())
 }
 
-/// The script of `release`, with each text of `edits` replaced.
-fn released_source(release: Release, edits: &[(&str, &str)]) -> String {
-    let script = MORE_INFO.to_owned() + &release.script("check_era.lua", true);
-    edits.iter().fold(script, |script, (old, new)| {
-        assert!(script.contains(old), "{release:?} has no `{old}`");
-        script.replace(old, new)
-    })
+fn released_source() -> String {
+    MORE_INFO.to_owned() + &released_script("check_era.lua", true)
 }
 
 fn generate(rng: &mut Rng) -> State {
@@ -68,23 +63,14 @@ fn generate(rng: &mut Rng) -> State {
     keys.fold(state, |state, (_, key, value)| state.key(key, value))
 }
 
-/// The deliberate differences from 2.1.0 in what these states store, as edits of its script.
-const CHANGES: [(&str, &str); 2] = [
-    ("2592000000", "34560000000"),
-    ("state ~= PAUSED or since ~= ARGV[10]", "state ~= PAUSED or since > ARGV[10]"),
-];
-
-/// No state has a dated promotion or an early pause, which 2.1.0 does not recognise.
 #[test]
-fn generated_states_are_decided_as_in_2_1() {
+fn generated_states_are_decided_as_in_the_last_release() {
     let mut machine = SimulatedServer::new();
-    let released = released_source(Release::V2_1_0, &CHANGES);
-    let unmarked = current_source().replace("if marks ~= '' then", "if false then");
-    let (released, current) = (machine.load(&released), machine.load(&unmarked));
+    let (released, current) = (machine.load(&released_source()), machine.load(&current_source()));
     for seed in 0..state_count() {
         let state = generate(&mut Rng::new(seed));
         let (expected, actual) = (state.run(&machine, released), state.run(&machine, current));
-        assert!(expected == actual, "{seed}: {state:#?}\n2.1: {expected:#?}\nnow: {actual:#?}");
+        assert!(expected == actual, "{seed}: {state:#?}\nthen: {expected:#?}\nnow: {actual:#?}");
     }
 }
 
@@ -148,9 +134,9 @@ fn generate_restart(rng: &mut Rng) -> State {
 }
 
 #[test]
-fn short_pauses_and_marks_are_decided_as_in_2_6() {
+fn short_pauses_and_marks_are_decided_as_in_the_last_release() {
     let mut machine = SimulatedServer::new();
-    let released = machine.load(&released_source(Release::V2_6_0, &[]));
+    let released = machine.load(&released_source());
     let current = machine.load(&current_source());
     let mut short_pauses = 0;
     let mut early_pauses = 0;
@@ -162,7 +148,7 @@ fn short_pauses_and_marks_are_decided_as_in_2_6() {
         };
         let expected = state.run(&machine, released);
         let actual = state.run(&machine, current);
-        assert!(expected == actual, "{seed}: {state:#?}\n2.6: {expected:#?}\nnow: {actual:#?}");
+        assert!(expected == actual, "{seed}: {state:#?}\nthen: {expected:#?}\nnow: {actual:#?}");
         let (reply, keys) = actual;
         // An early pause is reported as unconfirmed, but not stored so.
         let is_stored_as = |state| keys.iter().any(|it| it.starts_with(ERA) && it.contains(state));

@@ -204,17 +204,594 @@ if pause.short_end then
   return { facts.history, short_left, longest, pause.since, pause.state, lineage_record, left }
 end
 return { facts.history, left, longest, pause.since, pause.state, lineage_record }
---#file decide.lua unchanged
---#file era.lua unchanged
---#file era_record.lua unchanged
---#file facts.lua unchanged
---#file gate.lua unchanged
---#file inherit.lua unchanged
---#file lineage.lua unchanged
---#file marks.lua unchanged
---#file no_gate.lua unchanged
---#file preview.lua unchanged
---#file prove.lua unchanged
+--#file decide.lua
+-- decide.lua: the failover decision, without I/O. The first row that fits decides. Each is named
+-- here, and has its number in the table "The decision" of docs/internals/protocol.md.
+--
+-- The result is a pause { since, state } (see records.lua), with a `cause` if lineage.lua cannot
+-- know it. The head of facts.lua describes `facts`.
+
+--#include inherit.lua
+--#include lineage.lua
+
+-- `since`, or the start of `pause` if that is later: a pause under an older replication id goes on.
+local function not_before(pause, since)
+  local has_begun = pause and pause.state == BEGUN
+  if has_begun and pause.since > since then return pause.since end
+  return since
+end
+
+-- The pause `recorded`, after what has happened to the server's clock or to a slot's node.
+local function current_pause(recorded, facts)
+  local has_clock_gone_back = recorded.since > facts.now
+  if has_clock_gone_back then return { since = facts.now, state = recorded.state } end
+  return follow_node(recorded, facts)
+end
+
+-- Whether a later fact may still show that a pause is needed for what happened at `pause.since`.
+local function is_provisional(pause, facts)
+  if pause.state == UNCONFIRMED then return true end
+  return pause.state == PRISTINE and leases_left(pause.since, facts.longest, facts.now) > 0
+end
+
+-- The start of an unconfirmed pause, once enough replicas follow this server.
+local function confirmed_start(facts, lineage)
+  -- The lineage has kept the previous primary's pause, if the era record named that primary.
+  local knows_former_pause = lineage.former_run
+  local is_dated = facts.sole_since and facts.sole_since < facts.now
+  if not (knows_former_pause and is_dated) then return facts.now end
+  local former = { since = lineage.former_since, state = lineage.former_state }
+  return not_before(former, facts.sole_since)
+end
+
+-- The record names the server's replication id, and has the pause `recorded`.
+local function decide_in_same_history(facts, lineage, recorded)
+  local node, caller = facts.node, facts.caller
+  local pause = current_pause(recorded, facts)
+
+  -- Row 1, a final pause: it covers every lease that can be lost.
+  if not is_provisional(pause, facts) then return pause end
+
+  -- Row 2, the node's pause began after the slot arrived: the slot's grants may be lost too.
+  local has_node_paused = node and node.state == BEGUN
+  if has_node_paused and pause.since <= node.since then
+    return { since = node.since, state = BEGUN }
+  end
+
+  if pause.state == UNCONFIRMED then
+    -- Row 3, too few replicas follow: the previous primary may still get leases acknowledged.
+    if facts.needs_replicas and not facts.is_followed then return pause end
+    -- Row 4, enough follow: the previous primary has lost its majority.
+    return { since = confirmed_start(facts, lineage), state = BEGUN }
+  end
+
+  -- Row 5, pristine, but the caller has `acknowledged_by`: an unknown primary may still grant.
+  if facts.needs_replicas then
+    return { since = pause.since, state = UNCONFIRMED, cause = 'replicas' }
+  end
+
+  -- Row 6, pristine, but the caller knew an unrelated id: a new client reached an emptied server
+  -- first.
+  local knew_unrelated = caller.knew_other and not is_ancestor(lineage, caller.history)
+  if knew_unrelated then return { since = facts.now, state = BEGUN, cause = 'restart' } end
+
+  -- No fact speaks against the pristine pause yet.
+  return pause
+end
+
+-- Whether a server whose record lacks its replication id may have lost grants.
+local function may_have_forgotten(facts)
+  -- A slot has no `node` if the id has changed since its node was read.
+  local is_slot = facts.scope == 'slot' or facts.scope == 'home'
+  if is_slot then return true end
+  local is_earlier_id_recorded = facts.record or facts.earlier_since
+  if is_earlier_id_recorded then return true end
+  if not facts.caller.is_new then return true end
+  return facts.has_predecessor
+end
+
+-- The latest time at which a server can have granted a lock that this one has forgotten.
+local function last_lost_grant(facts)
+  local record = facts.record
+  -- Row 15, nothing dates that grant.
+  local since = facts.now
+  -- Row 13, a mere restart: nothing was granted while the server was down.
+  if facts.is_restart then since = facts.started end
+  -- Row 14, a promotion that the caller can date.
+  local follows_record = record and record.history == facts.previous
+  if follows_record and facts.sole_since then since = facts.sole_since end
+
+  -- Neither date holds in these three cases.
+  local is_from_paused_server = facts.node
+  local is_lost_without_restart = facts.caller.knew_this
+  local was_unconfirmed = record and record.state == UNCONFIRMED
+  if is_from_paused_server or is_lost_without_restart or was_unconfirmed then since = facts.now end
+
+  -- An earlier pause may be unfinished, in this record or in that of another slot.
+  since = not_before(record, since)
+  if facts.earlier_since and facts.earlier_since > since then since = facts.earlier_since end
+  return since
+end
+
+local function decide(facts, lineage, is_same_primary)
+  local record = facts.record
+
+  -- Rows 1 to 6, the replication id is unchanged.
+  if record and record.history == facts.history then
+    return decide_in_same_history(facts, lineage, record)
+  end
+
+  -- Row 7, the same primary has only got a new id: no write is lost, so its pause goes on.
+  if is_same_primary then
+    return decide_in_same_history(facts, lineage, carried_over(record, facts.longest, facts.now))
+  end
+
+  -- Rows 8 to 10, a slot takes its node's pause, unless it came from a server in its own.
+  if facts.node then
+    local was_here = record
+      and (record.history == facts.previous or is_ancestor(lineage, record.history))
+    local inherited = pause_from_node(facts, was_here)
+    if inherited then return inherited end
+  end
+
+  -- Row 11, the caller has `acknowledged_by`: the pause waits for replicas, as in row 3.
+  if facts.needs_replicas then return { since = facts.now, state = UNCONFIRMED } end
+
+  -- Rows 13 to 15, grants may be lost. Otherwise row 12, a new server, which needs no pause.
+  local state = may_have_forgotten(facts) and BEGUN or PRISTINE
+  return { since = last_lost_grant(facts), state = state }
+end
+--#file era.lua
+-- era.lua: whether this server may have forgotten grants. After a failover it grants no new lock
+-- until every lease that it may have forgotten has ended; valid holders restore their locks
+-- meanwhile (check_era.lua, restore.lua).
+--
+-- KEYS[5] era    the era record (see era_record.lua)
+-- KEYS[6] shown  "<history> <since>" of the pause in which a valid holder has restored this lock,
+--                which proves that no other client holds it
+
+--#include era_record.lua
+--#include role.lua
+
+-- Returns the rest of the pause in ms, its name in `shown`, and the record's replication id. The
+-- first is nil if that id is not the server's. The script compares the ids itself, because the
+-- client may not know of the last failover yet.
+local function server_pause(key, now_us)
+  local info, failure = read_replication()
+  if failure then return nil, nil, nil, failure end
+  local era = redis.pcall('GET', key)
+  local history, over, since, longest, state = parse_era(type(era) == 'string' and era or '')
+  local is_current = (history and string.find(info, 'master_replid:' .. history, 1, true))
+    -- Trust the record if this user may not run INFO, or the server has no id (Kvrocks).
+    or not string.find(info, 'master_replid:', 1, true)
+  if not is_current then return end
+  if not history or now_us >= over then return 0, nil, history or '' end
+  -- If the clock was set back to before `since`, the client has to run check_era.lua.
+  if now_us < since then return end
+  local left, pause = math.ceil((over - now_us) / 1000), history .. ' ' .. since
+  -- In state 0 the pause has not begun, and a restore must not end it: until replicas follow this
+  -- server, the previous primary may still grant a lock that its holder releases here.
+  if state == '0' then left, pause = tonumber(longest), nil end
+  return left, pause, history
+end
+--#file era_record.lua
+-- era_record.lua: the format of the era record. No other part parses it.
+--
+-- "<history> <over> <since> <longest lease in ms> <state>". <history> is a replication id. The
+-- pause lasts from <since> to <over>, in us of server time. State 0: too few replicas have
+-- confirmed that id; 1: the pause has begun; 2: no client knew an earlier id, so there is no pause.
+
+-- The five fields as text, or nil if `text` is no era record.
+local function parse_era(text)
+  return string.match(text, '^(%x+) (%d+) (%d+) (%d+) ([012])$')
+end
+--#file facts.lua
+-- facts.lua: reads all that check_era.lua needs to decide. Times are in us of the server's clock.
+--
+--   now, scope       the server's time, and the argument `scope`
+--   history          master_replid; nil if scripts get none, and then most facts are missing
+--   previous         master_replid2
+--   has_predecessor  whether `previous` is set, as it is after a promotion
+--   record           the era record, or nil
+--   longest          the length of the pause in ms: the greater of the record's and the caller's
+--   caller           { history, is_new, knew_this, knew_other, name, longest }: what the client saw
+--                    last. `longest` is set only if the client lengthens the pause
+--   needs_replicas   whether replicas must follow this server before its pause begins
+--   is_followed      whether they do
+--   replicas         the caller's `acknowledged_by`
+--   linked_since     since when all replicas have been connected, as far as the caller knows
+--   marks            the marks of the server's pauses (see marks.lua)
+--   sole_since       since when the previous primary cannot have granted, if the caller knows that
+--   node             in a cluster, the node's pause if another slot's record has it. If the caller
+--                    passed it, also { is_passed, ancestors, lifted }
+--   own_pause        the slot's own pause, if the one in `record` is inherited from `node`
+--   earlier_since    in a cluster, the latest start of a pause in other slots' records with an
+--                    older replication id; '' if those have no pause
+--   is_lock_slot    whether the key is a slot's that stores nothing about its node
+--   lineage          the lineage record as stored
+--   run, bytes_read  run_id, and total_net_repl_input_bytes
+--   has_evicted, has_flushed   whether the statistics show that data was lost in this way
+--   started          the latest time at which the server's process can have started
+--   is_restart       whether `history` surely comes from a restart, and not from a failover
+
+--#include records.lua
+
+local NO_HISTORY = string.rep('0', 40)
+
+local function info_section(section)
+  local text = redis.pcall('INFO', section)
+  return type(text) == 'string' and text or ''
+end
+
+-- If the slot that stores a node's record has just arrived, the node's pause is recorded in another
+-- slot. Such `keys` cannot be declared in KEYS; if the server refuses them, they count as absent.
+-- Returns the facts `node` and `earlier_since`.
+local function search_former_homes(keys, facts)
+  local node, earlier_since
+  for key in string.gmatch(keys, '%S+') do
+    local other = read_era(key)
+    if other and other.history == facts.history then
+      local counts = other.state == BEGUN
+        or (other.state == PRISTINE and facts.caller.is_new and not facts.needs_replicas)
+      if counts and other.since <= facts.now then
+        node = other
+        if other.state == BEGUN then break end
+      end
+    elseif other then
+      local began = other.state == PRISTINE and '' or other.state == BEGUN and other.since or facts.now
+      if began >= (earlier_since or '') then earlier_since = began end
+    end
+  end
+  return node, earlier_since
+end
+
+-- The server must show no sign of replicas, because a promoted server clears `master_replid2` when
+-- its first one attaches.
+local function is_restart(facts, replication)
+  -- In a replicated service, a replica may restart as the primary without any sign of a failover.
+  if facts.scope == 'service' then return false end
+  local no_replicas = { 'connected_slaves:0\r', 'repl_backlog_active:0\r', 'master_replid2:' .. NO_HISTORY }
+  for _, word in ipairs(no_replicas) do
+    if not string.find(replication, word, 1, true) then return false end
+  end
+  return true
+end
+
+-- `given` comes from call.lua, and `replication` is the reply to INFO replication.
+local function gather_facts(key, given, replication, now)
+  local known, scope = given.known, given.scope
+  local history = string.match(replication, 'master_replid:(%x+)')
+  local record = read_era(key)
+  local facts = { now = now, scope = scope, history = history, record = record }
+  local recorded = record and record.longest or 0
+  facts.longest = math.max(recorded, tonumber(given.longest))
+  if not history then return facts end
+
+  facts.previous = string.match(replication, 'master_replid2:(%x+)') or NO_HISTORY
+  facts.has_predecessor = facts.previous ~= NO_HISTORY
+  facts.needs_replicas = given.followed ~= '-'
+  facts.is_followed = given.followed == history
+  facts.replicas = given.replicas
+  facts.linked_since = digits(now - given.linked_ms * 1000)
+  facts.caller = {
+    history = string.match(known, '^%x+'),
+    is_new = known == '',
+    knew_this = known == history,
+    knew_other = known ~= '' and known ~= history,
+    name = given.name,
+    longest = facts.longest > recorded and given.longest or nil,
+  }
+
+  if given.dated_history == history then facts.sole_since = digits(now - given.sole_for_ms * 1000) end
+
+  local is_recorded = record and record.history == history
+  if given.node_history == history then
+    facts.node = given.node
+    facts.is_lock_slot = scope == 'slot'
+  else
+    facts.lineage = read_lineage(key)
+    if scope == 'shard' and not is_recorded and not facts.caller.knew_this then
+      facts.node, facts.earlier_since = search_former_homes(given.former_homes, facts)
+    end
+  end
+  facts.marks = string.match((facts.lineage or facts.node).ancestors or '', '!.*;') or ''
+  if facts.node and record and record.state ~= PRISTINE then facts.own_pause = read_inherited(key, record) end
+  -- Every slot of a cluster gets here once an hour, so it reads no more INFO than it needs.
+  if facts.is_lock_slot and (is_recorded or not record) then return facts end
+
+  local server, stats = info_section('server'), info_section('stats')
+  facts.run = string.match(server, 'run_id:(%x+)')
+  facts.bytes_read = string.match(stats, 'total_net_repl_input_bytes:(%d+)')
+  if is_recorded then return facts end
+
+  facts.has_evicted = string.find(stats, 'evicted_keys:[1-9]')
+  -- A flush deletes the records too, so a new client finds its only trace in the statistics.
+  facts.has_flushed = string.find(info_section('commandstats'), 'cmdstat_flush%a+:calls=[1-9]')
+  -- The uptime may be rounded up.
+  local seconds = string.match(server, 'uptime_in_seconds:(%d+)')
+  facts.started = digits(now - math.max(0, (seconds or 0) - 1) * 1000000)
+  facts.is_restart = is_restart(facts, replication)
+  return facts
+end
+--#file gate.lua
+-- gate.lua: the check before a grant. A script for a server that cannot have forgotten grants gets
+-- no_gate.lua instead.
+
+--#include era.lua
+
+-- During the failover pause, returns the ms for which this lock must not be granted.
+local function read_pause(now_us)
+  local left, pause, _, failure = server_pause(KEYS[5], now_us)
+  if not left then
+    return nil, failure
+      or redis.error_reply('SETTLING no client has checked yet whether this server may have forgotten grants')
+  end
+  if left > 0 and not (pause and redis.pcall('GET', KEYS[6]) == pause) then return left end
+end
+--#file inherit.lua
+-- inherit.lua: how a cluster slot takes over its node's failover pause, and drops it again when a
+-- proof has ended it. No I/O.
+--
+-- Three pauses meet here, each a table { since, state } (see records.lua):
+--   node      the pause of the node that has the slot
+--   own       the pause that the slot would have without its node's
+--   recorded  the pause in the slot's era record: its own, or one that it has inherited
+
+--#include records.lua
+
+-- A pause of another server is over after this many times its length, because that server has
+-- another clock.
+local FOREIGN_PAUSE_FACTOR = 2
+
+-- `pause` as the slot's. If it is the node's, its field `replaces` keeps `own`, which is nil if the
+-- slot had no pause of its own.
+local function inherit(pause, own, node)
+  local taken = { since = pause.since, state = pause.state }
+  local is_inherited = pause.since == node.since
+  if is_inherited then taken.replaces = own or { since = pause.since, state = PRISTINE } end
+  return taken
+end
+
+-- Whether the slot's own pause began after the node's, as when the slot has come from a paused
+-- server.
+local function is_own_later(own, node)
+  if own.state == PRISTINE then return false end
+  -- The node's pause has yet to begin.
+  if node.state == UNCONFIRMED then return false end
+  return node.state == PRISTINE or own.since > node.since
+end
+
+local function later_pause(own, node, now)
+  if not is_own_later(own, node) then return { since = node.since, state = node.state } end
+  local has_clock_gone_back = own.since > now
+  return { since = has_clock_gone_back and now or own.since, state = own.state }
+end
+
+-- The slot's pause, after what has happened to the node's pause that `recorded` may stand for.
+local function follow_node(recorded, facts)
+  local node, own = facts.node, facts.own_pause
+  local is_inherited = node and node.is_passed and own
+  if not is_inherited then return recorded end
+  if recorded.state == UNCONFIRMED then
+    -- The slot waits for replicas only because its node did. Once the node's pause has begun, the
+    -- slot inherits it, so that a proof ends both. A `node` from before that wait changes nothing.
+    local is_stale = node.since < recorded.since and node.lifted < recorded.since
+    if node.state == UNCONFIRMED or is_stale then return recorded end
+    return inherit(later_pause(own, node, facts.now), own, node)
+  end
+  -- The node's start may have moved forward since the slot inherited it (see marks.lua).
+  local is_lifted = recorded.since <= node.lifted
+  if is_lifted then return later_pause(own, node, facts.now) end
+  return recorded
+end
+
+-- The pause of a slot whose record has another replication id than its node, or nil if the slot
+-- came from a server in its pause. `was_here`: the id is one that this node had before.
+local function pause_from_node(facts, was_here)
+  local recorded, node = facts.record, facts.node
+  if not recorded then return inherit(node, nil, node) end
+  if was_here then
+    -- The node's pause covers a wait for replicas that the slot had only inherited.
+    local is_inherited_wait = recorded.state == UNCONFIRMED and facts.own_pause
+    local own = is_inherited_wait and facts.own_pause or recorded
+    return inherit(later_pause(own, node, facts.now), own, node)
+  end
+  local foreign_pause_us = FOREIGN_PAUSE_FACTOR * facts.longest * US_PER_MS
+  local is_over = recorded.state == BEGUN and facts.now - recorded.since > foreign_pause_us
+  if recorded.state == PRISTINE or is_over then
+    -- Either the slot came with all its locks, or this node has restarted with old data. To cover
+    -- the restart, the slot takes the node's pause, or else one that began at the node's start.
+    if node.state ~= PRISTINE then return inherit(node, nil, node) end
+    return inherit({ since = facts.started, state = BEGUN }, nil, node)
+  end
+end
+--#file lineage.lua
+-- lineage.lua: computes a server's next lineage record (see records.lua) from the facts. No I/O.
+
+--#include records.lua
+
+local MAX_ANCESTORS = 8
+
+-- Whether the server had the replication id `id` before, and has kept that history's data.
+local function is_ancestor(lineage, id)
+  return id ~= nil and #id == 40 and string.find(lineage.ancestors or '', id, 1, true) ~= nil
+end
+
+-- `ancestors` with the byte counts of the previous primary and of this one, for proof.rs. A primary
+-- reads no replication stream, so its count holds for as long as its replication id.
+local function with_counts(ancestors, facts)
+  local items = { string.match(ancestors, '^%x[%x,]*%x') }
+  items[#items + 1] = string.match(ancestors, '#' .. string.sub(facts.previous, -16) .. '=%d+;')
+  items[#items + 1] = facts.bytes_read and '#' .. string.sub(facts.history, -16) .. '=' .. facts.bytes_read .. ';'
+  return items[1] and table.concat(items, ',')
+end
+
+-- Why the era record does not name the server's replication id, for the operator.
+local function cause_of(facts, stored)
+  local seen = facts.caller.history
+  local is_blank = not (facts.record or stored.history or seen or facts.node or facts.earlier_since)
+  if is_blank and facts.has_flushed then return 'flush' end
+  if not facts.record and (seen == facts.history or stored.history == facts.history) then
+    -- A flush would not have spared the lineage record.
+    local may_be_flush = not stored.history and facts.has_flushed
+    return not may_be_flush and facts.has_evicted and 'eviction' or 'flush'
+  end
+  if facts.has_predecessor and facts.scope ~= 'server' then return 'failover' end
+  return (facts.record or not facts.caller.is_new or facts.has_predecessor) and 'restart' or 'replicas'
+end
+
+-- The lineage under a new replication id. `stored` is the one under the former id.
+local function succeed(stored, facts, is_same_process)
+  local lineage, record = { longest = stored.longest, setter = stored.setter }, facts.record
+  if not (is_same_process or stored.history == facts.previous) then return lineage end
+  local all = stored.history .. (stored.ancestors and ',' .. stored.ancestors or '')
+  local ids, counts = string.match(all, '^([%x,]*%x)(.*)$')
+  lineage.ancestors = string.sub(ids, 1, 41 * MAX_ANCESTORS - 1) .. counts
+  -- If an older client has replaced the era record, the previous pause is no longer known.
+  if record and record.history == stored.history and record.state ~= UNCONFIRMED and not facts.node then
+    lineage.former_run, lineage.former_since, lineage.former_state = stored.run, record.since, record.state
+  end
+  return lineage
+end
+
+-- Returns the lineage, and whether the same primary has only got a new id, which loses no write.
+local function next_lineage(facts)
+  local stored, caller = facts.lineage or { ancestors = facts.node.ancestors }, facts.caller
+  if facts.is_lock_slot then return stored, false end
+  local is_new_id = not facts.record or facts.record.history ~= facts.history
+  -- A primary gets a new id, and no previous one, when its first replica attaches or when it frees
+  -- its backlog. A primary that was a replica in between has a previous id.
+  local is_same_process = facts.run and stored.run == facts.run and not facts.has_predecessor
+  local cause = is_new_id and cause_of(facts, stored)
+
+  local lineage = stored
+  if facts.lineage and stored.history ~= facts.history then
+    lineage = succeed(stored, facts, is_same_process)
+  elseif is_new_id then
+    lineage.former_run = nil
+  end
+  -- A client that knew an unrelated id may have been at a second successor of the previous primary.
+  -- That server's grants are not here, so nothing can be proved.
+  if caller.history and caller.history ~= facts.history and not is_ancestor(lineage, caller.history) then
+    lineage.former_run = nil
+  end
+  local is_same_primary = is_new_id and is_same_process and lineage.former_run ~= nil
+  if is_same_primary then lineage.former_run, cause = nil, nil end
+
+  lineage.ancestors = with_counts(lineage.ancestors or '', facts)
+  lineage.history, lineage.run, lineage.cause = facts.history, facts.run, cause or lineage.cause
+  if caller.longest then lineage.longest, lineage.setter = caller.longest, caller.name end
+  return lineage, is_same_primary
+end
+--#file marks.lua
+-- marks.lua: keeps a client with a lower `acknowledged_by` from ending another client's pause too
+-- soon. No I/O. The numbers are the rows of the table in docs/internals/protocol.md.
+--
+-- The mark "!<since>=<replicas>;" names the `acknowledged_by` of the client that chose the start of
+-- a pause. The pause is early for a caller that needs more replicas, because those may have gone on
+-- acknowledging leases at the previous primary.
+
+--#include records.lua
+--#include inherit.lua
+
+local MAX_MARKS = 8
+
+-- A pause without a mark is early for nobody, so that an operator's `pause --end` holds.
+local function mark_of(marks, since, default)
+  return tonumber(string.match(marks, '!' .. since .. '=(%d+);') or default or math.huge)
+end
+
+local function with_mark(marks, since, replicas)
+  local all = { '!' .. since .. '=' .. digits(replicas) .. ';' }
+  for mark, start in string.gmatch(marks, '(!(%d+)=%d+;)') do
+    if start ~= since and #all < MAX_MARKS then all[#all + 1] = mark end
+  end
+  return table.concat(all)
+end
+
+-- The marks, with the caller's if it has just chosen the start of the server's `pause`.
+local function mark_start(facts, pause, is_same_primary)
+  local record, marks = facts.record, facts.marks
+  if facts.node or pause.state == UNCONFIRMED then return marks end
+  local had_begun = record and record.state ~= UNCONFIRMED and (record.history == facts.history or is_same_primary)
+  if not had_begun then return with_mark(marks, pause.since, facts.replicas) end
+  if pause.since == record.since then return marks end
+  return with_mark(marks, pause.since, math.min(facts.replicas, mark_of(marks, record.since)))
+end
+
+-- Returns the pause and the marks to store, and whether the caller must still wait for replicas.
+-- That wait is not stored, or one missing replica would stop the clients that need none.
+local function move_early_pause(facts, pause, marks)
+  if pause.state == UNCONFIRMED or mark_of(marks, pause.since) >= facts.replicas then return pause, marks end
+  if facts.is_lock_slot then -- 16
+    local node = facts.node
+    if node.state == UNCONFIRMED then return pause, marks, true end
+    if node.since > pause.since then pause = inherit(node, pause.replaces or facts.own_pause or pause, node) end
+    return pause, marks
+  end
+  if not facts.is_followed then return pause, marks, true end -- 17
+  if facts.linked_since > pause.since then pause = { since = facts.linked_since, state = BEGUN } end -- 18
+  return pause, with_mark(marks, pause.since, facts.replicas)
+end
+
+-- Puts `marks` into `lineage`. A proof would bring back the previous primary's pause, so there
+-- must be none if that pause is early.
+local function record_marks(lineage, marks, replicas)
+  if lineage.former_run and mark_of(marks, lineage.former_since) < replicas then lineage.former_run = nil end
+  if marks ~= '' then lineage.ancestors = (lineage.ancestors and lineage.ancestors .. ',' or '') .. marks end
+end
+--#file no_gate.lua
+-- no_gate.lua: stands in for gate.lua.
+
+local function read_pause() end
+--#file preview.lua
+-- preview.lua: replies as check_era.lua would, and changes nothing. It has the same KEYS and ARGV.
+
+local READS = { GET = true, INFO = true, TIME = true }
+local function only_reads(run)
+  return function(command, ...) if READS[command] then return run(command, ...) end end
+end
+-- Hides the server's `redis` from the code below.
+local redis = { call = only_reads(redis.call), pcall = only_reads(redis.pcall), error_reply = redis.error_reply }
+--#script check_era.lua
+--#file prove.lua
+-- prove.lua: ends the failover pause, after the client has checked at the previous primary that
+-- this server has all its writes.
+--
+-- KEYS[1] era      the server's era record (see era_record.lua and records.lua)
+-- ARGV[1] history  the replication id that was checked
+-- ARGV[2] run      the run_id of the previous primary
+-- ARGV[3] found    how many replicas have both replication ids, including the previous primary
+-- ARGV[4] replicas the client's `acknowledged_by`
+-- returns 1 the pause is ended, 0 the records no longer wait for this proof, -1 too few replicas
+
+--#include role.lua
+--#include clock.lua
+--#include records.lua
+--#include marks.lua
+
+local info, refusal = read_replication()
+if refusal then return refusal end
+local now_us, failure = read_clock()
+if failure then return failure end
+local key, history = KEYS[1], ARGV[1]
+local record, lineage = read_era(key), read_lineage(key)
+-- Another failover may have happened since the check.
+if not string.find(info, 'master_replid:' .. history, 1, true) then return 0 end
+if not record or record.history ~= history or record.state ~= BEGUN then return 0 end
+if lineage.history ~= history or lineage.former_run ~= ARGV[2] then return 0 end
+
+-- The replicas that were not found may have acknowledged leases of another primary in between. The
+-- proof ends the pause for all clients, so it must satisfy those that left the marks too.
+local marks = lineage.ancestors or ''
+local marked = math.max(mark_of(marks, record.since, 0), mark_of(marks, lineage.former_since, 0))
+if tonumber(ARGV[3]) < math.max(tonumber(ARGV[4]), marked) then return -1 end
+
+lineage.former_run, lineage.lifted = nil, record.since
+local former = { since = lineage.former_since, state = lineage.former_state }
+write_era(key, history, carried_over(former, record.longest, now_us), record.longest, KEPT_MS)
+write_lineage(key, lineage)
+return 1
 --#file records.lua
 -- records.lua: reads and writes an era record (see era_record.lua), and the two records beside it.
 -- A pause is a table { since, state }, with the field `short_end` if it ends early (see
@@ -241,6 +818,7 @@ return { facts.history, left, longest, pause.since, pause.state, lineage_record 
 
 --#include era_record.lua
 
+local US_PER_MS = 1000
 -- 400 days, so that even a yearly job finds the records, and begins no pause.
 local KEPT_MS = 34560000000
 -- The pause waits for replicas, has begun, or is not needed because no grant is known to be lost.
@@ -270,7 +848,7 @@ local function write_era(key, history, pause, longest, record_ttl)
   if pause.state == UNCONFIRMED then
     over = string.rep('9', 16)
   elseif pause.state == BEGUN then
-    over = pause.short_end or digits(pause.since + (longest + 1) * 1000)
+    over = pause.short_end or digits(pause.since + (longest + 1) * US_PER_MS)
   end
   local record = table.concat({ history, over, pause.since, digits(longest), pause.state }, ' ')
   -- A server at maxmemory accepts SET only from a script that has already written.
@@ -310,7 +888,7 @@ end
 
 -- The ms until the longest lease, counted from `since`, has ended.
 local function leases_left(since, longest, now)
-  return math.max(0, math.floor((since - now) / 1000) + longest + 1)
+  return math.max(0, math.floor((since - now) / US_PER_MS) + longest + 1)
 end
 
 -- The ms for which `pause` still keeps free locks from being granted.
@@ -324,7 +902,7 @@ end
 -- makes a slot from another server pause.
 local function carried_over(pause, longest, now)
   local since = pause.since > now and now or pause.since
-  return { since = since, state = now - since > 1000 * (longest + 1) and BEGUN or pause.state }
+  return { since = since, state = now - since > (longest + 1) * US_PER_MS and BEGUN or pause.state }
 end
 --#file restore.lua
 -- restore.lua: a valid holder restores its lock during the failover pause. In a quorum the script
@@ -408,37 +986,45 @@ return 1
 --
 -- Only <over> of the era record changes. <since> and <longest> stay those of the full pause, so a
 -- caller that does not ask for the short pause writes the full one again, as older clients do.
--- The numbers are the rows of the table in docs/internals/protocol.md.
+-- This is rows 20 to 28 of the table in docs/internals/protocol.md.
+--
+-- The times of a record and fences are us of the server's clock. Leases and <longest> are ms.
 
 --#include facts.lua
 
+local US_PER_S = 1000000
 local SHORT_PAUSE_US = '$SHORT_PAUSE_US'
 -- No default lease is longer, so a server of this age has lost none that still runs.
-local OLD_SERVER_US = 60000000
+local OLD_SERVER_US = 60 * US_PER_S
+-- In place of the end of a short pause.
+local FULL_PAUSE = nil
 
--- The ms until the lease of `write` ends, or 0 if its token does not hold the lock.
-local function lease_left(write, now)
+-- The rest of the lease of `write`, or 0 if its token does not hold the lock.
+local function lease_left_ms(write, now_ms)
   local holder = get(write.lock_key)
   if holder == write.token then return redis.call('PTTL', write.lock_key) end
-  local ends = string.find(holder, '^~group:') and redis.pcall('ZSCORE', write.shares_key, write.token)
-  return type(ends) == 'string' and ends - now / 1000 or 0
+  local end_ms = string.find(holder, '^~group:') and redis.pcall('ZSCORE', write.shares_key, write.token)
+  return type(end_ms) == 'string' and end_ms - now_ms or 0
 end
 
--- Whether the lease of `write` lacks its last extension. It also looks too short if this request
--- has waited, which only its end on the server's clock tells apart. A greater gap than the short
--- pause may be a jump of that clock.
-local function lacks_extension(write, now)
+-- Whether the lease of `write` lacks its last extension.
+local function lacks_extension(write, now_ms)
   if write.needed_ms == 0 then return false end
-  local left = lease_left(write, now)
-  local gap = write.needed_ms - left
-  if gap <= 0 then return false end
-  return not write.needed_end or now / 1000 + left < write.needed_end or gap * 1000 > SHORT_PAUSE_US
+  local left_ms = lease_left_ms(write, now_ms)
+  local gap_ms = write.needed_ms - left_ms
+  if gap_ms <= 0 then return false end
+  -- A lease also looks too short if this request has waited. Only its end on the server's clock
+  -- tells the two apart.
+  if not write.needed_end then return true end
+  local may_be_clock_jump = gap_ms * US_PER_MS > SHORT_PAUSE_US
+  return now_ms + left_ms < write.needed_end or may_be_clock_jump
 end
 
-local function has_lost_write(writes, now)
+local function has_lost_write(writes, now_us)
   if not writes[1] then return false end
-  local uptime = string.match(info_section('server'), 'uptime_in_seconds:(%d+)') or now
-  local before_start = now - (uptime + 1) * 1000000
+  -- Without an uptime, no record counts as written before the start.
+  local uptime_s = string.match(info_section('server'), 'uptime_in_seconds:(%d+)') or now_us
+  local before_start_us = now_us - (uptime_s + 1) * US_PER_S
   local newest_kept = 0
   for _, write in ipairs(writes) do
     local fence = write.fence
@@ -447,8 +1033,9 @@ local function has_lost_write(writes, now)
     -- A file has all writes up to some point, so a grant that it has kept vouches for earlier ones.
     -- Their records may be gone because another client has released the lock by its token.
     if is_lower and fence > newest_kept then return true end
-    if recorded and (recorded == fence or recorded < before_start) then newest_kept = math.max(newest_kept, recorded) end
-    if lacks_extension(write, now) then return true end
+    local is_from_file = recorded and (recorded == fence or recorded < before_start_us)
+    if is_from_file then newest_kept = math.max(newest_kept, recorded) end
+    if lacks_extension(write, now_us / US_PER_MS) then return true end
   end
   return false
 end
@@ -465,40 +1052,75 @@ local function has_reloaded(facts)
 end
 
 -- A short pause ends before the longest lease does, which is how the record shows that it is short.
-local function latest_end(since, longest) return since + longest * 1000 - 1 end
+local function latest_end_us(since_us, longest_ms) return since_us + longest_ms * US_PER_MS - 1 end
 
--- The end of a short pause that another call has recorded, or nil if that pause is full.
-local function recorded_end(record, pause, now)
-  local latest = latest_end(record.since, record.longest)
-  if record.state ~= BEGUN or record.since ~= pause.since or record.over > latest then return end -- 22
-  if record.over < latest then return record.over end -- 23
-  -- The short leases of earlier callers have cut the pause, so it begins again.
-  return now + SHORT_PAUSE_US -- 24
+-- The end of the pause that another call has recorded.
+local function recorded_end_us(record, pause, now_us)
+  local latest_us = latest_end_us(record.since, record.longest)
+  local has_new_start = record.state ~= BEGUN or record.since ~= pause.since
+  -- No client shortens another's pause.
+  if has_new_start or record.over > latest_us then return FULL_PAUSE end
+  -- The short leases of earlier callers have cut the pause. This caller's may be longer.
+  local was_cut = record.over >= latest_us
+  if was_cut then return now_us + SHORT_PAUSE_US end
+  return record.over
 end
 
--- The end of the short pause that this call begins, or nil if it begins the full one.
-local function new_end(facts, given, now)
-  if not given.may_begin_short or facts.caller.knew_this or not has_reloaded(facts) then return end -- 25
-  local over = now + SHORT_PAUSE_US -- 28
-  if now - facts.started > OLD_SERVER_US then over = now end -- 27
-  if facts.record and facts.record.over > over then return end -- 26
-  return over
+-- The end of the pause that this call begins.
+local function new_end_us(facts, given, now_us)
+  -- Holders may not know of the restart, and so would report no lost write.
+  if not given.may_begin_short then return FULL_PAUSE end
+  local has_lost_data = facts.caller.knew_this or not has_reloaded(facts)
+  if has_lost_data then return FULL_PAUSE end
+  local is_old_server = now_us - facts.started > OLD_SERVER_US
+  local over_us = is_old_server and now_us or now_us + SHORT_PAUSE_US
+  local has_unfinished_pause = facts.record and facts.record.over > over_us
+  if has_unfinished_pause then return FULL_PAUSE end
+  return over_us
 end
 
--- Returns <over> of a short pause, or nil for the full one.
+-- Returns <over> of a short pause, or FULL_PAUSE.
 local function short_pause_end(facts, pause, is_same_primary, given)
-  if not given.accepts_short or pause.state ~= BEGUN then return end -- 20
-  local now = tonumber(facts.now)
-  if has_lost_write(given.writes, now) then return end -- 21
-  local over
-  if facts.record and (facts.record.history == facts.history or is_same_primary) then
-    over = recorded_end(facts.record, pause, now)
+  if not given.accepts_short or pause.state ~= BEGUN then return FULL_PAUSE end
+  local now_us = tonumber(facts.now)
+  -- The server's file is old, so other holders' locks may be missing too.
+  if has_lost_write(given.writes, now_us) then return FULL_PAUSE end
+  local over_us
+  local is_recorded = facts.record and (facts.record.history == facts.history or is_same_primary)
+  if is_recorded then
+    over_us = recorded_end_us(facts.record, pause, now_us)
   else
-    over = new_end(facts, given, now)
+    over_us = new_end_us(facts, given, now_us)
   end
-  return over and digits(math.min(over, latest_end(pause.since, facts.longest)))
+  if over_us == FULL_PAUSE then return FULL_PAUSE end
+  return digits(math.min(over_us, latest_end_us(pause.since, facts.longest)))
 end
---#file stale_entries.lua unchanged
+--#file stale_entries.lua
+-- stale_entries.lua: the queue of a server that has missed writes may list a holder as a waiter.
+
+--#include keys.lua
+
+-- The entries of `token` in the sorted set `key`, up to rank `last`.
+local function entries_of(token, key, last)
+  local found = {}
+  for _, waiter in ipairs(call('ZRANGE', key, '0', last)) do
+    local _, _, length, _, _, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
+    if length and string.sub(named, 1, length) == token then found[#found + 1] = waiter end
+  end
+  return found
+end
+
+-- Whether the lock is only reserved for `token`, a polling waiter that does not hold it yet.
+local function is_reserved(token)
+  return entries_of(token, seen, '-1')[1] ~= nil
+end
+
+local function remove_entries(token)
+  for _, waiter in ipairs(entries_of(token, queue, '99')) do
+    call('ZREM', queue, waiter)
+    call('ZREM', seen, waiter)
+  end
+end
 --#file withheld.lua
 -- withheld.lua: answers an acquire at a server that is too young to grant. It tells a held lock and
 -- a stored result from a free lock, as acquire.lua does in a pause, but changes nothing. A waiter
@@ -589,6 +1211,19 @@ if ARGV[8] and not (type(reply) == 'table' and reply.err) and call('ZSCORE', que
   call('PEXPIRE', seen, QUEUE_KEPT_MS)
 end
 return reply
+--#file flight/acquire_small.lua
+-- flight/acquire_small.lua: runs flight/acquire.lua, unless the stored result is too large. A
+-- client may have many of these calls in flight, because it knows how long their replies can be.
+--
+-- KEYS and ARGV[1] to ARGV[9] as in that script. After its last argument comes one more: the bytes
+-- reserved for the result
+-- returns {0, length}  the stored result is longer than that, and nothing was done
+--         otherwise what that script returns
+
+local reserved_bytes = tonumber(table.remove(ARGV))
+local found = redis.pcall('GET', KEYS[#KEYS])
+if type(found) == 'string' and #found > reserved_bytes then return { 0, #found } end
+--#script flight/acquire.lua
 --#file flight/invalidate.lua
 -- flight/invalidate.lua: delete the stored result, and keep a running computation from storing one.
 --
@@ -609,7 +1244,37 @@ if type(holder) == 'string' and string.find(holder, '^~flight:') then
   call('SET', result, '!' .. holder, 'PX', ARGV[1])
 end
 return 1
---#file flight/newest.lua unchanged
+--#file flight/newest.lua
+-- newest.lua: chooses which of the waiters for a result computes it. The one with the newest caller
+-- has the most time left.
+--
+-- A subscribed waiter may stand for several callers, and its score in `seen` is the time at which
+-- the newest began. For any other waiter the ticket counts.
+
+--#include keys.lua
+
+-- Returns that entry and its ticket, among the consecutive such waiters at the head of the queue.
+-- The list `flights` keeps the others, in case this one is dead.
+local function newest_flight(flights)
+  if not flights[1] then
+    -- The search is limited, so that it does not block the server.
+    local SEARCHED, PAGE = 2000, 100
+    for from = 0, SEARCHED - PAGE, PAGE do
+      local page = call('ZRANGE', queue, string.format('%.0f', from), string.format('%.0f', from + PAGE - 1), 'WITHSCORES')
+      for at = 1, #page, 2 do
+        local _, _, _, channel = string.match(page[at], '$QUEUE_ENTRY~flight:')
+        if not channel then break end
+        local began = string.sub(channel, 1, 1) ~= '-' and call('ZSCORE', seen, page[at])
+        flights[#flights + 1] = { page[at], page[at + 1], began and began * 1000 or tonumber(page[at + 1]), began }
+      end
+      if #flights < from + PAGE then break end
+    end
+    table.sort(flights, function(one, other) return one[3] < other[3] end)
+  end
+  local newest = table.remove(flights)
+  if newest[4] then call('ZREM', seen, newest[1]) end
+  return newest[1], newest[2]
+end
 --#file flight/store.lua
 -- flight/store.lua: store the holder's result, and wake the callers that wait for it. They leave
 -- the queue, so the release that follows hands the lock to a waiter that wants the lock itself.
@@ -903,8 +1568,65 @@ local function hand_to(waiter, waited_us, now_us, known)
   end
   return handed, channel
 end
---#file holders.lua unchanged
---#file inspect.lua unchanged
+--#file holders.lua
+-- holders.lua: reads the locks of a batch.
+
+-- The values of the first `count` of KEYS.
+local function read_holders(count)
+  -- An ACL that was written for single locks lacks MGET, and a refusal would fill ACL LOG.
+  if redis.acl_check_cmd and redis.acl_check_cmd('MGET', KEYS[1]) then
+    return redis.call('MGET', (table.unpack or unpack)(KEYS, 1, count))
+  end
+  local holders = {}
+  for at = 1, count do holders[at] = redis.pcall('GET', KEYS[at]) end
+  return holders
+end
+--#file inspect.lua
+-- inspect.lua: read the holder and the waiters. Changes nothing.
+--
+-- KEYS    lock, queue, seen, grant (see keys.lua), last (see once_begin.lua), and, if the server
+--         may have forgotten grants, era (see era.lua)
+-- ARGV[1] most  how many waiters to list; unless it is 0, up to 100 holders of a group are listed
+-- ARGV[2] caller  the token of an acquisition that has found the lock busy. If present, only its
+--                 own entry among those waiters is listed, and only the holders that its error
+--                 needs
+-- returns {server time us, token or nil, left ms, grant or nil, number of waiters,
+--          {waiter, ticket, waiter, ticket, ...}, last run or nil, era record or nil,
+--          the holders of a group (see list_holders.lua) or nil}
+
+--#include clock.lua
+local now_us, failure = read_clock()
+if failure then return failure end
+local last, holder, holders = tonumber(ARGV[1]) - 1, redis.call('GET', KEYS[1]), false
+if holder and string.sub(holder, 1, 7) == '~group:' then
+  --#include list_holders.lua
+  holders = list_holders(last >= 0 and 100 or 0, now_us, ARGV[2])
+end
+local waiters = last >= 0
+  and redis.call('ZRANGE', KEYS[2], '0', string.format('%.0f', last), 'WITHSCORES') or {}
+if ARGV[2] then
+  local own, caller = {}, ARGV[2]
+  for at = 1, #waiters, 2 do
+    if string.find(waiters[at], caller, 1, true) then
+      local _, _, length, _, _, rest = string.match(waiters[at], '$QUEUE_ENTRY(.*)')
+      if rest and string.sub(rest, 1, tonumber(length)) == caller then
+        own = { waiters[at], waiters[at + 1] }
+      end
+    end
+  end
+  waiters = own
+end
+return {
+  tonumber(now_us),
+  holder,
+  redis.call('PTTL', KEYS[1]),
+  redis.call('GET', KEYS[4]),
+  redis.call('ZCARD', KEYS[2]),
+  waiters,
+  redis.call('GET', KEYS[5]),
+  KEYS[6] and redis.call('GET', KEYS[6]) or false,
+  holders,
+}
 --#file lock_only.lua
 -- lock_only.lua: all mutex operations on the lock key alone, for a user who may not touch the other
 -- keys, and for a cluster slot that is being migrated. There is no queue, so waiters poll. The
@@ -1066,14 +1788,15 @@ return is_ours and 1 or type(holder) == 'table' and holder or 0
 -- release_batch.lua: runs release.lua for several holders that have no entry in a queue. After an
 -- error the client sends each release separately.
 --
--- KEYS    n locks, then their n queue keys (see keys.lua); then, if the server may have forgotten
---         grants, era (see era.lua). The other keys are derived, which is cheaper than sending them
+-- KEYS    n locks, then their n queue keys (see keys.lua); then, with `record_ttl` or `fences`,
+--         their n grant keys; then, if the server may have forgotten grants, era (see era.lua).
+--         The other keys of a hand-off are derived, because sending them would slow every batch
 -- ARGV[1] tokens      the n owner tokens, one after the other
 -- ARGV[2] length      of each token
 -- ARGV[3] record_ttl  as in release.lua
 -- ARGV[4] fences      only on a quorum: n arguments, each as in release.lua
 -- returns {1, position, reply, position, reply, ...}  each listed position (from 1) has its own
---         reply of release.lua, or nil if that failed; all other locks are released
+--         reply of release.lua, or nil if that failed or was skipped; all other locks are released
 
 --#include calls.lua
 --#include holders.lua
@@ -1094,9 +1817,9 @@ for at = 1, count do
     free[#free + 1] = keys[at]
     if ARGV[4] then
       --#include raise_fence.lua
-      raise_fence(sub(keys[count + at], 1, -#'queue' - 1) .. 'grant', ARGV[3 + at])
+      raise_fence(keys[2 * count + at], ARGV[3 + at])
     end
-    if record_ttl then try('PEXPIRE', sub(keys[count + at], 1, -#'queue' - 1) .. 'grant', record_ttl) end
+    if record_ttl then try('PEXPIRE', keys[2 * count + at], record_ttl) end
   else
     others[#others + 1] = at
   end
@@ -1104,12 +1827,21 @@ end
 if free[1] then call('DEL', unpack(free)) end
 
 -- No error may end the script from here on: a release that is repeated looks like a lost lock.
-local replies = { 1 }
+local has_grants = record_ttl or ARGV[4]
+local era = keys[(has_grants and 3 or 2) * count + 1]
+local replies, may_derive = { 1 }, nil
 for _, at in ipairs(others) do
-  local stem = sub(keys[count + at], 1, -#'queue' - 1)
-  local has_run, reply = pcall(release,
-    { keys[at], stem .. 'queue', stem .. 'seen', stem .. 'grant', keys[2 * count + 1], stem .. 'shown' },
-    { sub(tokens, (at - 1) * length + 1, at * length), '-', record_ttl, '', ARGV[3 + at] })
+  local token, stem = sub(tokens, (at - 1) * length + 1, at * length), sub(keys[count + at], 1, -#'queue' - 1)
+  local hands_off = holders[at] == token
+  -- Some servers refuse an undeclared key, which would cut a hand-off short after its first write.
+  -- Kvrocks does so only for a write, and raises even through `try`. No queue entry is empty.
+  if hands_off and may_derive == nil then may_derive = pcall(call, 'ZREM', stem .. 'seen', '') end
+  local has_run, reply = false, nil
+  if may_derive or not hands_off then
+    has_run, reply = pcall(release,
+      { keys[at], stem .. 'queue', stem .. 'seen', stem .. 'grant', era, stem .. 'shown' },
+      { token, '-', record_ttl, '', ARGV[3 + at] })
+  end
   replies[#replies + 1] = at
   replies[#replies + 1] = has_run and type(reply) == 'number' and reply
 end
@@ -1172,7 +1904,22 @@ for at = 1, count do
   end
 end
 return replies
---#file skip_pause.lua unchanged
+--#file skip_pause.lua
+-- skip_pause.lua: takes a free lock during the failover pause, for after_failover=grant_at_once.
+-- It hands the lock to no waiter, because those may want the pause. It records the grant, so that a
+-- forgotten holder cannot restore its lock afterwards as if it had been alone.
+--
+-- KEYS[1] lock, KEYS[2] grant (see keys.lua)
+-- ARGV[1] to ARGV[4] as in acquire.lua
+-- returns what lock_only.lua returns for `acquire`
+
+local function take(ARGV)
+  --#script lock_only.lua
+end
+local now_us = take({ 'acquire', ARGV[1], ARGV[2], '' })
+if not tonumber(now_us) then return now_us end
+--#include fence.lua
+return next_fence(KEYS[2], now_us, now_us .. ARGV[3], ARGV[4])
 --#file take_over.lua
 -- take_over.lua: grants a lock that is already the caller's, or is free while there are waiters.
 -- `caller` has the arguments of acquire.lua: { token, expiry, owner, kept, entry }.
@@ -1240,11 +1987,11 @@ end
 --                 did not begin after all
 -- ARGV[1] token       owner token of the holder; empty: only read the state
 -- ARGV[2] due         ms: since when the run is due, by the server's clock
--- ARGV[3] next        ms: when the next run is due
--- ARGV[4] tries       maximum number of attempts; only a failed run is repeated
+-- ARGV[3] next_due    ms: when the next run is due
+-- ARGV[4] max_tries   maximum number of attempts; only a failed run is repeated
 -- ARGV[5] record_ttl  ms that the record is kept
 -- ARGV[6] owner       " <length of token> <token><label>"
--- ARGV[7] delay       ms from a recorded failure until the next attempt; optional
+-- ARGV[7] max_delay   ms from a recorded failure until the next attempt; optional
 -- returns {turn, server time ms, last run or nil, 1 if that run is in progress, else 0}; turn is
 --         run     the run has begun
 --         done    the period has had its run, or the next attempt is delayed until the server time
@@ -1254,7 +2001,16 @@ end
 
 -- Redis 6 needs this to write after it has read the clock; newer servers do it anyway.
 if redis.replicate_commands then redis.replicate_commands() end
-local call, token, due = redis.call, ARGV[1], ARGV[2]
+local call = redis.call
+local lock_key, last_key = KEYS[1], KEYS[2]
+local token = ARGV[1]
+local due = ARGV[2]
+local next_due = tonumber(ARGV[3])
+local max_tries = tonumber(ARGV[4])
+local record_ttl = ARGV[5]
+local owner = ARGV[6]
+local max_delay = tonumber(ARGV[7]) or 0
+local only_reads = token == ''
 --#include clock.lua
 --#include role.lua
 local now_us, failure = read_clock()
@@ -1262,39 +2018,96 @@ if failure then return failure end
 local _, refusal = read_replication()
 if refusal then return refusal end
 local now = tonumber(string.sub(now_us, 1, -4))
-local holder, record = call('GET', KEYS[1]), call('GET', KEYS[2])
+local holder = call('GET', lock_key)
+local record = call('GET', last_key)
 
-local last, finished, tries, code, length, start =
+-- The fields of the last run stay strings. All are nil if there is no valid record.
+local last_due, finished_at, last_tries, exit_code, token_length, token_start =
   string.match(record or '', '^(%d+) %d+ (%d+) (%d+) (%d+) (%d+) ()')
-local runner = last and string.sub(record, start, start + length - 1)
+local runner = last_due and string.sub(record, token_start, token_start + token_length - 1)
+local has_begun = last_due and last_tries ~= '0'
+local has_finished = last_due and finished_at ~= '0'
+local is_in_progress = runner and runner == holder and not has_finished
+
 local function answer(turn, retry_at)
-  return { turn, now, record, runner and runner == holder and finished == '0' and 1 or 0, retry_at }
+  return { turn, now, record, is_in_progress and 1 or 0, retry_at }
 end
 
-if now < tonumber(due) or now >= tonumber(ARGV[3]) then return answer('other') end
-local begun = last and tries ~= '0'
-if begun and last == due then
+if now < tonumber(due) or now >= next_due then return answer('other') end
+-- A later period has had a run: the server's clock was set back, or another schedule was used.
+if has_begun and tonumber(last_due) > tonumber(due) then return answer('done') end
+
+local tries_in_period = 0
+if has_begun and last_due == due then
+  tries_in_period = tonumber(last_tries)
   -- If this token has already begun the run, this is a retry after a lost reply.
-  if runner == token and token ~= '' then return answer('run') end
-  if finished ~= '0' and code == '0' or tonumber(tries) >= tonumber(ARGV[4]) then return answer('done') end
-  if finished ~= '0' then
+  if runner == token and not only_reads then return answer('run') end
+  local has_succeeded = has_finished and exit_code == '0'
+  if has_succeeded or tries_in_period >= max_tries then return answer('done') end
+  if has_finished then
+    local failed_at = tonumber(finished_at)
     -- The remaining attempts have to fit into the period.
-    local delay = math.floor(math.min(tonumber(ARGV[7]) or 0, (ARGV[3] - finished) / ARGV[4]))
-    if delay > 0 and now < finished + delay then return answer('done', finished + delay) end
+    local delay = math.floor(math.min(max_delay, (next_due - failed_at) / max_tries))
+    if delay > 0 and now < failed_at + delay then return answer('done', failed_at + delay) end
   end
-elseif begun and tonumber(last) > tonumber(due) then
-  -- A later period has had a run: the server's clock was set back, or another schedule was used.
-  return answer('done')
-else
-  tries = 0
 end
-if token == '' or holder ~= token then return answer('wait') end
-record = string.format('%s %.0f 0 %.0f 0', due, now, tries + 1) .. ARGV[6]
+if only_reads or holder ~= token then return answer('wait') end
+
+local new_record = string.format('%s %.0f 0 %.0f 0', due, now, tries_in_period + 1) .. owner
 -- A server at maxmemory accepts SET only from a script that has already written.
-call('PEXPIRE', KEYS[2], ARGV[5])
-call('SET', KEYS[2], record, 'PX', ARGV[5])
-return { 'run', now, record, 1 }
---#file once_end.lua unchanged
+call('PEXPIRE', last_key, record_ttl)
+call('SET', last_key, new_record, 'PX', record_ttl)
+return { 'run', now, new_record, 1 }
+--#file once_end.lua
+-- once_end.lua: record the end time and exit code of a run, if it is still the last run. A run that
+-- never started does not count as an attempt. If a failover or a restart has lost the start, the
+-- holder of the lock writes the whole record, so that the run is not repeated.
+--
+-- KEYS[1] lock, KEYS[2] last (see once_begin.lua)
+-- ARGV[1] token   owner token under which the run began
+-- ARGV[2] code    exit code; 0: success; empty: the run never started
+-- ARGV[3] due, ARGV[4] started, ARGV[5] tries, ARGV[6] kept, ARGV[7] owner
+--                 as once_begin.lua has recorded them; optional, and only with an exit code
+-- returns 1 recorded, 0 another run has begun since
+
+if redis.replicate_commands then redis.replicate_commands() end
+local record = redis.call('GET', KEYS[2])
+local due, started, finished, tries, last_code, length, start =
+  string.match(record or '', '^(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) ()')
+
+local function now_ms()
+  local time = redis.call('TIME')
+  return string.format('%.0f', time[1] * 1000 + math.floor(time[2] / 1000))
+end
+
+local function restore()
+  local has_succeeded = finished ~= '0' and last_code == '0'
+  local is_earlier_attempt = due == ARGV[3] and tries + 0 < ARGV[5] + 0 and not has_succeeded
+  if due and not is_earlier_attempt and due + 0 >= ARGV[3] + 0 then return 0 end
+  if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
+  local whole = table.concat({ ARGV[3], ARGV[4], now_ms(), ARGV[5], ARGV[2] }, ' ') .. ARGV[7]
+  -- A server at maxmemory accepts SET only from a script that has already written.
+  redis.call('PEXPIRE', KEYS[2], ARGV[6])
+  redis.call('SET', KEYS[2], whole, 'PX', ARGV[6])
+  return 1
+end
+
+if not due or string.sub(record, start, start + length - 1) ~= ARGV[1] then return ARGV[3] and restore() or 0 end
+-- If the end is already recorded, this is a retry after a lost reply.
+if finished ~= '0' then return 1 end
+local code, rest = ARGV[2], string.sub(record, start)
+if code == '' then
+  -- Undo the attempt. Remove the token too, so that a repeated request cannot undo another one.
+  tries, code, length, rest = string.format('%.0f', tries - 1), '0', '0', string.sub(rest, length + 1)
+else
+  finished = now_ms()
+end
+local head = table.concat({ due, started, finished, tries, code, length }, ' ')
+-- For maxmemory, as above.
+local left = redis.call('PTTL', KEYS[2])
+if left > 0 then redis.call('PEXPIRE', KEYS[2], string.format('%.0f', left)) end
+redis.call('SET', KEYS[2], head .. ' ' .. rest, 'KEEPTTL')
+return 1
 --#file share/acquire.lua
 -- share/acquire.lua: take a share of the lock, or wait for it in the mutex's queue. Idempotent by
 -- owner token.
@@ -1477,6 +2290,7 @@ return fence
 --   needs_hint               whether the first waiters may sleep past the end of a lease
 --   former_first             the argument for `hint_first`, or nil
 
+--#include clock.lua
 --#include keys.lua
 --#include last_grant.lua
 --#include publish.lua
@@ -1508,6 +2322,13 @@ local function close_if_empty(group)
   group.holder, group.is_group, group.stored_weights = false, false, {}
 end
 
+-- The ms from `group.now` until the lock key expires, or a negative reply of PTTL. Before Redis
+-- 7.2, the clock runs on during a script, so PTTL alone is too short after a stall of the server.
+local function lock_left(group)
+  local left = call('PTTL', lock)
+  return left < 0 and left or left + string.sub(read_clock(), 1, -4) - group.now
+end
+
 -- Reads the holders, and drops the expired ones. `holder` is the value of the lock key.
 local function load_group(holder, now_us)
   local now_ms = string.sub(now_us, 1, -4)
@@ -1522,7 +2343,9 @@ local function load_group(holder, now_us)
   -- Scores can be too low after a slot has moved: share_only.lua has lengthened the lock key alone
   -- and marked it with "!", or this server's clock is ahead. Only the key's TTL is right then.
   local key_end = group.now + call('PTTL', lock)
-  local is_marked, outlives_scores = string.sub(holder, -1) == '!', key_end > highest + 1
+  local is_marked = string.sub(holder, -1) == '!'
+  if is_marked or math.abs(key_end - highest) > 1 then key_end = group.now + lock_left(group) end
+  local outlives_scores = key_end > highest + 1
   -- If this server's clock is behind, the key expires before the scores, and `save` lengthens it.
   if key_end < highest - 1 then group.stored_end = key_end end
   if is_marked or outlives_scores then
@@ -1596,7 +2419,7 @@ end
 local function open_group(group)
   -- An earlier group's keys remain if its lock key has expired, or was released by force.
   call('DEL', shares, labels)
-  local first, left = group.holder, call('PTTL', lock)
+  local first, left = group.holder, lock_left(group)
   group.holder, group.is_group, group.ends, group.stored_end = GROUP .. group.now_us, true, 0, nil
   if not first then return end
   lengthen(group, first, left < 0 and '$FENCE_RETENTION_MS' or left)
@@ -1669,6 +2492,9 @@ local function save(group, queue_exists)
     group_end = group_end or tonumber(call('ZRANGE', shares, '-1', '-1', 'WITHSCORES')[2])
     if group_end ~= stored_end then
       call('SET', lock, group.holder, 'PXAT', text(group_end))
+      -- The margin is a constant, because `fence_retention` may be only seconds. While a slot
+      -- moves, share_only.lua renews the lock key alone, and `shares` and `labels` must outlast the
+      -- move.
       local group_ttl = text(group_end - group.now + '$FENCE_RETENTION_MS')
       call('PEXPIRE', shares, group_ttl)
       try('PEXPIRE', labels, group_ttl)
@@ -1690,7 +2516,63 @@ local function save(group, queue_exists)
     hint_first(math.max(1, first_lease_left(group)), group.former_first)
   end
 end
---#file share/list_holders.lua unchanged
+--#file share/list_holders.lua
+-- list_holders.lua: defines `list_holders` for inspect.lua. It changes nothing, so it skips expired
+-- holders itself. The two keys of group.lua are derived instead of declared, so that an ACL written
+-- for mutexes still allows the script.
+
+-- The holders that the error of `caller` needs: the first, those whose permits it waits for, and
+-- the oldest.
+local function needed_by(caller, holders, permits, least)
+  local wanted, limit = string.match(caller, '^~share:(%d+):(%d+):')
+  local missing = wanted and permits + wanted - math.min(least, tonumber(limit)) or 0
+  local needed, oldest, oldest_fence = {}, 1, math.huge
+  local function add(at)
+    for field = at, at + 2 do needed[#needed + 1] = holders[field] end
+  end
+  for at = 1, #holders, 3 do
+    if at == 1 or missing > 0 then add(at) end
+    missing = missing - (string.match(holders[at], '^~share:(%d+):') or 1)
+    local fence = tonumber(string.match(holders[at + 2] or '', '^%d+') or '')
+    if fence and fence < oldest_fence then oldest, oldest_fence = at, fence end
+  end
+  if oldest > #needed and holders[oldest] then add(oldest) end
+  return needed
+end
+
+-- Returns {count, permits, smallest limit, {token, left ms, "<fence> <label>" or nil, ...}}.
+local function list_holders(most, now_us, caller)
+  local stem = string.sub(KEYS[4], 1, -#'grant' - 1)
+  local shares, labels = stem .. 'shares', stem .. 'labels'
+  local now = tonumber(string.sub(now_us, 1, -4))
+  local rows = redis.pcall('ZRANGE', shares, '-inf', string.format('%.0f', now - 1), 'BYSCORE', 'WITHSCORES')
+  if rows.err then return false end
+  local weights = {}
+  for at = 1, #rows, 2 do
+    local weight, limit = string.match(rows[at], '^~share:(%d+):(%d+):')
+    if weight then
+      weights[limit] = (weights[limit] or 0) - weight
+    else
+      weights[rows[at]] = -rows[at + 1]
+    end
+  end
+  local permits, least = 0, nil
+  for limit, sum in pairs(weights) do
+    if sum > 0 then permits, least = permits + sum, math.min(least or math.huge, tonumber(limit)) end
+  end
+  if not least then return false end
+  local holders, first = {}, #rows / 2
+  local live = most > 0 and redis.call('ZRANGE', shares, string.format('%.0f', first),
+    string.format('%.0f', first + most - 1), 'WITHSCORES') or {}
+  for at = 1, #live, 2 do
+    local label = redis.pcall('HGET', labels, live[at])
+    holders[#holders + 1] = live[at]
+    holders[#holders + 1] = live[at + 1] - now
+    holders[#holders + 1] = type(label) == 'string' and label
+  end
+  if caller then holders = needed_by(caller, holders, permits, least) end
+  return { redis.call('ZCARD', shares) - first, permits, least, holders }
+end
 --#file share/release.lua
 -- share/release.lua: release a share, or leave the queue. Admits the waiters that fit then.
 --
@@ -1843,10 +2725,48 @@ end
 local is_ours = restore()
 save(group, queue_exists)
 return is_ours and 1 or 0
---#file share/share_only.lua unchanged
---#file calls.lua unchanged
---#file channel_of.lua unchanged
---#file clock.lua unchanged
+--#file share/share_only.lua
+-- share_only.lua: a share's requests with the lock key alone, while its cluster slot moves. Only a
+-- sole share is granted or released.
+--
+-- KEYS[1] and ARGV[1] to ARGV[4] as in lock_only.lua
+-- returns what that script returns
+
+local group = redis.pcall('GET', KEYS[1])
+if type(group) == 'string' and string.sub(group, 1, 7) == '~group:' and ARGV[1] ~= 'acquire' then
+  if ARGV[1] ~= 'renew' and ARGV[1] ~= 'extend' then
+    return redis.error_reply('TRYAGAIN the holders of a shared lock cannot change while its slot moves')
+  end
+  -- The "!" makes group.lua lengthen all leases to the key's TTL, since it cannot tell whose it is.
+  local lasts = math.max(redis.call('PTTL', KEYS[1]), tonumber(ARGV[3]))
+  local marked = string.match(group, '^[^!]*') .. '!'
+  local set = redis.pcall('SET', KEYS[1], marked, 'PX', string.format('%.0f', lasts))
+  return set.err and set or 1
+end
+--#script lock_only.lua
+--#file calls.lua
+-- calls.lua: the two ways to run a command. `call` ends the script on an error, and `try` returns
+-- the error as a table. A function that can fail returns that table as its last value, `failure`.
+
+local call, try = redis.call, redis.pcall
+--#file channel_of.lua
+-- channel_of.lua: which process a waiter belongs to.
+
+-- Returns "-<window ms>" for a polling waiter, and nil for a malformed entry.
+local function channel_of(waiter)
+  local _, _, _, channel = string.match(waiter, '$QUEUE_ENTRY')
+  return channel
+end
+--#file clock.lua
+-- clock.lua: the server's time.
+
+-- Returns the time in us as a string of sixteen digits, because Lua drops digits when it formats so
+-- large a number. Such times can be compared as text.
+local function read_clock()
+  local time = redis.pcall('TIME')
+  if time.err then return nil, redis.error_reply('ERR scripts may not call TIME: ' .. time.err) end
+  return time[1] .. (#time[2] == 6 and time[2] or string.sub('00000' .. time[2], -6))
+end
 --#file enqueue.lua
 -- enqueue.lua: the end of an acquire that was not granted.
 
@@ -1873,7 +2793,17 @@ local function begin_waiting(own_entry, window, queue_has_ttl, pause_left, now_u
   if own_entry and not queue_has_ttl then call('PEXPIRE', queue, QUEUE_KEPT_MS) end
   return pause_left and { now_us, pause_left, 0, 0, pause_left } or '-' .. now_us
 end
---#file extended.lua unchanged
+--#file extended.lua
+-- extended.lua: the reply to an extension that has succeeded.
+
+-- 1, or the negated server time in ms if the client asks for that. Call this before the write, so
+-- that the lease lasts for its whole length from that time on.
+local function extended_reply(reports_time)
+  if not reports_time then return 1 end
+  --#include clock.lua
+  local now_us = read_clock()
+  return now_us and -tonumber(string.sub(now_us, 1, -4)) or 1
+end
 --#file fence.lua
 -- fence.lua: records a grant, and chooses its fencing token.
 
@@ -1950,9 +2880,54 @@ local function keep_waiting(own_entry, window, ticket, holder, left, pause_left,
   end
   return { now_us, left, place_of(own_entry, rank), foreign }
 end
---#file keys.lua unchanged
---#file last_grant.lua unchanged
---#file listener.lua unchanged
+--#file keys.lua
+-- keys.lua: the keys of a lock, and the formats of their contents.
+--
+-- KEYS[1] lock    the lock record: a string, the owner token of the holder
+-- KEYS[2] queue   sorted set: waiter -> ticket (server time in us at first arrival)
+-- KEYS[3] seen    sorted set: waiter that polls -> server time in ms until which it counts as alive
+--                 (and "~bookmark": see watchers.lua)
+-- KEYS[4] grant   string: the last grant, "<fence> <length of token> <token><label>"
+--
+-- A queue entry is "<expiry ms> <expiry + fence retention ms> <length of token> <channel> <id>
+-- <token><label>". A polling waiter has "-<window ms>" as its channel. The digits of <id> before
+-- its last 14 are the waiter's block time in seconds; without them it has no limit.
+
+--#include calls.lua
+local lock, queue, seen, grant = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
+
+-- The TTL of `queue` and `seen`. It is longer than any live waiter sleeps between two attempts.
+local QUEUE_KEPT_MS = '120000'
+-- After this long in the queue, a waiter has read the holder's TTL and sleeps until it ends.
+local SLOW_US = 250000
+--#file last_grant.lua
+-- last_grant.lua: reads the grant record.
+
+--#include keys.lua
+
+-- Returns the fence, the token and the label, or nil without a record.
+local function last_grant()
+  local record = try('GET', grant)
+  local fence, length, named = string.match(type(record) == 'string' and record or '', '$GRANT_RECORD(.*)')
+  if fence then return fence, string.sub(named, 1, length), string.sub(named, length + 1) end
+end
+--#file listener.lua
+-- listener.lua: whether a waiter's process is connected.
+
+--#include keys.lua
+--#include publish.lua
+
+-- Whether `channel` has a subscriber on this server. The table `known` remembers the answers.
+local function has_listener(channel, known)
+  if known[channel] == nil then
+    local count = try('PUBSUB', string.find(channel, '{', 1, true) and 'SHARDNUMSUB' or 'NUMSUB', channel)[2]
+    -- If PUBSUB is refused, PUBLISH counts the subscribers.
+    known[channel] = (count or publish(channel)) ~= 0
+    -- If the process is connected to a demoted primary, replication brings it this hint.
+    if not known[channel] then publish(channel, '0') end
+  end
+  return known[channel]
+end
 --#file live_waiter.lua
 -- live_waiter.lua: decides whether a waiter is alive.
 
@@ -1989,60 +2964,128 @@ local function live_waiter(waiter, waited_us, now_us, known)
   end
   if is_alive then return token, lease, record_ttl, length, channel, id, named end
 end
---#file overdue.lua unchanged
+--#file overdue.lua
+-- overdue.lua: recognises the waiter of a vanished host, whose subscription may still stand.
+
+-- Whether the block time in `id` ended over a second ago. A live waiter would have left the queue.
+local function is_overdue(id, waited_us)
+  -- The id is cut as text, because it has more digits than a Lua number keeps.
+  return #id > 14 and waited_us > (string.sub(id, 1, -15) + 1) * 1000000
+end
 --#file place.lua
--- place.lua: the position of the caller's `own_entry`, which decides how long it sleeps.
+-- place.lua: the place of the caller's `own_entry`, which decides how long it sleeps.
+--
+-- Two numbers say how far back a waiter is:
+--   rank   how many entries are ahead of it in the queue
+--   place  how many turns it lets pass after the holder's lease has ended, before it asks. This is
+--          its rank, or less if it has to stand in for the processes ahead, which may have died
+--
+-- A constant of one function stands inside it, where it costs the closure no upvalue.
 
 --#include keys.lua
 --#include channel_of.lua
 
 -- How many waiters at the head of the queue may be watching for the end of the holder's lease.
-local WATCHERS_AMONG, LAST_WATCHER = 10, '9'
+local HEAD_SIZE = 10
+-- HEAD_SIZE - 1, as the string that ZRANGE takes.
+local HEAD_LAST_RANK = '9'
 
 -- Removes the waiters of dead processes from the head of the queue, and returns the rank of
 -- `own_entry`. Nothing else removes them while the lock is held, and live waiters would wrongly
 -- rely on them to notice the holder's death.
 local function bury_dead(own_entry)
   --#include listener.lua
+  -- Each removal brings other waiters to the head. The limit keeps a long queue of dead ones from
+  -- blocking the server, and the next request goes on.
+  local MOST_PASSES = 10
   local known = { [channel_of(own_entry) or ''] = true }
-  for _ = 1, 10 do
-    local found = false
-    for _, waiter in ipairs(call('ZRANGE', queue, '0', LAST_WATCHER)) do
+  for _ = 1, MOST_PASSES do
+    local has_removed = false
+    for _, waiter in ipairs(call('ZRANGE', queue, '0', HEAD_LAST_RANK)) do
       local channel = channel_of(waiter)
-      if channel and string.sub(channel, 1, 1) ~= '-' and not has_listener(channel, known) then
-        found = call('ZREM', queue, waiter)
+      -- A channel that begins with "-" stands for a waiter that polls, and never has a listener.
+      local should_listen = channel and string.sub(channel, 1, 1) ~= '-'
+      if should_listen and not has_listener(channel, known) then
+        call('ZREM', queue, waiter)
+        has_removed = true
       end
     end
-    if not found then break end
+    if not has_removed then break end
   end
   return call('ZRANK', queue, own_entry)
 end
 
--- Returns how many other processes are ahead of `own_entry`, and so wake earlier when the holder's
--- lease ends. Processes are counted because all waiters of a process die together. Returns `rank`
--- instead if a waiter of the same process is ahead, or if four or more other processes are.
+-- Returns the place of `own_entry`. All waiters of a process die together, so the first one of each
+-- process counts only the other processes ahead. Every other waiter has its `rank` as its place.
 local function place_of(own_entry, rank)
-  if rank < 2 then return rank end
-  local mine, known, others = channel_of(own_entry), {}, 0
-  for _, waiter in ipairs(call('ZRANGE', queue, '0', LAST_WATCHER)) do
+  -- Below this rank, there are as many processes ahead as entries.
+  local FIRST_RANK_TO_COUNT = 2
+  -- With this many other processes ahead, the caller need not stand in for them.
+  local ENOUGH_PROCESSES = 4
+  if rank < FIRST_RANK_TO_COUNT then return rank end
+
+  -- Step 1: count the other processes at the head, unless the caller's own is among them.
+  local own_channel = channel_of(own_entry)
+  local is_counted = {}
+  local processes = 0
+  for _, waiter in ipairs(call('ZRANGE', queue, '0', HEAD_LAST_RANK)) do
     if waiter == own_entry then break end
     local channel = channel_of(waiter)
-    if channel == mine then return rank end
-    if channel and not known[channel] then
-      known[channel], others = true, others + 1
+    if channel == own_channel then return rank end
+    if channel and not is_counted[channel] then
+      is_counted[channel] = true
+      processes = processes + 1
     end
   end
-  -- Also look for a waiter of the same process among those directly ahead of `own_entry`.
-  local from = math.max(WATCHERS_AMONG, rank - WATCHERS_AMONG)
-  local before = from < rank
-    and call('ZRANGE', queue, string.format('%.0f', from), string.format('%.0f', rank - 1))
-  for _, waiter in ipairs(before or {}) do
-    if channel_of(waiter) == mine then return rank end
+
+  -- Step 2: behind the head, look for the caller's own process among the entries directly ahead.
+  local first_rank = math.max(HEAD_SIZE, rank - HEAD_SIZE)
+  if first_rank < rank then
+    local from, to = string.format('%.0f', first_rank), string.format('%.0f', rank - 1)
+    for _, waiter in ipairs(call('ZRANGE', queue, from, to)) do
+      if channel_of(waiter) == own_channel then return rank end
+    end
   end
-  return others < 4 and others or rank
+
+  if processes >= ENOUGH_PROCESSES then return rank end
+  return processes
 end
---#file publish.lua unchanged
---#file raise_fence.lua unchanged
+--#file publish.lua
+-- publish.lua: sends a waiter its grant, or a hint.
+--
+-- A message is "<id> <time us> <fence> <ms> <length of token> <token><lock>".
+-- With `now_us` and `fence`, a message grants the lock for `ms`. Without them it is a hint to ask
+-- again in `ms`. A hint without `id` is for all waiters of the lock in that process. Without `ms`
+-- the message names no lock, so waiters ignore it.
+
+--#include keys.lua
+
+-- Returns the number of subscribers, or a failure.
+local function publish(channel, ms, id, length, token, now_us, fence)
+  return try(string.find(channel, '{', 1, true) and 'SPUBLISH' or 'PUBLISH', channel,
+    (id or '0') .. ' ' .. (now_us or '0') .. ' ' .. (fence or '0') .. ' ' .. (ms or '0') .. ' '
+      .. (length or '0') .. ' ' .. (token or '') .. (ms and lock or ''))
+end
+--#file raise_fence.lua
+-- raise_fence.lua: tells a server of a quorum the holder's fence, which may come from the faster
+-- clock of another server. The next grant's fence is then greater, whichever majority makes it.
+
+--#include calls.lua
+
+-- Raises the number in the grant record at `key` to `fence`, and keeps its owner and its TTL.
+-- Creates no record, and ignores errors, because the release must go on.
+local function raise_fence(key, fence)
+  local record = try('GET', key)
+  local recorded = type(record) == 'string' and string.match(record, '$GRANT_RECORD')
+  if not recorded or tonumber(recorded) >= tonumber(fence) then return end
+  -- KEEPTTL would leave a record without a TTL if it expired in between.
+  local ttl = try('PTTL', key)
+  if type(ttl) ~= 'number' or ttl <= 0 then return end
+  ttl = string.format('%.0f', ttl)
+  -- A server at maxmemory accepts SET only after another write of the script.
+  try('PEXPIRE', key, ttl)
+  try('SET', key, fence .. string.sub(record, #recorded + 1), 'PX', ttl)
+end
 --#file requeue.lua
 -- requeue.lua: a waiter that queues again, as after a failover, keeps its position.
 
@@ -2060,8 +3103,31 @@ end
 local function lower_bookmark(score)
   try('ZADD', seen, 'XX', 'LT', score, '~bookmark')
 end
---#file role.lua unchanged
---#file stale_cut.lua unchanged
+--#file role.lua
+-- role.lua: refuses a request at a replica, even one that is writable (`replica-read-only no`).
+
+-- Returns the reply to INFO replication, or '' if INFO is denied.
+local function read_replication()
+  local info = redis.pcall('INFO', 'replication')
+  if type(info) ~= 'string' then return '' end
+  if string.find(info, 'role:slave', 1, true) then
+    return nil, redis.error_reply('READONLY this server is a replica')
+  end
+  return info
+end
+--#file stale_cut.lua
+-- stale_cut.lua: keeps a late copy of an extension from shortening a later one.
+
+-- A request with `seen_end` shortens a lease only if that still ends then, in ms of the server's
+-- time. Otherwise this returns the lease's end, with which a client that still waits asks again.
+local function unseen_end(seen_end, left, expiry)
+  if not seen_end or left <= tonumber(expiry) then return end
+  --#include clock.lua
+  local now_us = read_clock()
+  local lease_end = now_us and string.sub(now_us, 1, -4) + left
+  -- TIME and PTTL read the clock a moment apart.
+  if lease_end and math.abs(lease_end - seen_end) > 2 then return lease_end end
+end
 --#file touch.lua
 -- touch.lua: the first write of a holder's request. It makes a replica refuse instead of answering
 -- from stale data, and a server at maxmemory accept the writes that follow.
@@ -2091,54 +3157,68 @@ end
 --#include publish.lua
 
 -- Returns the first entry, the first entry of another process, and the rank of that. It stops at
--- the first entry if its channel is `former_first`, and after about `most` entries that were not
--- known.
+-- the first entry if its channel is `former_first`, and after about `most` entries beyond the first
+-- page and the bookmark. Its steps are not functions, because each would cost a closure per call.
 local function watchers(former_first, most)
-  local PAGE, LONGEST_PAGE = 10, 500
+  local FIRST_PAGE, LONGEST_PAGE = 10, 500
+
+  -- Step 1: search the first page, which is enough for most queues.
   local page = try('ZRANGE', queue, '0', '9')
   -- ZRANGE fails in a migrating slot if the queue was just emptied: its key counts as moved.
   if page.err then return end
   if #page < 2 then try('ZREM', seen, '~bookmark') end
-  local first, leader
+  local first, first_channel
   for at, waiter in ipairs(page) do
     local channel = channel_of(waiter)
-    if channel and channel ~= leader then
+    if channel and channel ~= first_channel then
       if first then return first, waiter, at - 1 end
       if channel == former_first then return waiter end
-      first, leader = waiter, channel
+      first, first_channel = waiter, channel
     end
   end
-  if #page < PAGE or not first then return first end
+  if #page < FIRST_PAGE or not first then return first end
 
-  local from = PAGE
-  local bookmark = call('PTTL', queue) > tonumber(QUEUE_KEPT_MS) and try('ZSCORE', seen, '~bookmark')
+  -- Step 2: one process fills that page, so skip its entries below the bookmark.
+  -- `rank` is that of the first entry that may belong to another process.
+  local rank = FIRST_PAGE
+  local bookmark = call('PTTL', queue) > tonumber(QUEUE_KEPT_MS)
+    and try('ZSCORE', seen, '~bookmark')
   if type(bookmark) == 'string' then
-    local unknown = call('ZRANGE', queue, bookmark, '+inf', 'BYSCORE', 'LIMIT', '0', '1')[1]
-    if not unknown then return first end
-    from = math.max(from, call('ZRANK', queue, unknown))
+    local at_bookmark = call('ZRANGE', queue, bookmark, '+inf', 'BYSCORE', 'LIMIT', '0', '1')[1]
+    if not at_bookmark then return first end
+    rank = math.max(rank, call('ZRANK', queue, at_bookmark))
   end
-  local size, limit, last, second = 2, from + most, nil, nil
-  leader = ' ' .. leader .. ' '
+
+  -- Step 3: search on in pages that start small, since few entries usually follow a bookmark.
+  local next_size = 2
+  local rank_limit = rank + most
+  local last_read, second
+  -- A plain search for this field is cheaper than parsing each entry.
+  local first_channel_field = ' ' .. first_channel .. ' '
   repeat
-    local asked, to = size, string.format('%.0f', from + size - 1)
-    page = call('ZRANGE', queue, string.format('%.0f', from), to)
+    local size = next_size
+    local page_end = string.format('%.0f', rank + size - 1)
+    page = call('ZRANGE', queue, string.format('%.0f', rank), page_end)
     for _, waiter in ipairs(page) do
-      last = waiter
-      if not string.find(waiter, leader, 1, true) and channel_of(waiter) then
+      last_read = waiter
+      if not string.find(waiter, first_channel_field, 1, true) and channel_of(waiter) then
         second = waiter
         break
       end
-      from = from + 1
+      rank = rank + 1
     end
-    size = math.min(4 * size, LONGEST_PAGE)
-  until second or #page < asked or from >= limit
-  -- A short search is cheaper than the bookmark.
-  if last and from > 2 * PAGE
-    and type(try('ZADD', seen, call('ZSCORE', queue, last), '~bookmark')) == 'number' then
-    call('PEXPIRE', seen, QUEUE_KEPT_MS)
-    call('PEXPIRE', queue, string.format('%.0f', 2 * QUEUE_KEPT_MS))
+    next_size = math.min(4 * size, LONGEST_PAGE)
+  until second or #page < size or rank >= rank_limit
+
+  -- Step 4: leave the bookmark, except after a short search, which is cheaper to repeat.
+  if last_read and rank > 2 * FIRST_PAGE then
+    -- The doubled TTL makes a bookmark count, so it is set only if the server has stored this one.
+    if type(try('ZADD', seen, call('ZSCORE', queue, last_read), '~bookmark')) == 'number' then
+      call('PEXPIRE', seen, QUEUE_KEPT_MS)
+      call('PEXPIRE', queue, string.format('%.0f', 2 * QUEUE_KEPT_MS))
+    end
   end
-  return first, second, from
+  return first, second, rank
 end
 
 -- Tells the watchers that the holder's lease ends in `left` ms, so that they wake then.
@@ -2149,7 +3229,10 @@ local function hint_first(left, former_first)
   local first, second = watchers(former_first, 10000)
   left = string.format('%.0f', left)
   for _, waiter in ipairs({ first, second }) do
-    local _, _, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
-    if string.sub(channel, 1, 1) ~= '-' then publish(channel, left, id, length, string.sub(named, 1, length)) end
+    local _, _, token_length, channel, id, rest = string.match(waiter, '$QUEUE_ENTRY(.*)')
+    -- A channel that begins with "-" stands for a waiter that polls, and gets no messages.
+    if string.sub(channel, 1, 1) ~= '-' then
+      publish(channel, left, id, token_length, string.sub(rest, 1, token_length))
+    end
   end
 end

@@ -1,0 +1,155 @@
+//! Today's client reads the records of every stored format, which `stored.txt` has.
+
+use crate::once::PERIOD;
+use crate::{ERA, KEY, companion, connect, current_client};
+use redismutex::unstable::pause::Primary;
+use redismutex::{Error, Once};
+use redismutex_testkit::{LONG_LEASE, ManualSentinel, Server, eventually};
+use std::time::{Duration, UNIX_EPOCH};
+
+const LINEAGE: &str = "redismutex:{0}:lineage";
+const FORMATS: [&str; 6] = ["1", "2", "3", "4", "5", "6"];
+/// The length of the recorded failover pauses.
+const PAUSE: Duration = Duration::from_secs(600);
+
+fn record(format: &str, key: &str) -> Option<&'static str> {
+    let head = format!("{format} {key} ");
+    include_str!("stored.txt").lines().find_map(|line| line.strip_prefix(&head))
+}
+
+/// The records of `key` from the format `first` on. Prints each format, so that a failure shows it.
+fn records(key: &str, first: usize) -> impl Iterator<Item = (&'static str, &'static str)> {
+    FORMATS[first - 1..].iter().map(move |format| {
+        println!("format {format}");
+        (*format, record(format, key).unwrap())
+    })
+}
+
+fn field(record: &str, index: usize) -> &str {
+    record.split(' ').nth(index).unwrap()
+}
+
+fn number(record: &str, index: usize) -> u64 {
+    field(record, index).parse().unwrap()
+}
+
+/// Stores the era and lineage records of `format`, as if `server` had begun their pause just now.
+/// Only the server's ids and the times of the pause are replaced. Returns both as stored.
+///
+/// A byte count names a replication id by its last 16 digits, so those are replaced too.
+fn load_pause(server: &Server, format: &str) -> (String, Option<String>) {
+    let (admin, era) = (server.admin(), record(format, "era").unwrap());
+    let time = admin.cmd(&["TIME"]);
+    let [seconds, micros] = [0, 1].map(|it| number(&time.parts()[it].text().unwrap(), 0));
+    let since = seconds * 1_000_000 + micros;
+    let over = since + number(era, 1) - number(era, 2);
+    let mut replaced = vec![
+        (field(era, 0), server.history()),
+        (&field(era, 0)[24..], server.history()[24..].to_owned()),
+        (field(era, 1), over.to_string()),
+        (field(era, 2), since.to_string()),
+    ];
+    let lineage = record(format, "lineage");
+    if let Some(lineage) = lineage {
+        replaced.push((field(lineage, 1), admin.info("server", "run_id").unwrap()));
+        if field(lineage, 3) == "failover" {
+            let then = &field(lineage, 2)[..40];
+            let now = admin.info("replication", "master_replid2").unwrap();
+            replaced.extend([(then, now.clone()), (&then[24..], now[24..].to_owned())]);
+        }
+    }
+    let store = |key, record: &str| {
+        let record = replaced.iter().fold(record.to_owned(), |it, (old, new)| it.replace(old, new));
+        admin.cmd(&["SET", key, &record]);
+        record
+    };
+    (store(ERA, era), lineage.map(|it| store(LINEAGE, it)))
+}
+
+#[test]
+fn grant_record_gives_the_holder_its_fence_and_label() {
+    for (_, grant) in records("grant", 1) {
+        let server = Server::start();
+        let (admin, current) = (server.admin(), current_client(&server));
+        admin.cmd(&["SET", &companion("grant"), grant]);
+        admin.cmd(&["SET", KEY, "token", "PX", &LONG_LEASE.as_millis().to_string()]);
+
+        let holder = current.holder(KEY).unwrap().unwrap();
+        assert_eq!(holder.label.as_deref(), Some("nightly job"));
+        assert_eq!(holder.fence.map(u64::from), Some(number(grant, 0)));
+        admin.del(KEY);
+        assert!(current.acquire(KEY).unwrap().fence().unwrap().0 > number(grant, 0));
+    }
+}
+
+#[test]
+fn last_run_keeps_its_fields_and_its_period_from_running_again() {
+    for (_, stored) in records("last", 2) {
+        let server = Server::start();
+        // The run is moved into the present period.
+        let now = UNIX_EPOCH.elapsed().unwrap().as_millis();
+        let due = now - now % PERIOD.as_millis();
+        let stored = &stored.replacen(field(stored, 0), &due.to_string(), 1);
+        server.admin().cmd(&["SET", &companion("last"), stored]);
+
+        let Once::Done { last, .. } = current_client(&server).once(KEY, PERIOD).unwrap() else {
+            panic!("it ran again")
+        };
+        let time = |index| UNIX_EPOCH + Duration::from_millis(number(stored, index));
+        assert_eq!((last.due, last.started, last.ended), (time(0), time(1), Some(time(2))));
+        assert_eq!((last.tries, last.exit_code), (2, Some(3)));
+        assert_eq!(last.label.as_deref(), Some("nightly job"));
+    }
+}
+
+#[test]
+fn stored_result_is_not_computed_again() {
+    for (_, result) in records("result", 3) {
+        let server = Server::start();
+        server.admin().cmd(&["SET", &companion("result"), result]);
+        let read = current_client(&server).get_or_compute(KEY, LONG_LEASE, || "computed again");
+        assert_eq!(read.unwrap(), b"42 is the result");
+    }
+}
+
+#[test]
+fn failover_pause_goes_on_with_all_that_its_records_say() {
+    for (format, _) in records("era", 2) {
+        let former = Server::start();
+        let server = Server::replica_of(&former);
+        server.promote();
+        let (admin, sentinel) = (server.admin(), ManualSentinel::start(server.address()));
+        let (era, lineage) = load_pause(&server, format);
+        let current = connect(sentinel.url());
+
+        // The client writes both records again from what it has read, which gives them an expiry.
+        eventually(|| {
+            assert!(matches!(current.try_acquire(KEY), Err(Error::Unavailable { .. })));
+            admin.pttl(ERA) > 0 && admin.pttl(LINEAGE) > 0
+        });
+        assert_eq!(admin.get(ERA).unwrap(), era);
+        let status = Primary::all(&current, None).unwrap()[0].status().unwrap();
+        assert!(status.left > PAUSE / 2 && status.length == Some(PAUSE), "{status:?}");
+
+        let Some(lineage) = lineage else { continue };
+        assert_eq!(format!("{:?}", status.cause), "Some(Failover)");
+        assert_eq!((status.setter.as_deref(), status.is_provable), (Some("web 1"), true));
+        // The third field is a list, in which the server's own byte count is read anew.
+        let own_count = format!("#{}=", &field(&era, 0)[24..]);
+        let rewritten = admin.get(LINEAGE).unwrap();
+        let items: Vec<_> = field(&rewritten, 2).split(',').collect();
+        for item in field(&lineage, 2).split(',').filter(|it| !it.starts_with(&own_count)) {
+            assert!(items.contains(&item), "{item} is not in {rewritten}");
+        }
+        assert_eq!(rewritten.replacen(field(&rewritten, 2), field(&lineage, 2), 1), lineage);
+    }
+}
+
+#[test]
+fn short_pause_ends_when_its_record_says() {
+    let server = Server::start();
+    let (era, _) = load_pause(&server, "6-short");
+    // The whole pause would outlast this call's block time. A fence is the time of its grant.
+    let guard = current_client(&server).acquire(KEY).unwrap();
+    assert!(guard.fence().unwrap().0 >= number(&era, 1));
+}
