@@ -151,5 +151,5 @@ jobs:
           tool: cargo-semver-checks@0.51.0
       - name: Compare with the last release in compat/README.md
         run: |
-          commit=$(sed -En 's/^\| [0-9][^ ]* \| .([0-9a-f]+). \|.*/\1/p' compat/README.md | tail -n 1)
+          commit=$(sed -En 's/^\| [0-9][^ ]* \| .([0-9a-f]+). \|.*/\1/p' compat/README.md | head -n 1)
           cargo semver-checks -p redismutex --all-features --baseline-rev "${commit:?no release found}"

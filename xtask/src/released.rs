@@ -1,4 +1,4 @@
-//! `cargo xtask released`: runs a program with the last recorded release and with today's code.
+//! `cargo xtask released`: runs a program with the last release and with today's code.
 //!
 //! Each of the two gets a virtual environment with its wheel, which holds the command line too.
 
@@ -14,7 +14,7 @@ use crate::python::Venv;
 use crate::run::{self, Result, program, root};
 use crate::test::Suite;
 
-/// A row of the table in `compat/README.md`.
+/// The row of the first table in `compat/README.md`.
 #[derive(Debug, PartialEq, Eq)]
 struct Release {
     version: String,
@@ -22,8 +22,8 @@ struct Release {
 }
 
 impl Release {
-    fn last_in(readme: &str) -> Option<Self> {
-        readme.lines().rev().find_map(Self::of_row)
+    fn named_in(readme: &str) -> Option<Self> {
+        readme.lines().find_map(Self::of_row)
     }
 
     fn of_row(row: &str) -> Option<Self> {
@@ -110,7 +110,7 @@ pub(crate) fn command(trial: &Trial) -> Result {
         return Err("name a program, as in `cargo xtask released -- python job.py`".to_owned());
     }
     let readme = run::read_text(&root().join("compat/README.md"))?;
-    let release = Release::last_in(&readme).ok_or("compat/README.md records no release")?;
+    let release = Release::named_in(&readme).ok_or("compat/README.md records no release")?;
     let builder = Venv::with_requirements(Suite::Main)?;
     let released = trial.install(&release.commit, &release.wheel(&builder)?)?;
     let current = trial.install("today", &builder.build_package()?)?;
@@ -132,10 +132,10 @@ mod tests {
     use super::Release;
 
     #[test]
-    fn the_last_row_with_a_version_is_the_last_release() {
-        let readme = "| 1.0.0 | `aaa` | x |\n| 2.0.0 | `bbb` | y |\n\n| `cli.txt` | `test.rs` |\n";
+    fn the_first_row_with_a_version_is_the_last_release() {
+        let readme = "| `cli.txt` | `test.rs` |\n\n| 2.0.0 | `bbb` |\n\n| 1 | `aaa` | x |\n";
         let last = Release { version: "2.0.0".to_owned(), commit: "bbb".to_owned() };
-        assert_eq!(Release::last_in(readme), Some(last));
-        assert!(Release::last_in(include_str!("../../compat/README.md")).is_some());
+        assert_eq!(Release::named_in(readme), Some(last));
+        assert!(Release::named_in(include_str!("../../compat/README.md")).is_some());
     }
 }
