@@ -29,7 +29,7 @@ fn assert_recommends_the_documented_url(output: &CommandOutput, start: &str) {
     let documented = page.lines().find(|line| line.starts_with(start)).unwrap();
     let query = |text: &str| text.split_once('?')?.1.split([' ', '`']).next().map(str::to_owned);
     assert_eq!(query(row(output, "url")), query(documented), "{output:?}");
-    assert!(row(output, "url").contains("need redismutex 2.8"), "{output:?}");
+    assert!(row(output, "url").contains("their longest expiry"), "{output:?}");
 }
 
 #[test]
