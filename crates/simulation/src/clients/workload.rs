@@ -90,7 +90,7 @@ impl SimEnv {
     }
 
     pub(super) fn random_settings(&self) -> Settings {
-        let settings = self.draw(|rng, plan| settings(rng, plan));
+        let settings = self.draw(settings);
         assert_eq!(settings.check(), Ok(()), "{settings:?}");
         settings
     }
