@@ -43,11 +43,6 @@ pub trait Frontend {
     /// The command or call that stops the server even if locks are held, for messages.
     const FORCE_STOP: &str;
 
-    /// The server program, if one is installed.
-    fn program(&self) -> io::Result<Option<PathBuf>> {
-        Ok(program_on_path())
-    }
-
     /// Starts the server in a new session, without this process's descriptors and resource limits,
     /// and not as a child of this process. Returns whether the launcher exited with success.
     fn launch(&self, launch: &Launch<'_>) -> io::Result<bool>;

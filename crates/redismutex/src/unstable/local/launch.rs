@@ -73,7 +73,7 @@ pub(super) fn start(
     directory: &Path,
     log: &File,
 ) -> Result<Cgroup, Error> {
-    let program = frontend.program()?.ok_or(Error::NoProgram)?;
+    let program = program_on_path().ok_or(Error::NoProgram)?;
     let command: Vec<_> = [program.into()].into_iter().chain(arguments(directory)).collect();
     let launch = |wrapper, environment| {
         frontend.launch(&Launch { wrapper, command: command.clone(), environment, directory, log })
