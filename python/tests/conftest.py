@@ -89,9 +89,9 @@ def own_server(own_servers: dict[int, Server], request: pytest.FixtureRequest) -
     """Starts servers that one test alone may kill or stop. A test whose subject is silence asks for
     the default limits by `patient=False`. A busy machine reaches those, so it must be `timed`."""
 
-    def start(*options: str, patient: bool = True) -> Server:
+    def start(*options: str, patient: bool = True, young: bool = False) -> Server:
         assert patient or request.node.get_closest_marker("timed"), "patient=False needs @pytest.mark.timed"
-        server = Server(*options, patient=patient)
+        server = Server(*options, patient=patient, young=young)
         own_servers[server.port] = server
         return server
 

@@ -74,7 +74,8 @@ class Node(Server):
             lines.append(f"cluster-config-file {self.dir}/nodes.conf")
         (self.data / "conf").write_text("\n".join(lines) + "\n")
         (self.data / "log").touch()
-        self.process = launch("conf", *self.options, binary=self.binary, cwd=self.data)
+        aged = not hasattr(self, "process") and "--sentinel" not in self.options
+        self.process = launch("conf", *self.options, binary=self.binary, aged=aged, cwd=self.data)
         try:
             wait_for(self._answers)
         except AssertionError as error:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import functools
 import os
 import random
 import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -38,8 +40,30 @@ def server_binary() -> str:
     pytest.exit("no server: install redis-server or valkey-server, or set REDISMUTEX_SERVER to its path")
 
 
-def launch(*arguments: Any, binary: str | None = None, **options: Any) -> subprocess.Popen[bytes]:
-    """Starts the process of a test server or Sentinel. `options` are those of `Popen`."""
+@functools.cache
+def _aging_library() -> Path:
+    """The testkit's `aged.c`, compiled. Rust's tests share the result."""
+    source = ROOT / "crates/testkit/src/server/aged.c"
+    library = ROOT / "target/servers/aged.so"
+    if not library.exists() or library.stat().st_mtime < source.stat().st_mtime:
+        library.parent.mkdir(parents=True, exist_ok=True)
+        # Other test processes may load the library meanwhile.
+        draft = library.with_name(f"aged.{os.getpid()}.so")
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", draft, source], check=True)
+        draft.replace(library)
+    return library
+
+
+def launch(
+    *arguments: Any, binary: str | None = None, aged: bool = False, **options: Any
+) -> subprocess.Popen[bytes]:
+    """Starts the process of a test server or Sentinel. `options` are those of `Popen`.
+
+    An `aged` server has been up for an hour, so that no lock waits for it. Only Linux has such
+    servers. On other systems, a test's first lock waits for 3 s.
+    """
+    if aged and sys.platform == "linux":
+        options["env"] = {**os.environ, "LD_PRELOAD": str(_aging_library())}
     return subprocess.Popen([binary or server_binary(), *map(str, arguments)], **options)
 
 
@@ -81,19 +105,21 @@ class Server:
     The clients and the URL of a `patient` server wait for PATIENCE for a reply. They say so by
     `socket_timeout`, which both transports obey, whereas `reply_timeout` needs the native one.
     With `patient=False` they have the default limits, which a busy machine can reach.
+
+    It has been up for an hour, unless it is `young` or has been started again.
     """
 
     host = "127.0.0.1"
 
-    def __init__(self, *options: str, patient: bool = True) -> None:
+    def __init__(self, *options: str, patient: bool = True, young: bool = False) -> None:
         self.options = options
         self.timeouts: dict[str, Any] = {"socket_timeout": PATIENCE} if patient else {}
         self.dir = tempfile.mkdtemp(prefix="redismutex-test-")
         self.path = f"{self.dir}/s"
         self.port = free_port()
-        self.start()
+        self.start(aged=not young)
 
-    def start(self) -> None:
+    def start(self, aged: bool = False) -> None:
         address = ["--port", str(self.port), "--bind", "127.0.0.1"]
         options = [*address, "--save", "", "--appendonly", "no", "--loglevel", "warning", *self.options]
         if WINDOWS:
@@ -101,7 +127,7 @@ class Server:
         else:
             place = ["--unixsocket", self.path, "--dir", self.dir]
             # Its warnings go to the captured output of the test.
-            self.process = launch(*place, *options)
+            self.process = launch(*place, *options, aged=aged)
         eventually(self._answers)
 
     def _answers(self) -> bool:

@@ -9,7 +9,7 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use super::port::Port;
-use super::{Flavor, Login, Server, host_path, spawn};
+use super::{Age, Flavor, Login, Server, host_path, spawn};
 use crate::process::OwnedProcess;
 
 /// The number of start attempts if the port is in use.
@@ -21,6 +21,7 @@ pub struct Builder {
     flavor: Flavor,
     tcp: bool,
     persist: bool,
+    age: Age,
     pub(crate) login: Option<Login>,
     options: &'static [&'static str],
     args: Vec<(String, String)>,
@@ -32,6 +33,7 @@ impl Default for Builder {
             flavor: Flavor::Any,
             tcp: true,
             persist: false,
+            age: Age::Aged,
             login: None,
             options: &[],
             args: Vec::new(),
@@ -60,6 +62,13 @@ impl Builder {
         self
     }
 
+    /// Lets the server show its true age, so that it grants no lock at first.
+    #[must_use]
+    pub fn young(mut self) -> Self {
+        self.age = Age::Young;
+        self
+    }
+
     /// Makes the server require this login, which must have only letters and digits. The user
     /// `default` means a password alone. [`Server::admin`] and [`Server::url`] log in with it.
     #[must_use]
@@ -71,7 +80,7 @@ impl Builder {
     #[must_use]
     pub fn sentinel(mut self) -> Self {
         self.options = &["--sentinel"];
-        self
+        self.young()
     }
 
     pub(crate) fn cluster(self) -> Self {
@@ -129,7 +138,7 @@ impl Builder {
         let number = port.as_ref().map_or(0, Port::number);
         let config = self.config(&dir, number, spawn::is_kvrocks(binary));
         fs::write(dir.path().join(spawn::CONFIG), config).map_err(failed)?;
-        let child = spawn::start(binary, self.options, dir.path(), port.as_ref())?;
+        let child = spawn::start(binary, self.options, self.age, dir.path(), port.as_ref())?;
         Ok(Server {
             process: OwnedProcess::new(child),
             binary: binary.to_path_buf().into(),

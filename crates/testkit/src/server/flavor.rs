@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Once;
 
-const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+pub(super) const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// A server version to test against. `cargo xtask servers` downloads Valkey 9.1 and Redis 6.2, and
 /// `--more` the others. Each variant names the environment variable that overrides its path.

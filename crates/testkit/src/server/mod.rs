@@ -1,5 +1,6 @@
 //! Private servers: one process in one temporary directory, removed on drop.
 
+mod age;
 mod builder;
 pub(crate) mod flavor;
 mod login;
@@ -16,6 +17,7 @@ use std::sync::Mutex;
 
 use tempfile::TempDir;
 
+use age::Age;
 pub use builder::Builder;
 pub use flavor::{Flavor, available};
 #[cfg(unix)]
@@ -34,8 +36,9 @@ use crate::wait::patient;
 
 /// A private server, on a unix socket and on a loopback port.
 ///
-/// By default it saves nothing to disk and evicts nothing. Dropping it kills the process and
-/// removes its directory. If `setpriv` is installed, it also dies when the test is killed.
+/// By default it saves nothing to disk, evicts nothing, and has been up for an hour. Dropping it
+/// kills the process and removes its directory. If `setpriv` is installed, it also dies when the
+/// test is killed.
 pub struct Server {
     process: OwnedProcess,
     binary: Mutex<PathBuf>,
@@ -150,9 +153,11 @@ impl Server {
 
     /// Kills the server if it is running, and starts it with the same port, directory and settings.
     /// With [`persist(true)`](Builder::persist) all data survives; otherwise only the last `SAVE`.
+    /// The new process is young.
     pub fn restart(&self) {
         self.kill9();
-        let child = spawn::start(&self.binary(), self.options, self.dir(), self.port.as_ref());
+        let port = self.port.as_ref();
+        let child = spawn::start(&self.binary(), self.options, Age::Young, self.dir(), port);
         *self.process.child() = Some(child.unwrap_or_else(|error| panic!("restart: {error}")));
     }
 

@@ -10,8 +10,8 @@ use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::Port;
 use super::flavor::on_path;
+use super::{Age, Port};
 use crate::process::Child;
 #[cfg(windows)]
 use crate::wine::spawn;
@@ -28,6 +28,7 @@ const LOG_TAIL_LINES: usize = 20;
 pub(super) fn start(
     binary: &Path,
     options: &[&str],
+    age: Age,
     dir: &Path,
     port: Option<&Port>,
 ) -> Result<Child, String> {
@@ -37,6 +38,7 @@ pub(super) fn start(
         format!("{} {what}; its log ends:\n{}", binary.display(), log_tail(&dir.join(LOG)))
     };
     let mut command = bound_command(binary);
+    age.apply(&mut command);
     command.args(is_kvrocks(binary).then_some("-c"));
     command.arg(host_path(&dir.join(CONFIG))).args(options).stdin(Stdio::null());
     // Send stdout and stderr to the log, because configuration errors are printed there.

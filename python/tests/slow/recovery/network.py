@@ -114,7 +114,8 @@ class Node(Server):
             *("--unixsocket", self.path),
             *("--logfile", "log"),
         ]
-        self.process = launch(*arguments, binary=self.network.server_binary, cwd=self.dir)
+        aged = not hasattr(self, "process") and "--sentinel" not in self.options
+        self.process = launch(*arguments, binary=self.network.server_binary, aged=aged, cwd=self.dir)
         eventually(self._answers)
         # A Sentinel closes the connections of a server whose role it changes.
         reconnect = Retry(NoBackoff(), 1)
