@@ -89,8 +89,8 @@ pub(crate) struct WaitFaults(pub(crate) std::sync::Weak<redismutex_core::engine:
 impl WaitFaults {
     fn all(&self) -> Option<Vec<(Vec<u8>, String)>> {
         let faults = self.0.upgrade()?.all().into_iter();
-        // A short pause fails no wait, and has a warning of its own.
-        let faults = faults.filter(|(_, fault)| fault.short_pause_left().is_none());
+        // A young server fails no wait, and has a warning of its own.
+        let faults = faults.filter(|(_, fault)| !fault.is_young_wait());
         Some(faults.map(|(key, fault)| (key.as_bytes().to_vec(), fault.message)).collect())
     }
 }

@@ -156,7 +156,7 @@ def treatment(name):
     return "plain" if is_plain(lock) else failover(lock)
 
 STRICT = {"longest_lease": 15, "acknowledged_by": 1, "reply_timeout": 9}
-NO_PAUSE = {"skips_failover_pause": True, "skips_restart_pause": True, "longest_lease": 15, "reply_timeout": 9}
+NO_PAUSE = {"skips_failover_pause": True, "after_restart": "grant_at_once", "longest_lease": 15, "reply_timeout": 9}
 patch_redis_py(**STRICT)
 for kind in bytes.decode, bytes, bytearray, memoryview:
     for name in b"unacked_mutex", b"shop:unacked_mutex", b"qo_task_day-a\\nb":

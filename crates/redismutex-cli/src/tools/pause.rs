@@ -338,15 +338,9 @@ fn describe(
         if status.is_provable && !status.is_young {
             writeln!(out, "  note    --prove needs a planned failover whose former primary runs")?;
         }
-        if status.cause == Some(PauseCause::Restart)
-            && primary.has_short_pause()
-            && !status.is_short
-        {
+        if status.cause == Some(PauseCause::Restart) && primary.pauses_for_leases() {
             writeln!(out, "  note    or a failover, which looks like a restart to this URL")?;
         }
-    }
-    if let Some(kind) = pause_kind(primary, status) {
-        writeln!(out, "  kind    {kind}")?;
     }
     if status.is_young {
         let age = span(primary.declared());
@@ -402,7 +396,7 @@ fn describe(
 
 /// A restart may have lost the stored length too, so the clients that return set it.
 fn may_grow(status: &PauseStatus) -> &'static str {
-    match status.cause == Some(PauseCause::Restart) && !status.is_short {
+    match status.cause == Some(PauseCause::Restart) {
         true => ", but a client with a longer lease can lengthen it",
         false => "",
     }
@@ -415,14 +409,6 @@ fn fallback_wait(primary: &Primary) -> Option<String> {
         "only clients that may not run Lua scripts, if you have any, wait {left} more: they \
          wait after each start of Redis, even after `pause --end`"
     ))
-}
-
-/// Which of its two pauses a single server makes, if this URL accepts the short one.
-fn pause_kind(primary: &Primary, status: &PauseStatus) -> Option<&'static str> {
-    (primary.has_short_pause() && !status.left.is_zero()).then_some(match status.is_short {
-        true => "short: the server has its data, and no client has reported a lost write",
-        false => "full: Redis might have lost locks, or a client requires the full pause",
-    })
 }
 
 /// The message for a pause of `length` that has not begun, because the primary lacks replicas.
@@ -440,7 +426,7 @@ pub(super) fn mixed_settings(primary: &Primary, status: &PauseStatus) -> Vec<Str
         )
     });
     // Without longest_lease in this URL, the stored length may be just another client's expiry.
-    let length = status.length.filter(|_| !primary.has_short_pause());
+    let length = status.length.filter(|_| !primary.pauses_for_leases());
     let length = length.filter(|length| *length > primary.declared()).map(|length| {
         let setter = status.setter.as_deref().map_or("another client".into(), clean);
         format!(

@@ -42,8 +42,9 @@ impl std::fmt::Display for AbortCause {
 pub struct ServerFacts {
     /// `uptime_in_seconds`, which may be up to a second too long or too short.
     pub uptime: Option<Duration>,
-    /// Whether the server's clock was set back to before its start. `uptime` is `None` then.
-    pub has_negative_uptime: bool,
+    /// The uptime in seconds if it is negative, because the server's clock was set back to before
+    /// its start. `uptime` is `None` then.
+    pub negative_uptime: Option<i64>,
     /// When the reply with the uptime was read.
     pub read: Instant,
     /// Whether the server answered LOADING.
@@ -52,10 +53,11 @@ pub struct ServerFacts {
     pub has_unsettled_record: bool,
     /// How long ago the pause in the era record began.
     pub pause_age: Option<Duration>,
-    /// Whether the server has no era record, has loaded data, and is younger than a short pause.
-    pub has_just_loaded: bool,
-    /// As `has_just_loaded`, but the server has started without data.
-    pub has_just_started_empty: bool,
+    /// Whether the server is young, and has loaded no data.
+    pub has_started_empty: bool,
+    /// Whether the URL's hosts and the server's own address all name this host. The
+    /// [`Env`](super::Env) sets it.
+    pub is_local: bool,
     /// Whether the ACL denies this user the era record.
     pub denies_record: bool,
     /// Whether INFO names no `master_replid`, as when a proxy composes the reply.

@@ -3,7 +3,6 @@
 use crate::engine::failover_state::eras::{EraTracker, SharedKnowledge};
 use crate::engine::failover_state::lease_watch::LeaseWatch;
 use crate::engine::failover_state::protection::Protection;
-use crate::engine::failover_state::restart::RestartWatch;
 use crate::engine::lease::background::{JobSchedule, LeaseSelection};
 use crate::engine::waiting::local_queue::{LocalQueues, ReleaseNotice};
 use crate::engine::waiting::mailboxes::Mailboxes;
@@ -26,8 +25,6 @@ pub struct Inbox {
     pub(crate) prover: Arc<Wakers>,
     /// Set if a server of the mutex pauses after a restart or a failover.
     pub(crate) leases: OnceLock<Arc<LeaseWatch>>,
-    /// Set if the mutex has a single server that pauses after a restart.
-    pub(crate) restart: OnceLock<Arc<RestartWatch>>,
     /// Stored here because every node of a mutex shares the inbox, including those found later.
     ignores_pauses: AtomicBool,
 }
@@ -49,9 +46,7 @@ impl Inbox {
         shared: Arc<SharedKnowledge>,
     ) -> EraTracker {
         let leases = self.leases.get_or_init(|| Arc::new(LeaseWatch::new(self.background.clone())));
-        let restart = || self.restart.get_or_init(|| Arc::new(RestartWatch::new(leases.clone())));
-        let restart = protection.watches_restarts.then(restart).cloned();
-        EraTracker::new(protection, shared, leases.clone(), restart)
+        EraTracker::new(protection, shared, leases.clone())
     }
 
     /// Whether there are no waiters.
@@ -84,12 +79,6 @@ impl Inbox {
         self.mailboxes.disconnect(connection, |_| true);
         self.local_queues.closed(connection);
         self.background.renew_now(LeaseSelection::All);
-    }
-
-    /// Notes whether the server's host seems to have vanished. One that accepts a connection has
-    /// not, even if the server is too busy to answer, as while it saves its data before a shutdown.
-    pub fn set_host_silent(&self, is_silent: bool) {
-        self.restart.get().into_iter().for_each(|restart| restart.set_host_silent(is_silent));
     }
 
     /// Handles an unsubscribe after a slot migration. The slot's waiters retry and its leases are

@@ -68,8 +68,8 @@ pub struct AcquireAll {
     order: Vec<usize>,
     started: Instant,
     block_time: Duration,
-    /// The part of the call that a short pause has taken, which does not count as block time.
-    paused_for: Duration,
+    /// From when the block time counts: the start, or the end of a pause that does not count.
+    resumed_at: Instant,
     expiry: Duration,
     renew: bool,
     /// Whether the earlier leases have aged so much that they are extended at the end.
@@ -101,7 +101,7 @@ impl AcquireAll {
             order,
             started: now,
             block_time,
-            paused_for: Duration::ZERO,
+            resumed_at: now,
             expiry,
             renew,
             has_aged: false,
@@ -126,9 +126,10 @@ impl AcquireAll {
         self.started.until(now)
     }
 
-    /// Sets how much of the call a short pause has taken.
-    pub fn set_paused_for(&mut self, paused_for: Duration) {
-        self.paused_for = paused_for;
+    /// Takes the instant from which the last acquisition has counted its block time, if a pause has
+    /// moved that.
+    pub fn resume_at(&mut self, resumed_at: Instant) {
+        self.resumed_at = self.resumed_at.max(resumed_at);
     }
 
     /// Returns the next action, after the last one has ended. `held` is the number of locks.
@@ -162,9 +163,7 @@ impl AcquireAll {
         self.state = State::Acquiring(Some(now));
         AcquireAllStep::Acquire {
             index: self.order[held],
-            block_time: self
-                .block_time
-                .saturating_sub(self.waited(now).saturating_sub(self.paused_for)),
+            block_time: self.block_time.saturating_sub(self.resumed_at.until(now)),
             renew: self.renew || (self.renews_meanwhile() && held + 1 < self.order.len()),
             watch_at: now + REAL_WAIT,
         }

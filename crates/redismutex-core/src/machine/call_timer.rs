@@ -55,6 +55,11 @@ impl CallTimer {
         self.retries_until
     }
 
+    /// Makes the call's time count from `started`, as after a pause.
+    pub(crate) fn count_from(&mut self, started: Instant) {
+        self.started = started;
+    }
+
     pub(crate) fn retry_until(&mut self, until: Instant) {
         self.retries_until = until;
     }

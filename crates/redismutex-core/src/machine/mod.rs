@@ -17,6 +17,7 @@ mod repeat;
 mod round_trip;
 mod skip_log;
 
+pub(crate) use acquire::BlockTime;
 pub use acquire::{
     Acquisition, Failure, GrantedLease, Message, Requester, Step, Subscription, WaiterId,
 };

@@ -130,8 +130,7 @@ impl RetriedWrite {
         expiry: Duration,
         fence: Option<Fence>,
     ) -> Self {
-        let command =
-            Command::Extend { token, expiry, seen_end: Some(0), fence, reports_time: false };
+        let command = Command::Extend { token, expiry, seen_end: Some(0), fence };
         Self::new(Request { keys, command }, Instant::NEVER)
     }
 

@@ -23,11 +23,9 @@ pub(crate) const CLUSTER: Rank = 5;
 pub(crate) const SHARED_REQUEST: Rank = 6;
 /// What a client knows of one server's history.
 pub(crate) const SERVER_WATCH: Rank = 7;
-/// What a client knows of a single server's short pause.
-pub(crate) const RESTART_WATCH: Rank = 8;
 /// The read buffer or the write buffer of a connection.
-pub const BUFFER: Rank = 9;
+pub const BUFFER: Rank = 8;
 /// A mutex under which only leaves are locked.
-pub const ABOVE_LEAF: Rank = 10;
+pub const ABOVE_LEAF: Rank = 9;
 /// A mutex under which no other is locked.
-pub const LEAF: Rank = 11;
+pub const LEAF: Rank = 10;

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Linux has `POLLRDHUP`, and Windows reports a close unasked. Neither needs any of this.
 const INPUT_ENDS_WATCH: bool = CLOSED_BY_PEER.contains(PollFlags::HUP);
 
-/// How late a close may be noticed. A holder has to be back well within the short pause.
+/// How late a close may be noticed. A holder has to be back before a new client's wait of 3 s ends.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Adjusts the reactor's `poll` for the sources whose interest is only [`CLOSED_BY_PEER`].

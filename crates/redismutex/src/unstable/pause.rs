@@ -86,8 +86,8 @@ impl Primary {
         self.inner.is_in_cluster()
     }
 
-    pub fn has_short_pause(&self) -> bool {
-        self.inner.has_short_pause()
+    pub fn pauses_for_leases(&self) -> bool {
+        self.inner.pauses_for_leases()
     }
 
     pub fn declared(&self) -> Duration {

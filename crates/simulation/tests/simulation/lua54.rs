@@ -56,7 +56,6 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             expiry: expiry / 2,
             seen_end: None,
             fence: None,
-            reports_time: false,
         },
         Command::OnceBegin {
             token: token(),
@@ -132,7 +131,6 @@ fn requests_of_shares_get_the_same_replies_as_in_lua_5_1() {
                 expiry: expiry / 2,
                 seen_end: None,
                 fence: None,
-                reports_time: false,
             },
             None,
         ),

@@ -226,7 +226,6 @@ fn demoted_server_tells_nobody_that_the_lock_is_theirs() {
             expiry,
             seen_end: None,
             fence: None,
-            reports_time: false,
         },
         Command::Release {
             token: token.clone(),
@@ -277,7 +276,6 @@ fn demoted_server_tells_nobody_that_a_share_is_theirs() {
                 expiry,
                 seen_end: None,
                 fence: None,
-                reports_time: false,
             },
             Command::Release {
                 token: token.clone(),

@@ -11,8 +11,7 @@ from .values import AfterFailover, AfterRestart, Seconds, count, optional_lease
 #: The value when no failover setting is given, so the URL or the core's defaults apply.
 NO_FAILOVER: FailoverSettings = {
     "longest_lease": None,
-    "skips_restart_pause": None,
-    "always_pauses": None,
+    "after_restart": None,
     "acknowledged_by": None,
     "skips_failover_pause": None,
     "fence_retention": None,
@@ -31,18 +30,16 @@ def failover(
     longest = optional_lease("longest_lease", longest_lease)
     if after_restart not in (None, *get_args(AfterRestart)):
         raise MutexConfigError(
-            f"after_restart is 'pause', 'always_pause' or 'grant_at_once', not {after_restart!r}"
+            f"after_restart is 'pause', 'always_pause', 'local' or 'grant_at_once', not {after_restart!r}"
         )
     if after_failover not in (None, *get_args(AfterFailover)):
         raise MutexConfigError(f"after_failover is 'pause' or 'grant_at_once', not {after_failover!r}")
     if acknowledged_by is not None:
         count("acknowledged_by", acknowledged_by)
-    at_once = None if after_restart is None else after_restart == "grant_at_once"
     skips_failover_pause = None if after_failover is None else after_failover == "grant_at_once"
     return {
         "longest_lease": longest,
-        "skips_restart_pause": at_once,
-        "always_pauses": True if after_restart == "always_pause" else None,
+        "after_restart": after_restart,
         "acknowledged_by": acknowledged_by,
         "skips_failover_pause": skips_failover_pause,
         "fence_retention": optional_lease("fence_retention", fence_retention),

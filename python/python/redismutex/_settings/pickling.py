@@ -8,8 +8,8 @@ from typing import cast
 from .._types import FailoverSettings
 from .connection import NO_FAILOVER
 
-# Pickles keep the released names.
-_PICKLED_AS = {"skips_restart_pause": "grants_at_once", "skips_failover_pause": "skips_pause"}
+# Pickles keep the released name.
+_PICKLED_AS = {"skips_failover_pause": "skips_pause"}
 
 
 def to_pickled(settings: FailoverSettings) -> dict[str, object]:
@@ -17,5 +17,10 @@ def to_pickled(settings: FailoverSettings) -> dict[str, object]:
 
 
 def from_pickled(stored: Mapping[str, object]) -> FailoverSettings:
-    """The pickle of an earlier release lacks the newer settings."""
-    return cast(FailoverSettings, {name: stored.get(_PICKLED_AS.get(name, name)) for name in NO_FAILOVER})
+    settings = {name: stored.get(_PICKLED_AS.get(name, name)) for name in NO_FAILOVER}
+    # Version 2.11 has stored `after_restart` as two flags.
+    if stored.get("always_pauses"):
+        settings["after_restart"] = "always_pause"
+    elif (grants_at_once := stored.get("grants_at_once")) is not None:
+        settings["after_restart"] = "grant_at_once" if grants_at_once else "pause"
+    return cast(FailoverSettings, settings)

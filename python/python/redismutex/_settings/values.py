@@ -23,7 +23,7 @@ OnBusy = Literal["raise", "skip", "retry", "requeue"]
 #: Whether a mutex waits for the end of a failover pause.
 AfterFailover = Literal["pause", "grant_at_once"]
 #: Whether a restarted server waits for earlier leases to end before granting locks.
-AfterRestart = Literal["pause", "always_pause", "grant_at_once"]
+AfterRestart = Literal["pause", "always_pause", "local", "grant_at_once"]
 TransportChoice = Literal["auto", "native", "client"]
 
 

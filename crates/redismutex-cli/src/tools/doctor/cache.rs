@@ -9,7 +9,7 @@ use std::time::Duration;
 const CHECK: &str = "cache";
 
 /// `pause` is the shortest full pause.
-pub(super) fn examine(host: Host<'_>, pause: Duration, has_short_pause: bool) -> Option<Finding> {
+pub(super) fn examine(host: Host<'_>, pause: Duration, pauses_for_leases: bool) -> Option<Finding> {
     let evicts = host.may_evict();
     let sign = match host.setting("save") {
         _ if host.field("aof_enabled").and(host.setting(APPEND_ONLY.name))? == "yes" => {
@@ -29,7 +29,7 @@ pub(super) fn examine(host: Host<'_>, pause: Duration, has_short_pause: bool) ->
         Some(_) => "",
         None => ", or for the longest expiry or timeout of its locks, up to a minute",
     };
-    let link = if has_short_pause { "so" } else { "and" };
+    let link = if pauses_for_leases { "so" } else { "and" };
     let text = format!(
         "Redis {sign}, {link} a restart can pause new locks for {}{or_longer}",
         span(pause)
@@ -38,7 +38,7 @@ pub(super) fn examine(host: Host<'_>, pause: Duration, has_short_pause: bool) ->
     cured.extend((!host.fails_over()).then_some(&FSYNC));
     cured.extend(evicts.then_some(&NO_EVICTION));
     let finding = with_settings(Finding::warning(Kind::Slows, CHECK, text), host, &cured);
-    Some(match has_short_pause {
+    Some(match pauses_for_leases {
         true => finding,
         false => finding.with_note("saved data keeps locks, but does not shorten this URL's pause"),
     })

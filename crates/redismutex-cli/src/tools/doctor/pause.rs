@@ -7,7 +7,6 @@ use super::url::{is_cluster, skips_pause};
 use crate::args::ServerArgs;
 use crate::report::pause::{Pause, SKIPPED};
 use crate::server::is_pause_skipped;
-use crate::text::span;
 use crate::tools::pause::waits_for_replicas;
 use crate::tools::survey::Survey;
 use redismutex::unstable::pause::PauseStatus;
@@ -44,10 +43,6 @@ pub(super) fn examine(
     let with_test_lock = |finding| PauseFinding { finding, allows_test_lock: true };
     let (waiting, running): (Vec<_>, Vec<_>) =
         pauses(survey).into_iter().partition(|it| it.waits_for_replicas);
-    if let Some(short) = running.iter().find(|it| it.is_short) {
-        let text = format!("short pause after a restart: new locks wait {} more", span(short.left));
-        return Some(with_test_lock(Finding { kind: Some(kind), ..Finding::ok(PAUSE, text) }));
-    }
     let worst = Pause::worst(running.into_iter().map(Pause::of_status));
     let Some(pause) = worst.or(inspected) else {
         // No client has recorded this pause, because `acknowledged_by` is new.

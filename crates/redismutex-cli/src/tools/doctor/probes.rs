@@ -31,7 +31,7 @@ pub(super) struct PrimaryProbe {
     pub(super) is_only_shard: bool,
     /// The pause that a client with this URL asks for.
     pub(super) declared: Duration,
-    pub(super) has_short_pause: bool,
+    pub(super) pauses_for_leases: bool,
     /// The signs of clients with other settings in the server's records.
     pub(super) mixed_settings: Vec<String>,
 }
@@ -56,7 +56,7 @@ pub(super) fn run(visit: &Visit<'_>, url: &UrlSummary, user: &AclUser) -> Probe 
         let keys =
             if is_cluster(url) { lock::keys_of(server, user) } else { vec![user.key.clone()] };
         let status = node.as_primary().and_then(|it| it.pause.as_ref().ok());
-        let needs_uptime = url.deployment.always_pauses && !skips_pause(&url.deployment);
+        let needs_uptime = url.deployment.always_pauses() && !skips_pause(&url.deployment);
         PrimaryProbe {
             server: server.clone(),
             commands: commands::examine(server),
@@ -69,7 +69,7 @@ pub(super) fn run(visit: &Visit<'_>, url: &UrlSummary, user: &AclUser) -> Probe 
                 .then(|| uptime::examine(server, facts).unwrap_or_else(|warning| *warning)),
             is_only_shard: is_only_shard(url, server),
             declared: primary.declared(),
-            has_short_pause: primary.has_short_pause(),
+            pauses_for_leases: primary.pauses_for_leases(),
             mixed_settings: status.map(|it| mixed_settings(primary, it)).unwrap_or_default(),
             keys,
         }

@@ -12,7 +12,7 @@ use redismutex_core::text::split_hint;
 /// Whether a client with these settings distrusts a server that has just started, even if it has
 /// never seen that server before.
 pub(super) fn protects_new_client(settings: &Deployment) -> bool {
-    !skips_pause(settings) && (settings.always_pauses || settings.acknowledged_by > Some(0))
+    !skips_pause(settings) && (settings.always_pauses() || settings.acknowledged_by > Some(0))
 }
 
 /// The warning for a quorum whose URLs differ. [`examine`] says if one of them allows two holders.
@@ -29,7 +29,7 @@ pub(super) fn uneven(survey: &Survey) -> Option<Finding> {
 }
 
 /// Judges each URL by itself, as a client does.
-pub(super) fn examine(survey: &Survey, has_short_pause: bool) -> Vec<Finding> {
+pub(super) fn examine(survey: &Survey, pauses_for_leases: bool) -> Vec<Finding> {
     let warning =
         |text| Finding::warning(Kind::TwoHolders, PROTECTION.check(), text).breaking(&PROTECTION);
     let judge = |settings: &Deployment| {
@@ -44,7 +44,7 @@ pub(super) fn examine(survey: &Survey, has_short_pause: bool) -> Vec<Finding> {
         }
         let finding = match protects_new_client(settings) {
             true => return None,
-            false if has_short_pause => {
+            false if pauses_for_leases => {
                 warning("your present URL can allow two holders after a crash")
             }
             false => warning(

@@ -39,12 +39,17 @@ pub async fn join_flight<E: Env>(
     let env = servers.env();
     let started = env.now();
     let caller = servers.flights.join(&keys.lock, started, settings);
-    let timeout_at = || started + settings.block_time + servers.short_pause_since(started);
+    let mut resumes_at = started;
     let mut role = within(env, started + settings.block_time, caller.role()).await;
-    // The leader may have met a short pause meanwhile.
-    while role.is_none() && !settings.block_time.is_zero() && env.now() < timeout_at() {
-        role = within(env, timeout_at(), caller.role()).await;
+    // The leader may have met a pause that does not count as block time.
+    while role.is_none() && !settings.block_time.is_zero() {
+        resumes_at = resumes_at.max(caller.resumes_at());
+        if resumes_at + settings.block_time <= env.now() {
+            break;
+        }
+        role = within(env, resumes_at + settings.block_time, caller.role()).await;
     }
+    let resumes_at = resumes_at.max(caller.resumes_at()).min(env.now());
     let leader = match role {
         Some(Role::Served(result)) => return Ok(Flight::Ready(result)),
         Some(Role::Computing(held)) => return Ok(Flight::Compute(held)),
@@ -57,6 +62,7 @@ pub async fn join_flight<E: Env>(
     };
     let skips_outage = settings.on_unavailable == OnUnavailable::Compute;
     let mut joined = AcquireCall::new(servers, keys, settings, started);
+    joined.resumes_at = resumes_at;
     joined.leader = leader;
     joined.skips_outage = skips_outage;
     let call = &mut joined;
@@ -71,6 +77,7 @@ pub async fn join_flight<E: Env>(
                     Some(held) => return Ok(Flight::Compute(held)),
                     None => *token = format!("{token}+").into(),
                 }
+                call.resumes_at = call.resumes_at.min(env.now());
             }
             (Ok(held), _) => return Ok(Flight::Compute(held)),
             (Err(Failure::Computed(result)), leader) => {

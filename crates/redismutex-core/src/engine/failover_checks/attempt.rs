@@ -32,6 +32,8 @@ pub(crate) trait RequestAttempt {
     fn uses_scripts(&self) -> bool;
     /// Whether the request is the test lock of `redismutex doctor`, which no pause holds up.
     fn ignores_pauses(&self) -> bool;
+    /// Whether the caller works without its lock if the server is unavailable.
+    fn is_optional(&self) -> bool;
     /// Whether the request takes a lock in a cluster slot that is being migrated.
     fn takes_in_moving_slot(&self) -> bool;
     /// The server's cluster slots. The first, its home slot, stores the server's failover pause.

@@ -49,9 +49,12 @@ pub(super) fn begin(
     if let Some(dating) = Dating::begin(attempt, connection, confirmed) {
         return Some(CheckPhase::Dating(Box::new(dating), slot));
     }
-    // Only a cluster or a repeated check runs the script often enough to gain from EVALSHA.
+    // Only a cluster, a recorded wait or a repeated check runs the script often enough to gain from
+    // EVALSHA.
+    let is_frequent =
+        eras.protection.is_by_slot() || eras.young.wait_to_record(attempt.sent()).is_some();
     let by_digest = eras.cache.repeats_check(lane, connection.id())
-        || (eras.protection.is_by_slot() && eras.cache.takes_digest(lane, connection.id()));
+        || (is_frequent && eras.cache.takes_digest(lane, connection.id()));
     let form = if by_digest { ScriptForm::Digest } else { ScriptForm::Source };
     let evidence = ReplicaEvidence { confirmed, dated: None };
     Some(CheckPhase::CheckingEra(send(attempt, connection, slot, evidence, form)?, slot))
@@ -148,6 +151,7 @@ fn with_call<T>(
             linked: SoleGranter::linked_under(evidence.dated, evidence.confirmed),
         },
         scope,
+        young_wait: None,
     })
 }
 
@@ -176,6 +180,7 @@ pub(super) fn learn(
         Ok(value) => EraReport::parse(&value),
         Err(fault) if fault.is_redirect() && !is_own => {
             eras.cache.home_moved(lane, id, slot, attempt.now());
+            eras.young.on_look(asked, None);
             return Ok(());
         }
         Err(fault) if !fault.is_command_refusal() => return Err(fault),

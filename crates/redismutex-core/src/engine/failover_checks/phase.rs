@@ -18,6 +18,8 @@ pub(crate) enum CheckPhase {
     CheckingEra(Arc<SharedReply>, u16),
     /// GET looks for a recorded pause at a young server.
     Looking(Reply),
+    /// INFO reads the uptime of a young server again.
+    CheckingUptime(Reply),
     /// GET finds out why the script has not seen the era record, and so has replied this fault.
     Explaining(Reply, Box<Fault>),
     /// `withheld.lua` answers an acquire at a server that is young for this much longer.

@@ -7,7 +7,7 @@ use crate::deployment::DEFAULT_LONGEST_LEASE;
 use crate::engine::failover_checks::attempt::RequestAttempt;
 use crate::engine::failover_state::era_cache::Era;
 use crate::engine::failover_state::eras::EraTracker;
-use crate::engine::failover_state::protection::GateUse;
+use crate::engine::failover_state::protection::{GateUse, YoungRule};
 use crate::engine::failover_state::young::{YoungRequest, YoungStep};
 use crate::protocol::failover::EraReport;
 use crate::protocol::{Effect, Gate, Request};
@@ -25,8 +25,6 @@ pub(crate) const HISTORY_FRESH_FOR: Duration = Duration::from_millis(100);
 
 /// What comes before a request.
 pub(super) enum FirstStep {
-    /// The acquire is refused for this long, in which holders can reach a restarted server first.
-    Yield(Duration),
     /// What the client does about a server that has just started.
     Young(YoungStep),
     /// CLUSTER SLOTS, because `check_era.lua` needs the node's home slot.
@@ -65,14 +63,12 @@ pub(super) fn first_step(
 ) -> FirstStep {
     let request = attempt.request();
     let now = attempt.sent();
-    if request.effect() == Effect::Takes
-        && attempt.can_read_era()
-        && let Some(left) = attempt.eras().and_then(|eras| eras.yields_for(now))
-    {
-        return FirstStep::Yield(left);
-    }
     if let Some(step) = young_step(attempt, connection, own) {
-        return FirstStep::Young(step);
+        let needs_home = matches!(step, YoungStep::CheckEra | YoungStep::Look);
+        return match needs_home && attempt.lacks_slot_map() {
+            true => FirstStep::CompleteSlotMap,
+            false => FirstStep::Young(step),
+        };
     }
     if is_first_acquire(attempt, connection) {
         if attempt.lacks_slot_map() {
@@ -115,31 +111,49 @@ fn young_step(
         return None;
     }
     let now = attempt.sent();
-    let effect = attempt.request().effect();
-    if effect == Effect::Takes
-        && let Some(left) = eras.young.fallback_wait(attempt.has_fallen_back(), now)
-    {
-        return Some(YoungStep::Withhold(left));
-    }
-    let young = eras.awaited_youth()?;
-    match effect {
+    let request = attempt.request();
+    match request.effect() {
+        // Such a caller would work without its lock in a pause, so a lock can only protect it.
+        Effect::Takes if skips_young_wait(attempt) => None,
         Effect::Takes => {
-            let era =
-                eras.cache.get(attempt.lane(), connection, eras.slot(&attempt.request().keys));
-            let request = YoungRequest {
+            let era = eras.cache.get(attempt.lane(), connection, server_slot(attempt, eras));
+            let young = YoungRequest {
+                lease: request.lease_length(),
+                pause: eras.pause_for(request, now),
                 era: era.as_ref(),
                 needs_gate: eras.needs_gate(),
-                can_read_era: attempt.can_read_era(),
+                has_fallen_back: attempt.has_fallen_back(),
+                // In a moving slot, a second script checks the record of the home slot.
+                can_read_era: attempt.can_read_era() || attempt.home_slot().is_some(),
                 has_looked: own.has_looked,
             };
-            young.step(request, now)
+            eras.young.step(young, now)
         }
         Effect::Reads => {
-            let looks = attempt.can_read_era() && !own.has_looked && young.is_look_due(now);
+            let looks = attempt.can_read_era() && !own.has_looked && eras.young.is_look_due(now);
             looks.then_some(YoungStep::Look)
         }
         Effect::Lengthens | Effect::Replaces | Effect::Releases | Effect::Records => None,
     }
+}
+
+fn skips_young_wait(attempt: &impl RequestAttempt) -> bool {
+    let waits = |eras: &EraTracker| matches!(eras.protection.when_young, YoungRule::Waits(_));
+    attempt.is_optional() && attempt.eras().is_some_and(waits)
+}
+
+/// Whether the request takes a free lock in spite of the pause that its script has met.
+pub(crate) fn skips_pause(attempt: &impl RequestAttempt, connection: ConnectionId) -> bool {
+    let is_young_wait = |era: Era| {
+        attempt.now() < era.paused_until && era.report.is_some_and(|it| it.is_young_wait())
+    };
+    attempt.grants_at_once()
+        || (skips_young_wait(attempt) && era(attempt, connection).is_some_and(is_young_wait))
+}
+
+/// The slot whose era record describes the request's server.
+pub(super) fn server_slot(attempt: &impl RequestAttempt, eras: &EraTracker) -> u16 {
+    attempt.home_slot().unwrap_or_else(|| eras.slot(&attempt.request().keys))
 }
 
 /// Whether this is the first acquire on a connection to a cluster node, which must run
@@ -168,13 +182,10 @@ fn should_ask(eras: &EraTracker, era: Option<&Era>, request: &Request, now: Inst
         Effect::Releases | Effect::Records | Effect::Reads => return false,
     };
     let Some(era) = era else { return needs_era };
-    let is_old = era.asked + HISTORY_CHECK_INTERVAL <= now
-        || is_outdated(eras, era)
-        || eras.lacks_writes(era.asked);
+    let is_old = era.asked + HISTORY_CHECK_INTERVAL <= now || is_outdated(eras, era);
     // Only a reply turns the gate off again.
-    let may_be_intact = protection.gate == GateUse::WhenSuspect
-        && era.answered < era.settles_at
-        && era.settles_at <= now;
+    let may_be_intact =
+        protection.gate == GateUse::WhenSuspect && !era.was_granting() && era.paused_until <= now;
     let is_too_short = era.longest() < eras.pause_for(request, now);
     is_too_short || is_old || may_be_intact || era.is_unconfirmed()
 }

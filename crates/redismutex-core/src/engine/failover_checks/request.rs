@@ -10,8 +10,9 @@ use crate::engine::failover_checks::preflight::{
 };
 use crate::engine::failover_checks::{moving, replicas, withholding};
 use crate::engine::failover_state::era_cache::Era;
-use crate::engine::failover_state::young::{self, YoungStep};
-use crate::engine::handshake::replies::unless_refused;
+use crate::engine::failover_state::young::YoungStep;
+use crate::engine::handshake::replies::{text, unless_refused};
+use crate::engine::handshake::signed_uptime;
 use crate::engine::lease::restorable::RestorableLease;
 use crate::machine::Response;
 use crate::machine::exchange::{
@@ -73,9 +74,6 @@ impl FailoverChecks {
         };
         match preflight::first_step(attempt, connection.id(), own) {
             FirstStep::Request => None,
-            FirstStep::Yield(left) => {
-                Some(Preflight::Refused(failover::short_fault_at(&attempt.address(), left)))
-            }
             FirstStep::Young(step) => Some(self.at_young_server(attempt, connection, step)),
             FirstStep::CompleteSlotMap => attempt.load_slot_map(connection).map(Preflight::SlotMap),
             FirstStep::RefreshSlotMap => {
@@ -98,12 +96,20 @@ impl FailoverChecks {
         connection: &impl Connection,
         step: YoungStep,
     ) -> Preflight {
-        let slot = attempt.eras().map_or(0, |eras| eras.slot(&attempt.request().keys));
+        let slot = attempt.eras().map_or(0, |eras| preflight::server_slot(attempt, eras));
+        let records_wait = attempt.request().effect() == Effect::Takes
+            && attempt.eras().is_some_and(|eras| eras.protection.fails_over);
+        self.has_looked |= matches!(step, YoungStep::Look) || records_wait;
         let phase = match step {
-            YoungStep::CheckEra => era_check::begin(attempt, connection, slot, None),
-            YoungStep::Look => {
-                self.has_looked = true;
+            YoungStep::CheckUptime => {
+                let info = [b"INFO".to_vec(), b"server".to_vec()].into();
+                connection.send(&[info]).pop().map(CheckPhase::CheckingUptime)
+            }
+            YoungStep::Look if !records_wait => {
                 connection.send(&[get_record(slot)]).pop().map(CheckPhase::Looking)
+            }
+            YoungStep::Look | YoungStep::CheckEra => {
+                era_check::begin(attempt, connection, slot, None)
             }
             YoungStep::Withhold(left) => return withholding::begin(attempt, connection, left),
         };
@@ -196,7 +202,7 @@ impl FailoverChecks {
     /// Call this when the request itself is written.
     pub(crate) fn on_request_written(attempt: &impl RequestAttempt) {
         if let Some(eras) = attempt.eras() {
-            eras.leases.on_written(attempt.request(), attempt.sent());
+            eras.leases.on_written(attempt.request());
         }
     }
 
@@ -271,14 +277,13 @@ impl FailoverChecks {
         attempt: &impl RequestAttempt,
         connection: ConnectionId,
         verdict: Verdict,
-        server_ms: Option<u64>,
     ) {
         // A quorum's lease goes on without one vote.
         let is_lost_vote = self.voter.is_some() && verdict == Verdict::NotOurs;
         if let Some(eras) = attempt.eras()
             && !is_lost_vote
         {
-            eras.leases.on_verdict(attempt.request(), verdict, attempt.sent(), server_ms);
+            eras.leases.on_verdict(attempt.request(), verdict, attempt.sent());
         }
         if attempt.tries().omits_era()
             && let Some(eras) = attempt.eras()
@@ -342,6 +347,10 @@ impl FailoverChecks {
             CheckPhase::Looking(reply) => {
                 let (reply, read) = ready!(Pin::new(reply).poll(cx));
                 on_look(attempt, reply, read)
+            }
+            CheckPhase::CheckingUptime(reply) => {
+                let (reply, read) = ready!(Pin::new(reply).poll(cx));
+                on_uptime(attempt, reply, read)
             }
             CheckPhase::Explaining(reply, fault) => match ready!(Pin::new(reply).poll(cx)).0 {
                 Err(refusal) if refusal.is_command_refusal() => {
@@ -500,6 +509,24 @@ fn on_confirmed(
     }
 }
 
+/// Takes the reply to the INFO that shows whether a young server's uptime grows.
+fn on_uptime(
+    attempt: &impl RequestAttempt,
+    reply: Result<Value, Fault>,
+    read: Instant,
+) -> NextStep {
+    let uptime_s = match unless_refused(reply) {
+        Ok(info) => info.as_ref().and_then(text).and_then(|info| signed_uptime(&info)),
+        Err(fault) => return NextStep::Reply(Err(fault), read),
+    };
+    if attempt.eras().is_some_and(|eras| eras.young.on_uptime(uptime_s)) {
+        let cost = "a new process does not wait for the locks that a restart has lost, so a lock \
+                    may have two holders";
+        attempt.degraded(cost, Fault::not_sent("the uptime in INFO does not grow"));
+    }
+    NextStep::Passed
+}
+
 /// Takes the reply to the GET of a young server's era record.
 fn on_look(attempt: &impl RequestAttempt, reply: Result<Value, Fault>, read: Instant) -> NextStep {
     let record = match unless_refused(reply) {
@@ -507,7 +534,7 @@ fn on_look(attempt: &impl RequestAttempt, reply: Result<Value, Fault>, read: Ins
         Err(fault) => return NextStep::Reply(Err(fault), read),
     };
     if let Some(eras) = attempt.eras() {
-        let has_pause = record.is_some_and(|record| young::is_pause(record.state));
+        let has_pause = record.is_some_and(|record| record.covers_lost_grants());
         eras.on_look(attempt.sent(), has_pause, attempt.now());
     }
     NextStep::Passed

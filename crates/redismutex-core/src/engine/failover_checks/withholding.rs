@@ -5,6 +5,7 @@ use crate::Instant;
 use crate::engine::connection::Connection;
 use crate::engine::failover_checks::attempt::RequestAttempt;
 use crate::engine::failover_checks::phase::{CheckPhase, NextStep, Preflight};
+use crate::engine::failover_state::protection::YoungRule;
 use crate::engine::failover_state::young::LOOK_INTERVAL;
 use crate::engine::reply::Reply;
 use crate::protocol::failover::{self, withheld};
@@ -98,13 +99,14 @@ impl HolderQuery {
 /// The fault for a free lock that is withheld for `left` more.
 fn paused(attempt: &impl RequestAttempt, left: Duration) -> Fault {
     let address = attempt.address();
-    match attempt.eras() {
-        Some(eras) if eras.is_young_by_clock(attempt.sent()) => {
-            failover::clock_fault_at(&address, left)
+    let is_due_to_clock = attempt.eras().is_some_and(|it| it.young.is_due_to_clock(attempt.sent()));
+    match attempt.eras().map(|eras| eras.protection.when_young) {
+        Some(YoungRule::Waits(_)) if is_due_to_clock => {
+            failover::clock_fault_at(&address, left).in_young_wait()
         }
-        Some(eras) if eras.protection.when_young.is_some() => {
-            failover::young_fault_at(&address, left)
-        }
+        Some(YoungRule::Waits(_)) => failover::young_fault_at(&address, left),
+        _ if is_due_to_clock => failover::clock_fault_at(&address, left),
+        Some(YoungRule::AlwaysPauses) => failover::always_pause_fault_at(&address, left),
         _ => failover::fallback_fault_at(&address, left),
     }
 }

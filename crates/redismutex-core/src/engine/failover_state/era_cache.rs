@@ -19,8 +19,6 @@ pub(crate) struct Era {
     /// Whether the user is denied access to the era record.
     pub(crate) is_refused: bool,
     pub(crate) paused_until: Instant,
-    /// The end of the full pause, which a short one may still become.
-    pub(crate) settles_at: Instant,
     pub(crate) asked: Instant,
     pub(crate) answered: Instant,
 }
@@ -31,12 +29,10 @@ impl Era {
         // The pause is counted from the reply, so it seems to end a little late. That can only
         // cause a needless restore, which is harmless.
         let left = report.as_ref().map_or(Duration::ZERO, |report| report.left);
-        let whole_left = report.as_ref().and_then(|report| report.whole_left).unwrap_or(left);
         Self {
             is_refused: report.is_none(),
             report: report.map(Arc::new),
             paused_until: answered + left,
-            settles_at: answered + whole_left,
             asked,
             answered,
         }
@@ -55,6 +51,11 @@ impl Era {
     /// Whether the server refuses INFO inside scripts, or access to the era record.
     pub(crate) fn lacks_history(&self) -> bool {
         self.is_refused || self.report.as_ref().is_some_and(|report| report.history.is_empty())
+    }
+
+    /// See [`EraReport::covers_lost_grants`].
+    pub(crate) fn covers_lost_grants(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.covers_lost_grants())
     }
 
     /// Whether the reply is at most `age` old.
@@ -190,7 +191,8 @@ impl EraCache {
         let lanes = lock(&self.0);
         let own = &lanes[lane as usize];
         let was_read = own.id == Some(connection) && own.eras.contains_key(&slot);
-        let pauses = |on: &ConnectionEras| on.eras.get(&slot).is_some_and(|it| now < it.settles_at);
+        let pauses =
+            |on: &ConnectionEras| on.eras.get(&slot).is_some_and(|it| now < it.paused_until);
         was_read && !lanes.iter().any(pauses)
     }
 
@@ -281,7 +283,6 @@ mod tests {
         EraReport {
             history: "a1".to_owned(),
             left,
-            whole_left: None,
             longest: Duration::from_secs(60),
             since: "1".to_owned(),
             state: EraState::Begun,

@@ -3,7 +3,6 @@
 use crate::Instant;
 use crate::engine::connection::{Connection, Lane};
 use crate::engine::failover_state::acknowledgements::WaitCommands;
-use crate::engine::failover_state::cluster_outages::ClusterOutages;
 use crate::engine::failover_state::confirmation::Confirmation;
 use crate::engine::failover_state::era_cache::{Era, EraCache, PendingCheck, SlotRole};
 use crate::engine::failover_state::lease_watch::LeaseWatch;
@@ -11,11 +10,9 @@ use crate::engine::failover_state::proof_state::ProofState;
 use crate::engine::failover_state::protection::{
     GateUse, PromotionCheck, Protection, RecordScope, YoungRule,
 };
-use crate::engine::failover_state::restart::RestartWatch;
 use crate::engine::failover_state::server_state::{ServerRun, ServerState, ServerWatch, Sighting};
-use crate::engine::failover_state::young::YoungWatch;
+use crate::engine::failover_state::young::{self, YoungWatch};
 use crate::engine::shared_reply::SharedReply;
-use crate::protocol::failover::short_pause::SHORT_PAUSE;
 use crate::protocol::failover::{EraCall, EraScope, ReplicaConfirmation, ScriptForm};
 use crate::protocol::{Gate, LockKeys, Request, slot_of};
 use crate::sync::{Mutex, lock};
@@ -29,7 +26,6 @@ use std::time::Duration;
 pub(crate) struct SharedKnowledge {
     /// The last replication id seen on any connection, by the slot of the era record.
     histories: Mutex<HashMap<u16, Arc<str>>>,
-    outages: ClusterOutages,
     /// Whether any of the servers has served a request.
     has_served: AtomicBool,
 }
@@ -43,13 +39,9 @@ pub(crate) struct EraTracker {
     /// `None` unless the protection confirms the primary.
     pub(crate) confirmation: Option<Confirmation>,
     pub(crate) proof: ProofState,
-    /// `None` unless the protection watches restarts.
-    pub(crate) restart: Option<Arc<RestartWatch>>,
     pub(crate) leases: Arc<LeaseWatch>,
     pub(crate) young: YoungWatch,
     shared: Arc<SharedKnowledge>,
-    /// Since when the client expects this node of a cluster: see [`ClusterOutages`].
-    expected_since: Mutex<Instant>,
     has_warned: AtomicBool,
     has_warned_of_proxy: AtomicBool,
 }
@@ -59,7 +51,6 @@ impl EraTracker {
         protection: Protection,
         shared: Arc<SharedKnowledge>,
         leases: Arc<LeaseWatch>,
-        restart: Option<Arc<RestartWatch>>,
     ) -> Self {
         Self {
             protection,
@@ -68,11 +59,9 @@ impl EraTracker {
             acknowledgements: WaitCommands::default(),
             confirmation: protection.confirms_primary.then(Confirmation::default),
             proof: ProofState::default(),
-            restart,
             leases,
-            young: YoungWatch::default(),
+            young: YoungWatch::new(protection),
             shared,
-            expected_since: Mutex::new(Instant::NEVER),
             has_warned: AtomicBool::new(false),
             has_warned_of_proxy: AtomicBool::new(false),
         }
@@ -122,30 +111,36 @@ impl EraTracker {
         }
     }
 
-    /// Whether the next handshake has to look for a server that has just loaded data.
-    pub(crate) fn checks_load(&self) -> bool {
-        let Protection { watches_restarts, grants_at_once, .. } = self.protection;
-        watches_restarts && !grants_at_once && !self.server.knows_run_id()
+    /// Whether the client relies on the pause of a single server that it has not seen yet.
+    pub(crate) fn is_new_client(&self) -> bool {
+        let Protection { is_single, grants_at_once, .. } = self.protection;
+        is_single && !grants_at_once && !self.server.knows_run_id()
+    }
+
+    /// Below which uptime the next handshake has to ask whether the server has started empty.
+    pub(crate) fn checks_load_for(&self) -> Duration {
+        match self.protection.when_young {
+            YoungRule::Waits(_) if !self.server.knows_run_id() => {
+                young::span(&self.protection, Duration::MAX)
+            }
+            _ => Duration::ZERO,
+        }
     }
 
     fn run_of<'a>(&self, connection: &'a impl Connection) -> ServerRun<'a> {
         let facts = connection.facts();
-        let is_single = self.protection.watches_restarts;
-        let promotion = if is_single { facts.promoted_history } else { None };
+        let promotion = if self.protection.is_single { facts.promoted_history } else { None };
         ServerRun { id: connection.server(), promotion, read: facts.read }
     }
 
     /// Whether a single server has restarted or failed back since `connection` was opened.
     pub(crate) fn is_former_run(&self, connection: &impl Connection) -> bool {
-        self.protection.watches_restarts && self.server.is_former(self.run_of(connection))
+        self.protection.is_single && self.server.is_former(self.run_of(connection))
     }
 
     /// Takes an attempt to connect that began at `begun`, and found no server.
     pub(crate) fn on_unreachable(&self, begun: Instant) {
         self.server.on_unreachable(begun);
-        if self.protection.is_by_slot() {
-            self.shared.outages.on_unreachable(begun);
-        }
     }
 
     pub(crate) fn on_served(&self) {
@@ -162,60 +157,15 @@ impl EraTracker {
         self.server.down_since()
     }
 
-    /// Notes that the client has expected this node of a cluster since `time`, if not for longer.
-    pub(crate) fn expect_since(&self, time: Instant) {
-        let mut expected = lock(&self.expected_since);
-        *expected = time.min(*expected);
-    }
-
     /// Takes a new connection. `is_connected`: an earlier connection is still open.
-    pub(crate) fn on_handshake(
-        &self,
-        connection: &impl Connection,
-        now: Instant,
-        is_connected: bool,
-    ) {
+    pub(crate) fn on_handshake(&self, connection: &impl Connection, is_connected: bool) {
         let facts = connection.facts();
         let run = self.run_of(connection);
         if !self.server.knows_process(run.id) {
-            self.young.on_new_process(&self.protection, &facts, self.server.knows_run_id());
+            self.young.on_new_process(&facts, self.server.knows_run_id());
         }
-        let missed_disconnect = match &self.restart {
-            Some(restart) if self.server.is_later(run) => {
-                restart.on_restart(connection, is_connected)
-            }
-            _ => false,
-        };
-        // `always_pause` waits for longer than a yield would.
-        let may_yield = self.checks_load() && self.protection.when_young.is_none();
-        // A client that starts together with its new server finds it down too.
-        let excuses_outage = may_yield
-            && self.protection.has_short_pause
-            && facts.has_just_started_empty
-            && self.server.has_brief_outage(now);
-        let yields = excuses_outage || (may_yield && connection.facts().has_just_loaded);
-        let read = connection.last_reply();
-        let age = facts.uptime.unwrap_or_default();
-        let expected_since = *lock(&self.expected_since);
-        let sighting = Sighting {
-            run,
-            facts,
-            missed_disconnect,
-            excuses_outage,
-            shared_outage: self.shared.outages.since(expected_since),
-            young_until: yields.then(|| read + SHORT_PAUSE.saturating_sub(age)),
-        };
-        let state = self.server.on_handshake(&sighting, now, self.protection.longest);
-        if let (ServerState::Yielding { until }, Some(restart)) = (state, &self.restart)
-            && yields
-        {
-            restart.on_yield(read..until);
-        }
-    }
-
-    /// Whether the server's pause may be for its first start, which this client took for a restart.
-    pub(crate) fn may_be_first_start(&self) -> bool {
-        self.server.may_be_first_start()
+        let last_close = if is_connected { facts.read } else { self.leases.last_close() };
+        self.server.on_handshake(&Sighting { run, facts, last_close }, self.protection.longest);
     }
 
     /// Whether the ACL denies the era record of a single server. The scripts of all others read
@@ -224,60 +174,37 @@ impl EraTracker {
         self.server.denies_record() && self.protection.gate == GateUse::WhenSuspect
     }
 
-    /// The server's youth, if the client has to wait for its end, or to look once more after it.
-    pub(crate) fn awaited_youth(&self) -> Option<&YoungWatch> {
-        let waits = self.protection.when_young == Some(YoungRule::ClientWaits);
-        (waits && self.young.is_watching()).then_some(&self.young)
-    }
-
-    /// For how long this client withholds acquires, because the server is young and has no pause.
-    pub(crate) fn young_wait(&self, now: Instant) -> Option<Duration> {
-        self.awaited_youth()?.wait(now)
-    }
-
-    /// Whether the server counts as young because its uptime is negative.
-    pub(crate) fn is_young_by_clock(&self, now: Instant) -> bool {
-        self.young.is_due_to_clock(now)
-    }
-
     /// Takes the era record of a young server, from a GET that was sent at `sent`.
     pub(crate) fn on_look(&self, sent: Instant, has_pause: bool, now: Instant) {
         if has_pause {
             self.server.on_recorded_pause();
         }
-        self.young.on_look(sent, has_pause, now);
+        self.young.on_look(sent, has_pause.then_some(now));
     }
 
     /// Whether a client that knows no replication id takes the server's start for a restart.
     pub(crate) fn presumes_restart(&self, now: Instant) -> bool {
-        self.protection.when_young == Some(YoungRule::ServerPauses)
-            && self.young.left(now).is_some()
+        self.protection.fails_over && self.always_pauses(now)
+    }
+
+    /// Whether the server is too young for `after_restart=always_pause`.
+    pub(crate) fn always_pauses(&self, now: Instant) -> bool {
+        self.protection.when_young == YoungRule::AlwaysPauses && self.young.left(now).is_some()
     }
 
     /// Whether `check_era.lua` is told of a restart. `last_history` is the id that it is told.
     pub(crate) fn tells_of_restart(&self, last_history: Option<&str>, now: Instant) -> bool {
-        matches!(self.server.state(), ServerState::Restarted { .. })
+        self.server.state() == ServerState::Restarted
             || (last_history.is_none() && self.presumes_restart(now))
     }
 
     /// The pause to ask the server for. That of a young server replaces the client's wait, and so
     /// must be no shorter.
     pub(crate) fn pause_for(&self, request: &Request, now: Instant) -> Duration {
-        match self.young.left(now) {
-            Some(_) => self.protection.longest.length,
-            None => self.protection.pause_for(request),
+        match self.always_pauses(now) {
+            true => self.protection.longest.length,
+            false => self.protection.pause_for(request.lease_length()),
         }
-    }
-
-    /// How long an acquire has to wait, so that holders can reach a restarted server first.
-    pub(crate) fn yields_for(&self, now: Instant) -> Option<Duration> {
-        let restart = self.restart.as_ref()?;
-        self.server.yields_for(now, |until| restart.on_yield_over(until))
-    }
-
-    /// Whether a `check_era.lua` that was sent at `sent` lacks writes that are to be reported.
-    pub(crate) fn lacks_writes(&self, sent: Instant) -> bool {
-        self.protection.watches_restarts && self.leases.outdates(sent)
     }
 
     /// Returns true only once, so that the warning of an unknown replication id is not repeated.
@@ -323,18 +250,17 @@ impl EraTracker {
                 && pending.args == args
                 && !pending.reply.is_there()
                 && !self.proof.outdates(pending.reply.sent)
-                && !self.lacks_writes(pending.reply.sent)
         };
-        // The client's writes are listed only here, because that takes time for each lease.
+        // The times that count from `now` are added only here, or no two calls would be equal.
         let queue = || {
-            let command = match &self.restart {
-                Some(restart) => {
-                    debug_assert!(matches!(call.scope, EraScope::Server));
-                    let request = restart.request(&self.protection, &self.server, now);
-                    EraCall { scope: EraScope::SingleServer(&request), ..call }.command(form)
-                }
-                None => call.command(form),
-            };
+            let mut call = call;
+            if self.protection.is_single {
+                call.scope = EraScope::SingleServer(self.server.single_server(now));
+            }
+            if !matches!(call.scope, EraScope::Slot(_)) {
+                call.young_wait = self.young.wait_to_record(now);
+            }
+            let command = call.command(form);
             let reply = SharedReply::new(connection.queue(&[command]).pop()?, now);
             Some(PendingCheck { form, args: args.clone(), reply })
         };
@@ -359,12 +285,12 @@ impl EraTracker {
         if era.lacks_history() {
             self.young.on_missing_history();
         }
-        if let Some(restart) = &self.restart {
-            restart.on_report(era.report.as_deref(), era.asked);
-        }
         if role == SlotRole::Home {
-            let run = self.protection.watches_restarts.then(|| self.run_of(connection));
-            self.server.on_era(run, era.answered < era.settles_at);
+            let run = self.protection.is_single.then(|| self.run_of(connection));
+            self.server.on_era(run, &era);
+            if self.protection.fails_over {
+                self.young.on_look(era.asked, era.covers_lost_grants().then_some(era.asked));
+            }
         }
         self.cache.insert(lane, connection.id(), slot, role, era);
     }

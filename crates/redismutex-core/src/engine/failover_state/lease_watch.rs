@@ -6,11 +6,9 @@
 
 use crate::Instant;
 use crate::engine::failover_state::write_log::WriteLog;
-use crate::engine::failover_state::young;
 use crate::engine::lease::Lease;
 use crate::engine::lease::background::JobSchedule;
 use crate::protocol::failover::EraReport;
-use crate::protocol::failover::short_pause::PastWrite;
 use crate::protocol::{Effect, LockKeys, Request, Verdict};
 use crate::sort;
 use crate::sync::{Mutex, MutexGuard, lock, rank};
@@ -35,8 +33,6 @@ struct WatchState {
     last_close: Instant,
     /// Whether the watchdog has to look for a restart.
     is_check_due: bool,
-    /// The writes have to go with a `check_era.lua` that is sent at this time or later.
-    reports_from: Option<Instant>,
 }
 
 impl LeaseWatch {
@@ -73,7 +69,7 @@ impl LeaseWatch {
     /// Whether this client has leases to check at a server that has not answered yet. The answer of
     /// one voter or node says nothing of the others.
     pub(crate) fn is_checking(&self) -> bool {
-        Arc::strong_count(&self.pending_checks) > 1 || lock(&self.state).reports_from.is_some()
+        Arc::strong_count(&self.pending_checks) > 1
     }
 
     pub(crate) fn pending_check(&self) -> PendingCheck {
@@ -91,40 +87,15 @@ impl LeaseWatch {
         now: Instant,
         server_of: impl Fn(&LockKeys) -> S,
     ) -> Vec<Request> {
-        let mut state = lock(&self.state);
+        let state = lock(&self.state);
         if !state.writes.has_running(now) {
             return Vec::new();
         }
-        state.reports_from = Some(now);
         // `server_of` locks a cluster's slot map, so it gets a copy of the log.
         let writes = state.writes.clone();
         drop(state);
         let longest = writes.longest_running(now, server_of);
         longest.into_iter().map(|(keys, length)| Request::stand_in_renewal(keys, length)).collect()
-    }
-
-    /// Makes a `check_era.lua` that is sent at `from` or later report the writes.
-    pub(super) fn report_from(&self, from: Instant) {
-        lock(&self.state).reports_from = Some(from);
-    }
-
-    /// Notes that a check which began at `asked` is done.
-    pub(crate) fn on_checked(&self, asked: Instant) {
-        lock(&self.state).reports_from.take_if(|from| *from <= asked);
-    }
-
-    /// Whether a `check_era.lua` that was sent at `sent` lacks writes that are to be reported.
-    pub(super) fn outdates(&self, sent: Instant) -> bool {
-        lock(&self.state).reports_from.is_some_and(|from| sent < from)
-    }
-
-    /// The writes that a `check_era.lua` reports at `now`; `None` if some are no longer known.
-    pub(super) fn writes_to_report(&self, now: Instant) -> Option<Vec<PastWrite>> {
-        let state = lock(&self.state);
-        match state.reports_from {
-            Some(_) => state.writes.past_writes(now),
-            None => Some(Vec::new()),
-        }
     }
 
     /// The leases that the pause in `report` leaves without protection: they are older than it,
@@ -136,8 +107,7 @@ impl LeaseWatch {
         now: Instant,
         is_here: impl Fn(&LockKeys) -> bool,
     ) -> Vec<Arc<Lease>> {
-        // A pause is short only if the server has all writes that this client has reported.
-        if !young::is_pause(report.state) || report.is_short() {
+        if !report.covers_lost_grants() {
             return Vec::new();
         }
         let Ok(since_us) = report.since.parse() else { return Vec::new() };
@@ -152,7 +122,7 @@ impl LeaseWatch {
     /// has replaced.
     pub(crate) fn on_grant(&self, lease: &Arc<Lease>, giver: Option<&Arc<str>>, sent: Instant) {
         self.log(sent, |writes| {
-            giver.into_iter().for_each(|giver| writes.on_end(&lease.keys.lock, giver, sent));
+            giver.into_iter().for_each(|giver| writes.on_end(&lease.keys.lock, giver));
             writes.on_grant(lease, sent);
         });
     }
@@ -162,29 +132,22 @@ impl LeaseWatch {
         lock(&self.state).writes.keep(lease);
     }
 
-    pub(crate) fn on_written(&self, request: &Request, now: Instant) {
+    pub(crate) fn on_written(&self, request: &Request) {
         if let Some(token) = request.released_token() {
-            lock(&self.state).writes.on_end(&request.keys.lock, token, now);
+            lock(&self.state).writes.on_end(&request.keys.lock, token);
         }
     }
 
-    /// Logs the outcome of a renewal or an extension that was sent at `sent`. `server_ms` is the
-    /// server's time, if the reply had it.
-    pub(crate) fn on_verdict(
-        &self,
-        request: &Request,
-        verdict: Verdict,
-        sent: Instant,
-        server_ms: Option<u64>,
-    ) {
+    /// Logs the outcome of a renewal or an extension that was sent at `sent`.
+    pub(crate) fn on_verdict(&self, request: &Request, verdict: Verdict, sent: Instant) {
         let (Effect::Lengthens | Effect::Replaces, Some((token, _))) =
             (request.effect(), request.lease())
         else {
             return;
         };
         match verdict {
-            Verdict::Done => self.log(sent, |writes| writes.on_extension(request, sent, server_ms)),
-            Verdict::NotOurs => lock(&self.state).writes.on_end(&request.keys.lock, token, sent),
+            Verdict::Done => self.log(sent, |writes| writes.on_extension(request, sent)),
+            Verdict::NotOurs => lock(&self.state).writes.on_end(&request.keys.lock, token),
             _ => {}
         }
     }

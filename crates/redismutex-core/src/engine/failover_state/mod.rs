@@ -12,20 +12,18 @@
 //! | question | module |
 //! |---|---|
 //! | What does this kind of server need? | `protection` |
-//! | What has the handshake shown, and may the server have forgotten grants? | `server_state`; `cluster_outages` for a cluster |
-//! | Is it too young for `after_restart=always_pause`, or for a fallback? | `young` |
-//! | What has `check_era.lua` last said? | `era_cache`; `restart` for the short pause |
+//! | What has the handshake shown, and may the server have forgotten grants? | `server_state` |
+//! | Is it too young to grant? | `young` |
+//! | What has `check_era.lua` last said? | `era_cache` |
 //! | Which leases make the client return to a server by itself? | `lease_watch` |
 
 pub(super) mod acknowledgements;
-pub(super) mod cluster_outages;
 pub(crate) mod confirmation;
 pub(super) mod era_cache;
 pub(super) mod eras;
 pub(super) mod lease_watch;
 pub(super) mod proof_state;
 pub(super) mod protection;
-pub(super) mod restart;
 pub(super) mod server_state;
 mod write_log;
 pub(super) mod young;

@@ -6,12 +6,14 @@
 //! | an era record for each | server | server | service | slot |
 //! | a proof can end the pause | no | no | yes | yes |
 //! | a handshake looks for a promotion | the first | never | each | never |
-//! | after a restart with data | short pause, without `longest_lease` | full | full | full |
-//! | a young server, with `always_pause` | the client waits | the client waits | it pauses | it pauses |
+//! | the length of a pause | the horizon | the longest lease | the longest lease | the longest lease |
+//! | the wait at a young server is recorded | no | no | yes | yes |
 //! | the primary must be confirmed | no | no | without `acknowledged_by` | no |
+//!
+//! A request's *horizon* is the longest lease that it has to expect of an earlier holder. That is
+//! `longest_lease`, or else the greater of the mutex's `expiry` and its own lease, up to a minute.
 
-use crate::protocol::Request;
-use crate::{AfterFailover, DEFAULT_EXPIRY, Deployment};
+use crate::{AfterFailover, AfterRestart, DEFAULT_EXPIRY, Deployment};
 use std::time::Duration;
 
 /// The kind of a server, which [`Route::choose`](crate::engine::Route::choose) takes from the URL.
@@ -57,22 +59,23 @@ pub(super) enum PromotionCheck {
 /// How a server that has just started is kept from granting locks: see `young.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum YoungRule {
-    /// The client sends no acquire, and stores nothing.
-    ClientWaits,
-    /// The client tells `check_era.lua` of a restart, which records a pause.
-    ServerPauses,
+    /// The default: calls wait for their horizon, and that counts against no limit.
+    Waits(LocalHosts),
+    /// With `always_pause`: calls meet an ordinary pause for the longest lease.
+    AlwaysPauses,
+    /// With `acknowledged_by`, whose scripts pause at every new server: as `AlwaysPauses`, but only
+    /// if no script can obey a pause.
+    PausesInFallback,
+    /// The mutex skips pauses.
+    Grants,
 }
 
-/// After which starts of a server a client waits if no script can obey a pause: see `young.rs`.
-/// Its scripts would pause after these too.
+/// The hosts at which an empty server gets only the shortest wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FallbackWait {
-    /// With `always_pause` or `acknowledged_by`.
-    AfterEachStart,
-    /// With `longest_lease` alone, if the client has known an earlier process.
-    AfterRestart,
-    /// With the defaults, or if the mutex skips pauses.
-    Never,
+pub(crate) enum LocalHosts {
+    ThisHost,
+    /// With `after_restart=local`.
+    Any,
 }
 
 /// The length of the failover pause, as a client has it in its settings.
@@ -91,23 +94,19 @@ pub(crate) struct Protection {
     pub(super) promotion_check: PromotionCheck,
     /// Whether a replica may have replaced the previous primary, so that a proof can end the pause.
     pub(crate) fails_over: bool,
-    /// Whether holders report their writes after a restart, which only a new connection shows.
-    pub(crate) watches_restarts: bool,
-    /// Whether this client accepts the short pause.
-    pub(crate) has_short_pause: bool,
+    /// Whether this is a single server, whose restart or promotion only a new connection shows.
+    pub(crate) is_single: bool,
     /// Whether Sentinels or replicas have to confirm the primary.
     pub(super) confirms_primary: bool,
     /// How many replicas must have a lease before it counts.
     pub(crate) replicas: u32,
     /// Whether the mutex has `after_failover=grant_at_once`.
     pub(crate) grants_at_once: bool,
-    /// What `after_restart=always_pause` does; `None` without it, or if the mutex skips pauses.
-    pub(crate) when_young: Option<YoungRule>,
-    pub(super) fallback_wait: FallbackWait,
+    pub(crate) when_young: YoungRule,
     /// The mutex's `longest_lease`.
     pub(crate) longest: LongestLease,
-    /// The shortest pause that this client asks for.
-    pub(crate) shortest_pause: Duration,
+    /// The horizon of a request whose lease is no longer than the mutex's `expiry`.
+    pub(crate) least_horizon: Duration,
 }
 
 impl Protection {
@@ -115,38 +114,31 @@ impl Protection {
         let replicas = deployment.replicas();
         let grants_at_once = deployment.after_failover == Some(AfterFailover::GrantAtOnce);
         let is_declared = deployment.longest_lease.is_some();
-        let always_pauses = deployment.always_pauses && !grants_at_once;
-        let fallback_wait = if grants_at_once {
-            FallbackWait::Never
-        } else if always_pauses || replicas > 0 {
-            FallbackWait::AfterEachStart
-        } else if is_declared {
-            FallbackWait::AfterRestart
-        } else {
-            FallbackWait::Never
+        let when_young = match deployment.after_restart {
+            _ if grants_at_once => YoungRule::Grants,
+            Some(AfterRestart::AlwaysPause) => YoungRule::AlwaysPauses,
+            _ if replicas > 0 => YoungRule::PausesInFallback,
+            Some(AfterRestart::Local) => YoungRule::Waits(LocalHosts::Any),
+            _ => YoungRule::Waits(LocalHosts::ThisHost),
         };
         let voter = Self {
             gate: GateUse::Always,
             record: RecordScope::Server,
             promotion_check: PromotionCheck::Never,
             fails_over: false,
-            watches_restarts: false,
-            has_short_pause: false,
+            is_single: false,
             confirms_primary: false,
             replicas,
             grants_at_once,
-            when_young: always_pauses.then_some(YoungRule::ClientWaits),
-            fallback_wait,
+            when_young,
             longest: LongestLease { length: deployment.longest(), is_declared },
-            shortest_pause: deployment.longest(),
+            least_horizon: deployment.restart_pause(),
         };
         let protection = match kind {
             ServerKind::Standalone => Self {
                 gate: GateUse::WhenSuspect,
                 promotion_check: PromotionCheck::FirstHandshake,
-                watches_restarts: true,
-                has_short_pause: !is_declared && !always_pauses,
-                shortest_pause: deployment.restart_pause(),
+                is_single: true,
                 ..voter
             },
             ServerKind::Voter => voter,
@@ -155,18 +147,12 @@ impl Protection {
                 promotion_check: PromotionCheck::EachHandshake,
                 fails_over: true,
                 confirms_primary: replicas == 0 && !grants_at_once,
-                when_young: always_pauses.then_some(YoungRule::ServerPauses),
                 ..voter
             },
-            ServerKind::Cluster => Self {
-                record: RecordScope::Slot,
-                fails_over: true,
-                when_young: always_pauses.then_some(YoungRule::ServerPauses),
-                ..voter
-            },
+            ServerKind::Cluster => Self { record: RecordScope::Slot, fails_over: true, ..voter },
         };
         debug_assert!(protection.fails_over || replicas == 0, "replicas can replace a server");
-        debug_assert!(protection.shortest_pause <= protection.longest.length);
+        debug_assert!(protection.least_horizon <= protection.longest.length);
         protection
     }
 
@@ -179,15 +165,24 @@ impl Protection {
         self.replicas > 0 || self.confirms_primary
     }
 
-    /// The pause to ask the server for. No lease raises it beyond `longest_lease`, because no
+    /// The horizon of a request for `lease`. No lease raises it beyond `longest_lease`, because no
     /// holder relies on a reply for longer.
+    pub(crate) fn horizon(&self, lease: Duration) -> Duration {
+        lease.clamp(self.least_horizon, self.longest.length)
+    }
+
+    /// Whether the leases of the clients, and no setting, give the length of a pause.
+    pub(crate) fn pauses_for_leases(&self) -> bool {
+        self.is_single && !self.longest.is_declared && self.when_young != YoungRule::AlwaysPauses
+    }
+
+    /// The pause to ask the server for, before a request for `lease`.
     ///
     /// A mutex that skips the pause begins it only for the sake of others. So it asks for no more
     /// than their default lease, and those who need more raise it. Asking for less would be worse
     /// than not asking: a new client trusts a pause that is over.
-    pub(super) fn pause_for(&self, request: &Request) -> Duration {
-        let expiry = request.lease().map_or(Duration::ZERO, |(_, expiry)| expiry);
-        let pause = expiry.min(self.longest.length).max(self.shortest_pause);
+    pub(crate) fn pause_for(&self, lease: Duration) -> Duration {
+        let pause = if self.is_single { self.horizon(lease) } else { self.longest.length };
         match self.grants_at_once && !self.longest.is_declared {
             true => pause.min(DEFAULT_EXPIRY),
             false => pause,

@@ -4,14 +4,11 @@
 //! |---|---|---|
 //! | A handshake shows another `run_id`. | any | `Restarted` |
 //! | A handshake shows that a single server was a replica and has been promoted since the last one. | any | `Restarted` |
-//! | The first handshake finds the server loading, or started after this client found it down. | any | `Restarted` |
-//! | The first handshake finds an era record with a pause, or from before the server's start. | `Intact`, `Yielding` | `Suspect` |
-//! | A handshake finds a recent promotion that has no pause yet. | `Intact`, `Yielding` | `Suspect` |
-//! | The first handshake finds none of these, but a young single server with data and no record. | `Intact` | `Yielding` |
-//! | The same without data, if this client has default settings and found it down for under a second. | `Intact` | `Yielding` |
-//! | That server is 3 s old. | `Yielding` | `Suspect` |
-//! | `check_era.lua` reports a pause, or a short one that may still become full. | all but `Yielding` | `Suspect` |
-//! | It reports neither, or is refused, of which the client warns. | all but `Yielding` | `Intact` |
+//! | The first handshake finds the server loading. | any | `Restarted` |
+//! | The first handshake finds an era record with a pause, or from before the server's start. | `Intact` | `Suspect` |
+//! | A handshake finds a recent or undated promotion that has no pause yet. | `Intact` | `Suspect` |
+//! | `check_era.lua` reports a pause. | any | `Suspect` |
+//! | It reports none, or is refused, of which the client warns. | any | `Intact` |
 //!
 //! So a handshake only ever adds doubt, and only the server's reply takes it away. Where INFO is
 //! refused, every handshake counts as the first.
@@ -19,17 +16,18 @@
 use crate::Instant;
 use crate::deployment::DEFAULT_LONGEST_LEASE;
 use crate::engine::connection::{Promotion, ServerFacts};
+use crate::engine::failover_state::era_cache::Era;
 use crate::engine::failover_state::protection::LongestLease;
+use crate::lease::ROUNDING_MARGIN;
+use crate::protocol::failover::SingleServer;
+use crate::protocol::failover::promotion::ADDRESS_MOVE;
 use crate::sync::{Mutex, lock, rank};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Servers subtract two times in whole seconds, so an uptime or an age may be wrong by this much.
-pub(super) const UPTIME_ERROR: Duration = Duration::from_secs(1);
-/// A client that starts together with its new server finds it down for less than this. No more may
-/// be excused: living holders would then come too late for the server's first 3 s.
-const BRIEF_OUTAGE: Duration = Duration::from_secs(1);
+pub(crate) const UPTIME_ERROR: Duration = Duration::from_secs(1);
 
 /// What a client concludes about a server. A later variant is a greater doubt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,18 +35,11 @@ pub(super) enum ServerState {
     /// Nothing shows that it has forgotten a grant, or its pause is over.
     #[default]
     Intact,
-    /// It has just started, and this new client cannot tell whether it is new or has restarted.
-    /// So the client sends no acquire, and leaves the server to holders that may return.
-    Yielding { until: Instant },
     /// It is in its failover pause, or `check_era.lua` has yet to decide whether it needs one.
     Suspect,
     /// As `Suspect`, and this client has seen it restart. `check_era.lua` has to be told, because
     /// an emptied server does not know.
-    Restarted {
-        /// Whether the old process has ended without this client being told. Holders may then not
-        /// know either, so this client begins no short pause.
-        missed_disconnect: bool,
-    },
+    Restarted,
 }
 
 /// One term of a server process as the primary, as a handshake has identified it.
@@ -68,24 +59,16 @@ pub(super) struct ServerRun<'a> {
 pub(super) struct Sighting<'a> {
     pub(super) run: ServerRun<'a>,
     pub(super) facts: ServerFacts,
-    /// As in [`ServerState::Restarted`].
-    pub(super) missed_disconnect: bool,
-    /// Whether the server's outage is excused, because it may have been its first start.
-    pub(super) excuses_outage: bool,
-    /// In a cluster, the start of an outage at another address that may have hit this server too.
-    pub(super) shared_outage: Option<Instant>,
-    /// For a server to which the client yields unless it has a greater doubt: when it is 3 s old.
-    pub(super) young_until: Option<Instant>,
+    /// When this client's last connection to the server closed, or now if one is still open.
+    pub(super) last_close: Instant,
 }
 
 /// Keeps the [`ServerState`] of one server up to date.
 #[derive(Default)]
 pub(crate) struct ServerWatch {
     known: Mutex<Knowledge, { rank::SERVER_WATCH }>,
-    /// Whether the state is `Suspect` or `Restarted`. Every request reads this and the next, so
-    /// they need no lock.
+    /// Whether the state is `Suspect` or `Restarted`. Every request reads this, so it needs no lock.
     is_suspect: AtomicBool,
-    is_yielding: AtomicBool,
     /// Whether the server accepts writes as a replica. If so, the scripts have to check its role.
     writes_as_replica: AtomicBool,
     /// Whether the last handshake was denied the era record.
@@ -106,8 +89,10 @@ struct Knowledge {
     failback_seen: Instant,
     /// The start of the current outage: the first attempt to connect that found no server.
     down_since: Option<Instant>,
-    /// Whether an outage before the first handshake is the only sign of a restart.
-    may_be_first_start: bool,
+    /// When the last connection to the run before this one closed, until a pause has covered that.
+    former_close: Option<Instant>,
+    /// The earliest end of this run's pause, as `check_era.lua` has last reported it.
+    pause_end: Option<Instant>,
 }
 
 impl Knowledge {
@@ -124,6 +109,11 @@ impl Knowledge {
         is_same_process && run.promotion.is_some() && is_new_history
     }
 
+    /// Whether `run` has begun since the last handshake.
+    fn is_later(&self, run: ServerRun<'_>) -> bool {
+        self.is_other(run.id) || self.is_failback(run)
+    }
+
     /// Whether `run` has ended before the last handshake.
     fn is_former(&self, run: ServerRun<'_>) -> bool {
         // A promotion that is gone alone proves nothing, because a first replica clears it.
@@ -132,38 +122,24 @@ impl Knowledge {
     }
 
     /// The doubt that `sighting` alone gives.
-    fn judge(&self, sighting: &Sighting<'_>, now: Instant, longest: LongestLease) -> ServerState {
-        let Sighting { facts, missed_disconnect, .. } = *sighting;
+    fn judge(&self, sighting: &Sighting<'_>, longest: LongestLease) -> ServerState {
+        let facts = sighting.facts;
+        // An address may move this long after the promotion, whatever the lease.
+        let recent = longest.length.max(DEFAULT_LONGEST_LEASE) + ADDRESS_MOVE + UPTIME_ERROR;
         let is_promotion_recent = facts.promotion.is_some_and(|promotion| match promotion {
-            Promotion::Before(age) => age < longest.length + UPTIME_ERROR,
-            // The failover may be months old, so only a client that opted in pauses for it.
-            Promotion::Undated => longest.is_declared,
+            Promotion::Before(age) => age < recent,
+            Promotion::Undated => true,
         });
         // Other clients may have recorded a shorter pause than this one has declared.
         let is_in_own_pause =
             longest.is_declared && facts.pause_age.is_some_and(|age| age <= longest.length);
-        // A restart that is older than every lease needs no pause.
-        let longest_outage = longest.length.max(DEFAULT_LONGEST_LEASE);
-        let down_since = [self.down_since, sighting.shared_outage].into_iter().flatten().min();
-        let outage = down_since.map(|since| since.until(now).min(longest_outage));
-        let has_started_in_outage = !sighting.excuses_outage
-            && facts
-                .uptime
-                .zip(outage)
-                .is_some_and(|(uptime, outage)| uptime < outage + UPTIME_ERROR);
-        let restarted = ServerState::Restarted { missed_disconnect };
         match self.run_id.as_deref().zip(sighting.run.id) {
-            Some((last, new)) if last != new => restarted,
-            Some(_) if self.is_failback(sighting.run) => restarted,
-            None if self.run_id.is_none() && (has_started_in_outage || facts.is_loading) => {
-                restarted
-            }
+            _ if self.is_later(sighting.run) => ServerState::Restarted,
+            None if self.run_id.is_none() && facts.is_loading => ServerState::Restarted,
             // Without two run ids to compare, trust what other clients have stored.
             None if facts.has_unsettled_record || is_in_own_pause => ServerState::Suspect,
             _ if is_promotion_recent => ServerState::Suspect,
-            _ => sighting
-                .young_until
-                .map_or(ServerState::Intact, |until| ServerState::Yielding { until }),
+            _ => ServerState::Intact,
         }
     }
 }
@@ -188,12 +164,6 @@ impl ServerWatch {
         run_id.is_some() && lock(&self.known).run_id.as_deref() == run_id
     }
 
-    /// Whether the `run` of a new connection has begun since the last handshake.
-    pub(super) fn is_later(&self, run: ServerRun<'_>) -> bool {
-        let known = lock(&self.known);
-        known.is_other(run.id) || known.is_failback(run)
-    }
-
     /// Whether the `run` of an older connection has ended before the last handshake.
     pub(super) fn is_former(&self, run: ServerRun<'_>) -> bool {
         lock(&self.known).is_former(run)
@@ -202,15 +172,6 @@ impl ServerWatch {
     /// The start of the server's current outage.
     pub(super) fn down_since(&self) -> Option<Instant> {
         lock(&self.known).down_since
-    }
-
-    /// Whether this client has found the server down, but only within the last second.
-    pub(super) fn has_brief_outage(&self, now: Instant) -> bool {
-        self.down_since().is_some_and(|since| since.until(now) < BRIEF_OUTAGE)
-    }
-
-    pub(super) fn may_be_first_start(&self) -> bool {
-        lock(&self.known).may_be_first_start
     }
 
     pub(super) fn denies_record(&self) -> bool {
@@ -231,28 +192,17 @@ impl ServerWatch {
         lock(&self.known).down_since.get_or_insert(begun);
     }
 
-    /// Looks for a restart or a recent promotion, and returns the new state.
-    pub(super) fn on_handshake(
-        &self,
-        sighting: &Sighting<'_>,
-        now: Instant,
-        longest: LongestLease,
-    ) -> ServerState {
+    /// Looks for a restart or a recent promotion.
+    pub(super) fn on_handshake(&self, sighting: &Sighting<'_>, longest: LongestLease) {
         let Sighting { run, facts, .. } = *sighting;
         self.writes_as_replica.store(facts.writes_as_replica, Ordering::Relaxed);
         self.denies_record.store(facts.denies_record, Ordering::Relaxed);
         let known = &mut *lock(&self.known);
-        let state = known.judge(sighting, now, longest).max(known.state);
-        debug_assert!(
-            !sighting.missed_disconnect
-                || state == ServerState::Restarted { missed_disconnect: true }
-        );
+        let state = known.judge(sighting, longest).max(known.state);
         known.down_since = None;
-        if known.run_id.is_none() {
-            let has_data = facts.is_loading || facts.has_just_loaded || facts.has_unsettled_record;
-            known.may_be_first_start = matches!(state, ServerState::Restarted { .. }) && !has_data;
-        } else if known.is_other(run.id) {
-            known.may_be_first_start = false;
+        if known.is_later(run) {
+            known.former_close = Some(sighting.last_close);
+            known.pause_end = None;
         }
         if known.is_failback(run) {
             known.failback_seen = run.read;
@@ -265,46 +215,35 @@ impl ServerWatch {
             known.history = facts.history;
         }
         self.set(known, state);
-        state
     }
 
-    /// How long an acquire still has to leave the server to the holders. When that time is over,
-    /// calls `on_end` once. The next request then asks, because a holder may have begun a pause.
-    ///
-    /// `on_end` runs under the mutex, so that no request sees the end of the yield before it has.
-    pub(super) fn yields_for(
-        &self,
-        now: Instant,
-        on_end: impl FnOnce(Instant),
-    ) -> Option<Duration> {
-        if !self.is_yielding.load(Ordering::Acquire) {
-            return None;
+    /// What a `check_era.lua` that is sent to a single server at `now` is told.
+    pub(super) fn single_server(&self, now: Instant) -> SingleServer {
+        let known = lock(&self.known);
+        // After a pause, this client only obeys a record that another has written, so a flush
+        // begins no new pause. But a gate that checks the server's role needs a record.
+        let is_pause_over = known.pause_end.is_some_and(|end| end <= now);
+        SingleServer {
+            former_closed: known.former_close.map(|close| close.until(now)),
+            only_if_recorded: is_pause_over && !self.writes_as_replica(),
         }
-        let known = &mut *lock(&self.known);
-        let ServerState::Yielding { until } = known.state else { return None };
-        if now < until {
-            return Some(now.until(until));
-        }
-        on_end(until);
-        self.set(known, ServerState::Suspect);
-        None
     }
 
     /// Takes the reply of `check_era.lua` for the whole server. Only a reply makes a server
     /// `Intact`, not the clock: another client may lengthen the pause.
     ///
     /// The reply says nothing about a run that has followed `run`.
-    pub(super) fn on_era(&self, run: Option<ServerRun<'_>>, is_paused: bool) {
+    pub(super) fn on_era(&self, run: Option<ServerRun<'_>>, era: &Era) {
         let known = &mut *lock(&self.known);
-        match known.state {
-            _ if run.is_some_and(|run| known.is_former(run)) => {}
-            ServerState::Yielding { .. } => {}
-            _ if is_paused => self.set(known, ServerState::Suspect),
-            _ => {
-                known.may_be_first_start = false;
-                self.set(known, ServerState::Intact);
-            }
+        if run.is_some_and(|run| known.is_former(run)) {
+            return;
         }
+        if let Some(report) = &era.report {
+            known.former_close = None;
+            known.pause_end = Some((era.asked + report.left).earlier(ROUNDING_MARGIN));
+        }
+        let state = if era.was_granting() { ServerState::Intact } else { ServerState::Suspect };
+        self.set(known, state);
     }
 
     /// Takes a recorded pause that the client has read without `check_era.lua`.
@@ -316,8 +255,6 @@ impl ServerWatch {
     fn set(&self, known: &mut Knowledge, state: ServerState) {
         known.state = state;
         self.is_suspect.store(state >= ServerState::Suspect, Ordering::Relaxed);
-        // A thread that sees the end of a yield must also see `is_suspect`.
-        self.is_yielding.store(matches!(state, ServerState::Yielding { .. }), Ordering::Release);
     }
 }
 
@@ -327,7 +264,11 @@ mod tests {
 
     const LONGEST: LongestLease =
         LongestLease { length: DEFAULT_LONGEST_LEASE, is_declared: false };
-    const RESTARTED: ServerState = ServerState::Restarted { missed_disconnect: false };
+    const RESTARTED: ServerState = ServerState::Restarted;
+
+    fn no_pause() -> Era {
+        Era::new(None, Instant(1), Instant(1))
+    }
 
     fn run(id: &str, promotion: Option<u64>, read: u64) -> ServerRun<'_> {
         ServerRun { id: Some(id), promotion, read: Instant(read) }
@@ -336,7 +277,7 @@ mod tests {
     fn after(runs: &[ServerRun<'_>]) -> ServerWatch {
         let watch = ServerWatch::default();
         for &run in runs {
-            watch.on_handshake(&Sighting { run, ..Sighting::default() }, run.read, LONGEST);
+            watch.on_handshake(&Sighting { run, ..Sighting::default() }, LONGEST);
         }
         watch
     }
@@ -350,9 +291,9 @@ mod tests {
             [run("same", Some(6), 1), run("same", Some(7), 2)],
         ] {
             let watch = after(&[old, new]);
-            watch.on_era(Some(old), false);
+            watch.on_era(Some(old), &no_pause());
             assert_eq!(watch.state(), RESTARTED);
-            watch.on_era(Some(new), false);
+            watch.on_era(Some(new), &no_pause());
             assert_eq!(watch.state(), ServerState::Intact);
         }
     }
@@ -365,9 +306,11 @@ mod tests {
             let loading = Sighting { run: run("same", None, 1), facts, ..Sighting::default() };
             let loaded = Sighting { run: run("same", Some(history), 2), ..Sighting::default() };
             let watch = ServerWatch::default();
-            assert_eq!(watch.on_handshake(&loading, Instant(1), LONGEST), RESTARTED);
-            watch.on_era(Some(loading.run), false);
-            assert_eq!(watch.on_handshake(&loaded, Instant(2), LONGEST), state);
+            watch.on_handshake(&loading, LONGEST);
+            assert_eq!(watch.state(), RESTARTED);
+            watch.on_era(Some(loading.run), &no_pause());
+            watch.on_handshake(&loaded, LONGEST);
+            assert_eq!(watch.state(), state);
         }
     }
 

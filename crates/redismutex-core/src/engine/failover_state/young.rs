@@ -1,106 +1,164 @@
-//! A server that has just started grants no new lock, with `after_restart=always_pause` or after a
-//! fallback.
+//! A server that has just started grants no new lock.
 //!
-//! A server is *young* until it is older than the longest lease. Until then a lease of an earlier
-//! process may still run, of which a new client can find no trace. A negative uptime says
-//! nothing about the age, so it counts as a start at the client's first handshake.
+//! A new client cannot tell a first start from a restart that has lost locks. So a server is
+//! *young* until its uptime exceeds a request's horizon (see `protection.rs`), and the client
+//! *withholds* its acquires until then. A negative uptime says nothing about the age, so it counts
+//! as a start at the client's first handshake.
 //!
-//! No script obeys a pause if the request has a weaker dialect, or if `check_era.lua` gets no
-//! replication id. A client whose [`FallbackWait`] asks for it then withholds its acquires from a
-//! young server of any kind. The rest of this page is about `always_pause` with working scripts.
+//! At a single server or a voter, the client stores nothing, because a record could mislead clients
+//! that come from another server. With Sentinel or a cluster, its looks are calls of
+//! `check_era.lua` that record the wait too, or a planned failover to an older replica would escape
+//! it. With `always_pause` it tells that script of a restart there, and has no need to wait.
 //!
-//! Where a proof can end a pause, the client tells `check_era.lua` of a restart. That pause has to
-//! be recorded, or a planned failover to an older replica would escape it.
-//!
-//! At a single server or a voter, the client waits and stores nothing, because a record could
-//! mislead clients that come from another server. The first row that fits decides:
+//! The first row that fits decides:
 //!
 //! | the client | its next step |
 //! |---|---|
-//! | has read a pause from `check_era.lua` | none: the scripts decide, as without the setting |
+//! | has waited for 3 s | it checks once that the uptime grows |
+//! | has read a pause for lost grants from `check_era.lua` | none: the scripts decide |
 //! | has a reason to run `check_era.lua`, or has seen a recorded pause since | it runs that script |
 //! | has not looked at the era record for 0.5 s, or since the server became old | it looks |
 //! | finds the server young | it withholds the acquire |
-//! | finds the server old | none, from now on |
+//! | finds the server old | none |
+//!
+//! No script obeys a pause if the request has a weaker dialect, or if `check_era.lua` gets no
+//! replication id. The client then withholds its acquires whatever is recorded.
 
 use crate::Instant;
 use crate::engine::connection::ServerFacts;
 use crate::engine::failover_state::era_cache::Era;
-use crate::engine::failover_state::protection::{FallbackWait, Protection};
+use crate::engine::failover_state::protection::{LocalHosts, Protection, YoungRule};
 use crate::engine::failover_state::server_state::UPTIME_ERROR;
-use crate::protocol::failover::EraState;
 use crate::sync::{Mutex, lock};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How often a client that waits looks for a pause that a holder or an operator has recorded.
 pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// No server is young for less. Living holders return within that time, and begin the pause.
+const SHORTEST_YOUTH: Duration = Duration::from_secs(3);
 
 /// What a request does at a young server, as in the table above.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum YoungStep {
+    /// INFO, because a proxy may show the same uptime for ever.
+    CheckUptime,
     CheckEra,
-    /// GET of the era record, which is far shorter than `check_era.lua`.
     Look,
     /// The server is young for this much longer.
     Withhold(Duration),
 }
 
-/// What a request knows at a server for which the client waits.
+/// What an acquire knows at a young server.
 #[derive(Clone, Copy)]
 pub(crate) struct YoungRequest<'a> {
-    /// The last reply of `check_era.lua` on the request's connection.
+    pub(crate) lease: Duration,
+    /// The pause that the request would ask `check_era.lua` for.
+    pub(crate) pause: Duration,
+    /// The last reply of `check_era.lua` about the server, on the request's connection.
     pub(crate) era: Option<&'a Era>,
-    /// Whether the server needs `check_era.lua` even without the setting.
+    /// Whether the server needs `check_era.lua` at any age.
     pub(crate) needs_gate: bool,
+    /// Whether the server has refused the full scripts, so that the request obeys no pause.
+    pub(crate) has_fallen_back: bool,
     pub(crate) can_read_era: bool,
     /// Whether this request has looked. On a slow link, each look is outdated by its reply.
     pub(crate) has_looked: bool,
 }
 
 /// Knows whether one server is young.
-#[derive(Default)]
 pub(crate) struct YoungWatch {
+    protection: Protection,
     /// Whether `youth` is set. Every acquire reads this, so it needs no lock.
     is_watching: AtomicBool,
     youth: Mutex<Option<Youth>>,
 }
 
+/// A server process that is young for some lease.
 #[derive(Clone, Copy)]
 struct Youth {
-    until: Instant,
-    has_negative_uptime: bool,
+    /// When the first handshake has read `uptime_s`.
+    read: Instant,
+    uptime_s: i64,
+    /// Whether the server is local and has started empty, so that it is young for the shortest time.
+    is_brief: bool,
+    has_checked_uptime: bool,
     /// Whether a `check_era.lua` has got no replication id from this process. The other lane and
     /// later connections may have no reason to run that script, so they rely on this.
     lacks_history: bool,
+    /// The end of the longest wait that an acquire has begun.
+    awaited_until: Instant,
     /// When the last look that has been answered was sent.
     looked: Option<Instant>,
     /// When a look first found a recorded pause.
     found_pause: Option<Instant>,
 }
 
+/// The uptime from which no server is young for a request for `lease`.
+pub(super) fn span(protection: &Protection, lease: Duration) -> Duration {
+    match protection.when_young {
+        YoungRule::Waits(_) => {
+            // `young.lua` relies on whole seconds.
+            let horizon = Duration::from_secs_f64(protection.horizon(lease).as_secs_f64().ceil());
+            (horizon + UPTIME_ERROR).max(SHORTEST_YOUTH)
+        }
+        YoungRule::AlwaysPauses | YoungRule::PausesInFallback => {
+            protection.longest.length + UPTIME_ERROR
+        }
+        YoungRule::Grants => Duration::ZERO,
+    }
+}
+
+fn left_until(until: Instant, now: Instant) -> Option<Duration> {
+    (now < until).then(|| now.until(until))
+}
+
 impl Youth {
-    fn left(self, now: Instant) -> Option<Duration> {
-        (now < self.until).then(|| now.until(self.until))
+    /// When the server is old enough for a request for `lease`.
+    fn until(self, protection: &Protection, lease: Duration) -> Instant {
+        let span = if self.is_brief { SHORTEST_YOUTH } else { span(protection, lease) };
+        let age = Duration::from_secs(self.uptime_s.try_into().unwrap_or(0));
+        self.read + span.saturating_sub(age)
     }
 
-    fn is_look_due(self, now: Instant, has_looked: bool) -> bool {
+    fn is_look_due(self, until: Instant, now: Instant, has_looked: bool) -> bool {
         let Some(looked) = self.looked else { return true };
-        if now < self.until {
+        if now < until {
             return !has_looked && looked + LOOK_INTERVAL <= now;
         }
         // A holder may have recorded a longer pause since the client's last try.
-        looked < self.until
+        looked < until
     }
 
-    fn step(self, request: YoungRequest<'_>, now: Instant) -> Option<YoungStep> {
-        let withheld = self.left(now).map(YoungStep::Withhold);
-        // Only a script that reads the record would obey its pause.
-        if !request.can_read_era || request.era.is_some_and(Era::lacks_history) {
+    fn step(
+        self,
+        protection: &Protection,
+        request: YoungRequest<'_>,
+        now: Instant,
+    ) -> Option<YoungStep> {
+        let until = self.until(protection, request.lease);
+        if until <= self.read {
+            return None;
+        }
+        let withheld = left_until(until, now).map(YoungStep::Withhold);
+        let may_stand_still = matches!(protection.when_young, YoungRule::Waits(_))
+            && !self.has_checked_uptime
+            && self.read + SHORTEST_YOUTH <= now;
+        if withheld.is_some() && may_stand_still {
+            return Some(YoungStep::CheckUptime);
+        }
+        if request.has_fallen_back || self.lacks_history {
             return withheld;
         }
-        if request.era.is_some_and(has_pause) {
+        if !is_awaited(protection) {
             return None;
+        }
+        // Only a script that reads the record would obey its pause.
+        if !request.can_read_era {
+            return withheld;
+        }
+        if let Some(era) = request.era.filter(|era| era.covers_lost_grants()) {
+            return (era.longest() < request.pause).then_some(YoungStep::CheckEra);
         }
         let needs_check = match request.era {
             None => request.needs_gate || self.found_pause.is_some(),
@@ -109,59 +167,51 @@ impl Youth {
         if needs_check {
             return Some(YoungStep::CheckEra);
         }
-        if self.is_look_due(now, request.has_looked) {
+        if self.is_look_due(until, now, request.has_looked) {
             return Some(YoungStep::Look);
         }
         withheld
     }
 }
 
-fn has_pause(era: &Era) -> bool {
-    era.report.as_ref().is_some_and(|report| is_pause(report.state))
-}
-
-/// Whether an era record accounts for earlier leases. A pristine one only says that its writer knew
-/// of none.
-pub(crate) fn is_pause(state: EraState) -> bool {
-    state != EraState::Pristine
+/// Whether the client waits at a young server whose scripts can obey a pause.
+fn is_awaited(protection: &Protection) -> bool {
+    match protection.when_young {
+        YoungRule::Waits(_) => true,
+        YoungRule::AlwaysPauses => !protection.fails_over,
+        YoungRule::PausesInFallback | YoungRule::Grants => false,
+    }
 }
 
 impl YoungWatch {
+    pub(super) fn new(protection: Protection) -> Self {
+        Self { protection, is_watching: AtomicBool::new(false), youth: Mutex::new(None) }
+    }
+
     /// Takes the first handshake with a server process. A later one could only move the end by the
     /// rounding of the uptime. `knew_other`: this client has known an earlier process.
-    pub(super) fn on_new_process(
-        &self,
-        protection: &Protection,
-        facts: &ServerFacts,
-        knew_other: bool,
-    ) {
-        let may_wait = match protection.fallback_wait {
-            FallbackWait::AfterEachStart => true,
-            FallbackWait::AfterRestart => knew_other,
-            FallbackWait::Never => false,
+    pub(super) fn on_new_process(&self, facts: &ServerFacts, knew_other: bool) {
+        let is_local = match self.protection.when_young {
+            YoungRule::Waits(hosts) => facts.is_local || hosts == LocalHosts::Any,
+            YoungRule::AlwaysPauses | YoungRule::PausesInFallback | YoungRule::Grants => false,
         };
-        let always_pauses = protection.when_young.is_some();
-        debug_assert!(may_wait || !always_pauses);
-        if !may_wait {
-            return;
-        }
-        let span = protection.longest.length + UPTIME_ERROR;
-        // Each new process would wait until the server restarts, which only `always_pause` asks
-        // for.
-        let has_negative_uptime = facts.has_negative_uptime && always_pauses;
-        let left = match facts.uptime {
-            Some(uptime) => span.saturating_sub(uptime),
-            None if has_negative_uptime => protection.longest.length,
-            None => Duration::ZERO,
-        };
-        let youth = Youth {
-            until: facts.read + left,
-            has_negative_uptime,
+        let uptime_s = facts.uptime.and_then(|uptime| uptime.as_secs().try_into().ok());
+        let youth = uptime_s.or(facts.negative_uptime).map(|uptime_s| Youth {
+            read: facts.read,
+            uptime_s,
+            is_brief: is_local && facts.has_started_empty && !knew_other,
+            has_checked_uptime: false,
             lacks_history: false,
+            awaited_until: facts.read,
             looked: None,
             found_pause: None,
-        };
-        self.set(&mut lock(&self.youth), (!left.is_zero()).then_some(youth));
+        });
+        let youth = youth.filter(|youth| facts.read < self.latest_end(*youth));
+        self.set(&mut lock(&self.youth), youth);
+    }
+
+    fn latest_end(&self, youth: Youth) -> Instant {
+        youth.until(&self.protection, Duration::MAX)
     }
 
     pub(crate) fn is_watching(&self) -> bool {
@@ -177,15 +227,47 @@ impl YoungWatch {
         self.is_watching.store(new.is_some(), Ordering::Release);
     }
 
-    /// For how much longer the server is young.
+    /// For how much longer the server is young for a lease of the mutex's `expiry`.
     pub(crate) fn left(&self, now: Instant) -> Option<Duration> {
-        self.get()?.left(now)
+        left_until(self.get()?.until(&self.protection, Duration::ZERO), now)
     }
 
-    /// As [`left`](Self::left), if no script would obey a pause for this request.
-    pub(crate) fn fallback_wait(&self, has_fallen_back: bool, now: Instant) -> Option<Duration> {
-        let youth = self.get()?;
-        if has_fallen_back || youth.lacks_history { youth.left(now) } else { None }
+    /// As [`left`](Self::left), if the client withholds its acquires for that long even where
+    /// scripts work, and has found no recorded pause that decides instead.
+    pub(crate) fn wait(&self, now: Instant) -> Option<Duration> {
+        let is_undecided = self.get()?.found_pause.is_none();
+        if is_undecided && is_awaited(&self.protection) { self.left(now) } else { None }
+    }
+
+    /// The rest of the wait that `check_era.lua` is to record.
+    pub(crate) fn wait_to_record(&self, now: Instant) -> Option<Duration> {
+        let is_recorded = self.protection.fails_over && is_awaited(&self.protection);
+        if is_recorded { left_until(self.get()?.awaited_until, now) } else { None }
+    }
+
+    /// Whether the server counts as young because its uptime is negative.
+    pub(crate) fn is_due_to_clock(&self, now: Instant) -> bool {
+        self.get().is_some_and(|youth| youth.uptime_s < 0 && now < self.latest_end(youth))
+    }
+
+    /// Whether a read has to look first, so that it reports the wait only while that lasts.
+    pub(crate) fn is_look_due(&self, now: Instant) -> bool {
+        let Some((left, youth)) = self.wait(now).zip(self.get()) else { return false };
+        youth.is_look_due(now + left, now, false)
+    }
+
+    /// The step before an acquire; `None` if it may be sent.
+    pub(crate) fn step(&self, request: YoungRequest<'_>, now: Instant) -> Option<YoungStep> {
+        let watched = &mut *lock(&self.youth);
+        let youth = watched.as_mut()?;
+        let step = youth.step(&self.protection, request, now);
+        if step.is_some() {
+            let until = youth.until(&self.protection, request.lease);
+            youth.awaited_until = youth.awaited_until.max(until);
+        } else if self.latest_end(*youth) <= now {
+            self.set(watched, None);
+        }
+        step
     }
 
     /// Takes a `check_era.lua` that was refused, or got no replication id.
@@ -195,84 +277,30 @@ impl YoungWatch {
         }
     }
 
-    /// Whether the server counts as young because its uptime is negative.
-    pub(super) fn is_due_to_clock(&self, now: Instant) -> bool {
-        self.get().is_some_and(|youth| youth.has_negative_uptime && now < youth.until)
-    }
-
-    /// As [`left`](Self::left), unless a look has found a recorded pause, which then decides.
-    pub(super) fn wait(&self, now: Instant) -> Option<Duration> {
-        let youth = self.get()?;
-        if youth.found_pause.is_some() { None } else { youth.left(now) }
-    }
-
-    /// Whether a read has to look first, so that it reports the wait only while that lasts.
-    pub(crate) fn is_look_due(&self, now: Instant) -> bool {
-        self.wait(now).is_some() && self.get().is_some_and(|youth| youth.is_look_due(now, false))
-    }
-
-    /// The step before an acquire; `None` if it may be sent.
-    pub(crate) fn step(&self, request: YoungRequest<'_>, now: Instant) -> Option<YoungStep> {
-        let watched = &mut *lock(&self.youth);
-        let youth = (*watched)?;
-        let step = youth.step(request, now);
-        if step.is_none() && youth.left(now).is_none() {
-            self.set(watched, None);
-        }
-        step
-    }
-
-    /// Takes the reply to a look that was sent at `sent`.
-    pub(super) fn on_look(&self, sent: Instant, has_pause: bool, now: Instant) {
+    /// Takes the reply to a look that was sent at `sent`. `found_pause` is when it has shown a pause
+    /// for lost grants.
+    pub(crate) fn on_look(&self, sent: Instant, found_pause: Option<Instant>) {
         let Some(youth) = &mut *lock(&self.youth) else { return };
         youth.looked = youth.looked.max(Some(sent));
-        if has_pause {
-            youth.found_pause.get_or_insert(now);
+        youth.found_pause = youth.found_pause.or(found_pause);
+    }
+
+    /// Takes the reply to [`YoungStep::CheckUptime`]. Returns true, once, if the uptime has not
+    /// grown, which ends the wait.
+    pub(crate) fn on_uptime(&self, uptime_s: Option<i64>) -> bool {
+        let watched = &mut *lock(&self.youth);
+        let Some(youth) = watched.as_mut().filter(|youth| !youth.has_checked_uptime) else {
+            return false;
+        };
+        youth.has_checked_uptime = true;
+        // A lower uptime is that of another process, or of a clock that was set back.
+        let stands_still = uptime_s == Some(youth.uptime_s);
+        if stands_still {
+            self.set(watched, None);
         }
+        stands_still
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Deployment;
-    use crate::engine::failover_state::protection::ServerKind;
-
-    const START: Instant = Instant(1_000_000_000);
-    const SECOND: Duration = Duration::from_secs(1);
-    const NEW: YoungRequest<'_> =
-        YoungRequest { era: None, needs_gate: false, can_read_era: true, has_looked: false };
-
-    fn watch(uptime: Duration) -> YoungWatch {
-        let mut settings = Deployment { longest_lease: Some(SECOND * 15), ..Default::default() };
-        settings.set_always_pause();
-        let facts = ServerFacts { uptime: Some(uptime), read: START, ..ServerFacts::default() };
-        let watch = YoungWatch::default();
-        watch.on_new_process(&Protection::of(ServerKind::Standalone, settings), &facts, false);
-        watch
-    }
-
-    #[test]
-    fn server_is_young_until_its_uptime_is_a_second_above_the_longest_lease() {
-        assert_eq!(watch(SECOND * 15).left(START), Some(SECOND));
-        assert_eq!(watch(SECOND * 15).left(START + SECOND), None);
-        assert!(!watch(SECOND * 16).is_watching());
-    }
-
-    #[test]
-    fn client_looks_twice_a_second_and_once_when_the_server_is_old() {
-        let watch = watch(SECOND * 6);
-        assert_eq!(watch.step(NEW, START), Some(YoungStep::Look));
-        watch.on_look(START, false, START);
-        assert_eq!(watch.step(NEW, START), Some(YoungStep::Withhold(SECOND * 10)));
-        assert_eq!(watch.step(NEW, START + LOOK_INTERVAL), Some(YoungStep::Look));
-        let slow = YoungRequest { has_looked: true, ..NEW };
-        assert_eq!(watch.step(slow, START + SECOND), Some(YoungStep::Withhold(SECOND * 9)));
-
-        let late = START + SECOND * 100;
-        assert_eq!(watch.step(slow, late), Some(YoungStep::Look));
-        watch.on_look(late, false, late);
-        assert_eq!(watch.step(NEW, late), None);
-        assert!(!watch.is_watching());
-    }
-}
+mod tests;

@@ -6,7 +6,7 @@ use crate::engine::env::Env;
 use crate::engine::failover_checks::era_check::{FORMER_HOME_SLOTS, NO_REPLICATION_ID};
 use crate::engine::failover_checks::preflight::HISTORY_FRESH_FOR;
 use crate::engine::failover_state::eras::EraTracker;
-use crate::engine::failover_state::young;
+use crate::engine::failover_state::protection::YoungRule;
 use crate::engine::failover_tasks::prover::prove;
 use crate::engine::servers::Servers;
 use crate::engine::timeout::within;
@@ -15,10 +15,9 @@ use crate::engine::transport::route::Route;
 use crate::protocol::failover::operator::{Amendment, amend, get_record, send_source_once};
 use crate::protocol::failover::promotion::SoleGranter;
 use crate::protocol::failover::proof::ProvableFailover;
-use crate::protocol::failover::short_pause::ShortPauseRequest;
 use crate::protocol::failover::{
     EraCall, EraRecord, EraReport, EraScope, INFO_MAY_BE_WITHHELD, KnownHistory, NeededReplicas,
-    PauseCause, PauseLength, ReplicaConfirmation, ScriptForm, WaitReply,
+    PauseCause, PauseLength, ReplicaConfirmation, ScriptForm, SingleServer, WaitReply,
 };
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, FaultKind, LockKeys, Value, era_of, slot_of};
@@ -26,9 +25,6 @@ use crate::{DEFAULT_EXPIRY, Instant};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// An operator has no writes to report.
-static NEW_CLIENT: ShortPauseRequest = ShortPauseRequest::OF_NEW_CLIENT;
 
 /// How long clients may still copy a server's previous record into its slots, with a margin.
 const STALE_REPORTS_FOR: Duration = HISTORY_FRESH_FOR.saturating_mul(2);
@@ -54,11 +50,9 @@ pub struct PauseStatus {
     pauses_if_checked: bool,
     /// For how long the server grants no new lock; zero if it does not pause.
     pub left: Duration,
-    /// Whether the pause is the short one after a restart with data.
-    pub is_short: bool,
-    /// Whether the only reason for `left` is `after_restart=always_pause` at a server that has just
-    /// started. The server has no record of it, and only clients with that setting obey it. With
-    /// Sentinel or a cluster it `is_pending` too, and the next acquire records an ordinary pause.
+    /// Whether the only reason for `left` is that the server has just started. Only Sentinel and a
+    /// cluster have a record of that. With `after_restart=always_pause` it `is_pending` there too,
+    /// and the next acquire records an ordinary pause.
     pub is_young: bool,
     /// Whether no client has noticed the new replication id yet. The next acquire begins the pause.
     pub is_pending: bool,
@@ -129,10 +123,13 @@ impl<E: Env> Primary<E> {
         };
         let protection = node.eras().map(|eras| eras.protection);
         // A server that has restarted is young, so `always_pause` asks for the longest lease.
-        let asks_for_longest = servers.is_quorum()
-            || protection.is_some_and(|it| it.fails_over || it.when_young.is_some());
-        let for_expiry = protection.map_or(DEFAULT_EXPIRY, |it| it.shortest_pause);
-        let default = if asks_for_longest { DEFAULT_LONGEST_LEASE } else { for_expiry };
+        let default = match protection {
+            Some(it) if it.when_young == YoungRule::AlwaysPauses => DEFAULT_LONGEST_LEASE,
+            _ if servers.is_quorum() => DEFAULT_LONGEST_LEASE,
+            Some(it) if it.is_single => it.least_horizon,
+            Some(_) => DEFAULT_LONGEST_LEASE,
+            None => DEFAULT_EXPIRY,
+        };
         Self { node, slots, declared: longest_lease.unwrap_or(default) }
     }
 
@@ -195,9 +192,10 @@ impl<E: Env> Primary<E> {
         self.node.eras().is_some_and(|it| it.protection.is_by_slot())
     }
 
-    /// Whether a client with the operator's URL accepts the short pause after a restart.
-    pub fn has_short_pause(&self) -> bool {
-        self.node.eras().is_some_and(|it| it.protection.has_short_pause)
+    /// Whether the leases of the clients give the length of a pause, because the operator's URL
+    /// names a single server and has no setting for it.
+    pub fn pauses_for_leases(&self) -> bool {
+        self.node.eras().is_some_and(|it| it.protection.pauses_for_leases())
     }
 
     /// The pause length that a client with the operator's URL and no expiry in code asks for.
@@ -226,25 +224,27 @@ impl<E: Env> Primary<E> {
         let is_recorded = stored.is_some();
         let left = if is_recorded || self.is_checked() { report.left } else { Duration::ZERO };
         let pauses = !left.is_zero();
-        let has_recorded_pause = stored.is_some_and(|era| young::is_pause(era.state));
+        let has_recorded_pause = stored.is_some_and(|era| era.covers_lost_grants());
         let is_presumed =
             pauses && self.fails_over() && !has_recorded_pause && if_old.left.is_zero();
+        let is_recorded_wait = pauses && report.is_young_wait();
         let young_wait = match self.node.eras() {
-            Some(eras) if !pauses && !has_recorded_pause => eras.young_wait(self.node.env().now()),
+            Some(eras) if (!pauses || is_recorded_wait) && !has_recorded_pause => {
+                eras.young.wait(self.node.env().now())
+            }
             _ => None,
         };
         let lineage = &report.lineage;
         let setter =
             if_old.lineage.setter.filter(|(name, set)| !name.is_empty() && length == Some(*set));
         Ok(PauseStatus {
-            left: young_wait.unwrap_or(left),
-            is_young: young_wait.is_some() || is_presumed,
-            is_short: pauses && report.is_short(),
+            left: left.max(young_wait.unwrap_or_default()),
+            is_young: young_wait.is_some() || is_recorded_wait || is_presumed,
             is_pending: (pauses && !is_recorded) || is_presumed,
             pauses_if_checked: !report.left.is_zero(),
             waits_for_replicas: pauses && report.is_unconfirmed(),
             is_provable: pauses && ProvableFailover::of(self.home()?, &report).is_some(),
-            cause: if pauses { lineage.cause } else { None },
+            cause: if pauses && !is_recorded_wait { lineage.cause } else { None },
             length,
             setter: setter.map(|(name, _)| name),
             begun_with: lineage.mark_of(&report.since).filter(|mark| *mark < self.replicas()),
@@ -257,9 +257,7 @@ impl<E: Env> Primary<E> {
     /// a handshake shows that, so call this after a command.
     fn length_when_young(&self) -> Option<Duration> {
         let eras = self.node.eras()?;
-        let now = self.node.env().now();
-        let is_awaited = eras.awaited_youth().is_some_and(|youth| youth.left(now).is_some());
-        (is_awaited || eras.presumes_restart(now)).then_some(eras.protection.longest.length)
+        eras.always_pauses(self.node.env().now()).then_some(eras.protection.longest.length)
     }
 
     async fn pausing_slots(&self, server: &EraReport) -> Result<BTreeMap<u16, Duration>, Fault> {
@@ -421,7 +419,9 @@ impl<E: Env> Primary<E> {
             Some(eras) if eras.protection.is_by_slot() => {
                 EraScope::Shard(&self.slots[..self.slots.len().min(FORMER_HOME_SLOTS)])
             }
-            Some(eras) if eras.protection.has_short_pause => EraScope::SingleServer(&NEW_CLIENT),
+            Some(eras) if eras.protection.is_single => {
+                EraScope::SingleServer(SingleServer::default())
+            }
             eras => eras.map_or(EraScope::Server, EraTracker::scope),
         }
     }

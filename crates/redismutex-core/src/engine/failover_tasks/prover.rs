@@ -180,7 +180,8 @@ async fn replica_status(env: &impl Env, address: &str) -> Result<ServerStatus, F
         takes_messages: false,
         is_repeated: false,
         dates_promotion: false,
-        checks_load: false,
+        is_first: false,
+        young_for: Duration::ZERO,
         gate: crate::protocol::Gate::Off,
         release_probe: None,
     };

@@ -5,14 +5,12 @@ use crate::engine::connection::{Connection as _, Lane};
 use crate::engine::env::Env;
 use crate::engine::event::EventKind;
 use crate::engine::failover_state::lease_watch::{LeaseWatch, PendingCheck};
-use crate::engine::lease::background::LeaseSelection;
 use crate::engine::servers::Servers;
 use crate::engine::transport::exchange::Exchange;
 use crate::protocol::LockKeys;
 use std::sync::Arc;
 
-/// Reconnects to one server. If that has restarted, the check begins its pause, and names this
-/// client's writes.
+/// Reconnects to one server. If that has restarted, the check begins its pause.
 pub(super) struct RestartCheck {
     pub(super) began: Instant,
     /// The index of the server's URL, of which only a quorum has several.
@@ -48,14 +46,9 @@ impl RestartCheck {
     }
 
     pub(super) fn succeeded<E: Env>(&self, servers: &Servers<E>) {
-        let inbox = servers.inbox();
-        let Some(leases) = inbox.leases.get() else { return };
-        leases.on_checked(self.began);
-        if inbox.restart.get().is_some() {
-            // The short pause tolerates a renewed lease that is slightly too short.
-            inbox.background.renew_now(LeaseSelection::Failing);
+        if let Some(leases) = servers.inbox().leases.get() {
+            self.warn_of_idle_locks(servers, leases);
         }
-        self.warn_of_idle_locks(servers, leases);
     }
 
     /// Only an extension restores an idle lock, so a rival may get it after the pause.

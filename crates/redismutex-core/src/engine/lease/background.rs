@@ -25,8 +25,6 @@ pub(crate) enum Job {
 #[derive(Clone, Copy)]
 pub(crate) enum LeaseSelection {
     All,
-    /// Those whose last renewal has failed.
-    Failing,
     InSlot(u16),
 }
 
@@ -34,7 +32,6 @@ impl LeaseSelection {
     fn includes(self, lease: &Lease) -> bool {
         match self {
             Self::All => true,
-            Self::Failing => lease.renewal_fault().is_some(),
             Self::InSlot(slot) => lease.keys.slot() == slot,
         }
     }

@@ -4,7 +4,6 @@ use crate::Instant;
 use crate::engine::connection::{Connection as _, Lane};
 use crate::engine::env::Env;
 use crate::engine::event::{Event, EventKind};
-use crate::engine::failover_state::eras::EraTracker;
 use crate::engine::transport::node::Node;
 use crate::protocol::failover::{self, EraReport, PauseCause, PauseOrigin};
 use crate::protocol::{Fault, Key, LockKeys};
@@ -12,7 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Reports that `node` pauses for `left`, by its reply to a request of `sent`. Returns the fault
-/// that explains the pause. `keys` is needed only in a cluster.
+/// that explains the pause. `keys` is needed only in a cluster. The wait at a young server is left
+/// to the caller, which reports it only if it lasts.
 pub(crate) fn met<E: Env>(
     node: &Node<E>,
     keys: Option<&LockKeys>,
@@ -20,29 +20,25 @@ pub(crate) fn met<E: Env>(
     left: Duration,
 ) -> Fault {
     let reports = last_reports(node, keys);
+    if let Some((server, slot)) = &reports
+        && slot.as_ref().unwrap_or(server).is_young_wait()
+    {
+        return failover::young_fault_at(&node.env().address(), left);
+    }
     let origin = reports.as_ref().map(|(server, slot)| PauseOrigin::of(server, slot.as_deref()));
     let since = reports.filter(|(server, _)| !server.left.is_zero()).map(|it| it.0.since.clone());
     let env = node.env();
     let eras = node.eras();
-    let restart = eras.and_then(|eras| eras.restart.as_ref());
     let may_evict = node.current(Lane::Callers).is_some_and(|it| it.facts().may_evict);
     let full_pause = |origin| failover::fault_at(&env.address(), left, origin, may_evict);
     let fault = match origin.unwrap_or(PauseOrigin::Unknown) {
-        _ if restart.is_some_and(|it| it.on_pause(sent, left)) => {
-            failover::short_fault_at(&env.address(), left)
-        }
         PauseOrigin::Server(PauseCause::Restart) | PauseOrigin::Unknown
-            if eras.is_some_and(|it| it.is_young_by_clock(sent)) =>
+            if eras.is_some_and(|it| it.always_pauses(sent) && it.young.is_due_to_clock(sent)) =>
         {
             failover::clock_fault_at(&env.address(), left)
         }
         PauseOrigin::Server(PauseCause::Restart) | PauseOrigin::Unknown
-            if eras.is_some_and(EraTracker::may_be_first_start) =>
-        {
-            failover::first_start_fault_at(&env.address(), left)
-        }
-        PauseOrigin::Server(PauseCause::Restart) | PauseOrigin::Unknown
-            if eras.is_some_and(|it| it.protection.has_short_pause) =>
+            if eras.is_some_and(|it| it.protection.pauses_for_leases()) =>
         {
             full_pause(PauseOrigin::RestartOrFailover)
         }

@@ -24,6 +24,8 @@ struct LocalFlight<L> {
 
 struct CallerState<L> {
     started: Instant,
+    /// From when the caller's block time counts, as far as a leader has found out.
+    resumes_at: Instant,
     settings: Settings,
     /// Whether no role has been assigned yet.
     follows: bool,
@@ -75,7 +77,10 @@ impl<L> LocalFlights<L> {
         let role = (*flight.leader.get_or_insert(id) == id).then_some(Role::Leader);
         let settings = settings.clone();
         let follows = role.is_none();
-        flight.callers.insert(id, CallerState { started, settings, follows, role, waker: None });
+        flight.callers.insert(
+            id,
+            CallerState { started, resumes_at: started, settings, follows, role, waker: None },
+        );
         let leader = flight.leader.and_then(|id| flight.callers.get_mut(&id)?.waker.take());
         drop(flights);
         leader.into_iter().for_each(wake);
@@ -124,6 +129,24 @@ impl<L> LocalCaller<'_, L> {
             })
         })
         .await
+    }
+
+    /// From when this caller's block time counts.
+    pub(crate) fn resumes_at(&self) -> Instant {
+        self.with_flight(|flight| flight.callers[&self.id].resumes_at)
+    }
+
+    /// Tells the followers that a pause which does not count as block time ends at `resumes_at`. A
+    /// leader with the default wait leaves out pauses that count for a caller with a limit.
+    pub(crate) fn set_resumes_at(&self, resumes_at: Instant) {
+        self.with_flight(|flight| {
+            let is_for_all = flight.callers[&self.id].settings.has_block_time;
+            for (_, follower) in flight.followers() {
+                if is_for_all || !follower.settings.has_block_time {
+                    follower.resumes_at = resumes_at.max(follower.started);
+                }
+            }
+        });
     }
 
     /// When the newest follower began. `waker` is woken when another one comes.

@@ -1,60 +1,58 @@
-//! How long an acquisition may wait, and the time that a short pause adds to that.
+//! How long an acquisition may wait, and which pauses do not count against that.
 
+use super::schedule::AFTER_EXPIRY;
 use crate::Instant;
+use crate::protocol::Fault;
 use std::time::Duration;
 
-/// The calls that a restart has held up may all want the same lock. So each gets this much of its
-/// block time for after the short pause, even if the outage has used it up.
-const KEPT_FOR_AFTER_PAUSE: Duration = Duration::from_secs(1);
 /// Two replies name the end of one pause with less than this difference.
 const SAME_END: Duration = Duration::from_millis(100);
-/// A new client may wait for holders to return, and then for the short pause that those begin.
-const MOST_PAUSES: u8 = 2;
+/// The waits at one young server end within this time, because its uptime is in whole seconds.
+const SAME_START: Duration = Duration::from_secs(1);
+/// A server that keeps restarting must not keep a call.
+const MOST_STARTS: u8 = 2;
 
-/// The time for which a call waits for a busy lock.
+/// The time for which a call waits for a busy lock. It begins anew after a pause that does not
+/// count, because all calls that the pause has held up may want the same lock.
 #[derive(Debug)]
-pub(super) struct BlockTime {
+pub(crate) struct BlockTime {
     started: Instant,
-    /// The end that the caller has asked for.
-    asked_end: Instant,
-    /// The part of the call that a short pause takes, which does not count as block time.
-    paused_for: Duration,
-    /// The later end that a short pause has given the call.
-    overtime_end: Instant,
-    /// How many short pauses have done so.
-    pauses: u8,
-}
-
-/// What a short pause does to a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Overtime {
-    /// The call lasts long enough as it is.
-    NotNeeded,
-    /// The call now lasts beyond the pause.
-    Added,
-    /// The call has waited out enough pauses. A server that keeps restarting must not keep it.
-    Refused,
+    length: Duration,
+    /// The end of the last pause that does not count, or else `started`.
+    resumes_at: Instant,
+    /// When the call first met a pause for lost grants.
+    first_paused: Option<Instant>,
+    /// The end of the wait at the last young server, as the call first heard it.
+    young_until: Instant,
+    /// How many young servers the call has met.
+    starts: u8,
 }
 
 impl BlockTime {
-    pub(super) fn new(started: Instant, length: Duration) -> Self {
+    pub(crate) fn new(started: Instant, length: Duration) -> Self {
         Self {
             started,
-            asked_end: started + length,
-            paused_for: Duration::ZERO,
-            overtime_end: Instant(0),
-            pauses: 0,
+            length,
+            resumes_at: started,
+            first_paused: None,
+            young_until: Instant(0),
+            starts: 0,
         }
     }
 
     /// Whether the call waits for a busy lock at all. A try does not.
     pub(super) fn waits(&self) -> bool {
-        self.started < self.asked_end
+        !self.length.is_zero()
+    }
+
+    /// From when the block time counts.
+    pub(crate) fn resumes_at(&self) -> Instant {
+        self.resumes_at
     }
 
     /// When the call times out.
-    pub(super) fn end(&self) -> Instant {
-        (self.asked_end + self.paused_for).max(self.overtime_end)
+    pub(crate) fn end(&self) -> Instant {
+        self.resumes_at + self.length
     }
 
     /// Whether the call lasts noticeably longer than until `instant`.
@@ -67,26 +65,28 @@ impl BlockTime {
         self.started.until(instant)
     }
 
-    pub(super) fn set_paused_for(&mut self, paused_for: Duration) {
-        if self.waits() {
-            self.paused_for = paused_for;
-        }
+    /// Takes a reply that shows no pause, which may have ended early.
+    pub(crate) fn resume(&mut self, now: Instant) {
+        self.resumes_at = self.resumes_at.min(now);
     }
 
-    /// Makes the call last beyond a short pause that ends at `pause_end`.
-    pub(super) fn outwait(&mut self, pause_end: Instant) -> Overtime {
-        let needed_end = pause_end + self.until(self.asked_end).min(KEPT_FOR_AFTER_PAUSE);
-        // A waiter may meet the same pause again, and then finds about the same end.
-        let is_new_pause = needed_end > self.end() + SAME_END;
-        if is_new_pause && self.pauses == MOST_PAUSES {
-            return Overtime::Refused;
+    /// Takes the `pause` that a request has met. The wait at a young server never counts. Another
+    /// pause counts only after the `allowance`.
+    pub(crate) fn on_pause(&mut self, now: Instant, pause: &Fault, allowance: Duration) {
+        let Some(left) = pause.pause_left() else { return };
+        let until = now + left + AFTER_EXPIRY;
+        self.resume(now);
+        if pause.is_young_wait() {
+            if until > self.young_until + SAME_START {
+                self.young_until = until;
+                self.starts = self.starts.saturating_add(1);
+            }
+            if self.starts <= MOST_STARTS {
+                self.resumes_at = until;
+            }
+        } else if !allowance.is_zero() {
+            let latest = *self.first_paused.get_or_insert(now) + allowance;
+            self.resumes_at = self.resumes_at.max(until.min(latest));
         }
-        self.pauses += u8::from(is_new_pause);
-        debug_assert!(self.pauses <= MOST_PAUSES);
-        if needed_end <= self.end() {
-            return Overtime::NotNeeded;
-        }
-        self.overtime_end = needed_end;
-        Overtime::Added
     }
 }

@@ -52,7 +52,7 @@ pub(super) struct Queueing {
     /// The end of the block time in the entry, after which the server may skip this waiter.
     pub(super) entry_end: Instant,
     /// An earlier entry, which each request replaces. It is the entry with `first_lease`, or after
-    /// a short pause the entry with the original block time.
+    /// a pause the entry with the original block time.
     pub(super) first_entry: Option<Entry>,
     /// The entry of the last request that had one.
     sent_entry: Option<Entry>,

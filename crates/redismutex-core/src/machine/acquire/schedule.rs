@@ -14,7 +14,7 @@ pub(super) const LONGEST_SLEEP: Duration = Duration::from_secs(60);
 const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_secs(7);
 /// During a failover pause the first waiter polls this often, or every `delay` if that is longer. A
 /// proof or an operator may end the pause early.
-const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// With [`Settings::notices_del`], the first waiter polls this often, or every `delay` if longer.
 const DEL_CHECK_INTERVAL: Duration = Duration::from_millis(450);
 /// A waiter polls this long after the holder's lease ends, so that the key has expired.

@@ -28,8 +28,6 @@ pub(crate) struct Answer {
     pub(crate) value: Value,
     pub(crate) verdict: Verdict,
     pub(crate) read: Instant,
-    /// The server's time, if an extension has asked for it.
-    pub(crate) server_ms: Option<u64>,
 }
 
 /// The facts about the request and its server when the reply is read.
@@ -53,6 +51,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) is_cluster: bool,
     /// Whether any script has ever worked at this server.
     pub(crate) has_run_scripts: bool,
+    /// Whether the request takes a free lock in spite of the pause that it meets.
     pub(crate) grants_at_once: bool,
     /// Set if the server may have forgotten grants, and the script can read the era record.
     pub(crate) gate: Option<GateFacts>,

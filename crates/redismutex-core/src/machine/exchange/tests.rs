@@ -194,7 +194,7 @@ fn facts<'a>(request: &'a Request, given: &[Fact]) -> Facts<'a> {
 }
 
 fn answer(verdict: Verdict) -> Answer {
-    Answer { value: Value::Nil, verdict, read: Instant(0), server_ms: None }
+    Answer { value: Value::Nil, verdict, read: Instant(0) }
 }
 
 /// The name of an enum's variant.

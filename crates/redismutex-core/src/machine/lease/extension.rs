@@ -30,9 +30,7 @@ impl Extension {
         let token = token.clone();
         let expiry = self.length;
         match self.replaces {
-            true => {
-                Command::Extend { token, expiry, seen_end: None, fence: None, reports_time: false }
-            }
+            true => Command::Extend { token, expiry, seen_end: None, fence: None },
             false => Command::Renew { token, expiry },
         }
     }

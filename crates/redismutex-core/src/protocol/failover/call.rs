@@ -2,13 +2,10 @@
 //! them.
 
 use super::promotion::SoleGranter;
-use super::short_pause::{AcceptedPause, PastWrite, ShortPauseRequest};
 use super::{EraReport, Lineage, script};
 use crate::protocol::arg::{RawCommand, millis, words};
 use crate::protocol::era_of;
 use crate::protocol::lua::{Gate, LuaFile};
-use crate::sort;
-use std::cmp::Reverse;
 use std::time::Duration;
 
 static CHECK_ERA: LuaFile = LuaFile::new(include_str!("check_era.lua"));
@@ -34,13 +31,22 @@ pub struct NeededReplicas {
     pub linked: Duration,
 }
 
+/// What only the client of a single server tells `check_era.lua`. The default is a new client.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SingleServer {
+    /// How long ago the client's connection to the server's former process has closed.
+    pub former_closed: Option<Duration>,
+    /// Whether a missing era record is to begin no pause.
+    pub only_if_recorded: bool,
+}
+
 /// The server or cluster slot whose replication id and failover pause an era record stores.
 #[derive(Clone, Copy, Debug)]
 pub enum EraScope<'a> {
     /// A server that no replica replaces.
     Server,
-    /// As `Server`, for a client that has no other server, and so may ask for the short pause.
-    SingleServer(&'a ShortPauseRequest),
+    /// As `Server`, for a client that has no other server, and so meets each of its successors.
+    SingleServer(SingleServer),
     /// The primary of a replicated service. Another server may have been the primary since this one
     /// started.
     Service,
@@ -105,6 +111,8 @@ pub struct EraCall<'a> {
     pub replicas: NeededReplicas,
     /// What the record describes.
     pub scope: EraScope<'a>,
+    /// The rest of the client's wait at a young server, for `young.lua`. Only without replicas.
+    pub young_wait: Option<Duration>,
 }
 
 impl<'a> EraCall<'a> {
@@ -117,6 +125,7 @@ impl<'a> EraCall<'a> {
             confirmed: ReplicaConfirmation::NotNeeded,
             replicas: NeededReplicas::default(),
             scope,
+            young_wait: None,
         }
     }
 
@@ -146,13 +155,11 @@ impl<'a> EraCall<'a> {
         let mut args = vec![millis(longest), known.into(), followed.into(), client.into()];
         args.extend(scope_args(self.scope));
         let NeededReplicas { count, linked } = self.replicas;
-        match self.scope {
-            // Its writes take all remaining arguments.
-            EraScope::SingleServer(_) => {
-                debug_assert_eq!(count, 0, "a single server has no replica");
-            }
-            _ if count == 0 => {}
-            _ => args.push(format!("replicas={count},{}", linked.as_millis()).into()),
+        if count > 0 {
+            args.push(format!("replicas={count},{}", linked.as_millis()).into());
+        } else if let Some(left) = self.young_wait {
+            // Rounded up, because the script rounds the end down to a second.
+            args.push(format!("young={}", left.as_micros().div_ceil(1000)).into());
         }
         args
     }
@@ -161,7 +168,7 @@ impl<'a> EraCall<'a> {
 fn scope_args(scope: EraScope<'_>) -> RawCommand {
     match scope {
         EraScope::Server => words(&[b"server"]),
-        EraScope::SingleServer(request) => single_server_args(request),
+        EraScope::SingleServer(single) => single_server_args(single),
         EraScope::Service => words(&[b"service"]),
         EraScope::DatedService(SoleGranter { history, duration, .. }) => {
             words(&[b"service", history.as_bytes(), &millis(*duration)])
@@ -181,35 +188,10 @@ fn node_args(scope: &str, node: &EraReport) -> RawCommand {
     [scope, &node.history, &node.since, &state, ancestors, lifted].map(Vec::from).into()
 }
 
-fn single_server_args(request: &ShortPauseRequest) -> RawCommand {
-    let accepted = match request.accepted {
-        AcceptedPause::Short => "short",
-        AcceptedPause::ShortIfBegun => "untold",
-        AcceptedPause::Full => "whole",
-    };
-    let only_if_recorded = if request.only_if_recorded { "recorded" } else { "" };
-    let mut args: RawCommand = ["server", accepted, only_if_recorded].map(Vec::from).into();
-    let mut writes: Vec<_> = request.writes.iter().collect();
-    sort::by_key(&mut writes, |write| Reverse(write.fence));
-    args.extend(writes.into_iter().flat_map(write_args));
-    args
-}
-
-fn write_args(write: &PastWrite) -> [Vec<u8>; 7] {
-    let [shares, _] = write.keys.of_group();
-    let left = match write.server_end_ms {
-        Some(end) => format!("{}@{end}", write.left.as_millis()),
-        None => write.left.as_millis().to_string(),
-    };
-    [
-        write.keys.grant().into(),
-        write.fence.map_or(0, |it| it.0).to_string().into(),
-        if write.has_record { "1" } else { "" }.into(),
-        write.keys.lock.as_bytes().into(),
-        shares.into(),
-        write.token.as_bytes().into(),
-        left.into(),
-    ]
+fn single_server_args(single: SingleServer) -> RawCommand {
+    let former_closed = single.former_closed.map(millis).unwrap_or_default();
+    let only_if_recorded = if single.only_if_recorded { "recorded" } else { "" };
+    words(&[b"server", b"single", &former_closed, only_if_recorded.as_bytes()])
 }
 
 /// An [`EraCall`] by EVAL, for a client that saw the replication id `known` last.

@@ -1,8 +1,11 @@
 //! The era record, as `era_record.lua` describes it. No other module parses it.
 
+use super::promotion::ADDRESS_MOVE;
 use std::time::Duration;
 
 const MICROS_PER_SECOND: u64 = 1_000_000;
+/// The last digits of the start of a pause that is only the wait at a young server.
+pub(crate) const YOUNG_WAIT_SUFFIX: &str = "999999";
 
 /// The state of the failover pause in an era record. Each value is the digit stored in the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +25,15 @@ impl EraState {
     }
 }
 
+/// Whether the pause that began at `since` is one that `young.lua` has recorded.
+pub(super) fn is_young_wait(state: EraState, since: &str) -> bool {
+    state == EraState::Begun && since.ends_with(YOUNG_WAIT_SUFFIX)
+}
+
+pub(super) fn covers_lost_grants(state: EraState, since: &str) -> bool {
+    state != EraState::Pristine && !is_young_wait(state, since)
+}
+
 /// An era record as it is stored, which may be from before a failover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EraRecord {
@@ -31,7 +43,7 @@ pub struct EraRecord {
     pub over_us: u64,
     /// The start of the pause, likewise.
     pub since_us: u64,
-    /// The longest lease that the pause covers. A short pause ends before that.
+    /// The longest lease that the pause covers.
     pub longest: Duration,
     /// Whether the pause has begun, waits for replicas, or is not needed.
     pub state: EraState,
@@ -53,8 +65,18 @@ impl EraRecord {
     /// The rest of the failover pause at the server's time `now_us`; `None` if it is over.
     pub fn left(&self, now_us: u64) -> Option<Duration> {
         let left = Duration::from_micros(self.over_us.checked_sub(now_us)?);
-        // A pause that waits for replicas has no end yet, so it is reported as one longest lease.
-        Some(left.min(self.longest)).filter(|left| !left.is_zero())
+        let limit = match self.state {
+            // The pause has no end yet, so it is reported as one longest lease.
+            EraState::Unconfirmed => self.longest,
+            EraState::Begun | EraState::Pristine => self.longest + ADDRESS_MOVE,
+        };
+        Some(left.min(limit)).filter(|left| !left.is_zero())
+    }
+
+    /// Whether the record accounts for the leases of earlier processes. A pristine one, or the wait
+    /// at a young server, only says that its writer knew of none.
+    pub(crate) fn covers_lost_grants(&self) -> bool {
+        covers_lost_grants(self.state, &self.since_us.to_string())
     }
 
     /// How long before `now_us` the pause began, if it has begun.
@@ -63,12 +85,13 @@ impl EraRecord {
         (self.state == EraState::Begun).then_some(age)
     }
 
-    /// Whether a new client has to run `check_era.lua`: the server is in its failover pause, its
-    /// short pause may still become full, or it has started after this record was last written.
+    /// Whether a new client has to run `check_era.lua`: the server is in its failover pause, or it
+    /// has started after this record was last written.
     ///
     /// `now_us` and `uptime` are the server's time in microseconds and its uptime in seconds.
     /// `history` is its replication id, or empty if unknown.
     pub(crate) fn is_unsettled(&self, now_us: u64, uptime: u64, history: &str) -> bool {
+        // Version 2.11 may have stored an earlier end, which `check_era.lua` undoes.
         let may_resume = self.pause_age(now_us).is_some_and(|age| age < self.longest);
         let started = now_us.saturating_sub(uptime.saturating_mul(MICROS_PER_SECOND));
         // The uptime may be off by a second, so the replication id decides close cases. A new id

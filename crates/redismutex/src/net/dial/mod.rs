@@ -189,10 +189,6 @@ async fn open_at(
             connection.opened();
             return Ok(connection);
         };
-        // An error of the server, such as LOADING, may come from a host that has come back.
-        if fault.code.is_empty() {
-            options.inbox.set_host_silent(false);
-        }
         let denial = long_password::denial(connector, socket_addr, address, &peer.login, &fault);
         if let Some(denial) = denial.await {
             return Err(denial.at(address));

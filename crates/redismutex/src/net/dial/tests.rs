@@ -24,7 +24,8 @@ fn options() -> ConnectOptions {
         takes_messages: false,
         is_repeated: false,
         dates_promotion: false,
-        checks_load: false,
+        is_first: false,
+        young_for: std::time::Duration::ZERO,
         gate: redismutex_core::protocol::Gate::Off,
         release_probe: None,
     }

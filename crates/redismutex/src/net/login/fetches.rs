@@ -161,7 +161,7 @@ impl Fetches {
         let error = self.error.as_ref()?;
         // The late error of an older fetch says nothing about a newer one.
         let is_newest = error.number == self.last_number;
-        // A holder must reach a restarted server within the short pause, so it asks at each try.
+        // A holder must reach a restarted server within 3 s, so it asks at each try.
         let is_reused = is_newest && wait.lane == Lane::Callers && error.is_reused_by(wait);
         (wait.has_joined_up_to(error.number) || is_reused)
             .then(|| Err(Failure::OfSource(error.value.clone())))

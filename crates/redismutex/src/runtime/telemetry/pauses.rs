@@ -15,7 +15,7 @@ const END_TOLERANCE: Duration = Duration::from_secs(1);
 struct KnownPause {
     since: Option<String>,
     ends_at: Instant,
-    is_short: bool,
+    is_young_wait: bool,
     /// The warning, until [`take_pause_warnings`] takes it.
     unread: Option<String>,
 }
@@ -25,16 +25,16 @@ struct KnownPause {
 static PAUSES: Mutex<BTreeMap<String, KnownPause>> = Mutex::new(BTreeMap::new());
 static HAS_UNREAD: AtomicBool = AtomicBool::new(false);
 
-/// Records a pause, and returns whether it is new. A short pause that has become full is.
+/// Records a pause, and returns whether it is new. One that ends the wait at a young server is.
 pub(super) fn record(server: &str, since: Option<&str>, fault: &Fault) -> bool {
     let Some(mut pauses) = try_lock(&PAUSES) else { return false };
     let now = clock::now();
     let ends_at = now + fault.pause_left().unwrap_or_default() + END_TOLERANCE;
     let since = since.map(str::to_owned);
-    let is_short = fault.short_pause_left().is_some();
+    let is_young_wait = fault.is_young_wait();
     if let Some(known) = pauses.get_mut(server)
         && now < known.ends_at
-        && (is_short || !known.is_short)
+        && (is_young_wait || !known.is_young_wait)
         && (since.is_none() || known.since.is_none() || since == known.since)
     {
         known.ends_at = known.ends_at.max(ends_at);
@@ -43,7 +43,7 @@ pub(super) fn record(server: &str, since: Option<&str>, fault: &Fault) -> bool {
     }
     pauses.retain(|_, known| now < known.ends_at);
     let unread = Some(fault.message.clone());
-    pauses.insert(server.to_owned(), KnownPause { since, ends_at, is_short, unread });
+    pauses.insert(server.to_owned(), KnownPause { since, ends_at, is_young_wait, unread });
     HAS_UNREAD.store(true, Ordering::Relaxed);
     true
 }

@@ -29,7 +29,6 @@ fn only_the_holder_raises_the_record_and_only_its_number() {
             expiry,
             seen_end: None,
             fence,
-            reports_time: false,
         };
         for command in [release(token, carried, false), extend] {
             let mut bench = held();

@@ -74,7 +74,6 @@ impl Queue {
             expiry,
             seen_end: None,
             fence: None,
-            reports_time: false,
         })
     }
 

@@ -56,7 +56,6 @@ fn shortened_share_stays_short() {
             expiry: Duration::from_millis(100),
             seen_end: None,
             fence: None,
-            reports_time: false,
         });
         joins(&mut bench, "third");
         assert!(end_ms(&bench, "second") < LEASE_MS / 2, "after a stall of {stall_ms} ms");

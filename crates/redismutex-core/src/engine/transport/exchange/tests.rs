@@ -167,13 +167,8 @@ fn expired_login_opens_one_new_connection() {
 
 #[test]
 fn conditional_extension_is_sent_again_with_the_end_of_the_lease() {
-    let extend = Command::Extend {
-        token: "token".into(),
-        expiry: LEASE,
-        seen_end: Some(0),
-        fence: None,
-        reports_time: false,
-    };
+    let extend =
+        Command::Extend { token: "token".into(), expiry: LEASE, seen_end: Some(0), fence: None };
     let steps = Server::new().play(extend, &[Ok(Value::Int(1234)), Ok(Value::Int(1))]);
     assert_eq!(steps, ["Extend ByDigest", "Extend ByDigest", "ends with Int(1)"]);
 }

@@ -10,8 +10,8 @@ use std::task::{Context, Poll};
 /// An attempt to connect.
 ///
 /// A proxy may accept a connection during an outage and never answer it. Its time limit is as long
-/// as the short pause, in which a holder has to reach the server. So a holder begins a spare
-/// attempt beside a silent one. The first goes on, because it may only be slow, and only its
+/// as the shortest wait at a young server, in which a holder has to get there. So a holder begins a
+/// spare attempt beside a silent one. The first goes on, because it may only be slow, and only its
 /// failure counts.
 pub(crate) struct Attempt<E: Env> {
     first: E::Dial,

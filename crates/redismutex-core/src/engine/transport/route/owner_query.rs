@@ -156,10 +156,6 @@ impl<E: Env> Questions<E> {
 
     /// Gives the slots to their new owners.
     fn follow(&self, cluster: &Cluster<E>, node: &Arc<Node<E>>, slot_map: &Result<Value, Fault>) {
-        for (route, _) in &self.moved {
-            // Before the slot map changes, because a new owner inherits the outage.
-            cluster.node(route.keys.slot()).count_silent_attempts();
-        }
         match slot_map {
             Ok(slots) => {
                 cluster.learn(node, slots);

@@ -6,11 +6,8 @@
 -- ARGV[3] record_ttl  ms for which the grant record is kept
 -- ARGV[4] seen_end    optional: the condition for shortening the lease (see stale_cut.lua)
 -- ARGV[5] fence       of a quorum's holder (see raise_fence.lua); `seen_end` may then be empty
--- ARGV[6] reports_time  optional: see extended.lua; `seen_end` and `fence` may then be empty
--- returns 1 or -server time ms: it lasts for expiry; 0 not ours; or the end of a lease that was not
---         shortened
+-- returns 1 it lasts for expiry, 0 not ours, or the end of a lease that was not shortened
 
---#include extended.lua
 --#include keys.lua
 --#include role.lua
 --#include stale_cut.lua
@@ -24,16 +21,14 @@ if holder ~= ARGV[1] then return 0 end
 local before = call('PTTL', lock)
 local lease_end = unseen_end(ARGV[4] ~= '' and ARGV[4], before, ARGV[2])
 if lease_end then return lease_end end
-local carried = ARGV[5] ~= '' and ARGV[5]
-if carried then
+if ARGV[5] then
   --#include raise_fence.lua
-  raise_fence(grant, carried)
+  raise_fence(grant, ARGV[5])
 end
-local reply = extended_reply(ARGV[6])
 call('PEXPIRE', lock, ARGV[2])
-if before >= 0 and before <= tonumber(ARGV[2]) then return reply end
+if before >= 0 and before <= tonumber(ARGV[2]) then return 1 end
 
 --#include watchers.lua
 -- The lease now ends earlier than the waiters expect.
 hint_first(ARGV[2])
-return reply
+return 1

@@ -7,18 +7,14 @@
 -- ARGV[3] record_ttl  ms for which the grant record is kept
 -- ARGV[4] replaces    present: the lease lasts for expiry even if that shortens it
 -- ARGV[5] seen_end    optional: the condition for shortening the lease (see stale_cut.lua)
--- ARGV[6] reports_time  optional: see extended.lua; `seen_end` may then be empty
--- returns 1 or -server time ms: it lasts for expiry at least; 0 not ours; or the end of a lease
---         that was not shortened
+-- returns 1 it lasts for expiry at least, 0 not ours, or the end of a lease that was not shortened
 
 --#include clock.lua
---#include extended.lua
 --#include group.lua
 --#include role.lua
 --#include touch.lua
 local token, expiry, record_ttl = ARGV[1], ARGV[2], ARGV[3]
 
-local reply = extended_reply(ARGV[6])
 local now_us, failure = read_clock()
 failure = failure or touch_record(grant, record_ttl, false) or select(2, read_replication())
 if failure then return failure end
@@ -39,7 +35,7 @@ if is_ours and not ARGV[4] then
 elseif is_ours then
   --#include stale_cut.lua
   local left = group.is_group and call('ZSCORE', shares, token) - group.now - 1 or call('PTTL', lock)
-  lease_end = unseen_end(ARGV[5] ~= '' and ARGV[5], left, expiry)
+  lease_end = unseen_end(ARGV[5], left, expiry)
   if not lease_end then replace_lease(group, token, expiry) end
 end
 if queue_exists and not pause_left then
@@ -47,4 +43,4 @@ if queue_exists and not pause_left then
   admit(group)
 end
 save(group, queue_exists)
-return lease_end or is_ours and reply or 0
+return lease_end or is_ours and 1 or 0
