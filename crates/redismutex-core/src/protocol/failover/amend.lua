@@ -7,7 +7,7 @@
 -- ARGV[4] client   the operator's name, stored with a new length
 -- returns 1 done, 0 the replication id has changed, or a pause prevents a new length
 
--- The start of an ended pause, in 2001. Older clients reopen a pause in state 2, or one whose end
+-- The start of an ended pause, in 2001. A client may reopen a pause in state 2, or one whose end
 -- alone was moved. No longer lease revives a pause that began this long ago, and no slot move does.
 local LONG_AGO = '1000000000000000'
 

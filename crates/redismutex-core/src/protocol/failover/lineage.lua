@@ -39,7 +39,7 @@ local function succeed(stored, facts, is_same_process)
   local all = stored.history .. (stored.ancestors and ',' .. stored.ancestors or '')
   local ids, counts = string.match(all, '^([%x,]*%x)(.*)$')
   lineage.ancestors = string.sub(ids, 1, 41 * MAX_ANCESTORS - 1) .. counts
-  -- If an older client has replaced the era record, the previous pause is no longer known.
+  -- If the era record is lost or names another id, the previous pause is no longer known.
   if record and record.history == stored.history and record.state ~= UNCONFIRMED and not facts.node then
     lineage.former_run, lineage.former_since, lineage.former_state = stored.run, record.since, record.state
   end

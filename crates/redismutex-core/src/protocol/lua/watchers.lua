@@ -4,8 +4,8 @@
 -- One process may have thousands of waiters at the head, so the search leaves a bookmark in `seen`:
 -- all entries with a ticket below the score of "~bookmark" belong to one process. Removing entries
 -- keeps that true, and a waiter that queues with an old ticket lowers the score (requeue.lua).
--- Scripts of 2.1 do not, but they then set the queue's usual TTL. So the search doubles the TTL,
--- and the bookmark counts only while it is longer than usual.
+-- The search doubles the queue's TTL, and the bookmark counts only while that is longer than usual.
+-- The scripts of 2.11 expect the same.
 
 --#include keys.lua
 --#include channel_of.lua
