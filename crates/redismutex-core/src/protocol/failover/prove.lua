@@ -32,6 +32,11 @@ if tonumber(ARGV[3]) < math.max(tonumber(ARGV[4]), marked) then return -1 end
 
 lineage.former_run, lineage.lifted = nil, record.since
 local former = { since = lineage.former_since, state = lineage.former_state }
-write_era(key, history, carried_over(former, record.longest, now_us), record.longest, KEPT_MS)
+local pause = carried_over(former, record.longest, now_us)
+if is_young_wait(former) then
+  -- Its start may have moved, and its mark moves with it (see marks.lua).
+  lineage.ancestors = lineage.ancestors and string.gsub(lineage.ancestors, '!' .. former.since, '!' .. pause.since)
+end
+write_era(key, history, pause, record.longest, KEPT_MS)
 write_lineage(key, lineage)
 return 1

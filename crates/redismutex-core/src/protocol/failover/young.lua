@@ -1,6 +1,6 @@
--- young.lua: records the wait at a young primary of Sentinel or a cluster, because a planned failover
--- to an older replica would escape a wait that only the clients know. No I/O. The numbers are the
--- rows of the table in docs/internals/protocol.md.
+-- young.lua: records the wait at a young primary of Sentinel or a cluster, because a planned
+-- failover to an older replica would escape a wait that only the clients know. No I/O. The numbers
+-- are the rows of the table in docs/internals/protocol.md.
 --
 -- The wait is stored as a pause that has begun. It is shorter than the longest lease, so its start
 -- is moved back. That start is the last microsecond of a second, which tells it from a pause for

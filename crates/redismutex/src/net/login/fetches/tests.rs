@@ -54,7 +54,7 @@ fn error_is_reused_from_the_second_in_a_row() {
     assert_eq!(connect(fetches, 1000), "start 3");
 }
 
-/// A holder came too late to a restarted server, because its retries reached the source only every 1.5 s.
+/// A holder has to reach a restarted server within 3 s, so its retries must reach the source.
 #[test]
 fn renewal_reuses_no_error() {
     let fetches = &mut Fetches::default();

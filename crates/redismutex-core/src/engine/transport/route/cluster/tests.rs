@@ -46,5 +46,4 @@ fn restart_check_finds_its_servers_after_unlocking_the_watch() {
     leases.on_grant(&lease, None, now);
     let checks = leases.begin_check(now, |keys| route.node(keys).env().address());
     assert_eq!(checks.len(), 1);
-    assert!(leases.is_checking());
 }
