@@ -36,11 +36,13 @@ fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
 }
 
 /// Raises the exception that `PyThreadState_SetAsyncExc` has left for this thread, as the time
-/// limits of Dramatiq and Prefect do. Python delivers it only while it runs bytecode.
-fn check_async_exception(py: Python<'_>) -> PyResult<()> {
+/// limits of Dramatiq and Prefect do. Python delivers it only while it runs bytecode. Then logs the
+/// warnings, because one may say why this thread waits.
+fn check_now_and_then(py: Python<'_>) -> PyResult<()> {
     // Under mod_wsgi, the thread may have attached to an interpreter that lacks the package.
     let Ok(run_bytecode) = kept(py, "run_bytecode") else { return Ok(()) };
-    call(&run_bytecode, ()).map(drop)
+    call(&run_bytecode, ())?;
+    log_warnings(py)
 }
 
 /// Runs `wait` without the GIL. An exception from a signal handler or from another thread ends the
@@ -83,7 +85,7 @@ pub(crate) fn interruptible_until<T: Send>(
             // A daemon thread may still wait while the interpreter shuts down.
             let checked = Python::try_attach(|py| {
                 if is_due {
-                    check_async_exception(py)?;
+                    check_now_and_then(py)?;
                 }
                 if !checks_each_wakeup {
                     return Ok(());

@@ -149,7 +149,8 @@ class MutexUnavailableError(MutexError, ConnectionError):
 @once_per_interpreter
 class MutexPausedError(MutexUnavailableError):
     """The server is in a failover pause: after a failover or a restart, it grants no new lock for
-    a while.
+    a while. The lock may be free, so this is never reported as a busy lock. The error of a `Lock`
+    is also the `LockError` of redis-py and valkey-py.
 
     Args:
         message: The text of the error. The default is empty.
@@ -182,7 +183,8 @@ def _extended(base: type[MutexError], *also: type[Exception]) -> Any:
 
     def reduce(self: MutexError) -> tuple[Any, ...]:
         if isinstance(self, MutexPausedError):
-            return _paused, (str(self), self.key, self.retry_after)
+            build = _paused_lock if isinstance(self, tuple(_client_errors("LockError"))) else _paused
+            return build, (str(self), self.key, self.retry_after)
         if isinstance(self, MutexConfigError):
             return _refused, (str(self), self.key, self._code)
         if isinstance(self, tuple(_client_errors("TimeoutError"))):
@@ -252,6 +254,16 @@ def _lost_in_outage(message: str, key: Optional[Key]) -> LockLost:
 def _paused(message: str, key: Optional[Key], retry_after: float) -> MutexPausedError:
     """Builds a `MutexPausedError` that is also each of `_client_errors`."""
     error: MutexPausedError = _extended(MutexPausedError, *_client_errors())(message, key, retry_after)
+    return error
+
+
+@once_per_interpreter
+def _paused_lock(message: str, key: Optional[Key], retry_after: float) -> MutexPausedError:
+    """Like `_paused`, and also each client's `LockError`, whose handlers retry a `Lock` too."""
+    # In the other order, redis-py's `ConnectionError` would pass `LockError` an unknown keyword.
+    kind = _extended(MutexPausedError, *_client_errors("LockError"), *_client_errors())
+    error: MutexPausedError = kind(message, key, retry_after)
+    vars(error)["lock_name"] = key
     return error
 
 

@@ -119,7 +119,7 @@ class _TaskDelivery:
 
     def requeue_if_wanted(self, error: MutexError) -> None:
         """Raises `Ignore` if the task goes back to the broker."""
-        if self._requeues and self._from_broker:
+        if self._from_broker and (self._requeues or isinstance(error, MutexPausedError)):
             requeue_later(self._task, error, self._requeue_headers())
 
     def _acquire(self, mutex: RedisMutex, key: str, **options: Any) -> Guard:
@@ -127,7 +127,7 @@ class _TaskDelivery:
         if self._requeues and self._from_broker:
             acquire = partial(acquire_unless_far_off, mutex, acquire)
         try:
-            guard = mutex.try_acquire(key, **options)
+            guard = self._try_acquire(mutex, key, options)
             while guard is None:
                 guard = self._wait_for_predecessor(mutex, key, options)
                 try:
@@ -138,7 +138,7 @@ class _TaskDelivery:
                         self._ignore_if_finished()
                         raise
         except MutexPausedError:
-            # The marker may expire before the pause ends, and a retry would not heed it.
+            # The marker may expire before the pause ends, and the next delivery would run.
             self._ignore_if_finished()
             raise
         try:
@@ -148,6 +148,13 @@ class _TaskDelivery:
             _release_unused(guard)
             raise
         return guard
+
+    def _try_acquire(self, mutex: RedisMutex, key: str, options: dict[str, Any]) -> Optional[Guard]:
+        if not self._from_broker:
+            return mutex.try_acquire(key, **options)
+        # Even a try waits for a server that has just started, maybe beyond the soft time limit.
+        with time_limited_wait(self._task, key, self._requeue_headers):
+            return mutex.try_acquire(key, **options)
 
     def mark_finished(self, guard: Guard) -> None:
         """Writes a marker key, so that a waiting duplicate can distinguish a finished run from a

@@ -1,4 +1,5 @@
-"""Explains why `acquire` has returned `False` for a free lock, once for each failover pause."""
+"""Says once for each failover pause that a lock which `acquire` has not got may be free. A handler
+of `LockError` takes the pause for a busy lock, and so does a caller that gets `False`."""
 
 from __future__ import annotations
 
@@ -24,9 +25,9 @@ def report(lock: AnyLock, pause: MutexPausedError) -> None:
         return
     ends[:] = [*(known for known in ends if known > now), end]
     _log.logger.warning(
-        "acquire returned False for lock %s although it may be free: new locks are paused for %s, in case Redis "
-        "lost locks that are still in use; hint: retry after the pause, or see `redismutex pause` "
-        "(logged once for each pause)",
+        "%s lock %s although it may be free: new locks are paused for %s, in case Redis lost locks that are "
+        "still in use; hint: retry after the pause, or see `redismutex pause` (logged once for each pause)",
+        "could not acquire" if lock._redismutex_on_pause == "raise" else "acquire returned False for",
         quoted(pause.key or ""),
         _log.rounded(pause.retry_after),
     )
