@@ -93,8 +93,8 @@ def in_url(requirement, parameters, sites, **more):
     return broken(requirement, parameters, do.url(parameters), "", [(it, "") for it in sites], **more)
 
 
-def only_in_last_url(site, urls):
-    return [*(url.partition("?")[0] for url in urls[:-1]), urls[-1]]
+def local_in_first_url(site: Server, urls: list[str]) -> list[str]:
+    return [urls[0].replace(ALWAYS_PAUSE, "after_restart=local"), *urls[1:]]
 
 
 def with_second_name(site, urls):
@@ -124,6 +124,7 @@ NO_OWN_KEYS = do.acl(f"resetkeys {LOCK_KEYS}")
 
 HEALTHY = [
     *map(healthy, (Server, Quorum, Replicated, Sentinel, SentinelOfThree, Unacknowledged, Cluster, Shards)),
+    healthy(Server, "leases alone", "", do.url(LEASES)),
     healthy(Sentinel, "the manual's ACL", "servers", MANUAL_ACL),
     healthy(Cluster, "the manual's ACL", "servers", MANUAL_ACL),
 ]
@@ -146,9 +147,9 @@ REQUIREMENTS = [
     *broken("down-after-milliseconds", "down-after-milliseconds 30000",
             do.sentinel_set("down-after-milliseconds", 30000), "30000", [ONE_SENTINEL, (Sentinel, "Sentinels")]),
     *in_url("lease", f"expiry=4&longest_lease=15&{ACKNOWLEDGED}", [Sentinel, Cluster]),
-    *in_url("protection", LEASES, [Server, Quorum], is_unsafe=True),
+    *in_url("protection", f"{LEASES}&after_restart=local", [Server, Quorum], is_unsafe=True),
     *in_url("protection", f"{LEASES}&after_failover=grant_at_once", [Server], is_unsafe=True),
-    *broken("protection", "settings in the last URL only", do.urls(only_in_last_url), "", [(Quorum, "")],
+    *broken("protection", "after_restart=local in the first URL", do.urls(local_in_first_url), "", [(Quorum, "")],
             is_unsafe=True),
     *in_url("margin", f"{LEASES}&{ALWAYS_PAUSE}", [Unacknowledged], is_unsafe=True),
     *in_url("margin", f"longest_lease=27&{ALWAYS_PAUSE}", [Unacknowledged], is_unsafe=True),

@@ -42,7 +42,8 @@ use std::ffi::OsString;
 /// During a failover pause, `doctor` cannot take its test lock. It reports the check `pause`
 /// instead, which is named `settling` in JSON. It does the same if the next acquire will begin the
 /// pause, except for the first lock with `acknowledged_by`. A quorum pauses when its unpaused
-/// servers are too few for a majority.
+/// servers are too few for a majority. At a server that has just started, it shows the wait in that
+/// row, and takes its test lock all the same.
 #[derive(Args)]
 pub(crate) struct DoctorArgs {
     /// The pattern of your keys, like 'app:*' [default: from this user's ACL, if readable]

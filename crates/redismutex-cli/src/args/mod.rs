@@ -199,7 +199,10 @@ pub(crate) struct InspectArgs {
 /// starts after a migration. It returns when no holder is left, and does not join the queue.
 ///
 /// Once connected, it goes on waiting while the server restarts. It also waits through a failover
-/// pause, because a lock that looks free in that time may still have a holder.
+/// pause, because a lock that looks free in that time may still have a holder. If the timeout ends
+/// in a pause and the lock shows no holder, it exits with 69.
+///
+/// At a server that has just started, it waits as `run` does. That does not count against --wait.
 #[derive(Args)]
 pub(crate) struct WaitArgs {
     /// The name of the lock.

@@ -15,24 +15,23 @@ use std::time::Duration;
 /// standard error says "no lock can be granted" and names it. That does not change the exit code.
 ///
 /// The cause is `failover`, `restart`, `flush`, `eviction`, or `acknowledged_by` for the first
-/// client with that setting. It is `unknown` if the server holds no record of the reason. At a
-/// single server, `kind` says whether the pause is short (3 seconds, for clients to reconnect) or
-/// full (until lost locks would have expired). With `longest_lease` in the URL, the command shows
-/// the full pause that such a client makes.
+/// client with that setting. It is `unknown` if the server holds no record of the reason. A pause
+/// lasts until lost locks would have expired. Where one address leads to a replica that has been
+/// promoted, it lasts 10 seconds longer than the stored length.
 ///
-/// With `after_restart=always_pause` in the URL, the cause is `start` while clients wait for
-/// Redis's uptime to reach `longest_lease`, or one minute if `longest_lease` is not set. That wait
-/// does not depend on the stored length. With Sentinel or a cluster, the first acquire turns it
-/// into an ordinary pause.
+/// The cause is `start` while new clients wait at a server that has just started. They wait until
+/// its uptime exceeds `longest_lease`, or else their own lease, and for 3 seconds if it is on their
+/// host and has started empty. The command shows the wait for this URL's lease, which does not
+/// depend on the stored length.
 ///
-/// Where the server refuses a command or a key that the pause needs, a client with `always_pause`
-/// or `acknowledged_by` waits for that uptime instead. If that would outlast the pause, the line
-/// `wait` shows it, and `doctor` says whether it applies. If the pause cannot be read, the same
-/// words go to standard error. This wait does not change the exit code, and `--end` does not end
-/// it.
+/// With `after_restart=always_pause` in the URL, they wait for `longest_lease` on any host, or for
+/// one minute if that is not set. With Sentinel or a cluster, the first acquire turns this into an
+/// ordinary pause.
 ///
-/// A new client also waits until a server that has restarted with its data is 3 seconds old. The
-/// command does not show that wait.
+/// Where the server refuses a command or a key that the pause needs, a client waits for that uptime
+/// instead. If that would outlast the pause, the line `wait` shows it, and `doctor` says whether it
+/// applies. If the pause cannot be read, the same words go to standard error. This wait does not
+/// change the exit code, and `--end` does not end it.
 ///
 /// A node of a cluster cannot tell the arrival of a slot apart from a restart or a failover. So in
 /// a cluster the line adds "or a slot move", and `cause` in JSON is `restart` or `failover`.

@@ -171,7 +171,8 @@ pub(crate) enum OnUnavailable {
     Fail,
     /// After about a second, run the command without the lock, perhaps while another client holds
     /// it, and on every host at once. REDISMUTEX_FENCE and REDISMUTEX_VALUE are unset then. A loss
-    /// only prints a warning. A busy lock is still busy. `once` and `lead` refuse this.
+    /// only prints a warning. A busy lock is still busy. At a server that has just started, it
+    /// takes the lock without waiting. `once` and `lead` refuse this.
     Run,
 }
 
@@ -197,6 +198,10 @@ pub(crate) struct BusyArgs {
     pub(crate) wait: Option<Duration>,
     /// With --nonblock or --wait, do not count the time in which new locks are paused after a
     /// failover or a restart. Without this, a wait that ends in that pause exits with 69.
+    ///
+    /// The wait at a server that has just started never counts, unless the URL has
+    /// after_restart=always_pause. It lasts for one lease, or for 3 seconds if the server is on
+    /// this host and has started empty.
     #[arg(long)]
     pub(crate) wait_out_pause: bool,
     /// Exit with this code if the lock is busy.

@@ -226,7 +226,7 @@ impl ReporterState {
             // Turns auto-wrap off, because `\r` cannot erase a wrapped line.
             let text = line.text(columns());
             self.errors.emit(format!("\r\x1b[?7l\x1b[2m{text}\x1b[0m\x1b[K\x1b[?7h"));
-        } else if is_new && !self.json {
+        } else if is_new && !self.json && !line.is_explained {
             HAS_LOGGED_SETBACK.store(true, Ordering::Relaxed);
             if line.server == ServerHealth::Unavailable {
                 note_logged_outage();

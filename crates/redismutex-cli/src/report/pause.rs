@@ -9,7 +9,11 @@ use std::time::Duration;
 
 /// The cause of the wait at a young server.
 pub(crate) const JUST_STARTED: &str =
-    "the server has just started, and the URL has after_restart=always_pause";
+    "the server has just started, and a restart may have lost locks that are still in use";
+
+/// How to shorten that wait, unless the URL has `after_restart=always_pause`.
+pub(crate) const SHORTER_WAIT: &str = "only for development and tests, \
+    REDISMUTEX_AFTER_RESTART=local limits the wait at an empty server to 3s";
 
 /// Whom a pause concerns, if the URL skips it.
 pub(crate) const SKIPPED: &str =
@@ -19,7 +23,7 @@ pub(crate) const SKIPPED: &str =
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pause {
     pub(crate) left: Duration,
-    /// Whether the only cause is [`JUST_STARTED`], so that the server has no record of it.
+    /// Whether the only cause is [`JUST_STARTED`].
     pub(crate) is_young: bool,
 }
 

@@ -87,6 +87,8 @@ pub(crate) struct WaitStatus {
     /// Why a free lock is not granted, or why the lock could not be inspected.
     pub(crate) error_text: Option<String>,
     pub(super) server: ServerHealth,
+    /// Whether a warning gives the reason for the wait, so that a log needs no status line.
+    pub(crate) is_explained: bool,
 }
 
 /// The reason for a wait. A log gets a new line when this changes, so it has no durations.
@@ -172,7 +174,8 @@ impl WaitStatus {
             true => ServerHealth::Unavailable,
             false => ServerHealth::Unknown,
         };
-        Self { server, ..self.with(state, cause.to_string()) }
+        let is_explained = self.holder.is_none() && cause.fault().is_young_wait();
+        Self { server, is_explained, ..self.with(state, cause.to_string()) }
     }
 
     /// The status when the lock could not be inspected.

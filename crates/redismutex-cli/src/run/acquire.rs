@@ -179,7 +179,7 @@ impl<'a> Wait<'a> {
             connecting_since: (!is_standby).then_some(began),
             interrupted: Rc::default(),
             failure: Rc::default(),
-            budget: Rc::new(WaitBudget::new(args.busy.timeout(), began)),
+            budget: Rc::new(WaitBudget::new(&args.busy, began)),
         }
     }
 
@@ -207,14 +207,16 @@ impl<'a> Wait<'a> {
             wait_status::updater(&mutex, keys.clone(), token, &report, is_standby, skips_pause)
         });
         let line = RefCell::new(line);
-        let next_pause_check = Cell::new(args.busy.wait_out_pause.then_some(started));
+        let pause_check_interval =
+            if args.busy.wait_out_pause { PAUSE_CHECK_INTERVAL } else { FAULT_CHECK_INTERVAL };
+        let next_pause_check = Cell::new(started);
         let next_fault_check = Cell::new(started);
         Rc::new(move || {
             interrupted.set(interrupting_signal(&signals));
-            if next_pause_check.get().is_some_and(|when| when <= Instant::now()) {
-                let mut faults = keys.iter().filter_map(|key| mutex.wait_trouble(key));
-                budget.update(faults.any(|fault| fault.retry_after().is_some()));
-                next_pause_check.set(Some(Instant::now() + PAUSE_CHECK_INTERVAL));
+            let faults = || Vec::from_iter(keys.iter().filter_map(|key| mutex.wait_trouble(key)));
+            if next_pause_check.get() <= Instant::now() {
+                budget.observe(&faults());
+                next_pause_check.set(Instant::now() + pause_check_interval);
             }
             warn_of_pauses(quiet, &report);
             if let Some(start) =
@@ -223,8 +225,7 @@ impl<'a> Wait<'a> {
                 start();
             }
             if failure.borrow().is_none() && next_fault_check.get() <= Instant::now() {
-                let faults = Vec::from_iter(keys.iter().filter_map(|key| mutex.wait_trouble(key)));
-                failure.replace(watch.borrow_mut().check(&faults, &report));
+                failure.replace(watch.borrow_mut().check(&faults(), &report));
                 next_fault_check.set(Instant::now() + FAULT_CHECK_INTERVAL);
             }
             interrupted.get().is_some() || failure.borrow().is_some()
@@ -279,7 +280,8 @@ impl<'a> Wait<'a> {
         let is_unready = cause.fault().is_unready() || cause.fault().is_auth_failure();
         // The default of `--wait-for-server` covers only the connection.
         let is_asked_for = self.args.explicit_connect_timeout().is_some();
-        let has_time = self.connecting_since.is_some_and(|since| may_retry(self.args, since));
+        let since = self.connecting_since.map(|since| since + self.budget.young_wait());
+        let has_time = since.is_some_and(|since| may_retry(self.args, since));
         is_unready && is_asked_for && has_time
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn connect(
     Ok(args.share.apply(mutex).with_block_time(left))
 }
 
-/// One mutex makes all tries, so that it begins the pause if it has found the server down.
+/// One mutex makes all tries, so that it notices if one of its servers restarts meanwhile.
 fn connect_with_retries(
     args: &RunArgs,
     mutex: &RedisMutex,

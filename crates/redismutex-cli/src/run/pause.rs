@@ -1,8 +1,9 @@
-//! The time that a wait has left for further requests. With `--wait-out-pause`, its timeout does
-//! not run during a failover pause.
+//! The time that a wait has left for further requests. Its timeout does not run at a server that
+//! has just started, nor during any failover pause with `--wait-out-pause`.
 
 use super::connect::RECONNECT_BACKOFF;
-use redismutex::Error;
+use crate::args::BusyArgs;
+use redismutex::{Cause, Error};
 use redismutex_core::SHORTEST_DELAY;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -11,20 +12,42 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The time left of a wait. It stands still while the server is in a failover pause.
+/// The time left of a wait. It stands still in a pause that does not count.
 pub(super) struct WaitBudget {
     left: Cell<Duration>,
     updated: Cell<Instant>,
+    waits_out_pause: bool,
+    young_wait: Cell<Duration>,
 }
 
 impl WaitBudget {
     /// The budget of a wait that began at `began`.
-    pub(super) fn new(timeout: Duration, began: Instant) -> Self {
-        Self { left: Cell::new(timeout), updated: Cell::new(began) }
+    pub(super) fn new(args: &BusyArgs, began: Instant) -> Self {
+        Self {
+            left: Cell::new(args.timeout()),
+            updated: Cell::new(began),
+            waits_out_pause: args.wait_out_pause,
+            young_wait: Cell::default(),
+        }
+    }
+
+    /// Takes the present faults of the wait.
+    pub(super) fn observe(&self, faults: &[Cause]) {
+        let is_young = faults.iter().any(|cause| cause.fault().is_young_wait());
+        if is_young {
+            self.young_wait.set(self.young_wait.get() + self.updated.get().elapsed());
+        }
+        let is_paused = faults.iter().any(|cause| cause.retry_after().is_some());
+        self.update(is_young || is_paused && self.waits_out_pause);
+    }
+
+    /// The time spent at a server that had just started, which counts against no limit.
+    pub(super) fn young_wait(&self) -> Duration {
+        self.young_wait.get()
     }
 
     /// Charges the time since the last update, unless it was spent in a pause.
-    pub(super) fn update(&self, is_paused: bool) {
+    fn update(&self, is_paused: bool) {
         let spent = self.updated.replace(Instant::now()).elapsed();
         if !is_paused {
             self.left.set(self.left.get().saturating_sub(spent));

@@ -98,7 +98,12 @@ pub(crate) fn connect(args: &ServerArgs) -> Result<RedisMutex, Failure> {
 
 /// Connects for inspection. Fails within seconds if the server is unreachable.
 pub(crate) fn connect_quietly(args: &ServerArgs) -> Result<RedisMutex, Failure> {
-    let mutex = build_with_login(inspection_builder(args)?, args)?;
+    connect_with(inspection_builder(args)?, args)
+}
+
+/// Like [`connect_quietly`], with the settings of `builder`.
+pub(crate) fn connect_with(builder: Builder, args: &ServerArgs) -> Result<RedisMutex, Failure> {
+    let mutex = build_with_login(builder, args)?;
     mutex.servers()?;
     crate::releases::watch(&mutex);
     Ok(mutex)
@@ -138,9 +143,10 @@ fn configured(urls: &ServerUrls, args: &ServerArgs) -> Result<Builder, Failure> 
     if !WAS_VALID.load(Ordering::Relaxed)
         && let Err(error @ Error::Config { .. }) = builder.clone().build()
     {
-        // An error about a TLS file already begins with the file's option.
+        // An error about a TLS file or a variable already begins with the option or the variable.
         let message = error.to_string();
-        return Err(Failure::usage(match message.starts_with("--") {
+        let is_named = message.starts_with("--") || message.starts_with("REDISMUTEX_");
+        return Err(Failure::usage(match is_named {
             true => message,
             false => format!("{}: {message}", urls.origin),
         }));

@@ -19,11 +19,18 @@ pub(super) struct HolderMemory {
     lease: Option<Duration>,
     /// When another server process was first seen, unless it has shown a holder since.
     replaced_at: Option<Instant>,
+    has_seen_restart: bool,
 }
 
 impl HolderMemory {
     pub(super) fn new(longest_lease: Duration) -> Self {
-        Self { longest_lease, run_ids: Vec::new(), lease: None, replaced_at: None }
+        Self {
+            longest_lease,
+            run_ids: Vec::new(),
+            lease: None,
+            replaced_at: None,
+            has_seen_restart: false,
+        }
     }
 
     /// As [`LockState::read`], with a pause for as long as a forgotten holder may work.
@@ -34,7 +41,12 @@ impl HolderMemory {
             // Failed reads before this do not count: the holder may have renewed meanwhile.
             self.replaced_at = Some(Instant::now());
         }
+        self.has_seen_restart |= is_replaced;
         let mut lock = lock?;
+        if self.has_seen_restart {
+            // As for a client that takes locks, this is a pause, and counts against the timeout.
+            lock.pause = lock.pause.map(|pause| Pause::ordinary(pause.left));
+        }
         if lock.is_free() {
             lock.pause = self.time_left().map(Pause::ordinary);
             return Ok(lock);

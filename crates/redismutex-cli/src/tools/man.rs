@@ -18,6 +18,11 @@ const VARIABLES: &[(&str, &str)] = &[
         "set for commands and hooks instead of a REDISMUTEX_URL with a password; REDIS_URL then \
          counts only if it names the same server",
     ),
+    (
+        "REDISMUTEX_AFTER_RESTART",
+        "if local, the wait at an empty server that has just started is 3 seconds on any host; \
+         only for development and tests",
+    ),
     ("NO_COLOR", "if set, no colours and no live status line"),
     (
         "REDISMUTEX_LOCAL_DIR",

@@ -8,7 +8,7 @@ use super::survey::readiness::{Readiness, at_server, readiness};
 use super::survey::{Node, Survey};
 use crate::args::PauseArgs;
 use crate::exit::{BUSY, Failure, print_error};
-use crate::report::pause::{JUST_STARTED, SKIPPED};
+use crate::report::pause::{JUST_STARTED, SHORTER_WAIT, SKIPPED};
 use crate::server::{connect, is_pause_skipped, summaries};
 use crate::text::{clean, span};
 use redismutex::Error;
@@ -16,6 +16,7 @@ use redismutex::unstable::TopologyKind;
 use redismutex::unstable::pause::{PauseStatus, Primary};
 use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::failover::PauseCause;
+use redismutex_core::protocol::failover::promotion::ADDRESS_MOVE;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
@@ -122,9 +123,7 @@ impl Report {
             if as_json {
                 return JsonRecord::pause(primary.address(), status).write(out);
             }
-            let facts = self.survey.nodes[*node].facts.as_ref().ok();
-            let uptime = facts.and_then(|it| it.number("uptime_in_seconds"));
-            describe(out, primary, status, uptime.map(Duration::from_secs), self.is_skipped)
+            describe(out, primary, status, &self.survey.nodes[*node], self.is_skipped)
         })
     }
 }
@@ -267,7 +266,7 @@ fn set_length(
 ) -> Result<Outcome, Failure> {
     if report.has_young_server() {
         let why = "nothing was changed, because a server has just started: repeat the command when \
-                   that wait is over. Its length is the URL's longest_lease, not the stored one";
+                   that wait is over. It does not depend on the stored length";
         return Ok(Err(why.into()));
     }
     if report.pauses() {
@@ -305,7 +304,7 @@ fn describe(
     out: &mut dyn Write,
     primary: &Primary,
     status: &PauseStatus,
-    uptime: Option<Duration>,
+    node: &Node,
     is_skipped: bool,
 ) -> io::Result<()> {
     let address = primary.address();
@@ -341,23 +340,37 @@ fn describe(
         if status.cause == Some(PauseCause::Restart) && primary.pauses_for_leases() {
             writeln!(out, "  note    or a failover, which looks like a restart to this URL")?;
         }
+        let is_longer = status.left > status.length.unwrap_or(primary.declared());
+        if is_longer && !status.is_young && !primary.fails_over() {
+            writeln!(
+                out,
+                "  note    {} more than the length, in case this address has just moved here",
+                span(ADDRESS_MOVE)
+            )?;
+        }
     }
+    let always_pauses = node.settings.always_pauses();
     if status.is_young {
-        let age = span(primary.declared());
-        writeln!(
-            out,
-            "  kind    young: only clients with that setting wait, until the server has run for {age}"
-        )?;
+        let rule = match always_pauses {
+            true => &format!(
+                "clients with after_restart=always_pause wait until the server has run for {}",
+                span(primary.declared())
+            ),
+            false => {
+                "each new client waits until the server has run for that client's lease, or for 3s \
+                 if it is local and has started empty"
+            }
+        };
+        writeln!(out, "  kind    young: {rule}")?;
     }
     let setter = status.setter.as_deref().map_or("unknown".into(), clean);
     match status.length {
-        Some(length) => {
-            writeln!(out, "  length  {} for a full pause, set by {setter}", span(length))?;
-        }
+        Some(length) => writeln!(out, "  length  {}, set by {setter}", span(length))?,
         None => writeln!(out, "  length  not stored yet")?,
     }
     // A first start looks like a restart without data. At an older server, neither matters.
-    let has_just_started = uptime.is_some_and(|uptime| uptime < primary.declared());
+    let uptime = node.facts.as_ref().ok().and_then(|it| it.number("uptime_in_seconds"));
+    let has_just_started = uptime.is_some_and(|it| Duration::from_secs(it) < primary.declared());
     if status.length.is_none() && has_just_started && !is_skipped {
         writeln!(
             out,
@@ -387,6 +400,8 @@ fn describe(
     }
     if is_skipped && !status.left.is_zero() {
         writeln!(out, "  hint    {SKIPPED}")?;
+    } else if status.is_young && !always_pauses {
+        writeln!(out, "  hint    wait; {SHORTER_WAIT}")?;
     } else if is_running && !status.is_young {
         // A server whose clock was set back stays young for each new process.
         writeln!(out, "  hint    wait: the pause ends by itself{}", may_grow(status))?;

@@ -4,13 +4,13 @@ use super::forgotten_holder::HolderMemory;
 use super::poller::Poller;
 use crate::args::WaitArgs;
 use crate::exit::{self, Failure};
-use crate::report::pause::LockState;
+use crate::report::pause::{LockState, Pause, SHORTER_WAIT};
 use crate::report::wait_status::WaitStatus;
 use crate::report::{Event, Reporter};
 use crate::run::check_nesting;
 use crate::server::lasting_refusal::LastingRefusal;
 use crate::server::refused_login::{RefusedLogin, outage_cause};
-use crate::server::{connect, deployment};
+use crate::server::{builder, connect_with, default_expiry, deployment, shard, summaries};
 use crate::signals::Signals;
 use crate::text::{quoted, span};
 use redismutex::Error;
@@ -24,11 +24,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay before the status line appears, and between its updates.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// The default of `run --expiry`. A server that has just started may have lost such a lease.
+const USUAL_EXPIRY: Duration = Duration::from_secs(30);
 
 type InspectResult = Result<LockState, Error>;
 
 pub(crate) fn run(args: &WaitArgs) -> Result<u8, Failure> {
-    let mutex = connect(&args.server)?;
+    let builder = builder(&args.server, default_expiry(&args.server, USUAL_EXPIRY))?;
+    let mutex = connect_with(builder, &args.server).inspect(shard::warn)?;
     if args.wait != Some(Duration::ZERO) {
         check_nesting(&args.key, &mutex)?;
     }
@@ -51,7 +54,14 @@ fn until_free(
     report: &Reporter,
 ) -> Result<u8, Failure> {
     let name = quoted(args.key.as_bytes());
+    let always_pauses = summaries(&args.server)?.iter().any(|url| url.deployment.always_pauses());
+    let young_wait = |sample: &InspectResult| {
+        pause_of(sample.as_ref().ok()?).filter(|pause| pause.is_young && !always_pauses)
+    };
     let began = Instant::now();
+    // The timeout begins anew after the wait at a server that has just started.
+    let mut counts_from = began;
+    let mut has_explained = false;
     let mut last = None::<InspectResult>;
     let mut shown = None::<Instant>;
     let login = RefusedLogin::new(&args.server);
@@ -61,9 +71,19 @@ fn until_free(
         if let Some(number) = signals.first_pending() {
             return Ok(exit::of_signal(number));
         }
-        let left = args.wait.map(|wait| wait.saturating_sub(began.elapsed()));
+        let is_young = last.as_ref().and_then(young_wait).is_some();
+        if is_young {
+            counts_from = Instant::now();
+        }
+        let timeout = args.wait.filter(|_| !is_young);
+        let left = timeout.map(|wait| wait.saturating_sub(counts_from.elapsed()));
         // Even a zero timeout waits for the first sample.
         if let Some(sample) = last.take_if(|_| left == Some(Duration::ZERO)) {
+            if let Some(pause) = sample.as_ref().ok().and_then(pause_of) {
+                let cause = pause.sentence();
+                let message = format!("cannot tell whether lock {name} has a holder: {cause}");
+                return Err(Failure::new(exit::UNAVAILABLE, message));
+            }
             // Otherwise the log would end with a line that says "waiting".
             if shown.is_some() && sample.is_ok() {
                 report.end_waiting();
@@ -112,8 +132,21 @@ fn until_free(
         if let (Some(sample), true) =
             (&last, is_due && !args.quiet && began.elapsed() >= STATUS_INTERVAL)
         {
-            report.waiting(&WaitStatus::of(&name, None, sample));
+            let mut status = WaitStatus::of(&name, None, sample);
+            if let Some(pause) = young_wait(sample) {
+                if !std::mem::replace(&mut has_explained, true) {
+                    let message = &format!("{}; hint: {SHORTER_WAIT}", pause.sentence());
+                    report.emit(&Event::Warning { message });
+                }
+                status.is_explained = true;
+            }
+            report.waiting(&status);
             shown = Some(Instant::now());
         }
     }
+}
+
+/// The pause, if that alone keeps the lock from counting as free.
+fn pause_of(lock: &LockState) -> Option<Pause> {
+    lock.pause.filter(|_| lock.inspection.holder.is_none())
 }

@@ -3,11 +3,12 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    CommandOutput, ENDLESS, Logged, call, output, patience, program_at, start, until,
+    Bench, ENDLESS, Logged, call, output, patience, program_at, remote, script, start, young_server,
 };
-use redismutex_testkit::Server;
-use std::time::Duration;
+use redismutex_testkit::{Cluster, ManualSentinel, Server};
+use std::process::Command;
 
+const VARIABLE: &str = "REDISMUTEX_AFTER_RESTART";
 const JUST_STARTED: &str = "the server has just started";
 
 /// With this URL, the server stays young for longer than any wait of a test.
@@ -15,9 +16,155 @@ fn always_pausing(server: &Server) -> String {
     format!("{}&longest_lease={ENDLESS}&after_restart=always_pause", server.url())
 }
 
+/// With this URL, the default wait outlasts any wait of a test.
+fn endless_wait(server: &Server) -> String {
+    format!("{}&longest_lease={ENDLESS}", remote(&server.url()))
+}
+
+fn uptime(server: &Server) -> u32 {
+    server.admin().info("server", "uptime_in_seconds").unwrap().parse().unwrap()
+}
+
+/// Each command that waits for a lock, with its shortest limits. The words are also the key.
+fn each_command(url: &str) -> Vec<Command> {
+    let lines = [
+        "run -n KEY true",
+        "run -w 1 KEY true",
+        "run -w 1 --wait-out-pause KEY true",
+        "run -n --wait-for-server 1 KEY true",
+        "run -n --also other KEY true",
+        "run -n --shared KEY true",
+        "hold --pid 0 --max-hold 10 -n KEY",
+        "once --every 1h -n KEY true",
+        "lead -w 1 KEY true",
+        "wait -w 0 KEY",
+        "wait -w 1 KEY",
+    ];
+    let command = |line: &&str| {
+        let words = line.split(' ').map(|word| if word == "KEY" { line } else { word });
+        program_at(url, &words.collect::<Vec<_>>())
+    };
+    lines.iter().map(command).collect()
+}
+
 #[test]
-fn waits_end_in_time_at_a_young_server() {
+fn each_command_explains_the_wait_in_one_line_and_then_works() {
+    let server = young_server();
+    let commands = each_command(&endless_wait(&server));
+    let mut jobs: Vec<_> = commands.into_iter().map(Logged::start).collect();
+    jobs.iter().for_each(|job| job.says(JUST_STARTED));
+    // Longer than their limits, which must not run.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    for job in &mut jobs {
+        assert!(job.process.0.try_wait().unwrap().is_none(), "{}", job.said());
+        assert_eq!(job.said().lines().count(), 1, "{}", job.said());
+        job.says(VARIABLE);
+    }
+    call(&server.url(), &["pause", "--end", "--yes"]).code(0);
+    for mut job in jobs {
+        job.end().code(0);
+    }
+}
+
+#[test]
+fn each_command_works_at_a_local_server_after_three_seconds() {
+    let server = young_server();
+    let url = format!("{}&longest_lease={ENDLESS}", server.url());
+    let jobs: Vec<_> = each_command(&url).into_iter().map(start).collect();
+    for mut job in jobs {
+        job.end().code(0);
+        assert!(uptime(&server) >= 3);
+    }
+}
+
+#[test]
+fn try_outlasts_the_wait_with_sentinel_a_cluster_or_a_quorum() {
+    let cluster = Cluster::builder().young().start();
+    let [primary, voters @ ..] = [(); 4].map(|()| young_server());
+    let sentinel = ManualSentinel::start(primary.address());
+    let quorum = voters.each_ref().map(Server::url).join(" ");
+    let urls = [cluster.url(), sentinel.url(), quorum];
+    let lines = [&["run", "-n", "job", "true"], &["wait", "-w", "0", "other"]];
+    for mut job in urls.map(|url| lines.map(|it| start(program_at(&url, it)))).into_iter().flatten()
+    {
+        job.end().code(0);
+    }
+    assert!(uptime(&primary) >= 3);
+}
+
+#[test]
+fn job_at_a_server_on_another_host_waits_for_its_lease() {
+    let server = young_server();
+    let words = ["run", "-n", "--expiry", "5", "job", "true"];
+    output(program_at(&remote(&server.url()), &words)).code(0);
+    assert!(uptime(&server) >= 6);
+}
+
+#[test]
+fn signal_ends_the_wait_of_each_command() {
+    let server = young_server();
+    let commands = each_command(&endless_wait(&server));
+    for mut job in commands.into_iter().map(Logged::start).collect::<Vec<_>>() {
+        job.says(JUST_STARTED);
+        job.terminate().code(143);
+    }
+    assert_eq!(server.admin().keys_matching("*"), [""; 0]);
+}
+
+#[test]
+fn script_goes_on_with_its_lock_after_the_wait() {
+    let bench = Bench { server: young_server(), ..Bench::new("hold") };
+    let text = r#"eval "$(redismutex hold -n $K)" || exit; redismutex run -q -n $K true"#;
+    output(script(&bench, "sh", text)).code(1);
+}
+
+#[test]
+fn held_lock_is_busy_without_a_wait() {
+    let server = young_server();
+    server.admin().cmd(&["SET", "job", "other"]);
+    for words in [["run", "-n", "job", "true"], ["wait", "-w", "0", "job"]] {
+        output(program_at(&endless_wait(&server), &words)).code(1);
+    }
+}
+
+#[test]
+fn optional_job_takes_its_lock_without_a_wait() {
+    let server = young_server();
+    let words = ["run", "--on-unavailable", "run", "--min-hold", ENDLESS, "job", "true"];
+    output(program_at(&endless_wait(&server), &words)).code(0).stderr_is("");
+    assert!(server.admin().exists("job"));
+}
+
+#[test]
+fn variable_shortens_the_wait_on_any_host_unless_the_url_decides() {
+    let server = young_server();
+    let with_variable = |mut command: Command| {
+        command.env(VARIABLE, "local");
+        Logged::start(command)
+    };
+    let url = endless_wait(&server);
+    let words = ["run", "-n", "job", "true"];
+    let mut decided = with_variable(program_at(&format!("{url}&after_restart=pause"), &words));
+    for mut job in each_command(&url).into_iter().map(with_variable).collect::<Vec<_>>() {
+        job.end().code(0);
+    }
+    decided.says(JUST_STARTED);
+    decided.terminate().code(143);
+}
+
+#[test]
+fn wrong_value_of_the_variable_is_a_usage_error() {
     let server = Server::start();
+    let tools = ["ls", "pause", "doctor"].map(|tool| program_at(&server.url(), &[tool]));
+    for mut command in each_command(&server.url()).into_iter().chain(tools) {
+        command.env(VARIABLE, "grant_at_once");
+        output(command).code(2).stderr_has(&format!("redismutex: {VARIABLE} has to be local or"));
+    }
+}
+
+#[test]
+fn waits_end_in_time_with_always_pause() {
+    let server = young_server();
     for wait in [&["-n"][..], &["-w", "2"]] {
         let words = [&["run"], wait, &["job", "echo", "ran"]].concat();
         let said = output(program_at(&always_pausing(&server), &words)).code(69).stdout_is("");
@@ -29,7 +176,7 @@ fn waits_end_in_time_at_a_young_server() {
 
 #[test]
 fn job_runs_once_the_server_is_older_than_longest_lease() {
-    let server = Server::start();
+    let server = young_server();
     let url = format!("{}&longest_lease=6&after_restart=always_pause", server.url());
     output(program_at(&url, &["run", "-w", patience(), "job", "true"])).code(0);
     let uptime = server.admin().info("server", "uptime_in_seconds").unwrap();
@@ -38,11 +185,11 @@ fn job_runs_once_the_server_is_older_than_longest_lease() {
 
 #[test]
 fn status_line_names_the_young_server_until_an_operator_ends_the_wait() {
-    let server = Server::start();
+    let server = young_server();
     let url = always_pausing(&server);
     let mut run = Logged::start(program_at(&url, &["run", "job", "echo", "ran"]));
     run.says("waiting for lock \"job\": new locks are paused for");
-    run.says(": the server has just started, and the URL has after_restart=always_pause");
+    run.says(JUST_STARTED);
     call(&url, &["pause", "--end", "--yes"]).code(0);
     run.end().code(0).stdout_is("ran\n");
 }
@@ -62,46 +209,14 @@ fn optional_job_is_not_repeated_within_its_min_hold_after_a_clean_restart() {
     job(&url, "other").code(0).stdout_is("ran\n").stderr_has(JUST_STARTED);
 }
 
-/// A client is excused only if it has found the server down for less than a second. A busy machine
-/// can miss that window on either side, so these tests repeat a try that proves nothing.
-mod timed {
-    use super::*;
-
-    const FIRST_START: &str = "cannot tell a first start from a restart";
-
-    /// As `redis-server & redismutex run -w WAIT KEY echo ran`.
-    fn start_together(query: &str, wait: &str) -> CommandOutput {
-        let server = Server::start();
-        server.kill9();
-        let url = server.url() + query;
-        let mut run = start(program_at(&url, &["run", "-w", wait, "job", "echo", "ran"]));
-        std::thread::sleep(Duration::from_millis(200));
-        server.restart_empty();
-        run.end()
-    }
-
-    #[test]
-    fn job_that_starts_together_with_its_server_runs() {
-        until("a job runs that has found its server down", || {
-            let said = start_together("", "6");
-            if said.code != 0 {
-                said.code(69).stdout_is("");
-                return false;
-            }
-            // Without this, it has never found the server down.
-            said.stdout_is("ran\n").stderr.contains("short pause")
-        });
-    }
-
-    #[test]
-    fn longest_lease_excuses_no_outage() {
-        until("a job pauses that has found its server down", || {
-            let said = start_together("&longest_lease=60", "4");
-            if said.code == 0 {
-                said.stderr_is("");
-                return false;
-            }
-            said.code(69).stdout_is("").stderr.contains(FIRST_START)
-        });
-    }
+/// As `redis-server & redismutex run -w WAIT KEY echo ran`.
+#[test]
+fn job_that_starts_together_with_its_server_runs() {
+    let server = young_server();
+    server.kill9();
+    let words = ["run", "--wait-for-server", patience(), "-n", "job", "echo", "ran"];
+    let mut run = Logged::start(program_at(&server.url(), &words));
+    run.says("waiting for");
+    server.restart_empty();
+    run.end().code(0).stdout_is("ran\n");
 }

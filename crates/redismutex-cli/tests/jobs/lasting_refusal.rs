@@ -31,9 +31,9 @@ fn refusal_is_reported_and_ends_only_a_single_once_whose_period_is_over() {
     let full = Bench::new("full");
     full.server.admin().config_set("maxmemory", "1");
     let url = &full.server.url();
-    let healthy = Server::start();
+    let (healthy, young) = (Server::start(), Server::builder().young().start());
     let _busy = held(&healthy, ONCE, "holder");
-    let paused = format!("{}&longest_lease={ENDLESS}&after_restart=always_pause", healthy.url());
+    let paused = format!("{}&longest_lease={ENDLESS}&after_restart=always_pause", young.url());
     let silent = [
         quiet(url, &format!("{ONCE} --wait-for-server {ENDLESS}")),
         quiet(&healthy.url(), ONCE),

@@ -280,20 +280,27 @@ fn local_warns_of_its_service_only_when_it_starts_the_server() {
 
 #[test]
 fn local_warns_of_its_service_in_any_command_unless_quiet() {
-    for (arguments, warnings) in [
+    let cases = [
         ("local start", 1),
         ("ls --local", 1),
         ("run --local -q k true", 0),
         ("wait --local -q k", 0),
         ("hold --local --pid $$ k", 1),
         ("hold --local --pid $$ -q k", 0),
-    ] {
+    ];
+    let check = |arguments, warnings| {
         let home = Home::new();
         let Some(said) = messages_in(&home, SERVICE, SYSTEMD_REFUSES, arguments) else { return };
         assert_eq!(said.matches(LINGER).count(), warnings, "{arguments}: {said}");
         // `hold` releases in the background, and needs its server for that.
         output(home.program(&["wait", "--local", "k"])).code(0);
-    }
+    };
+    // Each case waits for a server of its own.
+    std::thread::scope(|scope| {
+        for (arguments, warnings) in cases {
+            scope.spawn(move || check(arguments, warnings));
+        }
+    });
 }
 
 #[test]
@@ -323,8 +330,9 @@ fn local_is_silent_under_a_cron_that_spares_the_server() {
         ("0::/user.slice/user@1000.service/app.slice/cron.service", 1),
     ] {
         let home = Home::new();
-        let run = "run --local k true";
-        let Some(said) = messages_in(&home, cgroups, SYSTEMD_REFUSES, run) else { return };
+        let Some(said) = messages_in(&home, cgroups, SYSTEMD_REFUSES, "local start") else {
+            return;
+        };
         assert_eq!(said.lines().count(), warnings, "{cgroups}: {said}");
     }
 }

@@ -4,15 +4,12 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::{Bench, ENDLESS, Logged, call, long_lease, patience, program_at, until};
+use crate::support::{Bench, ENDLESS, Logged, call, long_lease, program_at, remote, until};
 use nix::sys::signal::Signal;
 use redismutex_testkit::proxy::Matcher;
 use redismutex_testkit::{Cluster, PATIENCE, Proxy, Server, patient};
-use std::time::Duration;
 
 const PAUSE_WARNING: &str = "paused for";
-/// A shorter outage of an empty server is taken for its first start: see `first_start.rs`.
-const EXCUSED_OUTAGE: Duration = Duration::from_secs(1);
 
 /// Restarts the server without its data, while `process` cannot find it down.
 fn restart_unseen(server: &Server, process: &Logged) {
@@ -21,28 +18,13 @@ fn restart_unseen(server: &Server, process: &Logged) {
     process.process.signal(Signal::SIGCONT);
 }
 
-#[test]
-fn run_that_found_the_server_down_begins_the_pause_and_names_a_first_start() {
-    let bench = Bench::new("down");
-    bench.server.kill9();
-    let options = ["-w", patience(), "--expiry", long_lease()];
-    let mut run = Logged::start(bench.run(&options, &["echo", "ran"]));
-    run.says("waiting for");
-    std::thread::sleep(EXCUSED_OUTAGE);
-    bench.server.restart_empty();
-    run.says("cannot tell a first start from a restart");
-    run.says("start a new server before its clients");
-    call(&bench.url(), &["pause"]).code(1).stdout_has("kind    full");
-    run.terminate().stdout_is("");
-}
-
-/// The URL names one node, so the runs never find the others down.
+/// The URL names one node, so the runs have never seen the others.
 #[test]
 fn run_that_found_a_cluster_down_takes_no_held_lock_at_any_node() {
     let cluster = Cluster::start();
     let nodes = cluster.servers();
     let keys: Vec<_> = nodes.iter().map(|node| cluster.key_at(node)).collect();
-    let url = patient(format!("redis+cluster://{}", nodes[0].address()));
+    let url = remote(&patient(format!("redis+cluster://{}", nodes[0].address())));
     // This holder does not return, so nobody else begins the pause.
     for (node, key) in nodes.iter().zip(&keys) {
         node.admin().cmd(&["SET", key, "holder", "EX", "60"]);
@@ -138,8 +120,8 @@ fn lock_that_a_restart_has_lost_is_not_blamed_on_silence() {
         let mut held = bench.hold(&["--expiry", long_lease()]);
         held.process.signal(Signal::SIGSTOP);
         bench.server.restart_empty();
-        // Otherwise the holder would restore its lock.
-        call(&bench.url(), &["run", "-n", &bench.key, "true"]).code(0);
+        // Otherwise the holder would restore its lock. An optional job does not wait for that.
+        call(&bench.url(), &["run", "-n", "--on-unavailable", "run", &bench.key, "true"]).code(0);
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(held.command), Signal::SIGKILL).unwrap();
         held.process.signal(Signal::SIGCONT);
         held.process.end()

@@ -47,6 +47,8 @@ fn full_or_paused_server_is_not_waited_for() {
     optional(&url, &["--limit", "2", "key", "-c", SHOW]).code(3).stderr_has("OOM");
     admin.cmd(&["CONFIG", "SET", "maxmemory", "0"]);
     plant_foreign_era(&bench.server, "redismutex:{0}:era");
+    admin.cmd(&["SAVE"]);
+    bench.server.restart();
     optional(&url, &["--also", "other", "key", "-c", SHOW]).code(3).stderr_has("paused for");
 }
 

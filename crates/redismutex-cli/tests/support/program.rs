@@ -15,6 +15,7 @@ pub(crate) fn program(args: &[&str]) -> Command {
     for name in [
         "REDISMUTEX_URL",
         "REDIS_URL",
+        "REDISMUTEX_AFTER_RESTART",
         "NO_COLOR",
         "XDG_RUNTIME_DIR",
         "REDISMUTEX_LOCAL_DIR",

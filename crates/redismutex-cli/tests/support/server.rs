@@ -8,6 +8,16 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
+/// A server that has just started.
+pub(crate) fn young_server() -> Server {
+    Server::builder().young().start()
+}
+
+/// `url` with another spelling of the loopback address, which a client takes for another host.
+pub(crate) fn remote(url: &str) -> String {
+    url.replace("127.0.0.1", "127.1")
+}
+
 /// A client of the library with this label, a long lease and long timeouts.
 pub(crate) fn client(server: &Server, label: &str) -> RedisMutex {
     let builder = RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE);
@@ -93,6 +103,7 @@ pub(crate) fn until_paused(mutex: &RedisMutex, key: &str) {
 }
 
 /// Stores an era record of another replication id, as a failover without a proof leaves it.
+/// A single server then pauses from its start, so it must be young.
 pub(crate) fn plant_foreign_era(server: &Server, key: &str) {
     let record = format!("{:040x} 1700000060001000 1700000000000000 60000 1", 1);
     server.admin().cmd(&["SET", key, &record, "PX", "3600000"]);

@@ -71,7 +71,7 @@ fn cases_of_the_server() -> Vec<Case> {
             "1 1 1 0x5 1x110",
             &["NoLockGranted"],
         ),
-        server("each third scrape meets a short pause", ALWAYS, &"1 0 1 ".repeat(40), &[]),
+        server("each third scrape meets a brief pause", ALWAYS, &"1 0 1 ".repeat(40), &[]),
         dead("an exporter never starts", format!("up{{{OLD}}} 0x120")),
         dead("an exporter of another job leaves the targets", renamed),
     ]

@@ -18,7 +18,7 @@ fn all_is_well_and_nothing_is_left_behind() {
     assert!(output.stdout.lines().all(is_row), "{output:?}");
     Terminal::call(&server.url(), &["doctor"]).ends_with_line(
         0,
-        "Locks work, but two holders are possible. 3 warnings: persistence, cache, settings.",
+        "Locks work, but a restart or a failover can end them. 2 warnings: persistence, cache.",
     );
     assert_eq!(server.admin().keys_matching("*doctor*"), [""; 0]);
 
@@ -303,7 +303,7 @@ fn longest_lease_alone_sets_the_pause_of_a_cache() {
     let server = Server::start();
     let output = call(&format!("{}&longest_lease=4", server.url()), &["doctor"]);
     let output =
-        output.stdout_has("pause new locks for 4.0s; ").stdout_has("new locks wait for 4.0s - ");
+        output.stdout_has("pause new locks for 4.0s; ").stdout_has("new locks wait for 4.0s\n");
     assert!(!output.stdout.contains("or longer"), "{output:?}");
     call(&server.url(), &["doctor"]).stdout_has("or for the longest expiry or timeout");
 }

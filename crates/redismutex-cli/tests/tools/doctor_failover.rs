@@ -354,6 +354,7 @@ fn doctor_names_the_pause_that_restarted_servers_of_a_quorum_will_make() {
     output.stdout_has("1 of 3 nodes accept new locks");
 
     servers[..2].iter().for_each(Server::restart_empty);
+    until("the wait is over", || call(&urls, &["pause"]).code == 0);
     let output = doctor_without_a_trace(&urls, &servers);
     assert!(
         servers[..2].iter().all(|it| warns_of(&output, it, "lacks redismutex's own keys")),

@@ -59,7 +59,7 @@ fn url_of_the_user_is_judged_for_its_margin() {
 #[test]
 fn each_url_of_a_quorum_is_judged_and_its_limits_are_no_warnings() {
     let servers = [(); 3].map(|()| Server::start());
-    let urls = servers.each_ref().map(Server::url).join(" ") + PRODUCTION;
+    let urls = servers.each_ref().map(Server::url).join("&after_restart=local ") + PRODUCTION;
     assert_eq!(broken(&urls, "protection").len(), 2);
     servers[0].admin().config_set("requirepass", "another");
     let output = call(&urls, &["doctor"]).code(0).stdout_has("NOAUTH");
@@ -112,7 +112,7 @@ fn denied_scan_names_its_own_rule() {
 #[test]
 fn url_to_paste_has_no_login_and_says_so() {
     let server = Server::start();
-    let url = url_of(&server, "app", &["~*", "&*", "+@all"]);
+    let url = url_of(&server, "app", &["~*", "&*", "+@all"]) + "&after_restart=local";
     let terminal = Terminal::call(&url, &["doctor"]);
     terminal.shows("Add your login and TLS parameters to that URL.");
     assert!(terminal.shown().contains("export REDISMUTEX_URL='redis://127.0.0.1:"));

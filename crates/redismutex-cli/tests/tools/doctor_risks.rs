@@ -40,17 +40,16 @@ fn with_info(server: &Server, info: &'static str) -> Proxy {
 }
 
 #[test]
-fn url_without_the_production_settings_gets_a_warning() {
+fn only_a_url_that_skips_or_shortens_the_wait_gets_a_warning() {
     let server = Server::start();
     let sentinel = ManualSentinel::start(server.address());
     assert_warns(&doctor(&(server.url() + "&after_restart=grant_at_once")).code(0), "settings");
     for url in [server.url(), sentinel.url()] {
-        for query in [
-            "",
-            "&longest_lease=15",
-            "&longest_lease=15&acknowledged_by=0",
-            "&after_failover=grant_at_once",
-        ] {
+        for query in ["", "&longest_lease=15", "&longest_lease=15&acknowledged_by=0"] {
+            let said = doctor(&format!("{url}{query}")).code(0);
+            assert!(!said.stdout.contains("warning  settings"), "{said:?}");
+        }
+        for query in ["&after_restart=local", "&after_failover=grant_at_once"] {
             let said = doctor(&format!("{url}{query}")).code(0);
             assert_warns(&said, "settings");
             assert_eq!([level(&said, "url"), level(&said, "unplanned")], ["ok"; 2], "{said:?}");
@@ -124,13 +123,14 @@ fn fallback_at_one_shard_or_voter_names_it() {
 }
 
 #[test]
-fn fallback_survives_a_restart_only_with_a_strict_url_and_an_uptime() {
+fn fallback_survives_a_restart_only_with_the_whole_wait_and_an_uptime() {
     let server = Server::builder().without("ZREMRANGEBYSCORE").start();
     let without_uptime = with_info(&server, "run_id:1\r\n");
     for (url, risk) in [
         (server.url() + PRODUCTION, ONLY_FAILOVER),
         (server.url() + "&acknowledged_by=1", ONLY_FAILOVER),
-        (server.url() + "&longest_lease=15", ALSO_RESTART),
+        (server.url(), ONLY_FAILOVER),
+        (server.url() + "&after_restart=local", ALSO_RESTART),
         (without_uptime.url() + PRODUCTION, ALSO_RESTART),
     ] {
         assert_falls_back(&doctor(&url), risk);

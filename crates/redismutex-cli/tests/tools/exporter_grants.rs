@@ -3,7 +3,7 @@
 use crate::exporter::Exporter;
 use crate::support::{
     assert_nothing_was_denied, call, held, keyspace, on_each_version, plant_foreign_era,
-    run_documented_lines, until, until_paused, url_of,
+    run_documented_lines, until, until_paused, url_of, young_server,
 };
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
@@ -76,7 +76,7 @@ fn gauge_is_absent_if_the_user_may_not_ask() {
 
 #[test]
 fn pause_counts_until_it_ends() {
-    let server = Server::start();
+    let server = young_server();
     let exporter = Exporter::start(&server.url());
     let without_info = Exporter::start(&url_of(&server, "reader", &["~*", "+@all", "-info"]));
     plant_foreign_era(&server, ERA);
@@ -90,7 +90,7 @@ fn pause_counts_until_it_ends() {
 
 #[test]
 fn quorum_grants_while_a_majority_does() {
-    let servers = [(); 3].map(|()| Server::start());
+    let servers = [Server::start(), young_server(), Server::start()];
     let exporter = Exporter::start(&servers.each_ref().map(Server::url).join(" "));
     servers[0].kill9();
     refuses_with(&exporter, &servers[2], "maxmemory");

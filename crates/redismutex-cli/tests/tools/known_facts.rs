@@ -165,12 +165,12 @@ fn doctor_promises_no_pause_to_a_user_without_info() {
 }
 
 #[test]
-fn advice_of_an_append_only_file_says_where_it_does_not_shorten_the_pause() {
+fn advice_of_an_append_only_file_says_that_it_does_not_shorten_the_pause() {
     let server = Server::start();
-    assert!(row(&call(&server.url(), &["doctor"]), "cache").contains("appendonly"));
-    for setting in ["after_restart=always_pause", "longest_lease=15"] {
-        let said = call(&format!("{}&{setting}", server.url()), &["doctor"]);
-        assert!(row(&said, "cache").contains("does not shorten"), "{said:?}");
+    for query in ["", "&after_restart=always_pause", "&longest_lease=15"] {
+        let said = call(&(server.url() + query), &["doctor"]);
+        let advice = row(&said, "cache");
+        assert!(advice.contains("appendonly") && advice.contains("does not shorten"), "{said:?}");
     }
 }
 
@@ -185,15 +185,4 @@ fn refused_eval_is_not_blamed_on_channels_or_keys() {
     assert!(row(&said, "scripting").contains("the row `fallback`"), "{said:?}");
     let said = call(&server.url(), &["pause"]).stderr_has("+@scripting").stderr;
     assert!(!said.contains("braces") && !said.contains("DELEX"), "{said}");
-}
-
-#[test]
-fn doctor_promises_no_pause_of_which_a_new_client_cannot_know() {
-    let server = Server::start();
-    let has_caveat = |query| {
-        let said = call(&(server.url() + query), &["doctor"]);
-        row(&said, "unplanned").contains("does not wait")
-    };
-    assert!(has_caveat("") && has_caveat("&longest_lease=15"));
-    assert!(!has_caveat("&after_restart=always_pause"));
 }

@@ -32,7 +32,8 @@ fn pause_and_ls_name_a_server_that_refuses_writes() {
 
 #[test]
 fn pause_suggests_no_lost_locks_and_mentions_a_restart_only_at_a_young_server() {
-    let server = Server::start();
+    let server = Server::builder().young().start();
+    until("the wait is over", || call(&server.url(), &["pause"]).code == 0);
     let young = call(&format!("{}&longest_lease=1h", server.url()), &["pause"]).code(0).stdout;
     assert!(young.contains("If that was a restart") && !young.contains("lost"), "{young}");
     let url = format!("{}&longest_lease=1", server.url());
@@ -129,7 +130,7 @@ fn pause_names_a_primary_that_nobody_confirms() {
 
 #[test]
 fn ls_shows_the_pause_of_a_voter_only_if_it_decides_the_majority() {
-    let servers = [(); 3].map(|()| Server::start());
+    let servers = [Server::start(), Server::builder().young().start(), Server::start()];
     let [dying, young, granting] = servers.each_ref().map(|it| it.url() + "&longest_lease=600");
     let url = format!("{dying} {young}&after_restart=always_pause {granting}");
     assert!(!call(&url, &["ls"]).code(0).stdout.contains("paused"));

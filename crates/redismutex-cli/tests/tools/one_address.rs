@@ -2,9 +2,10 @@
 
 use crate::support::{
     assert_nothing_was_denied, call, doctor_without_a_trace, held, on_each_version,
-    run_documented_lines, until, url_of,
+    run_documented_lines, url_of,
 };
-use redismutex_testkit::Server;
+use redismutex_testkit::proxy::{Action, Matcher, Rule};
+use redismutex_testkit::{Proxy, Server};
 
 const KEY: &str = "app:1";
 const PAUSED: i32 = 69;
@@ -42,26 +43,33 @@ fn young_replica_does_not_prevent_the_pause_and_doctor_does_not_begin_it() {
 }
 
 #[test]
+fn tools_name_the_time_that_a_move_of_the_address_adds() {
+    let new = promoted();
+    let _replica = Server::replica_of(&new);
+    let url = format!("{}&longest_lease=10m", new.url());
+    call(&url, &["doctor"]).stdout_has("moves to a promoted replica, they wait for 10s more");
+    let said = call(&url, &["pause"]).code(1);
+    said.stdout_has("up to 10m 10s").stdout_has("10s more than the length");
+}
+
+#[test]
 fn failover_of_long_ago_pauses_neither_a_first_lock_nor_a_rare_job() {
     let new = promoted();
     let _replica = Server::replica_of(&new);
-    until("the replica is older than longest_lease", || {
-        let list = new.admin().cmd(&["CLIENT", "LIST", "TYPE", "replica"]).text().unwrap();
-        list.split(' ')
-            .any(|field| field.strip_prefix("age=").is_some_and(|it| !"012".contains(it)))
-    });
+    let proxy = Proxy::start(new.address());
+    let lists = Matcher::test(|args| args.starts_with(&[b"CLIENT".to_vec(), b"LIST".to_vec()]));
+    proxy.rule(Rule::when(lists).then(Action::Answer("id=1 age=80 flags=S\n")));
     for _ in 0..2 {
-        assert_eq!(run(&format!("{}&longest_lease=2", new.url())), 0);
+        assert_eq!(run(&format!("{}&longest_lease=2", proxy.url())), 0);
         assert!(!new.admin().exists("redismutex:{0}:era"));
     }
 }
 
 #[test]
-fn user_without_client_list_pauses_only_with_longest_lease_and_is_denied_nothing() {
+fn user_without_client_list_pauses_and_is_denied_nothing() {
     let new = promoted();
     let url = url_of(&new, "app", &["~*", "&*", "+@all", "-@dangerous", "+info", "+client|info"]);
-    assert_eq!(run(&url), 0);
-    assert_eq!(run(&format!("{url}&longest_lease=60")), PAUSED);
+    assert_eq!(run(&url), PAUSED);
     assert_nothing_was_denied(&new);
 }
 
@@ -72,9 +80,7 @@ fn documented_user_pauses_after_a_promotion_and_is_denied_nothing() {
         let new = Server::builder().flavor(flavor).replica_of(&old);
         new.promote();
         run_documented_lines(&new, 1);
-        // Redis 6 cannot tell a named user whether CLIENT LIST is allowed.
-        let expected = if new.version().starts_with('6') { 0 } else { PAUSED };
-        assert_eq!(run(&new.url().replacen("://", "://app:PASSWORD@", 1)), expected);
+        assert_eq!(run(&new.url().replacen("://", "://app:PASSWORD@", 1)), PAUSED);
         assert_nothing_was_denied(&new);
     });
 }

@@ -4,7 +4,7 @@ use crate::support::{CommandOutput, ENDLESS, call, keyspace, plant_foreign_era, 
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::era_of;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, PATIENCE, Sentinels, Server, released_script};
+use redismutex_testkit::{Cluster, LONG_LEASE, PATIENCE, Sentinels, Server, released_script};
 use serde_json::Value;
 
 const ERA: &str = "redismutex:{0}:era";
@@ -48,7 +48,7 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
     let before = keyspace(sentinels.servers());
     let output = call(&url, &["pause"]);
     assert!(output.code == 1 && output.stdout.contains("the next acquire"), "{output:?}");
-    assert!(output.stdout.contains("1m 00s for a full pause, set by unknown"), "{output:?}");
+    assert!(output.stdout.contains("1m 00s, set by unknown"), "{output:?}");
     assert_eq!(statuses(&url)[0]["state"], "pending");
     let output = call(&url, &["pause", "--end"]);
     assert!(output.code == 2 && output.stderr.contains("two clients may hold"), "{output:?}");
@@ -89,8 +89,8 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
 
 #[test]
 fn no_pause_is_said_once_of_a_server_that_grants_and_never_of_a_paused_one() {
-    let server = Server::start();
-    let young = format!("{}&longest_lease={ENDLESS}&after_restart=always_pause", server.url());
+    let (server, young) = (Server::start(), Server::builder().young().start());
+    let young = format!("{}&longest_lease={ENDLESS}&after_restart=always_pause", young.url());
     for (url, code, count) in [(young, 1, 0), (server.url(), 0, 1)] {
         let said = call(&url, &["pause"]).code(code).stdout;
         assert_eq!(said.matches("no pause").count(), count, "{said}");
@@ -124,9 +124,10 @@ fn pause_after_an_eviction_names_it() {
 #[test]
 fn end_covers_a_restart_that_no_client_has_noticed() {
     let server = Server::start();
-    let mutex = RedisMutex::connect(server.url()).unwrap();
+    let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).connect().unwrap();
     mutex.acquire("key").unwrap().release().unwrap();
     server.restart_empty();
+    until("new clients wait no longer", || call(&server.url(), &["pause"]).code == 0);
     let output = succeeds(&server.url(), &["pause", "--end", "--yes"]);
     assert!(output.stdout.contains("no pause was running"), "{output:?}");
     until("the client is back", || mutex.inspect("key").is_ok());

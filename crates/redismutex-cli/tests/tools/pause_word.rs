@@ -1,6 +1,6 @@
 //! Settings and messages say "pause".
 
-use crate::support::{call, plant_foreign_era};
+use crate::support::{call, plant_foreign_era, young_server};
 use redismutex_testkit::Server;
 
 #[test]
@@ -14,7 +14,7 @@ fn both_policies_take_pause_and_their_errors_name_it() {
             assert_eq!(output.code, 0, "{setting}={word}: {output:?}");
         }
         let output = run("wait");
-        let remedy = format!("{setting} has to be pause or grant_at_once");
+        let remedy = format!("{setting} has to be pause");
         assert!(output.code == 2 && output.stderr.contains(&remedy), "{output:?}");
         run("settle").code(2).stderr_has(&format!("write {setting}=pause"));
     }
@@ -22,7 +22,7 @@ fn both_policies_take_pause_and_their_errors_name_it() {
 
 #[test]
 fn every_message_about_a_pause_says_pause() {
-    let server = Server::start();
+    let server = young_server();
     plant_foreign_era(&server, "redismutex:{0}:era");
     let url = format!("{}&longest_lease=1h&after_failover=pause", server.url());
     for line in ["run -n k true", "ls", "inspect k", "doctor", "pause"] {

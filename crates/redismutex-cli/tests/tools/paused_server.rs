@@ -1,8 +1,10 @@
 //! The tools report a server's failover pause.
 
+use crate::exporter::Exporter;
+use crate::exporter_grants::becomes;
 use crate::support::{Logged, call, patience, program_at, told, until, until_paused};
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::{LONG_LEASE, Sentinels, Server, patient};
+use redismutex_testkit::{LONG_LEASE, Sentinels, Server};
 use std::time::Duration;
 
 /// Lets the servers at `url` forget, which a client notices; then looks. They pause for a minute.
@@ -19,8 +21,8 @@ fn every_command_says_so(url: &str, forget: impl FnOnce()) {
     assert_eq!(told(&call(url, &["ls", "--json"]).stdout), ["settling"]);
     // A holder that was forgotten may be at work.
     Logged::start(program_at(url, &["wait", "free"])).says("paused for");
-    let output = call(url, &["wait", "-w", "0", "free"]);
-    assert_eq!(output.code, 1, "{output:?}");
+    let said = call(url, &["wait", "-w", "0", "-E", "75", "free"]).code(69);
+    assert!(!said.stderr_has("paused for").stderr.contains("not free"));
 }
 
 #[test]
@@ -51,63 +53,19 @@ fn waiter_that_skips_the_pause_names_the_fault_that_delays_it() {
 }
 
 #[test]
-fn restart_with_data_delays_a_job_and_the_tools_name_each_pause() {
-    let server = Server::start();
+fn restart_with_data_pauses_for_the_stored_length() {
+    let server = Server::builder().persist(true).start();
     let url = server.url();
-    let builder = RedisMutex::builder(patient(&url)).expiry(LONG_LEASE);
-    let mutex = builder.connect().unwrap();
-    server.restart_empty();
-    assert!(mutex.try_acquire("free").is_err());
-    drop(mutex);
-    call(&url, &["pause"]).stdout_has("kind    full").stdout_has("the pause ends by itself");
-    assert_eq!(call(&url, &["pause", "--end", "--yes"]).code, 0);
-
-    server.admin().cmd(&["SAVE"]);
+    call(&url, &["pause", "--set-length", "10m", "--yes"]).code(0);
     server.restart();
-    // No client has begun the pause, so it is still to come, however slow this test is.
-    let shown = call(&url, &["pause"]);
-    assert!(shown.code == 1 && shown.stdout.contains("kind    short"), "{shown:?}");
-    assert!(call(&url, &["pause", "--json"]).stdout.contains(r#""short":true"#));
-    let doctor = call(&url, &["doctor"]);
-    assert!(doctor.code == 0 && doctor.stdout.contains("short pause"), "{doctor:?}");
-    assert!(doctor.stdout.contains(" acquire "), "{doctor:?}");
-    // Nobody has set longest_lease, and doing so would end the short pauses.
-    assert!(!shown.stdout.contains("longest_lease"), "{shown:?}");
-    assert!(doctor.stdout.contains("each start of Redis pauses new locks for 15s"), "{doctor:?}");
-    let job = call(&url, &["run", "-n", "job", "true"]);
-    assert!(job.code == 0 && job.stderr.contains("short pause"), "{job:?}");
-}
-
-#[test]
-fn doctor_names_the_full_pause_and_the_manual_says_when_snapshots_cause_it() {
-    const FULL_PAUSE: &str = "finds that Redis might have lost data";
-    const REMEDY: &str = "CONFIG SET appendonly yes";
-    let doctor = |url: &str| call(url, &["doctor"]).code(0).stdout;
-    let server = Server::start();
-    let said = doctor(&server.url());
-    assert!(said.contains(FULL_PAUSE) && said.contains(REMEDY), "{said}");
-    let page = include_str!("../../../../docs/reference/failover-conditions.md");
-    for fact in ["redis-cli --rdb", "ten idle minutes", "`appendonly yes` prevents"] {
-        assert!(page.contains(fact), "{fact}");
-    }
-    // With `longest_lease`, every pause is full anyway.
-    assert!(!doctor(&format!("{}&longest_lease=15", server.url())).contains(FULL_PAUSE));
-    assert!(!doctor(&Server::builder().persist(true).start().url()).contains(REMEDY));
-}
-
-#[test]
-fn replica_makes_a_pause_full_only_without_an_append_only_file() {
-    for has_aof in [false, true] {
-        let server = Server::builder().persist(has_aof).start();
-        let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).build().unwrap();
-        mutex.acquire("before").unwrap().release().unwrap();
-        drop(Server::replica_of(&server));
-        server.admin().cmd(&["SAVE"]);
-        server.restart();
-        // A try waits for the end of the short pause, and fails in the full one.
-        let tried = mutex.try_acquire("after");
-        assert_eq!(tried.is_ok(), has_aof, "{tried:?}");
-    }
+    // No client has begun the pause, so it is still to come.
+    call(&url, &["pause"]).code(1).stdout_has("the next acquire meets a pause of up to");
+    call(&url, &["doctor"]).code(0).stdout_has("paused for");
+    let exporter = Exporter::start(&format!("{url}&longest_lease=10m"));
+    becomes(&exporter, 0, "the server is young");
+    call(&url, &["run", "-n", "-E", "75", "job", "true"]).code(69).stderr_has("paused for");
+    let said = call(&url, &["pause"]).code(1).stdout_has("the pause ends by itself");
+    assert!(!said.stdout.contains("more than the length"), "{said:?}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! With `REDISMUTEX_RECORD=1`, the test writes the record anew instead of checking it.
 
-use crate::support::{call, client, plant_foreign_era, program_at, ran_once};
+use crate::support::{call, client, plant_foreign_era, program_at, ran_once, young_server};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually};
@@ -176,12 +176,12 @@ fn interface() -> BTreeSet<String> {
         drop(guards);
     });
 
-    let server = Server::start();
+    let server = young_server();
     plant_foreign_era(&server, "redismutex:{0}:era");
     let url = format!("{}&longest_lease=1h", server.url());
     add_calls(&url, "in a pause, ", CALLS_IN_PAUSE, &mut facts);
 
-    let server = Server::start();
+    let server = young_server();
     let url = format!("{}&longest_lease=1h&after_restart=always_pause", server.url());
     add_calls(&url, "at a young server, ", CALLS_IN_PAUSE, &mut facts);
     facts

@@ -50,12 +50,25 @@ fn wait_follows_a_holder_that_returns_after_a_restart() {
         let stats = server.admin().info("commandstats", "cmdstat_zcard").unwrap_or_default();
         stats.split([',', '=']).nth(1).map_or(0, |calls| calls.parse::<u32>().unwrap())
     };
-    until("it has read the free lock twice", || reads() >= 2);
+    // Only the memory of the holder keeps it waiting now.
+    call(&server.url(), &["pause", "--end", "--yes"]).code(0);
+    let before = reads();
+    until("it has read the free lock twice", || reads() >= before + 2);
     server.admin().cmd(&["SET", "build", "frozen"]);
     let before = reads();
     until("it has read the holder", || reads() > before);
     server.admin().del("build");
     waiting.end().code(0);
+}
+
+#[test]
+fn restart_during_the_wait_counts_against_the_timeout_and_is_no_busy_lock() {
+    let server = Server::start();
+    server.admin().cmd(&["SET", "build", "frozen", "EX", "600"]);
+    let mut waiting = Logged::start(program_at(&server.url(), &["wait", "-w", "6", "build"]));
+    waiting.says(r#"waiting for lock "build""#);
+    server.restart_empty();
+    waiting.end().code(69).stderr_has(r#"cannot tell whether lock "build" has a holder"#);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Recognizes a server that is set up as a cache, where restarts cost the full pause.
+//! Recognizes a server that is set up as a cache, which loses its locks in a restart.
 
 use super::finding::{Finding, Kind};
 use super::host::Host;
@@ -8,8 +8,8 @@ use std::time::Duration;
 
 const CHECK: &str = "cache";
 
-/// `pause` is the shortest full pause.
-pub(super) fn examine(host: Host<'_>, pause: Duration, pauses_for_leases: bool) -> Option<Finding> {
+/// `pause` is the least length of a pause.
+pub(super) fn examine(host: Host<'_>, pause: Duration) -> Option<Finding> {
     let evicts = host.may_evict();
     let sign = match host.setting("save") {
         _ if host.field("aof_enabled").and(host.setting(APPEND_ONLY.name))? == "yes" => {
@@ -29,17 +29,11 @@ pub(super) fn examine(host: Host<'_>, pause: Duration, pauses_for_leases: bool) 
         Some(_) => "",
         None => ", or for the longest expiry or timeout of its locks, up to a minute",
     };
-    let link = if pauses_for_leases { "so" } else { "and" };
-    let text = format!(
-        "Redis {sign}, {link} a restart can pause new locks for {}{or_longer}",
-        span(pause)
-    );
+    let text =
+        format!("Redis {sign}, and a restart can pause new locks for {}{or_longer}", span(pause));
     let mut cured = vec![&APPEND_ONLY];
     cured.extend((!host.fails_over()).then_some(&FSYNC));
     cured.extend(evicts.then_some(&NO_EVICTION));
     let finding = with_settings(Finding::warning(Kind::Slows, CHECK, text), host, &cured);
-    Some(match pauses_for_leases {
-        true => finding,
-        false => finding.with_note("saved data keeps locks, but does not shorten this URL's pause"),
-    })
+    Some(finding.with_note("saved data keeps locks, but does not shorten the pause"))
 }

@@ -105,7 +105,7 @@ fn warning(refusal: &Refusal, user: &AclUser, wait: RestartWait) -> Finding {
     let risk = match wait {
         RestartWait::Certain => {
             "a failover can give a lock two holders. After a restart, this URL waits until the \
-             server's uptime exceeds longest_lease"
+             server's uptime exceeds its longest lease"
         }
         RestartWait::Doubtful => &format!("{either}. {}", uptime::DOUBT),
         RestartWait::Absent => either,

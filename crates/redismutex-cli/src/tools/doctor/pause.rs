@@ -5,7 +5,7 @@ use super::finding::{Blocker, Finding, Kind, PAUSE};
 use super::host::{Host, primaries};
 use super::url::{is_cluster, skips_pause};
 use crate::args::ServerArgs;
-use crate::report::pause::{Pause, SKIPPED};
+use crate::report::pause::{Pause, SHORTER_WAIT, SKIPPED};
 use crate::server::is_pause_skipped;
 use crate::tools::pause::waits_for_replicas;
 use crate::tools::survey::Survey;
@@ -14,7 +14,7 @@ use redismutex::unstable::pause::PauseStatus;
 /// The finding of `doctor` about a pause.
 pub(super) struct PauseFinding {
     pub(super) finding: Finding,
-    /// False in a full pause, in which the server grants no lock to any client.
+    /// False in a recorded pause, in which the server grants no lock to any client.
     pub(super) allows_test_lock: bool,
 }
 
@@ -51,7 +51,13 @@ pub(super) fn examine(
     };
     if pause.is_young {
         // The record of `pause --end` would hide a later move of the address to this server.
-        return Some(with_test_lock(warning(pause.sentence(), "wait, also after a first start")));
+        let finding = warning(pause.sentence(), "wait, also after a first start");
+        return Some(with_test_lock(
+            match survey.urls.iter().any(|url| url.deployment.always_pauses()) {
+                true => finding.with_note("the URL has after_restart=always_pause"),
+                false => finding.with_note(SHORTER_WAIT),
+            },
+        ));
     }
     let text = match worst {
         // A pause that waits for replicas counts only if a client has recorded it.

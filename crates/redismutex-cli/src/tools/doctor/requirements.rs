@@ -169,7 +169,7 @@ pub(super) const LEASE: Requirement = checked(
 pub(super) const PROTECTION: Requirement = checked(
     "protection",
     "settings",
-    "Each URL has `always_pause` or `acknowledged_by`, and no `grant_at_once`",
+    "No URL has `grant_at_once` or `after_restart=local`",
     "a crash can give a lock two holders",
 );
 pub(super) const MARGIN: Requirement = checked(

@@ -6,13 +6,13 @@ use super::finding::{Finding, Kind, merged};
 use super::requirements::PROTECTION;
 use super::url::{self, skips_pause};
 use crate::tools::survey::Survey;
-use redismutex_core::Deployment;
 use redismutex_core::text::split_hint;
+use redismutex_core::{AfterRestart, Deployment};
 
 /// Whether a client with these settings distrusts a server that has just started, even if it has
 /// never seen that server before.
 pub(super) fn protects_new_client(settings: &Deployment) -> bool {
-    !skips_pause(settings) && (settings.always_pauses() || settings.acknowledged_by > Some(0))
+    !skips_pause(settings) && settings.after_restart != Some(AfterRestart::Local)
 }
 
 /// The warning for a quorum whose URLs differ. [`examine`] says if one of them allows two holders.
@@ -29,7 +29,7 @@ pub(super) fn uneven(survey: &Survey) -> Option<Finding> {
 }
 
 /// Judges each URL by itself, as a client does.
-pub(super) fn examine(survey: &Survey, pauses_for_leases: bool) -> Vec<Finding> {
+pub(super) fn examine(survey: &Survey) -> Vec<Finding> {
     let warning =
         |text| Finding::warning(Kind::TwoHolders, PROTECTION.check(), text).breaking(&PROTECTION);
     let judge = |settings: &Deployment| {
@@ -42,16 +42,13 @@ pub(super) fn examine(survey: &Survey, pauses_for_leases: bool) -> Vec<Finding> 
             let hint = "remove that setting, unless running twice is harmless";
             return Some(finding.with_hint(hint).with_cures([Cure::urls(url::written(&strict))]));
         }
-        let finding = match protects_new_client(settings) {
-            true => return None,
-            false if pauses_for_leases => {
-                warning("your present URL can allow two holders after a crash")
-            }
-            false => warning(
-                "your present URL can allow two holders after a crash, because a new client takes \
-                 a server that has lost its data for a new one",
-            ),
-        };
+        if protects_new_client(settings) {
+            return None;
+        }
+        let finding = warning(
+            "after_restart=local: a new client waits only 3s at a server that has lost its data, \
+             so a crash can give two holders",
+        );
         Some(finding.with_hint("use the URL in the row `url`").with_cures([url::cure(survey)]))
     };
     merged(survey.urls.iter().map(|it| (it.address.clone(), Vec::from_iter(judge(&it.deployment)))))

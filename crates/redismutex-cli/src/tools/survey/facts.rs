@@ -79,6 +79,8 @@ pub(crate) struct PrimaryFacts {
     pub(crate) pause: Result<PauseStatus, Failure>,
     /// If `pause` is refused: the pause that a client has recorded, which needs no INFO.
     pub(crate) recorded_pause: Option<Pause>,
+    /// For how much longer the server counts as just started.
+    pub(crate) young_for: Option<Duration>,
     /// Whether the server would accept a write. Nothing is written.
     pub(crate) write: Result<(), Failure>,
     /// With `acknowledged_by`: how many replicas have caught up with an earlier reading of the

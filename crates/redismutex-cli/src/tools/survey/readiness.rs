@@ -10,7 +10,6 @@ use redismutex_core::AfterFailover;
 use redismutex_core::protocol::Fault;
 use redismutex_core::text::joined;
 use std::fmt;
-use std::time::Duration;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Readiness {
@@ -107,13 +106,16 @@ pub(crate) fn at_server(address: &str, message: &str) -> String {
     if message.contains(&prefix) { message.to_owned() } else { prefix + message }
 }
 
-/// The answer without the pauses that no client has begun. They last for as long as none comes.
+/// The answer without the pauses that no client has begun. They last for as long as none comes,
+/// so they count only while the server is young.
 pub(crate) fn without_pending_pauses(mut survey: Survey) -> Readiness {
     let primaries =
         survey.nodes.iter_mut().filter_map(|it| it.facts.as_mut().ok()?.primary.as_mut());
-    for status in primaries.filter_map(|it| it.pause.as_mut().ok()) {
-        if let Some(Cause::PendingPause(_)) = pause(status) {
-            status.left = Duration::ZERO;
+    for primary in primaries {
+        if let Ok(status) = &mut primary.pause
+            && let Some(Cause::PendingPause(_)) = pause(status)
+        {
+            status.left = status.left.min(primary.young_for.unwrap_or_default());
         }
     }
     readiness(&survey)

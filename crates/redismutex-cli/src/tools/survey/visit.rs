@@ -101,8 +101,16 @@ pub(super) fn primary(
     // The user of `ls` or the exporter need not be able to lock.
     let tries_wait = may_need_wait && depth >= Depth::Slots;
     let wait_refusal = if tries_wait { visitor.ask(&["WAIT", "0", "1"])?.err() } else { None };
-    let found =
-        PrimaryFacts { pause, recorded_pause, write, current_replicas, wait_refusal, unconfirmed };
+    let young_for = primary.fallback_wait();
+    let found = PrimaryFacts {
+        pause,
+        recorded_pause,
+        young_for,
+        write,
+        current_replicas,
+        wait_refusal,
+        unconfirmed,
+    };
     Ok(Facts { primary: Some(found), ..visitor.facts })
 }
 
