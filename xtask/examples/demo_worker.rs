@@ -42,12 +42,14 @@ fn run() -> Result<(), Box<dyn Error>> {
         .connect()?
         .with_limit(limit.first().map(|limit| limit.parse::<u32>()).transpose()?);
     let file = File::create(file)?;
+    // A server that has just started grants no lock at first, which must not use up the run.
+    mutex.acquire(key)?.release()?;
     wait_for_start()?;
     let end = Instant::now() + Duration::try_from_secs_f64(seconds.parse()?)?;
     contend(&mutex, key, Rng(seed.parse()?), end, file)
 }
 
-/// Waits for the start signal, which comes when all workers are connected.
+/// Waits for the start signal, which comes when all workers are ready.
 fn wait_for_start() -> io::Result<()> {
     println!("ready");
     io::stdin().read_line(&mut String::new()).map(drop)

@@ -103,7 +103,11 @@ pub(crate) fn command(options: &Options) -> Result {
     let history = match options.topology() {
         None => {
             let server = Server::of(options.url.as_deref())?;
-            contend(options, &server.url, &server.about, &worker()?, &dir)?
+            let worker = worker()?;
+            if options.url.is_none() {
+                println!("a server that has just started grants no lock for 3 s");
+            }
+            contend(options, &server.url, &server.about, &worker, &dir)?
         }
         Some(topology) => {
             server::find()?;

@@ -60,7 +60,7 @@ pub(crate) fn contend(
 struct Workers(Vec<Child>);
 
 impl Workers {
-    /// Sends the start signal once every worker has reported that it is connected.
+    /// Sends the start signal once every worker has reported that it is ready.
     fn begin(&mut self) -> Result {
         for (worker, n) in self.0.iter_mut().zip(1..) {
             let mut line = String::new();

@@ -18,12 +18,12 @@ const PACKAGES: &[&str] = &["crates/redismutex", "crates/redismutex-cli", "compa
 /// The Rust tests that run besides the main ones: a test target, and a prefix of test names.
 const MORE_RUST: &[(&str, &str)] = &[
     ("pause", "restart::"),
-    ("pause", "short::"),
+    ("pause", "recorded::"),
     ("jobs", "restarts::"),
     ("jobs", "local_server::stalled_server_"),
 ];
 const MORE_PYTHON: &[&str] =
-    &["python/tests/lock/test_lock_restarts.py", "python/tests/servers/test_short_pause.py"];
+    &["python/tests/lock/test_lock_restarts.py", "python/tests/servers/test_restart_pause.py"];
 
 /// The tests that are not run, by a part of their name, each with the reason.
 const LEFT_OUT: &[(&str, &str)] = &[
