@@ -487,15 +487,11 @@ mod enums {
         }
     }
     fn after_failover() -> [AfterFailover; 2] { [AfterFailover::Pause, AfterFailover::GrantAtOnce] }
+    fn after_restart() -> [AfterRestart; 2] { [AfterRestart::Pause, AfterRestart::GrantAtOnce] }
     fn loss() -> [Loss; 3] { [Loss::Expired(Some(String::new())), Loss::MaxHold, Loss::TakenAway] }
     fn on_unavailable() -> [OnUnavailable; 2] { [OnUnavailable::Fail, OnUnavailable::Compute] }
 
     // These enums are exhaustive, so a new variant breaks a user's `match`.
-    fn after_restart(it: AfterRestart) {
-        match it {
-            AfterRestart::Pause | AfterRestart::GrantAtOnce => {}
-        }
-    }
     fn once(it: Once) {
         match it {
             Once::Run(turn) => is::<Turn>(turn),

@@ -13,7 +13,7 @@ mod stored;
 
 use client::ReleasedClient;
 use redismutex::Error;
-use redismutex::blocking::RedisMutex;
+use redismutex::blocking::{RedisMutex, interruptible};
 use redismutex_testkit::{Admin, LONG_LEASE, ManualSentinel, PATIENCE, Server, eventually};
 
 const KEY: &str = "job";
@@ -160,6 +160,22 @@ fn a_released_client_obeys_the_pause_that_a_current_one_began() {
     });
 
     assert_eq!(ReleasedClient::connect(&server, "old").acquire(None), None);
+}
+
+#[test]
+fn a_released_client_obeys_the_wait_that_a_current_one_recorded() {
+    let server = Server::builder().young().start();
+    let sentinel = ManualSentinel::start(server.address());
+    // By this spelling of its address, the server is not local, so it is young for a whole lease.
+    let current = connect(sentinel.url().replace("127.0.0.1", "127.1"));
+    let admin = server.admin();
+    let tried = interruptible(move || admin.exists(ERA), || current.try_acquire(KEY));
+    assert!(matches!(tried, Err(Error::Interrupted)), "{tried:?}");
+
+    let released = ReleasedClient::new(&server, "old").behind_sentinel();
+    let left_ms = released.check_era("").1;
+    assert!((1..=LONG_LEASE.as_millis() as i64 + 1000).contains(&left_ms), "{left_ms}");
+    assert_eq!(released.acquire(None), None);
 }
 
 /// A primary and its replica behind a Sentinel. A released client wrote the era record a day ago.

@@ -1,5 +1,6 @@
 //! Today's client reads the records of every stored format, which `stored.txt` has.
 
+use crate::client::ReleasedClient;
 use crate::once::PERIOD;
 use crate::{ERA, KEY, companion, connect, current_client};
 use redismutex::unstable::pause::Primary;
@@ -146,10 +147,10 @@ fn failover_pause_goes_on_with_all_that_its_records_say() {
 }
 
 #[test]
-fn short_pause_ends_when_its_record_says() {
+fn short_pause_is_obeyed_and_made_full() {
     let server = Server::start();
-    let (era, _) = load_pause(&server, "6-short");
-    // The whole pause would outlast this call's block time. A fence is the time of its grant.
-    let guard = current_client(&server).acquire(KEY).unwrap();
-    assert!(guard.fence().unwrap().0 >= number(&era, 1));
+    load_pause(&server, "6-short");
+    let error = current_client(&server).try_acquire(KEY).unwrap_err();
+    assert!(error.retry_after().is_some_and(|left| left > PAUSE / 2), "{error}");
+    assert_eq!(ReleasedClient::connect(&server, "old").acquire(None), None);
 }

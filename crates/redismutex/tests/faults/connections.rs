@@ -93,9 +93,7 @@ fn waiter_behind_a_black_hole_gives_up_in_time(kind: Kind) {
 const TRIES_A_SECOND: u64 = 25;
 
 fn assert_few_connections(bench: &Bench) {
-    // The server has just started, so the outage looks like a restart, which would begin a pause.
-    let url = format!("{}?after_restart=grant_at_once", bench.proxy.bare_url());
-    let mutex = Mutex::new(bench.kind, url).block(ms(2000));
+    let mutex = Mutex::new(bench.kind, bench.proxy.bare_url()).block(ms(2000));
     let begun = Instant::now();
     let waiters: Vec<_> = (0..50).map(|_| mutex.acquiring("k")).collect();
     for waiter in waiters {

@@ -68,8 +68,7 @@ async fn candidate_waits_for_a_server_that_is_absent_at_the_start() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     proxy.refuse();
-    // After an outage, a server that has just started would pause for a lease.
-    let mutex = candidate(proxy.url() + "&after_failover=grant_at_once");
+    let mutex = candidate(proxy.url());
     let (sender, mut terms) = unbounded_channel();
     let _leader = stand(&mutex, &sender);
     eventually(|| mutex.wait_trouble("k").is_some());
@@ -177,7 +176,7 @@ async fn outage_of_a_repeating_job_shows_in_wait_trouble() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     proxy.refuse();
-    let mutex = candidate(proxy.url() + "&after_restart=grant_at_once");
+    let mutex = candidate(proxy.url());
     let mut turns = mutex.repeat("k", LONG_LEASE);
     let job = tokio::spawn(async move { (turns.next().await.unwrap(), turns) });
     eventually(|| mutex.wait_trouble("k").is_some());

@@ -6,6 +6,7 @@
 mod hosts;
 mod leader;
 mod repeat;
+mod restarts;
 #[path = "../support/mod.rs"]
 mod support;
 

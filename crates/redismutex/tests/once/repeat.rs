@@ -58,8 +58,7 @@ async fn turns_outlast_an_outage_and_a_cancelled_wait() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     proxy.refuse();
-    // After an outage, a server that has just started would pause for a lease.
-    let mut turns = replica(proxy.url() + "&after_failover=grant_at_once").repeat("k", AGE);
+    let mut turns = replica(proxy.url()).repeat("k", AGE);
     assert!(timeout(ms(500), turns.next()).await.is_err());
     proxy.heal();
     let job = tokio::spawn(async move { turns.next().await?.try_run(async |_| Ok(7)).await });

@@ -28,6 +28,10 @@ fn brief(url: impl Into<String>) -> Builder {
     builder(url).longest_lease(BRIEF).always_pause()
 }
 
+fn young() -> Server {
+    Server::builder().young().start()
+}
+
 fn wait_until_old(server: &Server) {
     let uptime = || server.admin().info("server", "uptime_in_seconds").unwrap().parse().unwrap();
     eventually(|| Duration::from_secs(uptime()) > BRIEF);
@@ -49,7 +53,7 @@ fn all_keys(server: &Server) -> Vec<String> {
 
 #[test]
 fn young_server_grants_no_kind_of_lock_and_stores_nothing() {
-    let server = Server::start();
+    let server = young();
     server.admin().acl_setuser("no-era", &["on", "nopass", "~key*", "~*{key*", "&*", "+@all"]);
     server.admin().acl_setuser("lock-only", &["on", "nopass", "~key*", "&*", "+@all"]);
     let as_user = |user| server.url().replace("://", &format!("://{user}:any@"));
@@ -67,7 +71,7 @@ fn young_server_grants_no_kind_of_lock_and_stores_nothing() {
 
 #[test]
 fn only_grant_at_once_cancels_the_value_of_the_url() {
-    let server = Server::start();
+    let server = young();
     let with_value = || builder(format!("{}&after_restart=always_pause", server.url()));
     let try_with = |builder: Builder| builder.connect().unwrap().try_acquire("key").map(drop);
     assert_too_young(try_with(with_value()));
@@ -88,7 +92,7 @@ fn wait_ends_when_the_server_is_older_than_the_longest_lease() {
 
 #[test]
 fn new_client_waits_for_a_young_quorum() {
-    let voters = [(); 3].map(|()| Server::start());
+    let voters = [(); 3].map(|()| young());
     let [first, second, third] = voters.each_ref().map(Server::url);
     let quorum = || builder(&first).node(&second).node(&third);
     let mutex = quorum().always_pause().connect().unwrap();
@@ -102,7 +106,7 @@ fn new_client_waits_for_a_young_quorum() {
 
 #[test]
 fn young_server_says_that_a_lock_is_busy_and_serves_a_stored_result() {
-    let server = Server::start();
+    let server = young();
     let plain = connect(server.url());
     let guard = plain.acquire("held").unwrap();
     plain.get_or_compute("flight", LONG_LEASE, || b"\xff\n\0 stored").unwrap();
@@ -122,7 +126,7 @@ fn young_server_says_that_a_lock_is_busy_and_serves_a_stored_result() {
 /// In a queue, the waiter would be handed the lock.
 #[test]
 fn release_at_a_young_server_grants_nothing_to_a_waiter() {
-    let server = Server::start();
+    let server = young();
     let guard = connect(server.url()).acquire("key").unwrap();
     let proxy = Proxy::start(server.address());
     let mutex = strict(proxy.url()).with_block_time(Duration::from_secs(5));
@@ -153,7 +157,7 @@ fn restored_lock_passes_on_to_a_client_that_has_waited() {
 
 #[test]
 fn operator_sees_the_wait_and_can_end_it() {
-    let server = Server::start();
+    let server = young();
     let mutex = strict(server.url());
     assert_too_young(mutex.try_acquire("key"));
     let waiter = thread::spawn(move || mutex.acquire("key"));
@@ -191,7 +195,7 @@ fn client_that_returns_after_the_wait_obeys_a_longer_pause_of_a_holder() {
 /// A record of the spare would look to that client like a pause that is over.
 #[test]
 fn try_at_a_spare_server_does_not_spoil_the_pause_after_a_move() {
-    let [old, spare] = [(); 2].map(|()| Server::start());
+    let (old, spare) = (Server::start(), young());
     drop(brief(spare.url()).connect().unwrap().try_acquire("tried"));
     [&old, &spare].into_iter().for_each(wait_until_old);
     assert!(!spare.admin().exists(ERA));
@@ -240,7 +244,7 @@ fn free_lock_at_an_older_server_costs_no_further_request() {
 
 #[test]
 fn locks_work_behind_twemproxy_with_two_servers() {
-    let servers = [(); 2].map(|()| Server::start());
+    let servers = [(); 2].map(|()| young());
     let Some(proxy) = RealProxy::sharding_twemproxy(&servers.each_ref()) else { return };
     let mutex = strict(proxy.url());
     (0..100).for_each(|number| takes_a_free_lock(&mutex, &format!("{number}:key")));
@@ -264,7 +268,7 @@ fn older_node_that_refuses_keys_of_several_slots_keeps_its_queue() {
 #[test]
 fn first_lock_with_sentinel_waits_only_at_a_young_primary() {
     for is_old in [false, true] {
-        let primary = Server::start();
+        let primary = if is_old { Server::start() } else { young() };
         let sentinel = ManualSentinel::start(primary.address());
         if is_old {
             wait_until_old(&primary);
@@ -278,7 +282,7 @@ fn first_lock_with_sentinel_waits_only_at_a_young_primary() {
 /// The replica is old, so only a recorded pause reaches it.
 #[test]
 fn planned_failover_does_not_escape_the_pause_of_a_young_primary() {
-    let [primary, replica] = [(); 2].map(|()| Server::start());
+    let (primary, replica) = (young(), Server::start());
     replica.follow(&primary);
     let sentinel = ManualSentinel::start(primary.address());
     assert_paused(&strict(sentinel.url()), "key");
@@ -291,7 +295,7 @@ fn planned_failover_does_not_escape_the_pause_of_a_young_primary() {
 /// The limit for which the manual says to stop the old primary, and to wait before the move.
 #[test]
 fn pause_of_a_sentinels_spare_primary_begins_with_its_first_try() {
-    let [old, spare] = [(); 2].map(|()| Server::start());
+    let (old, spare) = (Server::start(), young());
     let sentinel = ManualSentinel::start(old.address());
     let mutex = connect(sentinel.url());
     takes_a_free_lock(&mutex, "key");
@@ -305,7 +309,7 @@ fn pause_of_a_sentinels_spare_primary_begins_with_its_first_try() {
 
 #[test]
 fn new_client_pauses_at_each_young_node_of_a_cluster() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().young().start();
     for node in cluster.servers() {
         assert_paused(&strict(cluster.url()), &cluster.key_at(node));
     }
@@ -314,7 +318,7 @@ fn new_client_pauses_at_each_young_node_of_a_cluster() {
 /// All servers are young for the strict clients, so a pause that one of them began would show.
 #[test]
 fn rolling_restart_with_proofs_makes_no_pause() {
-    let cluster = Cluster::builder().replicas(1).start();
+    let cluster = Cluster::builder().young().replicas(1).start();
     let mut primary = &cluster.servers()[0];
     let key = cluster.key_at(primary);
     takes_a_free_lock(&connect(cluster.url()), &key);

@@ -1,11 +1,11 @@
-//! Where no script can obey a pause, a client that asks for one waits until the server is older
-//! than `longest_lease`.
+//! Where no script can obey a pause, a client waits until the server is older than its leases.
 
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::{AfterFailover, Error};
 use redismutex_testkit::{
     BEYOND_PATIENCE, Cluster, Flavor, LONG_LEASE, ManualSentinel, PATIENCE, Server, eventually,
 };
+use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::{TryUntilAnswered, builder, connect};
@@ -18,6 +18,9 @@ const REFUSALS: [&str; 5] = [
     "~key* ~*{key* +@all",
     "~key* +@all",
 ];
+
+/// The `longest_lease` of a test that waits until its server is old.
+const BRIEF: Duration = Duration::from_secs(5);
 
 /// Each server has the user in its configuration, so that it outlasts a restart.
 fn user(rules: &str) -> String {
@@ -63,7 +66,7 @@ fn wait_until_acknowledged(primary: &Server) {
 #[test]
 fn free_lock_is_paused_and_held_lock_is_busy_at_a_young_server() {
     for rules in REFUSALS {
-        let server = Server::builder().arg("user", user(rules)).start();
+        let server = Server::builder().young().arg("user", user(rules)).start();
         let _replica = Server::replica_of(&server);
         wait_until_acknowledged(&server);
         hold(&server, "key:held");
@@ -79,7 +82,7 @@ fn free_lock_is_paused_and_held_lock_is_busy_at_a_young_server() {
 
 #[test]
 fn share_is_busy_beside_a_writer_and_paused_beside_shares() {
-    let server = Server::builder().arg("user", user("~key* ~*{key* +@all")).start();
+    let server = Server::builder().young().arg("user", user("~key* ~*{key* +@all")).start();
     hold(&server, "key:written");
     let _reader = connect(server.url()).shared().acquire("key:read").unwrap();
     let strict = builder(as_app(server.url())).always_pause();
@@ -98,7 +101,7 @@ fn server_without_scripts_is_asked_by_plain_commands() {
     }
     let rules = "~* +@all -@scripting";
     let servers = Server::builder().flavor(Flavor::Valkey91);
-    let server = servers.clone().arg("user", user(rules)).start();
+    let server = servers.clone().young().arg("user", user(rules)).start();
     let _replica = servers.replica_of(&server);
     hold(&server, "held");
     for builder in [acknowledged(&server), builder(as_app(server.url())).always_pause()] {
@@ -112,12 +115,12 @@ fn server_without_scripts_is_asked_by_plain_commands() {
 #[test]
 fn young_node_of_a_cluster_and_young_primary_of_a_sentinel_grant_nothing() {
     for rules in ["~* +@all -time", "~* +@all -eval", "~key* +@all"] {
-        let cluster = Cluster::builder().arg("user", user(rules)).start();
+        let cluster = Cluster::builder().young().arg("user", user(rules)).start();
         hold(cluster.owner_of_key("key:held"), "key:held");
         let mutex = builder(as_app(cluster.url())).always_pause().connect().unwrap();
         assert_busy_or_paused(&mutex, "key:held", "key", rules);
 
-        let primary = Server::builder().arg("user", user(rules)).start();
+        let primary = Server::builder().young().arg("user", user(rules)).start();
         hold(&primary, "key:held");
         let sentinel = ManualSentinel::start(primary.address());
         let mutex = builder(as_app(sentinel.url())).always_pause().connect().unwrap();
@@ -125,41 +128,52 @@ fn young_node_of_a_cluster_and_young_primary_of_a_sentinel_grant_nothing() {
     }
 }
 
-#[test]
-fn longest_lease_alone_waits_after_a_restart_but_not_at_a_first_start() {
-    for rules in REFUSALS {
-        let server = Server::builder().arg("user", user(rules)).start();
-        let mutex = connect(as_app(server.url()));
-        mutex.try_acquire("key").unwrap().unwrap().leak();
-        server.restart_empty();
-        assert_waits(mutex.try_until_answered("key:other"), rules);
+/// The client knows the server, but can record no pause there.
+fn try_waits_after_a_restart(server: &Server, url: String) {
+    let mutex = builder(url).expiry(BRIEF).longest_lease(BRIEF).connect().unwrap();
+    mutex.try_acquire("key").unwrap().unwrap().leak();
+    let restart = Instant::now();
+    server.restart_empty();
+    thread::scope(|scope| {
         // A new connection has not seen the refusal of `check_era.lua`.
-        server.admin().kill_clients();
-        eventually(|| {
-            let tried = mutex.try_acquire("key:other");
-            tried.expect_err(rules).retry_after().is_some()
+        scope.spawn(|| {
+            thread::sleep(BRIEF / 3);
+            server.admin().kill_clients();
         });
-    }
+        eventually(|| mutex.try_acquire("key:other").is_ok());
+        assert!(restart.elapsed() > BRIEF, "granted after {:?}", restart.elapsed());
+    });
+}
+
+#[test]
+fn default_client_waits_after_a_restart() {
+    let restart = |rules| {
+        let server = Server::builder().arg("user", user(rules)).start();
+        try_waits_after_a_restart(&server, as_app(server.url()));
+    };
+    thread::scope(|scope| {
+        for rules in REFUSALS {
+            let named = thread::Builder::new().name(rules.to_owned());
+            named.spawn_scoped(scope, move || restart(rules)).unwrap();
+        }
+    });
 }
 
 #[test]
 fn client_that_asks_for_no_pause_does_not_wait() {
     let server = Server::builder().arg("user", user("~* +@all -time")).start();
-    let url = as_app(server.url());
-    let default = RedisMutex::builder(&url).reply_timeout(PATIENCE);
-    let at_once = builder(&url).after_failover(AfterFailover::GrantAtOnce);
-    for mutex in [default, at_once].map(|it| it.connect().unwrap()) {
-        mutex.try_until_answered("key").unwrap().unwrap().release().unwrap();
-        server.restart_empty();
-        mutex.try_until_answered("key").unwrap().unwrap().release().unwrap();
-    }
+    let at_once = builder(as_app(server.url())).after_failover(AfterFailover::GrantAtOnce);
+    let mutex = at_once.longest_lease(LONG_LEASE).connect().unwrap();
+    let restart = Instant::now();
+    server.restart_empty();
+    mutex.try_until_answered("key").unwrap().unwrap().release().unwrap();
+    assert!(restart.elapsed() < PATIENCE);
 }
 
 #[test]
 fn wait_ends_when_the_server_is_older_than_the_longest_lease() {
-    const BRIEF: Duration = Duration::from_secs(3);
     let started = Instant::now();
-    let server = Server::builder().arg("user", user("~* +@all -time")).start();
+    let server = Server::builder().young().arg("user", user("~* +@all -time")).start();
     let _replica = Server::replica_of(&server);
     let mutex = acknowledged(&server).longest_lease(BRIEF).connect().unwrap();
     drop(mutex.acquire("key").unwrap());
@@ -170,8 +184,6 @@ fn wait_ends_when_the_server_is_older_than_the_longest_lease() {
 fn plain_url_of_a_cluster_of_one_shard_waits() {
     let server = Server::builder().arg("cluster-enabled", "yes").start();
     server.admin().add_slots(0..16384);
-    let mutex = connect(server.url());
-    mutex.acquire("key").unwrap().leak();
-    server.restart_empty();
-    eventually(|| mutex.try_acquire("other").unwrap_err().retry_after().is_some());
+    eventually(|| server.admin().cmd(&["CLUSTER", "INFO"]).text().unwrap().contains("state:ok"));
+    try_waits_after_a_restart(&server, server.url());
 }

@@ -19,14 +19,18 @@ mod late_client;
 mod long_leases;
 mod mixed_settings;
 mod moving;
+mod one_address;
 mod outages;
 mod planned;
+mod recorded;
+#[path = "../support/remote.rs"]
+mod remote;
 mod restart;
 mod rules;
 mod scripts;
 mod sentinel;
 mod service;
-mod short;
+mod young;
 
 use answered::TryUntilAnswered;
 use redismutex::Error;

@@ -1,10 +1,15 @@
-//! Who begins the pause at a server that has lost all its data: a holder that returns by itself, or
-//! a client that has found it down.
+//! Who begins the pause at a server that has lost all its data: a holder that returns by itself.
+//! A client that has only found the server down waits until it is old enough.
 
-use redismutex::blocking::RedisMutex;
+use redismutex::blocking::{Builder, RedisMutex};
 use redismutex_testkit::{Cluster, ManualSentinel, Server, eventually};
+use std::time::{Duration, Instant};
 
+use crate::remote::remote;
 use crate::{builder, connect};
+
+/// The `longest_lease` of a client that waits for a young server.
+const LEASE: Duration = Duration::from_secs(10);
 
 /// Waits for an answer about the free lock `key`, and returns whether that is a pause.
 fn is_paused(mutex: &RedisMutex, key: &str) -> bool {
@@ -17,6 +22,16 @@ fn is_paused(mutex: &RedisMutex, key: &str) -> bool {
         }
     });
     is_paused
+}
+
+fn remote_client(url: String) -> Builder {
+    builder(remote(url)).expiry(LEASE).longest_lease(LEASE)
+}
+
+/// Checks that `key` is granted, but not within a lease after `restart`.
+fn assert_waits(mutex: &RedisMutex, key: &str, restart: Instant) {
+    drop(mutex.acquire(key).unwrap());
+    assert!(restart.elapsed() > LEASE, "granted after {:?}", restart.elapsed());
 }
 
 fn url_of(seed: &Server) -> String {
@@ -80,61 +95,46 @@ fn holder_repeats_its_check_without_the_script_while_the_server_lacks_replicas()
 }
 
 #[test]
-fn outage_of_a_whole_cluster_counts_for_each_node() {
+fn client_waits_at_each_node_after_an_outage_of_a_whole_cluster() {
     let cluster = Cluster::start();
     let keys: Vec<_> = cluster.servers().iter().map(|node| cluster.key_at(node)).collect();
     let url = url_of(&cluster.servers()[0]);
-    let new = builder(&url).build().unwrap();
-    let with_slot_map = connect(&url);
+    let new = remote_client(url.clone()).build().unwrap();
+    let with_slot_map = remote_client(url).connect().unwrap();
     cluster.servers().iter().for_each(Server::kill9);
     for mutex in [&new, &with_slot_map] {
         assert!(mutex.try_acquire(&keys[0]).is_err());
     }
+    let restart = Instant::now();
     cluster.servers().iter().for_each(Server::restart_empty);
     cluster.wait_until_sound();
     // Each comes first at a node that it has never contacted.
-    assert!(is_paused(&new, &keys[1]));
-    assert!(is_paused(&with_slot_map, &keys[2]));
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_waits(&new, &keys[1], restart));
+        assert_waits(&with_slot_map, &keys[2], restart);
+    });
 }
 
 #[test]
-fn outage_of_a_primary_counts_at_its_new_address() {
+fn client_waits_for_a_primary_that_returns_at_a_new_address() {
     let mut cluster = Cluster::start();
     let key = cluster.key_at(&cluster.servers()[1]);
-    let mutex = connect(url_of(&cluster.servers()[0]));
+    let mutex = remote_client(url_of(&cluster.servers()[0])).connect().unwrap();
     cluster.servers()[1].kill9();
     assert!(mutex.try_acquire(&key).is_err());
+    let restart = Instant::now();
     cluster.restart_empty_elsewhere(1);
-    assert!(is_paused(&mutex, &key));
+    assert_waits(&mutex, &key, restart);
 }
 
 #[test]
-fn outage_counts_neither_for_an_older_node_nor_for_a_new_shard() {
-    let mut cluster = Cluster::start();
-    let [down, older, moved] = [1, 2, 2].map(|at| cluster.key_at(&cluster.servers()[at]));
-    // The uptime may be a second short, and the client allows for another.
-    let uptime = || cluster.servers()[2].admin().info("server", "uptime_in_seconds").unwrap();
-    eventually(|| uptime().parse::<u64>().unwrap() > 2);
-    let mutex = connect(url_of(&cluster.servers()[0]));
-    cluster.servers()[1].kill9();
-    assert!(mutex.try_acquire(&down).is_err());
-    cluster.servers()[1].restart();
-    cluster.wait_until_sound();
-
-    cluster.add_shard();
-    cluster.begin_move(cluster.slot(&moved), &cluster.servers()[3]).end();
-    assert!(!is_paused(&mutex, &moved));
-    assert!(!is_paused(&mutex, &older));
-}
-
-#[test]
-fn outage_of_a_sentinels_primary_counts_at_its_new_address() {
+fn client_waits_for_a_sentinels_primary_that_returns_at_a_new_address() {
     let old = Server::start();
     let sentinel = ManualSentinel::start(old.address());
     old.kill9();
-    let mutex = builder(sentinel.url()).build().unwrap();
+    let mutex = remote_client(sentinel.url()).build().unwrap();
     assert!(mutex.try_acquire("key").is_err());
-    let new = Server::start();
+    let (restart, new) = (Instant::now(), Server::builder().young().start());
     sentinel.name(new.address());
-    assert!(is_paused(&mutex, "key"));
+    assert_waits(&mutex, "key", restart);
 }

@@ -12,9 +12,14 @@ use redismutex_testkit::server::Profile;
 use redismutex_testkit::{Flavor, Reply, Server, eventually};
 use std::time::{Duration, Instant};
 
+/// The pause of a server that has restarted counts from its start.
+fn young() -> Server {
+    Server::builder().young().start()
+}
+
 #[test]
 fn new_deployment_grants_at_once() {
-    let server = Server::start();
+    let server = young();
     assert!(is_to_pause_first(&acquire(&server, "a")));
     assert!(!server.admin().exists("key"));
     assert_eq!(checks_era(&server, LONGEST, "").1, 0);
@@ -40,7 +45,7 @@ fn each_kind_of_server_pauses_and_restores() {
         if flavor.find_or_say("each_kind_of_server_pauses_and_restores").is_none() {
             continue;
         }
-        let server = Server::builder().flavor(flavor).start();
+        let server = Server::builder().young().flavor(flavor).start();
         let (history, pause_ms) = checks_era(&server, LONGEST, "another history");
         assert!(pause_ms > 500_000 && left(&acquire(&server, "next")) > 500_000, "{flavor:?}");
         assert_eq!(restores(&server, "holder", 5, &history), Some(1), "{flavor:?}");
@@ -52,7 +57,7 @@ fn each_kind_of_server_pauses_and_restores() {
 /// It cannot know that the server forgot anything, but heeds those who do.
 #[test]
 fn user_without_info_waits_for_what_others_found_out() {
-    let server = Server::start();
+    let server = young();
     let _ = server.url_as(Profile::Managed);
     let managed = server.admin();
     managed.cmd(&["AUTH", "managed", "secret"]);
@@ -74,7 +79,7 @@ fn user_without_info_waits_for_what_others_found_out() {
 /// It gives the server a new history, and makes it forget the one before.
 #[test]
 fn first_replica_ends_no_pause() {
-    let server = Server::start();
+    let server = young();
     let (history, left) = checks_era(&server, LONGEST, "another history");
     assert!(left > 500_000);
     let replica = Server::replica_of(&server);
@@ -86,7 +91,7 @@ fn first_replica_ends_no_pause() {
 /// The data was lost, and the server did not restart.
 #[test]
 fn server_that_lost_its_data_while_it_ran_pauses() {
-    let server = Server::start();
+    let server = young();
     let (history, _) = checks_era(&server, LONGEST, "");
     server.admin().cmd(&["FLUSHALL"]);
     assert!(checks_era(&server, LONGEST, &history).1 > 500_000);
@@ -157,7 +162,7 @@ fn holder_takes_the_place_of_an_earlier_one_only() {
 /// The lock was handed to a waiter that polls, which nobody believes in before its next poll.
 #[test]
 fn holder_takes_the_place_of_a_waiter_that_polls() {
-    let server = Server::start();
+    let server = young();
     checks_era(&server, LONGEST, "");
     let earlier = granted(&acquire(&server, "earlier"));
     assert!(acquire(&server, "polls").int().is_some_and(|busy| busy < 0));
@@ -173,7 +178,7 @@ fn holder_takes_the_place_of_a_waiter_that_polls() {
 /// The next holder may count it with the votes that it gets once the lock is free elsewhere.
 #[test]
 fn vote_that_was_given_is_not_taken_back() {
-    let server = Server::start();
+    let server = young();
     checks_era(&server, LONGEST, "");
     let fence = granted(&acquire(&server, "next"));
     let (history, _) = checks_era(&server, LONGEST, "another history");
@@ -187,7 +192,7 @@ fn vote_that_was_given_is_not_taken_back() {
 /// It may have forgotten a vote that still counts for somebody else.
 #[test]
 fn voter_pauses_though_a_holder_has_shown_itself() {
-    let server = Server::start();
+    let server = young();
     let (history, _) = checks_era(&server, LONGEST, "another history");
     assert_eq!(shows(&server, "holder", 5, &history, Vote::OneOfSeveral), Some(1));
     assert_eq!(release(&server, "holder"), Some(1));
@@ -196,7 +201,7 @@ fn voter_pauses_though_a_holder_has_shown_itself() {
 
 #[test]
 fn server_without_data_pauses_for_those_who_knew_it() {
-    let server = Server::start();
+    let server = young();
     let (before, _) = checks_era(&server, LONGEST, "");
     let fence = granted(&acquire(&server, "a"));
     server.restart_empty();
@@ -213,7 +218,7 @@ fn server_without_data_pauses_for_those_who_knew_it() {
 
 #[test]
 fn pause_ends_with_the_longest_lease() {
-    let server = Server::start();
+    let server = young();
     let longest = Duration::from_millis(300);
     // For a client that knows this history, the pause begins now. For others it begins at the
     // server's start, and may be over.
@@ -228,7 +233,7 @@ fn pause_ends_with_the_longest_lease() {
 
 #[test]
 fn longer_lease_lengthens_the_pause_under_way() {
-    let server = Server::start();
+    let server = young();
     checks_era(&server, Duration::from_secs(60), "another history");
     assert!(checks_era(&server, LONGEST, "").1 > 500_000);
     assert!(checks_era(&server, Duration::from_secs(60), "").1 > 500_000, "never shorter");
@@ -237,7 +242,7 @@ fn longer_lease_lengthens_the_pause_under_way() {
 /// The primary before may still grant what is given back here.
 #[test]
 fn holder_shows_itself_for_good_only_once_replicas_confirm_the_history() {
-    let server = Server::start();
+    let server = young();
     let ask = |confirmed| {
         let reply = server.admin().cmd(&check_era(ERA, LONGEST, "", confirmed, EraScope::Server));
         reply.parts()[0].text().unwrap()
@@ -253,7 +258,7 @@ fn holder_shows_itself_for_good_only_once_replicas_confirm_the_history() {
 /// back.
 #[test]
 fn holder_that_showed_itself_counts_for_that_pause_only() {
-    let server = Server::start();
+    let server = young();
     let (history, _) = checks_era(&server, LONGEST, "another history");
     assert_eq!(restores(&server, "holder", 5, &history), Some(1));
     assert_eq!(release(&server, "holder"), Some(1));
@@ -265,7 +270,7 @@ fn holder_that_showed_itself_counts_for_that_pause_only() {
 
 #[test]
 fn lock_that_was_taken_away_while_the_server_pauses_stays_so() {
-    let server = Server::start();
+    let server = young();
     let (history, _) = checks_era(&server, LONGEST, "another history");
     assert_eq!(restores(&server, "holder", 5, &history), Some(1));
     server.admin().del("key");
@@ -296,8 +301,7 @@ fn slot_pauses_with_its_server_unless_it_came_from_one_that_had_not() {
             "2" => EraState::Pristine,
             other => panic!("unknown era state {other}"),
         };
-        let (whole_left, lineage) = (None, Lineage::default());
-        EraReport { history, left, whole_left, longest, since, state, lineage }
+        EraReport { history, left, longest, since, state, lineage: Lineage::default() }
     };
     let [home, used, unused, moved, moved_early, confirmed] = [1, 2, 3, 4, 8, 7];
     let before = ask(&pair.old, home, "", EraScope::Server);
@@ -337,7 +341,7 @@ fn slot_pauses_with_its_server_unless_it_came_from_one_that_had_not() {
 /// Until enough replicas follow it, the primary before it may still have leases acknowledged.
 #[test]
 fn server_begins_to_pause_once_replicas_confirm_it() {
-    let server = Server::start();
+    let server = young();
     let ask = |confirmed: ReplicaConfirmation<'_>| {
         let reply = server.admin().cmd(&check_era(ERA, LONGEST, "", confirmed, EraScope::Server));
         let [history, left, _, since, state, _] = reply.parts() else { panic!("{reply:?}") };

@@ -84,7 +84,8 @@ fn restart_warns_once_of_two_holders_where_several_slots_are_refused() {
     for is_held in [false, true] {
         let server = Server::start();
         let proxy = refusing_several_slots(&server);
-        let mutex = mutex(proxy.url()).with_expiry(ms(3000));
+        warnings::collect();
+        let mutex = crate::builder(proxy.url()).expiry(ms(3000)).build().unwrap();
         let guard = is_held.then_some(mutex.acquire("k").unwrap());
         server.restart_empty();
         assert!(guard.is_none_or(|guard| guard.lost_within(PATIENCE)));

@@ -15,6 +15,9 @@ mod fallbacks;
 mod login;
 mod out_of_memory;
 mod permissions;
+#[cfg(feature = "tracing")]
+#[path = "../support/remote.rs"]
+mod remote;
 mod restarts;
 mod roles;
 mod shares;
@@ -24,6 +27,8 @@ mod support;
 mod transient;
 #[cfg(feature = "tracing")]
 mod warnings;
+#[cfg(feature = "tracing")]
+mod young;
 
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex_testkit::{LONG_LEASE, PATIENCE};

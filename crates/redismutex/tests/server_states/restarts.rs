@@ -4,6 +4,7 @@ use crate::support::{ms, within};
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Loss};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, RENEWED_LEASE, Server, eventually};
+use std::time::Instant;
 
 /// Asserts that the next answer of the server is its pause.
 fn assert_waits(mutex: &RedisMutex) -> String {
@@ -17,27 +18,22 @@ fn assert_waits(mutex: &RedisMutex) -> String {
 }
 
 #[test]
-fn client_that_was_refused_waits_at_a_young_server() {
+fn client_that_was_refused_waits_at_a_young_server_as_any_new_client() {
     let server = Server::start();
     server.kill9();
     let mutex = crate::builder(server.url()).build().unwrap();
     mutex.try_acquire("k").unwrap_err();
     assert_eq!(mutex.try_acquire("k").unwrap_err().retry_after(), None);
+    let restart = Instant::now();
     server.restart_empty();
-    let message = assert_waits(&mutex);
-    for part in [&*server.address().to_string(), "first start", "`redismutex pause`"] {
-        assert!(message.contains(part), "{message}");
-    }
-    let left = mutex.try_acquire("k").unwrap_err().retry_after().unwrap();
-    assert!(ms(10_000) < left && left <= LONG_LEASE + ms(1), "{left:?}");
+    drop(mutex.acquire("k").unwrap());
+    assert!(restart.elapsed() > ms(2000), "{:?}", restart.elapsed());
 }
 
 #[test]
 fn client_that_was_refused_does_not_wait_at_a_server_that_kept_running() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
-    let uptime = || server.admin().info("server", "uptime_in_seconds").unwrap();
-    eventually(|| uptime().parse::<u32>().unwrap() >= 3);
     proxy.refuse();
     let mutex = crate::builder(proxy.url()).build().unwrap();
     mutex.try_acquire("k").unwrap_err();
@@ -87,15 +83,4 @@ fn quorum_in_its_pause_says_so() {
     eventually(|| mutex.try_acquire("k").unwrap_err().retry_after().is_some());
     let message = assert_waits(&mutex);
     assert!(named(&message) >= 2 && message.contains("after a restart"), "{message}");
-}
-
-#[test]
-fn words_in_the_address_hide_no_outage() {
-    let server = Server::start();
-    let socket = server.socket().with_file_name("certificate.sock");
-    let mutex = crate::builder(format!("unix://{}", socket.display())).build().unwrap();
-    mutex.try_acquire("k").expect_err("nothing listens there");
-    server.restart_empty();
-    std::os::unix::fs::symlink(server.socket(), socket).unwrap();
-    assert_waits(&mutex);
 }

@@ -300,11 +300,9 @@ pub(crate) fn renewals() -> Matcher {
     Matcher::test(is_renewal)
 }
 
-/// EVALSHA, a digest, four keys and three arguments. To ask for the server's time, it has two empty
-/// arguments more, and a 1.
+/// EVALSHA, a digest, four keys and three arguments.
 fn is_extension(args: &[Vec<u8>]) -> bool {
-    let asks_for_time = args.len() == 13 && args[10..] == [&b""[..], b"", b"1"];
-    (args.len() == 10 || asks_for_time) && args[2] == b"4"
+    args.len() == 10 && args[2] == b"4"
 }
 
 /// EVALSHA, a digest, two keys and three arguments.

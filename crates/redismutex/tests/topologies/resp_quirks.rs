@@ -152,8 +152,7 @@ fn connection_that_closes_by_chance_leads_to_no_simpler_handshake() {
     for closed in 1..=2 {
         let proxy = Proxy::start(server.address());
         proxy.rule(Rule::when(Matcher::any()).first(closed).then(Action::CloseBefore));
-        // After the failed attempts, the young server would look restarted.
-        let mutex = builder(&[proxy.url() + "&after_restart=grant_at_once"]).build().unwrap();
+        let mutex = builder(&[proxy.url()]).build().unwrap();
         let _guard = mutex.acquire(format!("key:{closed}")).unwrap();
         let info = mutex.servers().unwrap()[0].command(&["HELLO"]).unwrap();
         assert_eq!(info.list().unwrap()[5].int(), Some(3), "{info:?}");

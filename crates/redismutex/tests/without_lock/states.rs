@@ -90,9 +90,6 @@ impl State {
     pub(crate) fn enter(self, deployment: &Deployment) -> Entered<'_> {
         let (nodes, primaries) = (deployment.nodes(), deployment.primaries());
         let admins: Vec<_> = primaries.iter().map(|(server, _)| server.admin()).collect();
-        if self == Self::Returned(Outage::Refusing) {
-            admins.iter().for_each(|admin| eventually(|| has_started_long_ago(admin)));
-        }
         let mut entered = Entered::default();
         match self {
             Self::Healthy => {}
@@ -228,9 +225,4 @@ fn begin_loading(admin: Admin) -> Admin {
 
 fn is_loading(admin: &Admin) -> bool {
     admin.info("persistence", "loading").as_deref() == Some("1")
-}
-
-/// A client that has found a younger server down assumes a restart, and begins a pause.
-fn has_started_long_ago(admin: &Admin) -> bool {
-    admin.info("server", "uptime_in_seconds").unwrap().parse::<u64>().unwrap() >= 5
 }

@@ -34,6 +34,13 @@ impl Builder {
         self
     }
 
+    /// Lets the nodes show their true age, so that they grant no lock at first.
+    #[must_use]
+    pub fn young(mut self) -> Self {
+        self.servers = self.servers.young();
+        self
+    }
+
     /// Adds a line to every configuration file. The testkit sets `cluster-require-full-coverage
     /// no`, so the other shards keep working when one is dead.
     #[must_use]

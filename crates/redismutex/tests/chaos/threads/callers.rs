@@ -14,7 +14,7 @@ use std::{env, thread};
 const BLOCK_TIME: Duration = Duration::from_secs(1);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Each reply gives a call another `reply_timeout`, up to five in all (`guarantees.md`). The last
-/// second is for a busy machine. With `longest_lease`, there is no short pause to add.
+/// second is for a busy machine.
 const REQUEST_BOUND: Duration = Duration::from_secs(5 * REPLY_TIMEOUT.as_secs() + 1);
 /// `lead` has no bound of its own, so its caller gives up after this time.
 const CAMPAIGN: Duration = Duration::from_secs(3);

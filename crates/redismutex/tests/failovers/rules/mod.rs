@@ -2,3 +2,4 @@
 
 mod confirmation;
 mod late_client;
+mod one_address;

@@ -1,0 +1,69 @@
+//! One address that comes to lead to another server. `cargo xtask failovers --rules` has the cases
+//! in which that server was promoted over a minute ago.
+
+use crate::TryUntilAnswered;
+use redismutex::blocking::RedisMutex;
+use redismutex_testkit::{LONG_LEASE, Proxy, Server, eventually};
+use std::thread::sleep;
+use std::time::Duration;
+
+const SHORT_LEASE: Duration = Duration::from_secs(2);
+/// What a promoted server adds to its pause.
+const ADDRESS_MOVE: Duration = Duration::from_secs(10);
+
+fn connect(url: String, lease: Duration) -> RedisMutex {
+    RedisMutex::builder(url).expiry(lease).connect().unwrap()
+}
+
+/// Returns the rest of the pause.
+#[track_caller]
+fn assert_paused(mutex: &RedisMutex) -> Duration {
+    let error = mutex.try_until_answered("key").expect_err("two holders");
+    error.retry_after().unwrap_or_else(|| panic!("{error}"))
+}
+
+#[test]
+fn longer_holder_that_returns_late_keeps_a_lock_that_a_promotion_has_lost() {
+    let old = Server::start();
+    let (new, address) = (Server::replica_of(&old), Proxy::start(old.address()));
+    new.fall_behind();
+    let guard = connect(address.url(), LONG_LEASE).acquire("key").unwrap();
+    old.kill9();
+    new.promote();
+    let rival = connect(new.url(), SHORT_LEASE);
+    assert_paused(&rival);
+    sleep(SHORT_LEASE * 2);
+    assert_paused(&rival);
+    address.turn_to(new.address());
+    eventually(|| new.admin().get("key").as_deref() == Some(guard.value()));
+    assert!(rival.try_acquire("key").unwrap().is_none() && guard.is_valid());
+}
+
+/// The new server is older than the lease when the old one ends.
+#[test]
+fn holder_keeps_its_lock_if_the_new_server_has_run_beside_the_old() {
+    let [old, new] = [(); 2].map(|()| Server::start());
+    let [near, far] = [(); 2].map(|()| Proxy::start(old.address()));
+    let guard = connect(near.url(), LONG_LEASE).acquire("key").unwrap();
+    let rival = connect(far.url(), LONG_LEASE);
+    assert!(rival.try_acquire("key").unwrap().is_none());
+    far.turn_to(new.address());
+    old.kill9();
+    assert_paused(&rival);
+    near.turn_to(new.address());
+    eventually(|| new.admin().get("key").as_deref() == Some(guard.value()));
+    assert!(rival.try_acquire("key").unwrap().is_none() && guard.is_valid());
+}
+
+/// The promotion is older than the pause, but the old primary has granted until now.
+#[test]
+fn new_client_pauses_if_the_address_moves_well_after_the_promotion() {
+    let old = Server::start();
+    let new = Server::replica_of(&old);
+    new.promote();
+    let _replica = Server::replica_of(&new);
+    sleep(SHORT_LEASE * 2 + ADDRESS_MOVE);
+    connect(old.url(), SHORT_LEASE).acquire("key").unwrap().leak();
+    old.kill9();
+    assert!(assert_paused(&connect(new.url(), SHORT_LEASE)) > SHORT_LEASE);
+}
