@@ -55,10 +55,6 @@ pub struct Tally {
     pub restarts: u64,
     /// The restarts after which the server answered LOADING for a while.
     pub loads: u64,
-    /// Restarts without an era record that a new client reached first.
-    pub new_clients_first: u64,
-    /// Replies of `check_era.lua` that reported a running short pause.
-    pub short_pauses: u64,
     /// Grants beside a valid guard that the manual excuses (see `judge/excuses.rs`).
     pub excused_overlaps: u64,
     pub failovers: u64,
@@ -129,9 +125,8 @@ impl Tally {
         macro_rules! sum {
             ($($field:ident),*) => { $(self.$field += other.$field;)* };
         }
-        sum!(splits, unconfirmed, late_clients, short_pauses, excused_overlaps);
+        sum!(splits, unconfirmed, late_clients, loads, excused_overlaps);
         sum!(denied, fallback_grants, withheld_by_script, withheld_by_reads);
-        sum!(loads, new_clients_first);
         sum!(new_addresses, lost_servers, recoveries, recoveries_after_pause, excused_first_calls);
         sum!(simulated, events, scripts, requests, external_acquisitions, external_renewals);
         sum!(acquisitions, by_message, given_up, cancelled, renewals, extensions, losses);
@@ -194,12 +189,11 @@ impl fmt::Display for Tally {
             writeln!(f, "{} clients came over 15 s after a promotion", self.late_clients)?;
         }
         if self.loads > 0 {
-            let Self { loads, short_pauses, new_clients_first, excused_overlaps, .. } = self;
+            let Self { loads, excused_overlaps, .. } = self;
             writeln!(
                 f,
-                "{loads} restarts had a load, and {new_clients_first} a new client first and no \
-                 era record; {short_pauses} checks met a short pause; {excused_overlaps} grants \
-                 met a holder that the manual excuses"
+                "{loads} restarts had a load; {excused_overlaps} grants met a holder that the \
+                 manual excuses"
             )?;
         }
         if self.denied > 0 {

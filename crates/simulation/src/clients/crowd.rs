@@ -30,7 +30,7 @@ impl Crowd {
 }
 
 async fn call(Worker { env, servers }: Worker, deadline: Duration) {
-    let token = env.sim.with(|world| format!("call{}", world.unique()));
+    let token = env.sim.with(|world| world.new_token("call"));
     // The slots are those of the run's keys, so that a call pays for no first use of a slot.
     let beside = env.draw(|rng, plan| rng.below(plan.keys));
     let key = format!("{{key{beside}}}{token}");

@@ -38,9 +38,11 @@ impl Dial {
             _ => ExpectedRole::Primary,
         };
         let query = ServerQuery::send(&connection, &options, User::Anonymous, None, expected);
+        let is_local = env.sim.with(|world| world.plan.has_local_servers);
         let handshake = Box::pin(async move {
-            let identity = Some(query.judge(&connection, &options).await?);
-            Ok(SimConnection { identity, ..connection })
+            let mut identity = query.judge(&connection, &options).await?;
+            identity.facts.is_local = is_local;
+            Ok(SimConnection { identity: Some(identity), ..connection })
         });
         let begun = env.now();
         let limit = env.sleep_until(begun + DEFAULT_REPLY_TIMEOUT);

@@ -56,7 +56,8 @@ impl SimEnv {
             takes_messages: false,
             is_repeated: false,
             dates_promotion: false,
-            checks_load: false,
+            is_first: false,
+            young_for: Duration::ZERO,
             gate: redismutex_core::protocol::Gate::Off,
             release_probe: None,
         })

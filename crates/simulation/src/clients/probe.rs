@@ -31,6 +31,7 @@ impl Client {
         let env = self.env().clone();
         let probe = env.judge(|judge, world| judge.on_probe_start(world, env.process, kind));
         let settings = Settings {
+            has_block_time: true,
             block_time: if kind == ProbeKind::IdleTry {
                 Duration::ZERO
             } else {
@@ -43,7 +44,7 @@ impl Client {
         async move {
             loop {
                 // A new key for each call, because a failover may revive the last one's lock.
-                let token = env.sim.with(|world| format!("probe{}", world.unique()));
+                let token = env.sim.with(|world| world.new_token("probe"));
                 let key = format!("{{key{beside}}}{token}");
                 env.note(|| format!("wants {key} as {kind:?}"));
                 let report = |outcome| {

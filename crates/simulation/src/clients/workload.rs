@@ -63,7 +63,7 @@ impl SimEnv {
         self.sim.with(|world| {
             let shared = world.rng.below(world.plan.keys);
             let key = if world.plan.is_outsider(self.process) { world.plan.keys } else { shared };
-            let token = format!("{prefix}{}", world.unique());
+            let token = world.new_token(prefix);
             (key, world.keys[key].clone(), token.into())
         })
     }
@@ -117,7 +117,7 @@ impl SimEnv {
         settings: Settings,
         holding: Vec<usize>,
     ) -> Attempt {
-        let unique = self.sim.with(|world| format!("m{}", world.unique()));
+        let unique = self.sim.with(|world| world.new_token("m"));
         let attempt = self.start_wait(key, unique.into(), settings, None);
         self.judge(|judge, world| judge.on_wait_holding(world, attempt.wait, holding));
         attempt
@@ -133,7 +133,7 @@ impl SimEnv {
         {
             settings = Settings { expiry, max_hold: None, label: "".into(), ..settings };
         }
-        let token = self.sim.with(|world| flight::token(&world.unique().to_string()));
+        let token = self.sim.with(|world| flight::token(&world.new_token("")));
         self.start_wait(key, token, settings, None)
     }
 
@@ -254,6 +254,8 @@ fn settings(rng: &mut Rng, plan: &Plan) -> Settings {
     let is_lock = !renew && plan.seed.is_multiple_of(3);
     let handed_expiry = is_lock.then(|| (expiry / 2).max(ms(10)));
     let base = Settings {
+        // The calls of a third of the runs have the default wait, which outlasts a pause.
+        has_block_time: !plan.seed.is_multiple_of(3) && (renew || block_time <= expiry),
         needs_first_reply: is_lock,
         handed_expiry,
         hands_expiry_at_first: true,

@@ -1,16 +1,19 @@
 //! Counts requests.
 //!
 //! P5: for each wait and each held lock, a server gets at most [`REQUESTS`] requests, plus one per
-//! lease length or polling delay, whichever is shorter.
+//! lease length or polling delay, whichever is shorter. A young server gets two more for each look.
 
 use super::Judge;
-use crate::time::{Nanos, nanos};
+use crate::time::{Nanos, SECOND, nanos};
 use crate::world::World;
 use std::time::Duration;
 
 /// The requests allowed per wait or held lock, whatever its duration. This is about twice the
 /// maximum seen on a contended quorum.
 const REQUESTS: u64 = 20;
+
+/// How often a call at a young server reads the era record, and asks whether its lock is held.
+const LOOK_INTERVAL: Nanos = SECOND / 2;
 
 /// How often a process may read the status of the primary to prove one failover.
 const STATUS_READS: u64 = 40;
@@ -36,6 +39,11 @@ impl Judge {
         let interval = nanos(self.cost.intervals[key]);
         let servers = world.plan.peers.max(1) as u64;
         self.cost.allowed += servers * (REQUESTS + (world.now - begun) / interval);
+    }
+
+    /// Raises the request budget for a call that has spent `time` at a young server.
+    pub(super) fn allow_looks(&mut self, world: &World, time: Nanos) {
+        self.cost.allowed += world.plan.peers.max(1) as u64 * 2 * (time / LOOK_INTERVAL);
     }
 
     pub(super) fn check_request_count(&mut self, world: &World) {

@@ -6,9 +6,7 @@
 //! | after | P15 is not promised if | P16 is not promised if |
 //! |---|---|---|
 //! | a failover | a process is weakened since | P15 is not, or the holder was weakened |
-//! | a restart, with `always_pause` or `acknowledged_by` | it is always promised | the holder was weakened |
-//! | a restart, with `longest_lease` alone | a process is weakened since, and one has come that did not know the server | as after a failover |
-//! | a restart, with the defaults | a process is weakened since, or the holder was | as after a failover |
+//! | a restart | it is always promised | the holder was weakened |
 //!
 //! The order of waiters is not checked after a fallback. In the recovery, the wait for a young
 //! server counts as a failover pause.
@@ -18,7 +16,7 @@ use crate::plan::FaultMix;
 use crate::world::World;
 use crate::world::restarts::SurvivingData;
 use redismutex_testkit::Denial;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 #[derive(Default)]
@@ -27,31 +25,16 @@ pub(super) struct DenialExcuses {
     restarts: usize,
     /// `Tally::failovers` after the last event.
     failovers: u64,
+    /// The process and the key of each owner token whose release has begun and not returned.
+    pub(super) releasing: HashMap<Arc<str>, (usize, usize)>,
     /// The owner tokens that a server may have forgotten.
     forgotten: HashSet<Arc<str>>,
     /// The owner tokens of processes that were weakened while they waited or held.
     weakened: HashSet<Arc<str>>,
     /// The owner tokens to which P15 is promised only until a process is weakened.
     exposed: HashSet<Arc<str>>,
-    /// The restarts that may yet excuse their acquisitions, with `longest_lease` alone.
-    known_restarts: Vec<KnownRestart>,
     /// The owner tokens to which P15 is not promised.
     unpaused: HashSet<Arc<str>>,
-}
-
-/// A restart after which the processes that knew the server wait, but no others.
-struct KnownRestart {
-    server: usize,
-    tokens: Vec<Arc<str>>,
-    /// How many processes knew the server.
-    acquainted: usize,
-    /// Whether a process has been weakened since.
-    has_weakened: bool,
-}
-
-/// How many processes have ever completed a handshake with `server`.
-fn count_acquainted(world: &World, server: usize) -> usize {
-    (0..world.processes.len()).filter(|it| world.knows_server(*it, server)).count()
 }
 
 impl Judge {
@@ -79,19 +62,9 @@ impl Judge {
         self.note_failovers(world);
         self.note_restarts(world);
 
-        let is_any_weakened = (0..world.processes.len()).any(|it| world.is_weakened(it));
-        let DenialExcuses { exposed, known_restarts, unpaused, .. } = &mut self.denials;
-        if is_any_weakened {
-            unpaused.extend(exposed.drain());
+        if (0..world.processes.len()).any(|it| world.is_weakened(it)) {
+            self.denials.unpaused.extend(self.denials.exposed.drain());
         }
-        known_restarts.retain_mut(|it| {
-            it.has_weakened |= is_any_weakened;
-            let excuses = it.has_weakened && count_acquainted(world, it.server) > it.acquainted;
-            if excuses {
-                unpaused.extend(it.tokens.drain(..));
-            }
-            !excuses
-        });
     }
 
     fn note_failovers(&mut self, world: &World) {
@@ -113,26 +86,10 @@ impl Judge {
     }
 
     fn note_restarts(&mut self, world: &World) {
-        let plan = &world.plan;
         let seen = std::mem::replace(&mut self.denials.restarts, world.restarts.len());
         for restart in world.restarts[seen..].iter().filter(|it| it.kept != SurvivingData::All) {
-            let server = restart.server;
-            let tokens = self.tokens_at(world, server);
-            let it = &mut self.denials;
-            it.forgotten.extend(tokens.iter().cloned());
-            if plan.always_pauses() || plan.acknowledged_by > 0 {
-                continue;
-            }
-            if plan.has_defaults() {
-                // The short pause protects only a holder that restores its lock.
-                let unrestored = tokens.iter().filter(|token| it.weakened.contains(*token));
-                it.unpaused.extend(unrestored.cloned());
-                it.exposed.extend(tokens);
-            } else {
-                let acquainted = count_acquainted(world, server);
-                let restart = KnownRestart { server, tokens, acquainted, has_weakened: false };
-                it.known_restarts.push(restart);
-            }
+            let tokens = self.tokens_at(world, restart.server);
+            self.denials.forgotten.extend(tokens);
         }
     }
 
@@ -142,10 +99,12 @@ impl Judge {
         self.tokens_where(|_, key| !is_cluster || world.owner_of(world.keys[key].slot()) == server)
     }
 
-    /// The owner tokens of the guards and waits that are selected by their process and their key.
+    /// The owner tokens of the guards, waits and releases whose process and key are selected.
     fn tokens_where(&self, is_selected: impl Fn(usize, usize) -> bool) -> Vec<Arc<str>> {
         let guards = self.holders.values().filter(|it| is_selected(it.process, it.key));
         let waits = self.waits.values().filter(|it| is_selected(it.process, it.key));
-        guards.map(|it| it.guard.token()).chain(waits.map(|it| &it.token)).cloned().collect()
+        let releases = self.denials.releasing.iter().filter(|(_, it)| is_selected(it.0, it.1));
+        let tokens = guards.map(|it| it.guard.token()).chain(waits.map(|it| &it.token));
+        tokens.chain(releases.map(|(token, _)| token)).cloned().collect()
     }
 }

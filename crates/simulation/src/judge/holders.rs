@@ -127,6 +127,9 @@ impl Judge {
     pub(crate) fn on_release_start(&mut self, world: &World, process: usize, guard: &Guard) {
         let mut holders = self.holders.values();
         if let Some(holder) = holders.find(|it| it.guard.token() == guard.token()) {
+            if world.plan.has_denials() {
+                self.denials.releasing.insert(guard.token().clone(), (process, holder.key));
+            }
             self.add_allowance(world, holder.key, holder.acquired_at);
         }
         let is_taken = guard.loss(world.clock(process)) == Some(LossReason::TakenAway);
@@ -252,6 +255,7 @@ impl Judge {
     ) {
         world.note(|_| format!("p{process} has released {token}: {outcome:?}"));
         let is_released = self.released_tokens.contains(token.as_bytes());
+        self.denials.releasing.remove(token);
 
         let must_keep =
             self.keeps_lock(world, process, token) && !Self::is_release_excused(world, token);

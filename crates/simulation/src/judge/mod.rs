@@ -10,10 +10,13 @@
 //!   the deadline; `max_hold` ends every renewal.
 //! - **P5**: a wait ends within its block time and 4 s, or 15 s if messages may be delayed, which
 //!   is the cap of a call whose steps are answered. To these come the pauses of its process and,
-//!   with late executors, a second for each of eight turns (else one in all). A process begins at
-//!   most 7 connections within a second in which no new fault happens. While a lock is awaited or
+//!   with late executors, a second for each of eight turns (else one in all). The block time
+//!   begins anew after the wait at a young server, twice at most, and with the default wait after a
+//!   pause, for up to one horizon. A process begins at most
+//!   7 connections within a second in which no new fault happens. While a lock is awaited or
 //!   held, each server gets at most 20 requests and one more in each *interval*: the shortest lease
-//!   or `delay` requested for that lock, or `longest_lease`. A prover reads the primary's status at
+//!   or `delay` requested for that lock, or `longest_lease`. A young server gets four more in each
+//!   second. A prover reads the primary's status at
 //!   most 40 times for each failover, on average. In *vanishing*, today's scripts grant no lock to
 //!   a subscribed waiter later than 2.2 s and eight messages after its block time, by true time.
 //!   With P10, that bounds the wait behind a vanished host.
@@ -31,7 +34,7 @@
 //!   data, the same bounds hold for a first waiter that fits beside the holders (calm: as deadly),
 //!   and no script of a share leaves such a waiter in the queue, unless the clock was set back.
 //!   Without `acknowledged_by`, no pause begins at a server that has neither restarted nor failed
-//!   over, once it is 2 s older than a full pause.
+//!   over, unless it was young when the run began.
 //! - **P11**: no living waiter was before the one that gets a lock, and no dead one gets it. For
 //!   today's scripts, a waiter is dead once it is overdue. Not checked once a process was refused
 //!   the queue (NOPERM): then it polls.
@@ -103,8 +106,6 @@ pub(crate) enum ScheduledCheck {
     Audit { holder: u64 },
     /// Checks that a finished acquisition has released its lock.
     Orphan { key: usize, token: Arc<str>, from: Nanos },
-    /// Makes the judge look for absent holders, even if nothing else happens after a restart.
-    Excuses,
 }
 
 /// Watches a run and records the first promise that it breaks.
@@ -200,7 +201,6 @@ impl Judge {
             ScheduledCheck::Orphan { key, token, from } => {
                 self.check_orphan(world, key, &token, from);
             }
-            ScheduledCheck::Excuses => self.update_excuses(world),
         }
     }
 

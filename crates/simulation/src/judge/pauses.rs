@@ -1,10 +1,10 @@
 //! Checks that free locks meet no needless pause (P10): neither after a failover that was proved
 //! lossless, nor at a server that has neither restarted nor failed over.
 //!
-//! The second check applies without `acknowledged_by`, once the server is older than a full pause.
+//! The second check applies without `acknowledged_by`, to servers that were old when the run began.
 
 use super::Judge;
-use crate::time::{SECOND, ms, nanos};
+use crate::time::ms;
 use crate::world::World;
 use redismutex_testkit::Reply;
 
@@ -12,15 +12,13 @@ pub(crate) const NO_NEEDLESS_PAUSE: &str = "P10 (a proved failover costs no paus
 const NO_PAUSE_WITHOUT_CAUSE: &str = "P10 (only a restart or a failover causes a pause)";
 
 impl Judge {
-    /// Checks the servers that still run as they have begun. A client may take a first start for a
-    /// restart, but only while a lease could be left from before it. With `acknowledged_by`, the
-    /// first lock begins a pause whenever it comes.
+    /// Checks the servers that still run as they have begun. A young one records its wait, which a delayed
+    /// request can begin late. With `acknowledged_by`, the first lock begins a pause at any age.
     pub(super) fn check_causes_of_pauses(&mut self, world: &World) {
         let plan = &world.plan;
         for server in world.servers.iter().filter(|it| !it.may_pause && it.began_pause_at > 0) {
-            let old_from = nanos(plan.longest_pause()) * 102 / 100 + 2 * SECOND;
             let has_replicas = plan.acknowledged_by > 0 || plan.mixes_replicas();
-            if server.began_pause_at > old_from && !has_replicas && plan.without.is_none() {
+            if !plan.starts_young && !has_replicas && plan.without.is_none() {
                 let text = format!("server {} has begun a pause", server.number + 1);
                 self.report(world, NO_PAUSE_WITHOUT_CAUSE, &text);
             }

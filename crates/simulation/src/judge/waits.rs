@@ -20,6 +20,7 @@ pub(super) struct TrackedWait {
     pub(super) token: Arc<str>,
     begun: Nanos,
     block_time: Duration,
+    has_block_time: bool,
     expiry: Duration,
     /// The total pause time of the process when the wait began.
     paused: Nanos,
@@ -44,6 +45,9 @@ const FIRST_RETRY: Nanos = 500 * MILLISECOND;
 /// The engine keeps cleaning up after an acquisition for its lease plus this time.
 const AFTER_LEASE: Duration = Duration::from_millis(500);
 
+/// A call waits at this many young servers.
+const MOST_STARTS: u64 = 2;
+
 /// The limit of connection attempts per process and second, which protects a failing server.
 const MOST_DIALS: usize = 7;
 
@@ -57,6 +61,29 @@ fn longest_takeover(world: &World, ahead: u64) -> Nanos {
     let lease = nanos(world.plan.longest_expiry);
     // Cap `ahead`, because the dead waiters in front all belong to the one crashed process.
     FIRST_RETRY + stagger(ahead.min(4)) + lease / 100 + 8 * one_way(world)
+}
+
+impl TrackedWait {
+    /// For how long a server can be young for this call: a second more than its horizon, and two
+    /// for the rounding of the horizon and of the uptime.
+    fn youth(&self, world: &World) -> Nanos {
+        (nanos(world.plan.horizon(self.expiry)) + 3 * SECOND) * 102 / 100
+    }
+
+    /// How long after the call's start the last server that has started was old.
+    fn young_for(&self, world: &World) -> Nanos {
+        let last_start = world.servers.iter().filter_map(|it| it.started_at.get()).max();
+        let awaited = last_start.filter(|_| world.plan.fault_mix.forgets_grants());
+        awaited.map_or(0, |it| it.saturating_add(self.youth(world)).saturating_sub(self.begun))
+    }
+
+    /// The most time that may have passed before the block time last began anew.
+    fn uncounted(&self, world: &World) -> Nanos {
+        let round = nanos(self.block_time) + self.youth(world);
+        let is_paused = world.processes[self.process].told_of_pause_until > self.begun;
+        let of_pause = if is_paused && !self.has_block_time { round } else { 0 };
+        self.young_for(world).min(MOST_STARTS * round) + of_pause
+    }
 }
 
 impl Judge {
@@ -102,6 +129,7 @@ impl Judge {
             token: token.clone(),
             begun: world.now,
             block_time: settings.block_time,
+            has_block_time: settings.has_block_time,
             expiry: settings.expiry,
             paused: world.processes[process].paused,
             ahead: None,
@@ -137,6 +165,7 @@ impl Judge {
         self.check_free_time(world, None);
         let Some(wait) = self.waits.remove(&number) else { return };
         self.add_allowance(world, wait.key, wait.begun);
+        self.allow_looks(world, wait.young_for(world).min(world.now - wait.begun));
         // Subtract 1 %, because the clock of the process may be fast.
         let until = world.now + nanos(wait.expiry + AFTER_LEASE) / 100 * 99;
         self.ended.insert(wait.token.clone(), (wait.process, world.now, until));
@@ -144,7 +173,7 @@ impl Judge {
             return;
         }
         let paused = world.processes[wait.process].paused - wait.paused;
-        let allowed = nanos(wait.block_time) + paused;
+        let allowed = nanos(wait.block_time) + paused + wait.uncounted(world);
         let over = (world.now - wait.begun).saturating_sub(allowed);
         self.tally.longest_over = self.tally.longest_over.max(over);
         // Allow 1 % more, because the clock of the process may be slow.

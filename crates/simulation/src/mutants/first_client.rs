@@ -1,31 +1,102 @@
 //! Mistakes in the rules by which the first client of a restarted server notices that restart.
 
-use crate::mutant::{Mutant, source};
-use crate::plan::FaultMix::{Failovers, Quorum, Restarts, Slots};
+use crate::mutant::{Mutant, script, source};
+use crate::plan::FaultMix::{Failovers, Quorum, Restarts};
 
 const YOUNG: &str = "engine/failover_state/young.rs";
 const STATE: &str = "engine/failover_state/server_state.rs";
 
 pub(super) const MUTANTS: &[Mutant] = &[
     source(
-        "arrival: client does not wait at a young server",
+        "client does not wait at a young server",
         Restarts,
         YOUNG,
-        "self.left(now).map(YoungStep::Withhold)",
+        "left_until(until, now).map(YoungStep::Withhold)",
         "None",
+    ),
+    source(
+        "wait ignores the request's own lease",
+        Restarts,
+        "engine/failover_state/protection.rs",
+        "lease.clamp(self.least_horizon, self.longest.length)",
+        "self.least_horizon",
+    ),
+    source(
+        "wait counts against the block time",
+        Restarts,
+        "machine/acquire/block_time.rs",
+        "self.starts <= MOST_STARTS",
+        "false",
+    ),
+    source(
+        "every server counts as local",
+        Restarts,
+        YOUNG,
+        "facts.is_local || hosts == LocalHosts::Any",
+        "true",
+    ),
+    source(
+        "local server with data counts as empty",
+        Restarts,
+        YOUNG,
+        "facts.has_started_empty",
+        "true",
+    ),
+    source("local server is young for a whole lease", Restarts, YOUNG, "self.is_brief", "false"),
+    source(
+        "client does not record its wait",
+        Failovers,
+        YOUNG,
+        "self.protection.fails_over && is_awaited(&self.protection)",
+        "false",
+    ),
+    script(
+        "wait is not recorded",
+        Failovers,
+        "protocol/failover/young.lua",
+        "if end_us == 0 then return decided end",
+        "if true then return decided end",
+    ),
+    script(
+        "longer wait does not extend the recorded one",
+        Failovers,
+        "protocol/failover/young.lua",
+        "if asked_us > now_us then",
+        "if end_us == 0 and asked_us > now_us then",
+    ),
+    script(
+        "shorter wait cuts the recorded one",
+        Failovers,
+        "protocol/failover/young.lua",
+        "math.max(end_us, asked_us)",
+        "asked_us",
+    ),
+    script(
+        "recorded wait never becomes a full pause",
+        Failovers,
+        "protocol/failover/decide.lua",
+        "if is_young_wait(pause) then return is_recent_wait",
+        "if false then return is_recent_wait",
+    ),
+    script(
+        "old wait makes a young successor wait",
+        Failovers,
+        "protocol/failover/records.lua",
+        "if is_young_wait(pause) and not",
+        "if false and not",
     ),
     source(
         "arrival: voter grants while it is young",
         Quorum,
-        "engine/failover_state/protection.rs",
-        "always_pauses.then_some(YoungRule::ClientWaits)",
-        "None",
+        YOUNG,
+        "until <= self.read",
+        "until <= self.read || !protection.is_single",
     ),
     source(
         "denial: client does not wait without a pause",
         Restarts,
         YOUNG,
-        "has_fallen_back || youth.lacks_history",
+        "request.has_fallen_back || self.lacks_history",
         "false",
     ),
     source(
@@ -39,13 +110,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "client does not look when the server is old",
         Restarts,
         YOUNG,
-        "looked < self.until",
+        "looked < until",
         "false",
     ),
     source(
         "arrival: pristine record ends the wait",
         Quorum,
-        YOUNG,
+        "protocol/failover/record.rs",
         "state != EraState::Pristine",
         "true",
     ),
@@ -75,41 +146,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
         Failovers,
         "engine/holding/restart_check.rs",
         "route.longest_lease().is_none()",
-        "servers.inbox().restart.get().is_none()",
-    ),
-    source(
-        "arrival: quorum's holder does not return",
-        Quorum,
-        "engine/acquire/round.rs",
-        "servers.inbox().restart.get().is_none()",
-        "false",
-    ),
-    source(
-        "arrival: outage counts for one node only",
-        Slots,
-        "engine/failover_state/eras.rs",
-        "self.shared.outages.since(expected_since)",
-        "None",
-    ),
-    source(
-        "arrival: node at a new address counts as a new shard",
-        Slots,
-        "engine/transport/route/cluster.rs",
-        "owner.eras()?.down_since()",
-        "owner.eras().and(None::<Instant>)",
-    ),
-    source(
-        "arrival: any outage counts as a first start",
-        Restarts,
-        STATE,
-        "since.until(now) < BRIEF_OUTAGE",
-        "true",
-    ),
-    source(
-        "first start counts as a restart",
-        Restarts,
-        "engine/failover_state/eras.rs",
-        "self.server.has_brief_outage(now)",
-        "false",
+        "!route.nodes().iter().any(|node| node.eras().is_some_and(|it| it.protection.is_single))",
     ),
 ];

@@ -14,9 +14,9 @@ pub(crate) mod matrix;
 mod overload;
 mod pause;
 mod recovery;
+mod restarts;
 mod scripts;
 mod shares;
-mod short_pause;
 
 use crate::mutant::{InjectedBug, Mutant, world};
 use crate::plan::FaultMix::{External, Failovers, Late, Restarts, Rough};
@@ -44,7 +44,7 @@ pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
         confirmation::MUTANTS,
         flights::MUTANTS,
         fills::MUTANTS,
-        short_pause::MUTANTS,
+        restarts::MUTANTS,
         first_client::MUTANTS,
         recovery::MUTANTS,
         overload::MUTANTS,

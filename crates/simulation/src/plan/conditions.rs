@@ -3,7 +3,7 @@
 //!
 //! Random runs keep the conditions of P15 and P16, and those for skipping the pause, except the
 //! ones that only the judge knows (`judge/excuses.rs`). `every_condition_of_failovers_is_necessary`
-//! drops fifteen of the seventeen, one at a time, and shows two valid guards each time. It leaves
+//! drops fourteen of the sixteen, one at a time, and shows two valid guards each time. It leaves
 //! out two whose removal rarely has an effect: that a former primary syncs before it is promoted,
 //! and that a paused server gives no slot away.
 
@@ -26,8 +26,6 @@ pub enum Condition {
     /// A former primary, or a replica that stayed with it, syncs with the new primary before it is
     /// promoted. Otherwise a live holder may be told that its lock was taken, although it was not.
     FormerPrimaryHasSynced,
-    /// After a server loses all data, the first client to connect remembers its old replication id.
-    SomebodyRemembers,
     /// A cluster node that may have forgotten grants migrates no slot until they have expired.
     PauseOverBeforeMove,
     /// Clients may run INFO.
@@ -48,28 +46,25 @@ pub enum Condition {
     /// A promoted server keeps its backlog, and so its previous replication id, until a client has
     /// started the pause or the longest lease is over.
     LastingBacklog,
-    /// If a single server restarts with older data, and clients have no `longest_lease`, a holder
-    /// can reach it during the short pause.
+    /// If a local server restarts without data, a holder reaches it while it is young.
     HolderReturns,
 }
 
 impl Condition {
     /// The conditions whose removal breaks mutual exclusion within a few runs.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 9] = [
         Self::Pause,
         Self::LongestLease,
         Self::NoForeignClients,
         Self::EvenClocks,
         Self::SteadyClock,
         Self::FormerPrimaryIsLeft,
-        Self::SomebodyRemembers,
         Self::Info,
         Self::NoSnapshot,
         Self::NoEviction,
     ];
 
-    /// The conditions under which a failover pause may be skipped or short. A scene shows the need
-    /// of each.
+    /// The conditions under which a failover pause may be skipped. A scene shows the need of each.
     pub const OF_SCENES: [Self; 5] = [
         Self::ClocksAgree,
         Self::PromotedFirst,

@@ -114,10 +114,7 @@ impl World {
             client.last_reply = now;
         }
         match down {
-            Downstream::Refused => {
-                self.note_found_down(wire);
-                self.close(wire, "the server refused it");
-            }
+            Downstream::Refused => self.close(wire, "the server refused it"),
             Downstream::Closed => self.close(wire, "the server closed it"),
             Downstream::Subscribed(channel) => {
                 client.channels.push(channel);
@@ -144,14 +141,13 @@ impl World {
 
     /// Ends the handshake, unless the connection has closed meanwhile.
     pub(crate) fn open(&mut self, wire: usize) {
-        let (process, server) = (self.wires[wire].process, self.wires[wire].server);
+        let process = self.wires[wire].process;
         let client = &mut self.wires[wire].client;
         if client.phase != ConnectionPhase::Handshake {
             return;
         }
         client.phase = ConnectionPhase::Open;
         let it = &mut self.processes[process];
-        it.known_servers.insert(server);
         if client.lane == Lane::Callers {
             // Allow one second, the longest backoff, for every waiter to retry.
             let before = if it.reachable_since == Nanos::MAX { 0 } else { it.reachable_since };

@@ -64,7 +64,7 @@ impl World {
     fn note_wait(&mut self, wire: usize) {
         let (process, server) = (self.wires[wire].process, self.wires[wire].server);
         let wait = (nanos(self.plan.longest_pause()) + 2 * SECOND) * 101 / 100;
-        let end = self.servers[server].started_at.get() + wait;
+        let end = self.servers[server].started_at.get().map_or(0, |started| started + wait);
         let it = &mut self.processes[process];
         it.told_of_pause_until = it.told_of_pause_until.max(end);
     }

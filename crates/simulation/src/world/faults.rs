@@ -115,9 +115,6 @@ impl World {
         self.server().set_started(started.map_or(self.now, |until| until.max(self.now)));
         self.begin_without_data();
         self.pause_some();
-        if self.plan.lacks(Condition::SomebodyRemembers) {
-            self.schedule(self.now, Event::Spawn);
-        }
     }
 
     /// Pauses about half of the processes, so that they notice a change of the server late.
@@ -140,9 +137,7 @@ impl World {
         let (by, other) = (self.random_time(100, 5_000), (self.primary + 1) % self.servers.len());
         match self.plan.without {
             Some(Condition::SteadyClock) => self.server_mut().clock.start += by,
-            Some(Condition::LongestLease | Condition::SomebodyRemembers) => {
-                self.lose_data_while_paused();
-            }
+            Some(Condition::LongestLease) => self.lose_data_while_paused(),
             Some(Condition::NoSnapshot) => {
                 self.server().machine.copy_data(&self.servers[other].machine);
             }

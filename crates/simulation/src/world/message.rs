@@ -2,7 +2,7 @@
 
 use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::plain::RawCommand;
-use redismutex_core::protocol::{Effect, Fault, Request, Script, Value};
+use redismutex_core::protocol::{Fault, Request, Script, Value};
 use redismutex_testkit::Reply;
 use std::sync::Arc;
 
@@ -52,17 +52,6 @@ impl Call {
 
     pub(crate) fn is_get(&self) -> bool {
         matches!(self, Self::Command(argv) if argv[0] == b"GET")
-    }
-
-    /// Whether this is a request for a lock or a longer lease, or the check that precedes one.
-    pub(crate) fn asks_for_lease(&self) -> bool {
-        match self {
-            Self::Script { request, .. } => {
-                matches!(request.effect(), Effect::Takes | Effect::Lengthens | Effect::Replaces)
-            }
-            Self::Command(argv) => argv.get(1).is_some_and(|it| it.starts_with(b"-- check_era")),
-            Self::CompareAndDelete { .. } => false,
-        }
     }
 
     /// Whether this is a plain INFO, which only the proof of a failover sends.

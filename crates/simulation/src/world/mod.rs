@@ -156,6 +156,7 @@ pub(crate) struct World {
     pub(crate) timers: HashMap<u64, TimerAction>,
     event_queue: EventQueue<Event>,
     last_number: Cell<u64>,
+    last_token: Cell<u64>,
     /// The sequence number of the current event.
     current: u64,
 }
@@ -203,6 +204,7 @@ impl World {
             timers: HashMap::new(),
             event_queue: EventQueue::default(),
             last_number: Cell::new(0),
+            last_token: Cell::new(0),
             current: 0,
             plan,
         }
@@ -212,6 +214,13 @@ impl World {
     pub(crate) fn unique(&self) -> u64 {
         self.last_number.set(self.last_number.get() + 1);
         self.last_number.get()
+    }
+
+    /// Returns a new owner token. A waiter's jitter comes from its token, so tokens are numbered
+    /// apart from events: one more message must not change who wins a race.
+    pub(crate) fn new_token(&self, prefix: &str) -> String {
+        self.last_token.set(self.last_token.get() + 1);
+        format!("{prefix}{}", self.last_token.get())
     }
 
     /// Returns a new replication id or `run_id`.

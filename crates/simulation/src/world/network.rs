@@ -48,6 +48,8 @@ pub(crate) struct TcpConnection {
     /// The subscriptions, as the server sees them.
     pub(crate) channels: Vec<Arc<str>>,
     pub(crate) waits: Option<BlockedWait>,
+    /// When a request of this connection last changed the server's data.
+    pub(crate) written_at: Nanos,
     pub(crate) client: ClientEnd,
 }
 
@@ -75,6 +77,7 @@ impl World {
             is_served,
             channels,
             waits,
+            written_at: 0,
             client,
         });
         let wire = self.wires.len() - 1;
@@ -92,7 +95,7 @@ impl World {
 
     /// Sends a message to the server, after a local delay of `lag`.
     pub(crate) fn send_up(&mut self, wire: usize, up: Upstream, lag: Nanos) {
-        let delay = self.latency() + lag + self.processes[self.wires[wire].process].request_delay;
+        let delay = self.latency() + lag;
         let when = self.wires[wire].up.arrival(self.now, delay);
         self.schedule(when, Event::ToServer { wire, up, landed: false });
     }
@@ -109,19 +112,6 @@ impl World {
 
     pub(crate) fn is_lost_down(&self, wire: usize) -> bool {
         self.wires[wire].down.dead_from <= self.now
-    }
-
-    /// Whether a fault keeps `process` from using the primary right now, or from learning that a
-    /// connection to it has ended.
-    pub(crate) fn is_disturbed(&self, process: usize) -> bool {
-        let is_stuck = |pipe: &Pipe| self.now < pipe.stalled_until || pipe.dead_from <= self.now;
-        let (it, server) = (&self.processes[process], self.server());
-        self.now < it.paused_until.max(it.offline_until).max(server.paused_until)
-            || server.is_cut_off_from(process, self.now).is_some()
-            || self
-                .wires_of(process)
-                .into_iter()
-                .any(|wire| is_stuck(&self.wires[wire].up) || is_stuck(&self.wires[wire].down))
     }
 
     /// Breaks a connection. Messages in flight may or may not arrive. Each side notices the break
@@ -184,6 +174,9 @@ impl World {
     /// Draws the delay between a client reading its clock and writing a request. The delay is tiny,
     /// unless the thread is preempted.
     pub(crate) fn lag(&mut self) -> Nanos {
+        if self.plan.has_fixed_latency {
+            return 0;
+        }
         let is_long = self.plan.late_turns > 0.0 && self.rng.chance(0.005);
         self.rng.number() % if is_long { SECOND } else { MILLISECOND / 10 }
     }

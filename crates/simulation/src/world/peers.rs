@@ -25,7 +25,7 @@ impl World {
     /// Occasionally takes a snapshot, which models a save to disk or a replica's sync.
     pub(crate) fn save_sometimes(&mut self, server: usize) {
         let chance = if self.plan.has_sole_witnesses() { 0.8 } else { 0.1 };
-        if self.plan.peers > 0 && self.rng.chance(chance) {
+        if self.plan.peers > 0 && !self.plan.has_fixed_latency && self.rng.chance(chance) {
             let it = &self.servers[server];
             if let Some(disk) = &it.disk {
                 disk.copy_data(&it.machine);
@@ -167,6 +167,7 @@ impl World {
             (SurvivingData::OldData, Some(disk)) => server.load_snapshot(disk),
             _ => server.machine.lose_data(),
         }
+        server.machine.count_keys_as_loaded();
     }
 
     /// Keeps the slots of a node that may have forgotten grants (`Condition::PauseOverBeforeMove`).

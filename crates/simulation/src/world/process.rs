@@ -5,7 +5,7 @@ use crate::world::{Event, World};
 use redismutex_core::Instant;
 use redismutex_core::engine::{Inbox, Lane};
 use redismutex_core::protocol::failover::confirmation::SentinelReading;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::Waker;
@@ -23,8 +23,6 @@ pub(crate) struct Process {
     pub(crate) offline_until: Nanos,
     /// In this time, a proxy accepts new connections and never answers them.
     pub(crate) hangs: Range<Nanos>,
-    /// How much longer its requests take than its replies, as when they queue at a busy server.
-    pub(crate) request_delay: Nanos,
     /// The total time spent paused.
     pub(crate) paused: Nanos,
     /// The time from which the process can expect replies again.
@@ -35,8 +33,6 @@ pub(crate) struct Process {
     pub(crate) known: SentinelView,
     /// Whether the process relies on a primary without confirming it.
     pub(crate) skips_confirmation: bool,
-    /// The servers with which the process has completed a handshake.
-    pub(crate) known_servers: BTreeSet<usize>,
     /// The connections that it had when a server last denied it a command or a key.
     pub(crate) denied_wires: Vec<usize>,
 }

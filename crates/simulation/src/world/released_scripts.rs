@@ -57,6 +57,13 @@ impl ReleasedScripts {
             _ => "restore.lua",
         };
         let script = self.load(machine, name, false);
+        if let ([common @ .., single, _, only_if_recorded], "check_era.lua") = (args, name)
+            && single == b"single"
+        {
+            // As a released client that accepts no short pause.
+            let args = [common, &[b"whole".into(), only_if_recorded.clone()]].concat();
+            return Some(machine.run(script, keys, &args));
+        }
         Some(machine.run(script, keys, args))
     }
 

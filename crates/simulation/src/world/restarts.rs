@@ -1,15 +1,10 @@
-//! Restarts of a server, and the record of who came first afterwards.
-//!
-//! The world lets every client connect in any order. The judge reads this record to find out
-//! whether the conditions of P15 were met.
+//! Restarts of a server.
 
 use crate::time::Nanos;
 use crate::world::World;
 use crate::world::faults::SILENCE;
-use crate::world::message::{Call, Downstream};
-use crate::world::peers::is_era;
+use crate::world::message::Downstream;
 use crate::world::server::Refusal;
-use std::collections::BTreeSet;
 
 /// The data that survives a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,23 +24,10 @@ pub(crate) struct Downtime {
     pub(crate) loading: Nanos,
 }
 
-/// A restart of a primary, and the clients that have come since.
+/// A restart of a primary.
 pub(crate) struct Restart {
     pub(crate) server: usize,
-    /// When the new process accepts connections.
-    pub(crate) started_at: Nanos,
-    /// When it has loaded its data.
-    pub(crate) ready_at: Nanos,
     pub(crate) kept: SurvivingData,
-    pub(crate) has_data: bool,
-    /// Whether its data has an era record, by which a new client can notice the restart.
-    pub(crate) has_record: bool,
-    /// The processes that knew the server before, or have found it down or loading.
-    informed: BTreeSet<usize>,
-    /// Whether one of them has asked the server for a lease.
-    pub(crate) is_noticed: bool,
-    /// Whether another process has connected before that.
-    pub(crate) has_newcomer: bool,
 }
 
 impl World {
@@ -78,6 +60,7 @@ impl World {
         server.down_until = started;
         server.refuses = (started < ready).then_some((Refusal::LOADING, ready));
         server.set_started(started);
+        server.machine.count_keys_as_loaded();
         server.reachable_since = server.reachable_since.max(ready + SILENCE);
         for process in &mut self.processes {
             process.reachable_since = Nanos::MAX;
@@ -93,58 +76,9 @@ impl World {
         }
     }
 
-    /// Begins the record of a restart of the primary, which has its new data by now.
+    /// Records a restart of the primary, which has its new data by now.
     pub(crate) fn record_restart(&mut self, kept: SurvivingData) {
-        let server = self.server();
-        let processes = 0..self.processes.len();
-        let restart = Restart {
-            server: self.primary,
-            started_at: server.down_until.max(self.now),
-            ready_at: server.ready_at().max(self.now),
-            kept,
-            has_data: server.machine.count_keys_as_loaded(),
-            has_record: server.machine.keys().iter().any(|key| is_era(key)),
-            informed: processes.filter(|it| self.knows_server(*it, self.primary)).collect(),
-            is_noticed: false,
-            has_newcomer: false,
-        };
-        self.restarts.push(restart);
-    }
-
-    /// Whether a process has ever completed a handshake with `server`.
-    pub(crate) fn knows_server(&self, process: usize, server: usize) -> bool {
-        let known = &self.processes[process].known_servers;
-        match self.plan.peers {
-            // Clients take all primaries of a replicated service for one server.
-            0 => !known.is_empty(),
-            _ => known.contains(&server),
-        }
-    }
-
-    /// Notes that the process of `wire` has learnt of the refusal of that connection.
-    pub(crate) fn note_found_down(&mut self, wire: usize) {
-        let process = self.wires[wire].process;
-        if let Some(restart) = self.last_restart_at(wire) {
-            restart.informed.insert(process);
-        }
-    }
-
-    /// Notes a request that has reached a server.
-    pub(crate) fn note_arrival(&mut self, wire: usize, call: &Call) {
-        let (process, now) = (self.wires[wire].process, self.now);
-        let Some(restart) = self.last_restart_at(wire).filter(|it| !it.is_noticed) else { return };
-        if now < restart.ready_at {
-            // Of the handshake's commands, only GET is answered with LOADING.
-            restart.informed.extend(call.is_get().then_some(process));
-        } else if !restart.informed.contains(&process) {
-            restart.has_newcomer = true;
-        } else if call.asks_for_lease() {
-            restart.is_noticed = true;
-        }
-    }
-
-    fn last_restart_at(&mut self, wire: usize) -> Option<&mut Restart> {
-        let server = self.wires[wire].server;
-        self.restarts.iter_mut().rfind(|it| it.server == server)
+        self.server().machine.count_keys_as_loaded();
+        self.restarts.push(Restart { server: self.primary, kept });
     }
 }

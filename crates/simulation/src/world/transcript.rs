@@ -110,9 +110,6 @@ fn outcome_of(name: &str, reply: &Reply) -> String {
         },
         "check_era" => match EraReport::parse(&value) {
             Some(EraReport { left, .. }) if left.is_zero() => "no pause".to_owned(),
-            Some(EraReport { left, whole_left: Some(_), .. }) => {
-                format!("short pause, {} left", seconds(left))
-            }
             Some(EraReport { left, .. }) => format!("pause, {} left", seconds(left)),
             None => "no report".to_owned(),
         },

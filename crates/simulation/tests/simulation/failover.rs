@@ -33,10 +33,11 @@ fn simulated_restarts_keep_locks_exclusive_and_alive() {
 }
 
 #[test]
-fn simulated_short_pauses_keep_the_locks_of_holders_that_can_return() {
+fn simulated_restarts_need_no_excuse_with_default_settings() {
     let has_defaults = |seed: &u64| Plan::of(*seed).under(FaultMix::Restarts).has_defaults();
     let all = sound(FaultMix::Restarts, (0..).filter(has_defaults).take(24));
-    assert!(all.short_pauses > 10 && all.acquisitions > 500, "{all:?}");
+    assert!(all.restarts > 50 && all.acquisitions > 500, "{all:?}");
+    assert_eq!(all.excused_overlaps, 0);
     assert!(all.released_scripts > 10, "{all:?}");
 }
 
@@ -66,6 +67,14 @@ fn simulated_new_clients_with_always_pause_need_no_excuse() {
     }
     assert!(all.restarts > 50 && all.acquisitions > 200, "{all:?}");
     assert_eq!(all.excused_overlaps, 0);
+}
+
+#[test]
+fn simulated_first_starts_keep_every_promise() {
+    for weather in [FaultMix::Restarts, FaultMix::Failovers, FaultMix::Slots, FaultMix::Quorum] {
+        let all = sound(weather, (0..).filter(|seed| Plan::of(*seed).starts_young()).take(4));
+        assert!(all.acquisitions > 10, "{weather:?}: {all:?}");
+    }
 }
 
 #[test]

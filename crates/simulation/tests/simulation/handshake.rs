@@ -8,6 +8,7 @@ use redismutex_core::{ConnectionId, Instant};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 /// A promoted server without an era record, which answers `command` with `error`.
 struct Refusing {
@@ -37,7 +38,8 @@ impl Refusing {
             takes_messages: false,
             is_repeated: false,
             dates_promotion: true,
-            checks_load: false,
+            is_first: false,
+            young_for: Duration::ZERO,
             gate: redismutex_core::protocol::Gate::Off,
             release_probe: None,
         };

@@ -51,12 +51,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             reserved_bytes: None,
         },
         Command::Renew { token: token(), expiry },
-        Command::Extend {
-            token: token(),
-            expiry: expiry / 2,
-            seen_end: None,
-            fence: None,
-        },
+        Command::Extend { token: token(), expiry: expiry / 2, seen_end: None, fence: None },
         Command::OnceBegin {
             token: token(),
             label: label(),
@@ -126,12 +121,7 @@ fn requests_of_shares_get_the_same_replies_as_in_lua_5_1() {
         (renew, Some(Script::ShareOnly)),
         (release.clone(), Some(Script::ShareOnly)),
         (
-            Command::Extend {
-                token: token("a"),
-                expiry: expiry / 2,
-                seen_end: None,
-                fence: None,
-            },
+            Command::Extend { token: token("a"), expiry: expiry / 2, seen_end: None, fence: None },
             None,
         ),
         (Command::Inspect { most: 10, caller: None }, None),

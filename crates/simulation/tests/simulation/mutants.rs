@@ -87,6 +87,13 @@ fn server_that_may_have_forgotten_grants_takes_the_right_steps() {
         "former holder restores a run",
         "restored run replaces a later one",
         "restored run replaces a success",
+        "server that ran beside the old one pauses from its start",
+        "pause does not outlast the move of an address",
+        "wait is not recorded",
+        "old wait makes a young successor wait",
+        "longer wait does not extend the recorded one",
+        "shorter wait cuts the recorded one",
+        "recorded wait never becomes a full pause",
     ];
     for name in seldom_met {
         assert!(!wrong_steps(mutant(name)).is_empty(), "`{name}` shows in no step");

@@ -221,12 +221,7 @@ fn demoted_server_tells_nobody_that_the_lock_is_theirs() {
     for command in [
         acquire(expiry),
         Command::Renew { token: token.clone(), expiry },
-        Command::Extend {
-            token: token.clone(),
-            expiry,
-            seen_end: None,
-            fence: None,
-        },
+        Command::Extend { token: token.clone(), expiry, seen_end: None, fence: None },
         Command::Release {
             token: token.clone(),
             entry: None,
@@ -271,12 +266,7 @@ fn demoted_server_tells_nobody_that_a_share_is_theirs() {
             acquire(None),
             acquire(Some(token.clone())),
             Command::Renew { token: token.clone(), expiry },
-            Command::Extend {
-                token: token.clone(),
-                expiry,
-                seen_end: None,
-                fence: None,
-            },
+            Command::Extend { token: token.clone(), expiry, seen_end: None, fence: None },
             Command::Release {
                 token: token.clone(),
                 entry: None,

@@ -170,6 +170,11 @@ impl SimulatedServer {
         self.state.borrow().replication.clone()
     }
 
+    /// The replication offset, which each write raises.
+    pub fn offset(&self) -> u64 {
+        self.state.borrow().replication.offset
+    }
+
     /// Changes the replication state in place.
     pub fn change_replication(&self, change: impl FnOnce(&mut Replication)) {
         change(&mut self.state.borrow_mut().replication);
@@ -203,11 +208,10 @@ impl SimulatedServer {
         self.state.borrow_mut().started_us = us;
     }
 
-    /// Makes `INFO` report the present keys as loaded at the start. Returns whether there are any.
-    pub fn count_keys_as_loaded(&self) -> bool {
+    /// Makes `INFO` report the present keys as loaded at the start.
+    pub fn count_keys_as_loaded(&self) {
         let count = self.keys().len();
         self.state.borrow_mut().loaded_keys = count;
-        count > 0
     }
 
     /// Transfers the selected keys to `other`, with their remaining TTLs.

@@ -118,7 +118,7 @@ impl World {
             server.machine.set_replication(Replication { has_backlog: true, ..promoted });
         }
         if matches!(event, Event::Failover | Event::Failback) {
-            server.set_started(0);
+            server.set_started_long_ago();
         }
     }
 

@@ -1,5 +1,4 @@
-//! The cells with two holders among those that only the long run plays, most of which are pairs of
-//! events. A line for each would be too much to commit.
+//! The cells with two holders among those that only the long run plays.
 
 use super::cell::{Cell, Holder, HolderState, Rival};
 use super::{Holders, PlayedCell};

@@ -133,8 +133,12 @@ impl Worker {
 
     /// Tries the held lock. After any other answer than "busy", optional work would run beside it.
     async fn must_find_busy(&self, token: &str) {
-        let settings =
-            Settings { block_time: Duration::ZERO, expiry: LONGEST, ..Settings::default() };
+        let settings = Settings {
+            block_time: Duration::ZERO,
+            has_block_time: true,
+            expiry: LONGEST,
+            ..Settings::default()
+        };
         let env = &self.env;
         let error = self.waits_for(0, token, &settings).await.err();
         if !matches!(error, Some(AcquireError::Busy { .. })) {

@@ -52,7 +52,7 @@ pub(crate) fn play_without(condition: Condition) -> Option<Outcome> {
         Condition::PromotedFirst => play(plan, is_demoted_first_uncounted),
         Condition::OneHeir => play(plan, |it| has_two_heirs(it, false)),
         Condition::LastingBacklog => play(plan, |it| returns(it, World::free_backlog)),
-        Condition::HolderReturns => super::short_pauses::play_frozen_holder(),
+        Condition::HolderReturns => super::starts::play_frozen_local_holder(),
         _ => return None,
     })
 }

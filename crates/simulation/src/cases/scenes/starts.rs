@@ -1,16 +1,16 @@
-//! Scenes at a single server that has just started or failed back, for the rules that no cell of
-//! the table of arrivals can show.
+//! Scenes at a server that has just started or failed back.
 
-use super::both;
-use super::short_pauses::{self, KEY, LEASE, OTHER, finish};
+use super::restarts::{self, FROZEN, KEY, LEASE, OTHER, finish};
+use super::{both, quiet_plan};
 use crate::clients::env::pause;
 use crate::clients::worker::Worker;
 use crate::judge::NO_NEEDLESS_PAUSE;
 use crate::mutant::Mutant;
-use crate::plan::{Fleet, Plan};
+use crate::plan::{FaultMix, Fleet, Plan};
 use crate::run::{Outcome, play};
-use crate::time::{MILLISECOND, Nanos, SECOND, ms};
+use crate::time::{MILLISECOND, Nanos, SECOND, ms, nanos};
 use crate::world::World;
+use crate::world::restarts::SurvivingData::{All, Nothing, OldData};
 use crate::world::restarts::{Downtime, SurvivingData};
 use std::future::poll_fn;
 use std::pin::pin;
@@ -19,22 +19,52 @@ use std::time::Duration;
 
 /// After this time, a server is old for every client.
 const AGEING: Duration = ms(70_000);
+/// The lease of a call that asks for more than its mutex's `expiry`.
+const LONG_LEASE: Duration = ms(38_000);
 /// The process of the second worker.
 const RIVAL: usize = 1;
 const NO_DOWNTIME: Downtime = Downtime { outage: 0, loading: 0 };
 
 /// Runs each scene, and returns a description of the bug that it looks for, and its outcome.
 pub(super) fn play_all(mutant: Option<&'static Mutant>) -> Vec<(&'static str, Outcome)> {
-    let plan = |fleet| Plan { fleet, has_fixed_latency: true, ..short_pauses::plan(mutant) };
+    let plan = |fleet| Plan { fleet, has_fixed_latency: true, ..restarts::plan(mutant) };
     let declared = Fleet::default();
     let defaults = Fleet { has_defaults: true, ..declared };
     let always = Fleet { always_pauses: true, ..declared };
     let mixed = Fleet { has_defaults: true, strict_process: Some(RIVAL), ..always };
+    let local = Plan { has_local_servers: true, ..plan(defaults) };
+    let starts = |plan, youth| play(plan, |it| starts_with_its_server(it, youth));
+    let comes = |plan, kept, lease| play(plan, |it| new_client_comes(it, kept, lease));
     vec![
-        ("a first start causes a full pause", play(plan(defaults), starts_with_its_server)),
+        ("a try fails or lingers at a first start", starts(plan(defaults), LEASE + ms(1_000))),
+        ("a try fails or lingers at a local start", starts(local.clone(), ms(3_000))),
+        ("a young server grants", comes(plan(defaults), Nothing, LEASE)),
+        ("a young server grants a longer lease early", comes(plan(defaults), Nothing, LONG_LEASE)),
+        ("a local server with old data grants early", comes(local, OldData, LEASE)),
         ("a restored lock is handed on late", play(plan(always), hands_on_a_restored_lock)),
         ("a late client misses a longer pause", play(plan(mixed), returns_after_the_wait)),
         ("a late reply hides a failback", play(plan(declared), reads_a_reply_after_a_failback)),
+    ]
+}
+
+/// Shows the need of `Condition::HolderReturns`.
+pub(super) fn play_frozen_local_holder() -> Outcome {
+    let plan = Plan { has_local_servers: true, ..restarts::plan(None) };
+    play(plan, |it| new_client_comes(it, Nothing, LEASE))
+}
+
+/// As [`play_all`], but with Sentinel.
+pub(super) fn play_failovers(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 2] {
+    let plan = Plan {
+        keys: 2,
+        longest_expiry: LEASE,
+        has_fixed_latency: true,
+        ..quiet_plan(FaultMix::Failovers, mutant)
+    };
+    let young = Plan { starts_young: true, ..plan.clone() };
+    [
+        ("a planned failover escapes the wait", play(plan, fails_over_in_the_wait)),
+        ("a rolling restart repeats the first wait", play(young, rolls_long_after_the_wait)),
     ]
 }
 
@@ -57,11 +87,70 @@ impl Worker {
     }
 }
 
-/// A client with the default settings finds its new server down for a moment.
-async fn starts_with_its_server(workers: [Worker; 3]) {
+/// A client finds its new server down for a moment, and tries a lock.
+async fn starts_with_its_server(workers: [Worker; 3], youth: Duration) {
     let client = &workers[0];
-    client.with(|world| world.restart_after_outage(SurvivingData::Nothing, 200 * MILLISECOND));
-    client.must_get_within(ms(6_000)).await;
+    client.with(|world| world.restart_after_outage(Nothing, 200 * MILLISECOND));
+    client.must_get_a_free_lock().await;
+    // The client needs up to a second to reconnect, and the uptime is in whole seconds.
+    if client.with(|world| world.now) > nanos(youth) + 2 * SECOND {
+        let text = format!("a try took longer than {youth:?}");
+        client.env.judge(|judge, world| judge.report(world, NO_NEEDLESS_PAUSE, &text));
+    }
+    finish(&workers, None).await;
+}
+
+/// A restart loses the lock of a frozen holder, and a new client wants it for the same `lease`.
+async fn new_client_comes(workers: [Worker; 3], kept: SurvivingData, lease: Duration) {
+    let [holder, new, _] = &workers;
+    holder.must_get_a_free_lock().await;
+    let file = holder.with(|world| world.snapshot());
+    let held = holder.takes(KEY, lease, Duration::ZERO).await;
+    holder.with(|world| {
+        world.server_mut().disk = Some(file);
+        world.pause_for(holder.env.process, FROZEN);
+        world.restart_after_outage(kept, 0);
+    });
+    new.releases(new.takes(KEY, lease, Duration::ZERO).await).await;
+    finish(&workers, held).await;
+}
+
+/// A primary restarts empty under a frozen holder. While a new client waits there, a replica that
+/// has run for long takes over, and loses no write.
+async fn fails_over_in_the_wait(workers: [Worker; 3]) {
+    let [holder, new, _] = &workers;
+    let held = holder.takes(KEY, LEASE, Duration::ZERO).await;
+    holder.with(|world| {
+        world.pause_for(holder.env.process, FROZEN);
+        world.close_connections(world.primary);
+        world.restart_after(NO_DOWNTIME);
+        world.begin_without_data();
+    });
+    let fails_over = async {
+        pause(&new.env, ms(6_000)).await;
+        new.with(|world| world.switch_over(1));
+    };
+    let (taken, ()) = both(new.takes(KEY, LEASE, ms(5_000)), fails_over).await;
+    new.releases(taken).await;
+    finish(&workers, held).await;
+}
+
+/// Minutes after a service's first start, a replica that has just restarted takes over.
+async fn rolls_long_after_the_wait(workers: [Worker; 3]) {
+    let [old, new, _] = &workers;
+    old.must_get_a_free_lock().await;
+    pause(&old.env, AGEING * 2).await;
+    old.with(|world| {
+        world.servers[1].set_started(world.now);
+        world.switch_over(1);
+    });
+    pause(&old.env, ms(1_000)).await;
+    let began = new.with(|world| world.now);
+    new.must_get_within(ms(2_000)).await;
+    if new.with(|world| world.now) > began + 2 * SECOND {
+        let text = "a client has waited at a successor that has lost nothing";
+        new.env.judge(|judge, world| judge.report(world, NO_NEEDLESS_PAUSE, text));
+    }
     finish(&workers, None).await;
 }
 
@@ -69,10 +158,9 @@ async fn starts_with_its_server(workers: [Worker; 3]) {
 /// it, long before the server is old.
 async fn hands_on_a_restored_lock(workers: [Worker; 3]) {
     let [holder, rival, _] = &workers;
-    pause(&holder.env, AGEING).await;
     let held = holder.acquires_for(LEASE, "holder", LEASE).await;
     holder.with(|world| {
-        world.restart_after_outage(SurvivingData::Nothing, 0);
+        world.restart_after_outage(Nothing, 0);
         world.pause_for(holder.env.process, 2 * SECOND);
     });
     let releases = async {
@@ -87,10 +175,9 @@ async fn hands_on_a_restored_lock(workers: [Worker; 3]) {
 /// client's `longest_lease`. It tries again when it takes the server for old.
 async fn returns_after_the_wait(workers: [Worker; 3]) {
     let [holder, rival, _] = &workers;
-    pause(&holder.env, AGEING).await;
     let held = holder.takes(KEY, LEASE * 2, LEASE).await;
     holder.with(|world| {
-        world.restart_after_outage(SurvivingData::Nothing, 0);
+        world.restart_after_outage(Nothing, 0);
         world.pause_for(holder.env.process, 2 * SECOND);
     });
     for _ in 0..2 {
@@ -104,9 +191,8 @@ async fn returns_after_the_wait(workers: [Worker; 3]) {
 /// reads the answer only after another connection has shown a failback, which has lost a grant.
 async fn reads_a_reply_after_a_failback(workers: [Worker; 3]) {
     let [holder, rival, _] = &workers;
-    pause(&holder.env, AGEING).await;
     rival.releases(rival.takes(OTHER, LEASE, LEASE).await).await;
-    rival.with(|world| world.restart_after_outage(SurvivingData::All, 0));
+    rival.with(|world| world.restart_after_outage(All, 0));
     pause(&holder.env, AGEING).await;
     drop(rival.servers.connect().await);
 

@@ -1,6 +1,6 @@
 //! The scenes of `docs/internals/transcripts.md`.
 
-use super::{both, quiet_plan, short_pauses};
+use super::{LONGEST, both, quiet_plan, restarts};
 use crate::clients::env::{SimEnv, pause};
 use crate::clients::worker::Worker;
 use crate::plan::{FaultMix, Plan};
@@ -21,7 +21,7 @@ pub fn play_transcripts() -> [Outcome; 4] {
     [
         play(plan(FaultMix::Failovers), crash),
         play(plan(FaultMix::Failovers), planned_failover),
-        play(transcribed(short_pauses::plan(None)), short_pause),
+        play(transcribed(Plan { longest_expiry: LONGEST, ..restarts::plan(None) }), restart),
         play(plan(FaultMix::Slots), moved_slot),
     ]
 }
@@ -92,23 +92,22 @@ async fn planned_failover([holder, next, idle]: [Worker; 3]) {
     idle.finishes(None).await;
 }
 
-async fn short_pause(workers: [Worker; 3]) {
+async fn restart(workers: [Worker; 3]) {
     let [holder, other, _] = &workers;
-    let try_key = |key| other.takes(key, short_pauses::LEASE, Duration::ZERO);
-    other.releases(try_key(short_pauses::OTHER).await).await;
+    other.releases(other.takes(restarts::OTHER, LONGEST, BLOCK_TIME).await).await;
     holder.with(|world| world.begin_transcript());
-    let held = holder.takes(short_pauses::KEY, short_pauses::LEASE, Duration::ZERO).await;
+    let held = holder.takes(restarts::KEY, LONGEST, Duration::ZERO).await;
     holder.with(|world| {
         world.tell("The server saves its data and restarts.");
         world.restart_alone(SurvivingData::All);
     });
     pause(&other.env, ms(2_000)).await;
-    other.with(|world| world.tell("B tries another key, without a block time."));
-    let granted = try_key(short_pauses::OTHER).await;
+    other.with(|world| world.tell("B waits for another key."));
+    let granted = other.takes(restarts::OTHER, LONGEST, BLOCK_TIME).await;
     other.ends_transcript_with(&granted);
     other.releases(granted).await;
     holder.releases(held).await;
-    short_pauses::finish(&workers, None).await;
+    restarts::finish(&workers, None).await;
 }
 
 async fn moved_slot([holder, waiter, idle]: [Worker; 3]) {

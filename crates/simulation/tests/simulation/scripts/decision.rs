@@ -1,7 +1,7 @@
 //! The failover decision of `check_era.lua`: each row of the table in `docs/internals/protocol.md`.
 
 mod generated;
-mod short_pause;
+mod lengths;
 
 use super::{SECOND, START};
 use redismutex_core::Fence;
@@ -43,8 +43,6 @@ struct State {
     replication: Replication,
     uptime: u64,
     keys: Vec<(&'static str, String)>,
-    /// For how long the token `token` holds the key `lock`.
-    lease_ms: Option<u64>,
     has_key: bool,
     args: Vec<String>,
 }
@@ -62,7 +60,7 @@ impl State {
     fn of(scope: &str) -> Self {
         let replication = Replication { history: THIS.into(), ..Replication::default() };
         let args = ["60000", "", "-", "client", scope].map(String::from).into();
-        Self { replication, uptime: 1000, keys: Vec::new(), lease_ms: None, has_key: true, args }
+        Self { replication, uptime: 1000, keys: Vec::new(), has_key: true, args }
     }
 
     /// A slot whose node has a pause in `state`, which began `age` seconds ago.
@@ -93,10 +91,6 @@ impl State {
         self
     }
 
-    fn lease(self, ms: u64) -> Self {
-        Self { lease_ms: Some(ms), ..self }
-    }
-
     fn record(self, history: &str, age: i64, state: &str) -> Self {
         self.key(ERA, era(history, age, state))
     }
@@ -116,9 +110,6 @@ impl State {
         machine.set_replication(self.replication.clone());
         for (key, value) in &self.keys {
             drop(machine.command(&[b"SET", key.as_bytes(), value.as_bytes()]));
-        }
-        if let Some(ms) = self.lease_ms {
-            drop(machine.command(&[b"SET", b"lock", b"token", b"PX", ms.to_string().as_bytes()]));
         }
         let keys = Vec::from_iter(self.has_key.then(|| ERA.into()));
         let args: Vec<_> = self.args.iter().map(|arg| arg.clone().into_bytes()).collect();
@@ -216,7 +207,7 @@ fn each_row_of_the_table_holds() {
     let number = |line: &str| line.strip_prefix("| ")?.split(' ').next()?.parse().ok();
     let listed: BTreeSet<u32> = page.lines().filter_map(number).collect();
     let tested = rows().into_iter().map(|row| row.0);
-    assert_eq!(listed, tested.chain(short_pause::rows().into_iter().map(|row| row.0)).collect());
+    assert_eq!(listed, tested.chain(lengths::rows().into_iter().map(|row| row.0)).collect());
 }
 
 /// Why a client that finds a promotion old stores no era record: if the address is switched to
@@ -230,22 +221,6 @@ fn record_of_an_old_promotion_would_hide_a_later_switch() {
     assert!(pause(returning()) > 0);
     assert_eq!(pause(returning().record(THIS, 900, PRISTINE)), 0);
     assert_eq!(pause(returning().record(THIS, 900, BEGUN)), 0);
-}
-
-/// A URL with `redis://` may lead to a cluster node, whose client asks for the short pause.
-#[test]
-fn cluster_node_makes_no_short_pause() {
-    let mut machine = SimulatedServer::new();
-    let script = machine.load(&current_source());
-    let pause = |mode: &str| {
-        let state = State { uptime: 0, ..State::of("server") };
-        let state = state.knew(UNRELATED).more_args(&["short", ""]).key("server", mode);
-        let state = state.key("persistence", "rdb_last_load_keys_loaded:1");
-        state.run(&machine, script).0.parts()[1].int().unwrap()
-    };
-    assert_eq!(pause("redis_mode:standalone"), 3_000);
-    assert_eq!(pause("redis_mode:cluster"), 60_001);
-    assert_eq!(pause("server_mode:cluster"), 60_001);
 }
 
 /// A restore takes the place of a renewal, which a replica must not confirm.

@@ -24,12 +24,7 @@ fn only_the_holder_raises_the_record_and_only_its_number() {
     let cases = [("holder", AHEAD, AHEAD), ("holder", START - 1, START), ("former", AHEAD, START)];
     for (token, carried, expected) in cases {
         let (expiry, fence) = (Duration::from_secs(1), Some(Fence(carried)));
-        let extend = Command::Extend {
-            token: token.into(),
-            expiry,
-            seen_end: None,
-            fence,
-        };
+        let extend = Command::Extend { token: token.into(), expiry, seen_end: None, fence };
         for command in [release(token, carried, false), extend] {
             let mut bench = held();
             let (_, until) = bench.machine.peek(bench.keys.grant()).unwrap();

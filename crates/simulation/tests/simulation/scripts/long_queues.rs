@@ -69,12 +69,7 @@ impl Queue {
 
     fn extends(&mut self, name: &str, seconds: u64) -> (usize, Vec<String>) {
         let (token, expiry) = (self.token(name).into(), Duration::from_secs(seconds));
-        self.run(Command::Extend {
-            token,
-            expiry,
-            seen_end: None,
-            fence: None,
-        })
+        self.run(Command::Extend { token, expiry, seen_end: None, fence: None })
     }
 
     fn releases(&mut self, name: &str, channel: Option<&str>) -> (usize, Vec<String>) {

@@ -1,6 +1,5 @@
 //! In generated states, `check_era.lua` replies and stores what that of the last release does.
 
-use super::short_pause::LOADED_KEYS;
 use super::*;
 use redismutex_testkit::{Rng, released_script};
 
@@ -95,23 +94,13 @@ fn with_marks(mut state: State, rng: &mut Rng) -> State {
     }
 }
 
-/// A single server, whose client reports up to two writes.
+/// A single server that has restarted, perhaps with a short pause of the last release.
 fn generate_restart(rng: &mut Rng) -> State {
     let restarted = format!("{UNRELATED} restarted");
     let known = ["", THIS, UNRELATED, " restarted", &restarted];
     let mut state = State::of("server").knew(rng.pick::<&str>(&known));
     state = state.arg(1, rng.pick::<&str>(&["2000", "7000", "60000", "90000"]));
-    state = state.more_args(&[
-        rng.pick::<&str>(&["short", "short", "short", "untold", "whole"]),
-        rng.pick::<&str>(&["", "", "recorded"]),
-    ]);
     state.uptime = *rng.pick(&[0, 3, 50, 70]);
-    if rng.chance(0.1) {
-        state = state.promoted();
-    }
-    let aof = |rewrite| format!("aof_base_size:88\r\naof_last_rewrite_time_sec:{rewrite}\r\n");
-    let loaded = [LOADED_KEYS.to_owned(), LOADED_KEYS.to_owned(), aof(-1), aof(0), String::new()];
-    state = state.key("persistence", rng.pick(&loaded));
     if rng.chance(0.7) {
         let since = START - rng.pick(&[1, 5, 100]) * SECOND;
         let longest = *rng.pick(&[2_000, 60_000]);
@@ -120,34 +109,31 @@ fn generate_restart(rng: &mut Rng) -> State {
         let pause = rng.pick(&[BEGUN, BEGUN, BEGUN, PRISTINE]);
         state = state.key(ERA, format!("{history} {} {since} {longest} {pause}", since + length));
     }
-    for (grant, age) in [("newer", 80), ("older", 90)].into_iter().take(rng.below(3)) {
-        let end = format!("5000@{}", START / 1000 + rng.pick(&[1_000, 4_000, 5_000]));
-        let needed = *rng.pick(&["0", "0", "5000", &end]);
-        let has_record = *rng.pick(&["1", "1", ""]);
-        state = state.more_args(&[grant, &ago(age), has_record, "lock", "shares", "token", needed]);
-        if rng.chance(0.8) {
-            state = state.key(grant, ago(*rng.pick(&[age, age, age + 1, age - 1, 0])) + " 5 token");
-        }
-    }
-    state.lease_ms = *rng.pick(&[None, Some(1_000), Some(4_000), Some(5_000), Some(5_000)]);
     state
 }
 
 #[test]
-fn short_pauses_and_marks_are_decided_as_in_the_last_release() {
+fn restarts_get_the_full_pause_of_the_last_release() {
     let mut machine = SimulatedServer::new();
-    let released = machine.load(&released_source());
-    let current = machine.load(&current_source());
-    let mut short_pauses = 0;
-    let mut early_pauses = 0;
-    for seed in 0..state_count() {
+    let (released, current) = (machine.load(&released_source()), machine.load(&current_source()));
+    for seed in 0..state_count() / 2 {
         let rng = &mut Rng::new(seed);
-        let state = match seed % 2 {
-            0 => generate_restart(rng),
-            _ => with_marks(generate(rng), rng),
-        };
-        let expected = state.run(&machine, released);
-        let actual = state.run(&machine, current);
+        let (state, recorded) = (generate_restart(rng), *rng.pick(&["", "", "recorded"]));
+        let expected = state.clone().more_args(&["whole", recorded]).run(&machine, released);
+        let actual = state.clone().more_args(&["single", "", recorded]).run(&machine, current);
+        assert!(expected == actual, "{seed}: {state:#?}\nthen: {expected:#?}\nnow: {actual:#?}");
+    }
+}
+
+#[test]
+fn marks_are_decided_as_in_the_last_release() {
+    let mut machine = SimulatedServer::new();
+    let (released, current) = (machine.load(&released_source()), machine.load(&current_source()));
+    let mut early_pauses = 0;
+    for seed in 0..state_count() / 2 {
+        let rng = &mut Rng::new(seed);
+        let state = with_marks(generate(rng), rng);
+        let (expected, actual) = (state.run(&machine, released), state.run(&machine, current));
         assert!(expected == actual, "{seed}: {state:#?}\nthen: {expected:#?}\nnow: {actual:#?}");
         let (reply, keys) = actual;
         // An early pause is reported as unconfirmed, but not stored so.
@@ -155,8 +141,6 @@ fn short_pauses_and_marks_are_decided_as_in_the_last_release() {
         let is_early =
             reply.parts()[4].text().as_deref() == Some(UNCONFIRMED) && is_stored_as(" 1 until");
         early_pauses += u64::from(is_early);
-        short_pauses += u64::from(reply.parts().len() == 7);
     }
-    assert!(short_pauses > state_count() / 50, "only {short_pauses} pauses were short");
     assert!(early_pauses > state_count() / 500, "only {early_pauses} pauses were early");
 }
