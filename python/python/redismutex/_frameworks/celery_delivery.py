@@ -14,13 +14,14 @@ from .. import _core
 from .._guards.guard import Guard
 from .._log import logger
 from .._settings import WHOLE_LOCK
-from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError
+from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError, MutexUnavailableError
 from ..guard import Holder
 from ..mutex import RedisMutex
 from .celery_task import (
     acquire_unless_far_off,
     is_redelivered,
     log_name,
+    requeue_in_outage,
     requeue_later,
     time_limited_wait,
 )
@@ -34,6 +35,10 @@ _POLL_SECONDS = 1.0
 # The header of a requeued task that is to be ignored once a duplicate of it has finished. The value
 # is the suffix of that duplicate's owner token.
 _DUPLICATE_HEADER = "redismutex_duplicate_of"
+# The header of a task that was requeued in an outage: its tag, and the Unix time when it met that.
+_OUTAGE_HEADER = "redismutex_outage_since"
+# A task that neither retries nor requeues outlasts a restart, but a longer outage must show.
+_OUTAGE_SECONDS = 60.0
 
 
 class _TaggedMutex(RedisMutex):
@@ -119,8 +124,18 @@ class _TaskDelivery:
 
     def requeue_if_wanted(self, error: MutexError) -> None:
         """Raises `Ignore` if the task goes back to the broker."""
-        if self._from_broker and (self._requeues or isinstance(error, MutexPausedError)):
+        if not self._from_broker:
+            return
+        if self._requeues or isinstance(error, MutexPausedError):
             requeue_later(self._task, error, self._requeue_headers())
+        # A wrong password or certificate is no outage that passes.
+        is_outage = isinstance(error, MutexUnavailableError) and error._allows_running
+        if is_outage and self._task.mutex_on_busy != "retry":
+            # A retry of the body copies the header, but has another tag.
+            tag, _, earlier = (self._task.request.get(_OUTAGE_HEADER) or "").partition(" ")
+            since = float(earlier) if tag == self._tag else time.time()
+            headers = {**self._requeue_headers(), _OUTAGE_HEADER: f"{self._tag} {since}"}
+            requeue_in_outage(self._task, error, headers, since + _OUTAGE_SECONDS)
 
     def _acquire(self, mutex: RedisMutex, key: str, **options: Any) -> Guard:
         acquire: Callable[..., Guard] = partial(mutex.acquire, key, **options)
@@ -208,6 +223,9 @@ class _TaskDelivery:
 
     def _requeue_headers(self) -> dict[str, Any]:
         headers: dict[str, object] = {_DUPLICATE_HEADER: self._heeds_marker and self._tag}
+        if self._task.request.get(_OUTAGE_HEADER):
+            # The server has answered since, so a later outage is another one.
+            headers[_OUTAGE_HEADER] = ""
         if queued := marker_of(self._task.request):
             # Celery copies only `request.headers`, which need not have the message's own.
             headers[MARKER_HEADER] = list(queued)

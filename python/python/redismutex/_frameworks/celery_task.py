@@ -28,6 +28,9 @@ _WAITED_HEADER = "redismutex_waited"
 # A delayed message stays unacknowledged in a worker. This is below RabbitMQ's `consumer_timeout`
 # and the `visibility_timeout` of Redis and SQS, after which the broker delivers it again.
 _LONGEST_DELAY_SECONDS = 300.0
+# The least and the greatest delay in an outage. They are whole, as quorum queues need.
+_OUTAGE_DELAY_SECONDS = 2, 4
+_BROKER_POLL_SECONDS = 1.0
 # The delay in binary, which Celery puts before the routing key for RabbitMQ's quorum queues.
 _DELAY_PREFIX = re.compile(r"^(?:[01]\.){28}")
 
@@ -83,6 +86,22 @@ def requeue_later(task: Any, error: MutexError, headers: dict[str, Any]) -> NoRe
     log = logger.warning if isinstance(error, MutexUnavailableError) else logger.info
     log("requeued %s for %s: %s", log_name(task), rounded(delay), str(error))
     _requeue(task, headers, delay)
+
+
+def requeue_in_outage(task: Any, error: MutexError, headers: dict[str, Any], until: float) -> None:
+    """Requeues a delivery for a few seconds. Returns only once the Unix time `until` has come."""
+    from celery.exceptions import OperationalError
+
+    if time.time() >= until:
+        return
+    delay = random.SystemRandom().randint(*_OUTAGE_DELAY_SECONDS)
+    logger.warning("requeued %s for %s: %s", log_name(task), rounded(delay), str(error))
+    while time.time() < until:
+        try:
+            _requeue(task, headers, delay)
+        except OperationalError:
+            # The broker is often the server that restarts, and will not deliver the message again.
+            time.sleep(_BROKER_POLL_SECONDS)
 
 
 def _has_quorum_queues(task: Any) -> bool:
