@@ -168,6 +168,8 @@ REASONS = {
     "[Size the lease](../concepts/leases.md#how-long-an-outage-a-holder-survives) for your longest stall.",
     "deleted_key": "The waiters of `RedisMutex` are silent until a message comes or the lease ends. Release with "
     "`redismutex release --force`, or use `Lock`, whose first waiter polls.",
+    "clean_restart": "A client cannot tell whether the restart has lost locks, so new locks are "
+    "[paused](../concepts/pause.md) for one lease. A call with the default wait outlasts that.",
     "flush_under_sentinel": "The flush has also deleted locks whose holders still work, so new locks are "
     "[blocked](../concepts/pause.md). `after_failover=grant_at_once` gives up that protection.",
     "full_cache": "That policy [evicts](../operations/runbook.md#eviction) only keys with an expiry, and ours "

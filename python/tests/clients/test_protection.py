@@ -77,15 +77,16 @@ class Retrying(redis.Redis):
 
 
 @pytest.mark.parametrize("kind", [Tenant, Caching, Patching])
-def test_mutex_excludes_the_lock_of_a_renaming_client(conn, key, transport, kind, warned):
+def test_mutex_excludes_the_lock_of_a_renaming_client(conn, key, transport, kind, warned, caplog):
+    caplog.set_level(logging.INFO, "redismutex")
     client = kind(connection_pool=conn.connection_pool)
     for _ in range(2):
         with RedisMutex(client, transport=transport, **PATIENT).acquire(key):
             assert not client.lock(key).acquire(blocking=False)
     with client.lock(key, timeout=LONG_LEASE, lock_class=Lock):
         assert conn.exists(f"acme:{key}")
-    (warning,) = warned()
-    assert f'"{key}"' in warning and f'"acme:{key}"' in warning
+    (notice,) = [line for line in caplog.messages if "renames keys" in line]
+    assert f'"{key}"' in notice and f'"acme:{key}"' in notice and not warned()
     assert not conn.exists("acme:redismutex:probe")
 
 

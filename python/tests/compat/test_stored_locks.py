@@ -59,8 +59,8 @@ def test_stored_lock_excludes_with_its_settings(quiet_server, quiet_conn):
     assert not quiet_conn.exists("app:report")
 
 
-async def test_stored_lock_still_pauses_at_a_young_server(quiet_server):
-    lock = load(ALWAYS_PAUSING, quiet_server)
+async def test_stored_lock_still_pauses_at_a_young_server(own_server):
+    lock = load(ALWAYS_PAUSING, own_server(young=True))
     assert type(lock) is aio.Lock
     with pytest.raises(MutexPausedError) as paused:
         await lock.acquire()

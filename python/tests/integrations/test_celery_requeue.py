@@ -19,7 +19,14 @@ from celery.exceptions import Ignore, Reject, Retry
 from kombu import Exchange, Queue
 from kombu.exceptions import OperationalError
 
-from redismutex import MutexLockError, MutexPausedError, MutexUnavailableError, RedisMutex, with_redismutex
+from redismutex import (
+    MutexError,
+    MutexLockError,
+    MutexPausedError,
+    MutexUnavailableError,
+    RedisMutex,
+    with_redismutex,
+)
 from redismutex._mutex.blocking_inner import BlockingInner
 from redismutex.celery import MutexTask
 from support.celery_worker import Worker
@@ -167,6 +174,35 @@ def test_delay_has_jitter_and_outlasts_a_pause(own_server, key, caplog, kind, st
     delays = {call.kwargs["countdown"] for call in send.call_args_list}
     assert len(delays) == 2 and all(least <= delay <= most for delay in delays)
     assert f"requeued {task.name}[{key}]" in caplog.text
+
+
+@pytest.mark.parametrize("on_busy", ["raise", "skip"])
+def test_outage_requeues_for_a_minute_and_then_fails(key, sent, on_busy):
+    task = based(f"redis://127.0.0.1:{free_port()}", key, body, on_busy=on_busy)
+    assert deliver(task, key) is Ignore
+    header = sent[0]["redismutex_outage_since"]
+    assert deliver(task, key, redismutex_outage_since=header) is Ignore
+    assert [(one["redismutex_outage_since"], one["retries"]) for one in sent] == [(header, 0)] * 2
+    tag, since = header.split()
+    old = f"{tag} {float(since) - 60}"
+    with pytest.raises(MutexUnavailableError):
+        deliver(task, key, redismutex_outage_since=old)
+    # A retry of the body has copied the header of an earlier outage.
+    assert deliver(task, key, retries=1, redismutex_outage_since=old) is Ignore
+
+
+def test_outage_of_the_broker_too_is_waited_out(key):
+    task = based(f"redis://127.0.0.1:{free_port()}", key, body, on_busy="raise")
+    with mock.patch.object(task, "apply_async", side_effect=[OperationalError, None]) as send:
+        assert deliver(task, key) is Ignore
+    assert send.call_count == 2
+
+
+def test_wrong_password_is_no_outage(own_server, key, sent):
+    task = based(own_server("--requirepass", "secret").url, key, body, on_busy="raise")
+    with pytest.raises(MutexError):
+        deliver(task, key)
+    assert not sent
 
 
 @pytest.mark.timed

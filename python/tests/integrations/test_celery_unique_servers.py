@@ -408,8 +408,8 @@ PRODUCTION = {"expiry": 15, "longest_lease": 15, "after_restart": "always_pause"
 
 @pytest.mark.parametrize(
     ("parameters", "keeps_data", "usual_pause"),
-    [({}, True, 3), ({}, False, 7), (PRODUCTION, False, 15)],
-    ids=["short pause", "full pause", "production"],
+    [({}, True, 7), ({}, False, 7), (PRODUCTION, False, 15)],
+    ids=["with data", "empty", "production"],
 )
 def test_markers_do_not_lengthen_the_pause_of_another_lock(own_server, parameters, keeps_data, usual_pause):
     server = own_server()

@@ -277,9 +277,9 @@ async def test_own_settings_are_keywords(make, conn, key):
         Lock(redis.asyncio.Redis(), key)
 
 
-def test_outage_raises_and_a_failover_pause_is_busy(own_server, key):
+def test_outage_raises_even_if_a_failover_pause_is_to_look_busy(own_server, key):
     server = own_server()
-    lock = Lock(server.client(), key, HOUR, longest_lease=600)
+    lock = Lock(server.client(), key, HOUR, longest_lease=600, on_pause="return_false")
     with lock:
         pass
     server.kill()

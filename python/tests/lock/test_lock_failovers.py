@@ -15,6 +15,7 @@ import time
 import pytest
 import redis
 
+from redismutex import MutexPausedError
 from support.host import ROOT, unix_only
 from support.lock_holders import cells, connect, timed_lock
 from support.runtimes import PATCH
@@ -61,6 +62,11 @@ class Failover:
 def accepts(server, *command):
     with contextlib.suppress(redis.ResponseError):
         return server.execute_command(*command)
+
+
+def takes(lock):
+    with contextlib.suppress(MutexPausedError):
+        return lock.acquire(blocking=False)
 
 
 def client_at(port):
@@ -128,12 +134,12 @@ def test_blocks_and_heartbeats_stay_alone_when_the_server_forgets_them(topology,
     servers.stop_copying()
 
     def second_holders():
-        return [rival.name for rival in rivals if rival.acquire(blocking=False)]
+        return [rival.name for rival in rivals if takes(rival)]
 
     def pause_is_over():
         time.sleep(0.5)
         with contextlib.suppress(redis.ConnectionError):
-            is_over = timed_lock(conn, f"{{it}}:free:{time.monotonic()}").acquire(blocking=False)
+            is_over = takes(timed_lock(conn, f"{{it}}:free:{time.monotonic()}"))
             assert second_holders() == []
             return is_over
 

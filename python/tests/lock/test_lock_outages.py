@@ -25,7 +25,7 @@ import redis.lock
 import redis.retry
 from redis.backoff import ConstantBackoff, NoBackoff
 
-from redismutex import Lock, MutexUnavailableError, RedisMutex, aio
+from redismutex import Lock, MutexPausedError, MutexUnavailableError, RedisMutex, aio
 from support.relay import Relay
 from support.servers import port_of
 from support.waiting import PATIENCE, done, end_other_tasks, eventually, eventually_async
@@ -69,6 +69,9 @@ def through(outage, locks):
         began = time.monotonic()
         try:
             result = await done(getattr(lock, call.split()[0])(*([60] if call == "extend" else [])))
+        except MutexPausedError:
+            # The call has outlasted the outage, and has met the pause that follows a restart.
+            result = True
         except redis.RedisError as error:
             result = error
         took = time.monotonic() - began

@@ -30,9 +30,9 @@ def lasts(conn, key, seconds):
     return seconds - 300 < conn.ttl(key) <= seconds + PATIENCE
 
 
-async def test_pause_raises_on_request_and_a_holder_does_not(own_server, key):
+async def test_pause_raises_and_a_holder_does_not(own_server, key):
     server = own_server()
-    lock = Lock(server.client(), key, HOUR, longest_lease=600, on_pause="raise")
+    lock = Lock(server.client(), key, HOUR, longest_lease=600)
     with lock:
         assert not lock.acquire(blocking=False)
     server.kill()
@@ -45,7 +45,7 @@ async def test_pause_raises_on_request_and_a_holder_does_not(own_server, key):
 
     eventually(is_paused)
     with pytest.raises(MutexPausedError):
-        await aio.Lock(server.url, key, HOUR, longest_lease=600, on_pause="raise").acquire(blocking_timeout=0.1)
+        await aio.Lock(server.url, key, HOUR, longest_lease=600).acquire(blocking_timeout=0.1)
     with pytest.raises(MutexConfigError, match="on_pause is"):
         Lock(server.url, key, on_pause="wait")
 

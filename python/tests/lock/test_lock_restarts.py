@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import gc
+import pickle
 import threading
 import time
 from collections.abc import Callable
@@ -12,6 +13,7 @@ from typing import Any
 
 import pytest
 import redis.asyncio
+import valkey.asyncio
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
@@ -73,7 +75,7 @@ def test_full_server_is_not_asked_again(own_server: Callable[..., Server]) -> No
 @both_classes
 async def test_new_lock_of_a_url_notices_an_empty_restart(quiet_server: Server, kind: Any) -> None:
     async def use() -> None:
-        lock = kind(quiet_server.url, "key", HOUR, blocking=False, on_pause="raise")
+        lock = kind(quiet_server.url, "key", HOUR, blocking=False)
         assert await done(lock.acquire())
         await done(lock.release())
 
@@ -86,10 +88,29 @@ async def test_new_lock_of_a_url_notices_an_empty_restart(quiet_server: Server, 
 
 
 @both_classes
+@pytest.mark.parametrize("library", [redis, valkey], ids=["redis-py", "valkey-py"])
+async def test_pause_reaches_the_handlers_of_a_busy_lock_and_of_an_outage(quiet_server, kind, library, caplog):
+    pause(quiet_server)
+    client = (library if kind is Lock else library.asyncio).from_url(quiet_server.url)
+    lock = kind(client, "key", HOUR, blocking_timeout=0.1)
+    for call in (
+        lock.acquire,
+        lambda: lock.acquire(blocking=False),
+        lock.__enter__ if kind is Lock else lock.__aenter__,
+    ):
+        with pytest.raises(MutexPausedError, match="paused for") as caught:
+            await done(call())
+        for error in (caught.value, pickle.loads(pickle.dumps(caught.value))):
+            assert isinstance(error, library.ConnectionError) and isinstance(error, library.exceptions.LockError)
+            assert error.retry_after > 0 and error.key == error.lock_name == "key"
+    assert caplog.text.count("although it may be free") == 1
+
+
+@both_classes
 async def test_refusal_in_a_pause_is_logged_once_with_only_the_safe_step(quiet_server, kind, caplog):
     pause(quiet_server)
     for _ in range(3):
-        assert not await done(kind(quiet_server.url, "key", HOUR).acquire(blocking=False))
+        assert not await done(kind(quiet_server.url, "key", HOUR, on_pause="return_false").acquire(blocking=False))
     assert caplog.text.count("acquire returned False") == 1
     assert "grant_at_once" not in caplog.text
     lock_class = functools.partial(kind, after_failover="grant_at_once")

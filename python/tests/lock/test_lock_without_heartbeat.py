@@ -18,7 +18,7 @@ from support.host import unix_only
 from support.processes import end, run_script
 from support.runtimes import PATCH
 from support.servers import port_of
-from support.waiting import LIMITS, LONG_LEASE, PATIENCE, done, eventually, eventually_async
+from support.waiting import LIMITS, PATIENCE, done, eventually, eventually_async
 
 HALF_AN_HOUR = 1800
 both_classes = pytest.mark.parametrize("kind", [Lock, aio.Lock], ids=["threads", "asyncio"])
@@ -143,8 +143,9 @@ def test_clean_restart_and_released_lock_cause_no_warning(own_server, caplog):
     assert lock.acquire()
     end(server.process)
     server.start()
-    # This waits for the short pause, in which the holder has checked its lock.
-    assert Lock(server.url, "other", LONG_LEASE).acquire()
+    # The holder begins the pause, and then checks its lock.
+    eventually(lambda: has_pause(server))
+    time.sleep(1)
     assert lock.owned()
     lock.release()
     server.options = ()

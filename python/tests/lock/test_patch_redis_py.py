@@ -184,12 +184,12 @@ class Derived(Imported):
 
 held = conn.lock(KEY, timeout=LONG_LEASE)
 held.acquire()
-patch_redis_py(fence_retention=90, on_pause="raise")
+patch_redis_py(fence_retention=90, on_pause="return_false")
 patch_redis_py(reply_timeout=PATIENCE)
 held.release()
 for lock in conn.lock(KEY), Imported(conn, KEY), Derived(conn, KEY):
     assert works(lock) and failover(lock) == {"reply_timeout": PATIENCE}
-    assert lock._redismutex_on_pause == "return_false"
+    assert lock._redismutex_on_pause == "raise"
 assert is_plain(Imported(conn, "qo_task")) and is_plain(Imported(conn.pipeline(), KEY))
 assert is_plain(conn.lock("unacked_mutex"))
 assert failover(redis.asyncio.from_url(URL).lock(KEY)) == {"reply_timeout": PATIENCE}
@@ -252,12 +252,13 @@ def run_through_empty_restart(server, before, after):
     assert child.returncode == 0
 
 
-def test_whole_pause_returns_false_unless_on_pause_is_raise(quiet_server):
+def test_pause_raises_unless_on_pause_is_return_false(quiet_server):
     after = """
+patch_redis_py(longest_lease=LONG_LEASE, on_pause="return_false")
 assert conn.lock(KEY).acquire(blocking=False) is False
 for name in "_lockpage", "qo_task", "unacked_mutex":
     assert conn.lock(name, timeout=LONG_LEASE).acquire(blocking=False)
-patch_redis_py(longest_lease=LONG_LEASE, on_pause="raise")
+patch_redis_py(longest_lease=LONG_LEASE)
 try:
     conn.lock(KEY).acquire(blocking=False)
 except redismutex.MutexPausedError:
@@ -427,7 +428,7 @@ def test_refusal_in_a_pause_names_the_remedy_of_the_patch(run, quiet_server):
     pause(quiet_server)
     output = run(
         """
-patch_redis_py()
+patch_redis_py(on_pause="return_false")
 assert not conn.lock(KEY).acquire(blocking=False) and not conn.lock(KEY).acquire(blocking=False)
 patch_redis_py(patterns={"test:*": "no_pause"})
 assert works(conn.lock(KEY))

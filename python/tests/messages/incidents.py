@@ -11,7 +11,7 @@ import time
 from typing import Callable
 
 from support.clusters import NODE_OPTIONS, form_cluster
-from support.servers import free_port, running_sentinel
+from support.servers import REMOTE_HOST, REMOTE_OPTIONS, free_port, running_sentinel
 from support.waiting import PATIENCE, SHORT_LEASE, eventually
 
 from .scene import PASSWORD, Command, Python, Scene, url
@@ -255,8 +255,9 @@ def frozen(scene: Scene) -> None:
 
 @incident
 def restarted_with_data(scene: Scene) -> None:
-    """Redis restarts with all its data. The work runs after a short delay."""
+    """Redis restarts with all its data. The work runs after a pause of one lease."""
     server = scene.server("--appendonly", "yes", "--appendfsync", "always")
+    scene.urls[0] += f"&longest_lease={SHORT_LEASE}"
     client = scene.python(f"block_time={PATIENCE}").call(USE)
     server.kill()
     client.notice_outage()
@@ -278,9 +279,21 @@ def restarted_empty(scene: Scene) -> None:
 
 
 @incident
+def first_start(scene: Scene) -> None:
+    """Redis has just started for the first time, or has restarted before these processes did. They wait
+    for one lease, although they only try. Then their work runs."""
+    server = scene.server(*REMOTE_OPTIONS, young=True)
+    scene.aliases[f"{REMOTE_HOST}:{server.port}"] = "10.0.0.1:6379"
+    scene.urls = [url(server.port).replace(server.host, REMOTE_HOST) + f"&longest_lease={2 * SHORT_LEASE}"]
+    clients = scene.python("blocking=False").begin(BLOCK), scene.command(TRY)
+    for client in clients:
+        client.working().finish()
+
+
+@incident
 def just_started(scene: Scene) -> None:
     """Redis has just started, and the URL asks for a pause after every start. The work does not run."""
-    scene.server()
+    scene.server(young=True)
     scene.urls[0] += "&after_restart=always_pause&longest_lease=60"
     try_both(scene)
 

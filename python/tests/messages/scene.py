@@ -39,9 +39,9 @@ class Scene(contextlib.ExitStack):
         self._server_count = 0
         folder.mkdir()
 
-    def server(self, *options: str) -> Server:
+    def server(self, *options: str, young: bool = False) -> Server:
         """Starts a server, and points later clients to it. They log in, but its `admin` need not."""
-        server = Server("--user", "app", "on", f">{PASSWORD}", "~*", "&*", "+@all", *options)
+        server = Server("--user", "app", "on", f">{PASSWORD}", "~*", "&*", "+@all", *options, young=young)
         self.callback(server.end)
         self._server_count += 1
         self.aliases[f"127.0.0.1:{server.port}"] = f"10.0.0.{self._server_count}:6379"

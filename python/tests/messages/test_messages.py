@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from support.host import unix_only
+from support.host import linux_only
 
 from .incidents import INCIDENTS, Incident
 from .scene import PASSWORD, Scene
@@ -47,7 +47,7 @@ def with_durations_of(snapshot: str, sections: list[str]) -> list[str]:
     return [known.get(re.sub(DURATION, "TIME", it), it) for it in sections]
 
 
-@unix_only
+@linux_only
 @pytest.mark.timed
 def test_messages_of_ordinary_incidents_equal_the_snapshot(tmp_path: Path) -> None:
     with ThreadPoolExecutor(CONCURRENT_INCIDENTS) as pool:

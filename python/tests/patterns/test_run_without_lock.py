@@ -12,7 +12,7 @@ import redismutex
 from redismutex import MutexConfigError, MutexLockError, RedisMutex, with_redismutex
 from support.locks import pause
 from support.servers import free_port
-from support.waiting import LONG_LEASE, PATIENCE, Stopwatch, done, end_other_tasks, eventually
+from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE, Stopwatch, done, end_other_tasks, eventually
 
 SKIPPED, LOCKED = "without its lock", "with its lock again"
 
@@ -50,7 +50,9 @@ async def test_only_the_first_call_of_an_outage_waits(own_server, optional, sett
     # With `everysec`, a kill can lose the last release, and the lock is then rightly busy.
     server = own_server("--appendonly", "yes", "--appendfsync", "always")
     conn, is_up = server.client(), True
-    call = optional(server, lambda: is_up and bool(conn.exists("key")), blocking=True, **settings)
+    # The lease is the length of the pause after the restart.
+    settings = {"blocking": True, "expiry": SHORT_LEASE, **settings}
+    call = optional(server, lambda: is_up and bool(conn.exists("key")), **settings)
     assert await done(call())
     is_up = False
     server.signal("SIGSTOP") if fault == "stall" else server.kill()

@@ -21,7 +21,7 @@ lock_class = redismutex.Lock if os.environ["LOCK"] == "redismutex" else None
 
 def work(request, client, key, way):
     name = f"{os.environ['LOCK']}:{client}:{uuid.uuid4() if key == 'own' else key}"
-    lock = clients[client]().lock(name, timeout=600, blocking_timeout=1, lock_class=lock_class)
+    lock = clients[client]().lock(name, timeout=7, blocking_timeout=1, lock_class=lock_class)
     began, outcome = time.monotonic(), "busy"
     try:
         if lock.acquire(blocking=way == "wait"):

@@ -29,7 +29,7 @@ def test_page_for_asyncio_has_only_the_differences() -> None:
     assert "If cancelled, the release continues in the background." in page
     assert "`acquire(blocking=None, blocking_timeout=None, token=None, *, sleep=None)`" in page
     # The docstrings of both `try_acquire` have this sentence.
-    assert "Only the short pause after a restart" not in page
+    assert "Only a server that has just started" not in page
 
 
 def test_entries_must_match_the_parameters_of_a_coroutine() -> None:

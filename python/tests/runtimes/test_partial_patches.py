@@ -262,7 +262,7 @@ def test_call_waits_when_first_try_meets_a_fault(own_server, key):
 
 DELAYED = """
 holder = mutex.acquire(key)
-# As the short pause after a restart does, this delays the first try beyond the block time.
+# As a young server does, this delays the first try beyond the block time.
 conn.client_pause(4000)
 green.spawn(holder.release)
 with mutex.acquire(key, block_time=3):

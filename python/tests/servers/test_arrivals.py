@@ -9,7 +9,9 @@ A cell is one holder and one rival. The steps of a test apply to all cells:
 1. `hold_locks`: each holder takes its lock and is frozen, so that it cannot restore the lock.
 2. `meet_outage`, `meet_load`: some rivals find the server down, or loading.
 3. `compete`: the server is back, and the other rivals ask for the lock too.
-4. `expect`: no rival has got the lock, and the server has recorded the right pause.
+4. `expect`: no rival has got the lock, and those that knew the server have recorded the full pause.
+
+The server's address is not local, where a new client would rely on the holders' return within 3 s.
 """
 
 from __future__ import annotations
@@ -25,7 +27,6 @@ import pytest
 from redismutex import RedisMutex
 from support.arrival_clients import (
     FORGOT,
-    GRANTED,
     KNEW,
     NEW,
     RETRIES_DOWN,
@@ -33,16 +34,16 @@ from support.arrival_clients import (
     WAITS_DOWN,
     WAITS_LOADING,
 )
-from support.arrival_table import WATCH_SECONDS, Failover, Outcome, Table
-from support.host import unix_only
+from support.arrival_table import WATCH_SECONDS, Failover, Table
+from support.host import linux_only
 from support.processes import end
-from support.servers import Server, follows
+from support.servers import REMOTE_OPTIONS, Server, follows
 from support.waiting import LONG_LEASE, eventually
 
-pytestmark = [unix_only, pytest.mark.timed]
+pytestmark = [linux_only, pytest.mark.timed]
 
 DATABASES = 256
-SERVER_OPTIONS = ("--databases", str(DATABASES))
+SERVER_OPTIONS = ("--databases", str(DATABASES), *REMOTE_OPTIONS)
 ARRIVALS = (KNEW, WAITS_DOWN, RETRIES_DOWN)
 DEFAULT_AND_STRICT = [Failover(), Failover(longest_lease=LONG_LEASE)]
 ALWAYS_PAUSE = [Failover(longest_lease=LONG_LEASE, after_restart="always_pause")]
@@ -81,7 +82,7 @@ def wait_until_loaded(server: Server) -> None:
 @pytest.mark.parametrize(
     "persistence", [("--save", "3600 1000000"), ("--appendonly", "yes")], ids=["snapshot", "append-only file"]
 )
-def test_clean_restart_costs_the_short_pause(
+def test_clean_restart_pauses_and_keeps_the_holders(
     start_server: Callable[..., Server], make_table: Callable[..., Table], persistence: tuple[str, str]
 ) -> None:
     server = start_server(*persistence)
@@ -92,26 +93,24 @@ def test_clean_restart_costs_the_short_pause(
     server.start()
     wait_until_loaded(server)
     table.compete()
-    table.expect(of_defaults=Outcome.SHORT_PAUSE)
+    table.expect()
 
     table.thaw_default_holders()
     table.release_default_locks()
-    for cell in table.default_cells:
-        eventually(lambda cell=cell: GRANTED in cell.read_log())
 
 
-def test_empty_restart_makes_the_whole_pause(
+def test_empty_restart_gives_no_second_holder(
     start_server: Callable[..., Server], make_table: Callable[..., Table]
 ) -> None:
     server = start_server()
-    table = make_table(server)
+    table = make_table(server, (*ARRIVALS, NEW, FORGOT))
     table.hold_locks()
     server.kill()
     table.meet_outage()
     server.start()
     wait_until_loaded(server)
     table.compete()
-    table.expect(of_defaults=Outcome.FULL_PAUSE)
+    table.expect()
 
 
 def test_always_pause_stops_those_who_cannot_know_of_an_empty_restart(
@@ -129,7 +128,7 @@ def test_always_pause_stops_those_who_cannot_know_of_an_empty_restart(
     table.expect_refusals()
 
 
-def test_crash_to_an_older_snapshot_makes_the_whole_pause(
+def test_crash_to_an_older_snapshot_gives_no_second_holder(
     start_server: Callable[..., Server], make_table: Callable[..., Table]
 ) -> None:
     server = start_server()
@@ -138,15 +137,13 @@ def test_crash_to_an_older_snapshot_makes_the_whole_pause(
     table.hold_locks()
     server.kill()
     table.meet_outage()
-    # Without `longest_lease`, P15 needs a holder that runs.
-    table.thaw_default_holders()
     server.start()
     wait_until_loaded(server)
     table.compete()
-    table.expect(of_defaults=Outcome.FULL_PAUSE, excuses_late_holders=True)
+    table.expect()
 
 
-def test_slow_load_of_an_older_snapshot_makes_the_whole_pause(
+def test_slow_load_of_an_older_snapshot_gives_no_second_holder(
     start_server: Callable[..., Server], make_table: Callable[..., Table]
 ) -> None:
     # The server answers between two keys, and takes longer than PATIENCE for all of them.
@@ -159,7 +156,6 @@ def test_slow_load_of_an_older_snapshot_makes_the_whole_pause(
     table.hold_locks()
     server.kill()
     table.meet_outage()
-    table.thaw_default_holders()
     server.start()
     loads_until = time.monotonic() + WATCH_SECONDS
     table.meet_load()
@@ -167,10 +163,10 @@ def test_slow_load_of_an_older_snapshot_makes_the_whole_pause(
     command(server, "CONFIG", "SET", "key-load-delay", 0)
     wait_until_loaded(server)
     table.compete()
-    table.expect(of_defaults=Outcome.FULL_PAUSE, excuses_late_holders=True)
+    table.expect()
 
 
-def test_promotion_of_a_replica_that_has_just_started_makes_the_whole_pause(
+def test_promotion_of_a_replica_that_has_just_started_gives_no_second_holder(
     start_server: Callable[..., Server], make_table: Callable[..., Table]
 ) -> None:
     server, replica = start_server("--repl-diskless-sync-delay", "0"), start_server()
@@ -189,4 +185,4 @@ def test_promotion_of_a_replica_that_has_just_started_makes_the_whole_pause(
     wait_until_loaded(server)
     command(server, "REPLICAOF", "NO", "ONE")
     table.compete()
-    table.expect(of_defaults=Outcome.FULL_PAUSE)
+    table.expect(all_know=True)

@@ -12,7 +12,8 @@ from support.waiting import PATIENCE
 
 
 def test_kept_mutex_gets_the_present_nodes_and_remembers_the_old_ones(own_server):
-    old, new = ([own_server(*NODE_OPTIONS) for _ in range(2)] for _ in range(2))
+    old = [own_server(*NODE_OPTIONS) for _ in range(2)]
+    new = [own_server(*NODE_OPTIONS, young=True) for _ in range(2)]
     form_cluster(old)
     form_cluster(new)
     client, idle_client = (redis.RedisCluster(old[0].host, old[0].port) for _ in range(2))

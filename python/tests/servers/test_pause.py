@@ -52,7 +52,7 @@ async def test_asyncio_warns_while_it_waits(own_server: Any, caplog: Any) -> Non
     waiter.cancel()
 
 
-def test_celery_retries_when_the_pause_ends(own_server: Any) -> None:
+def test_eager_celery_task_retries_when_the_pause_ends(own_server: Any) -> None:
     import celery
     from celery.signals import task_retry
 

@@ -9,7 +9,7 @@ from redismutex._settings import failover
 @pytest.mark.parametrize(
     ("name", "message"),
     [
-        ("after_restart", "after_restart is 'pause', 'always_pause' or 'grant_at_once', not 'settle'"),
+        ("after_restart", "after_restart is 'pause', 'always_pause', 'local' or 'grant_at_once', not 'settle'"),
         ("after_failover", "after_failover is 'pause' or 'grant_at_once', not 'settle'"),
     ],
     ids=["after_restart", "after_failover"],

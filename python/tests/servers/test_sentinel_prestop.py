@@ -94,7 +94,9 @@ class Service:
                 tls-ca-cert-file {self.place}/ca.pem"""
         config = self.place / f"{plain}.conf"
         config.write_text(f"port {plain}\nbind {HOST}\nloglevel warning\ndbfilename {plain}.rdb\n{settings}\n")
-        process = self.stack.enter_context(launch(config, *arguments, cwd=self.place))
+        process = self.stack.enter_context(
+            launch(config, *arguments, aged="--sentinel" not in arguments, cwd=self.place)
+        )
         self.stack.callback(process.kill)
         self.processes.append(process)
         eventually(lambda: listens(plain))

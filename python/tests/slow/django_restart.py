@@ -30,6 +30,8 @@ SITE = read_program("restart_site")
 # Of these clients, only the one from `Redis(host=...)` retries after a connection error.
 PATHS = ["/".join(path) for path in itertools.product(("host", "url", "cache"), ("own", "hot"), ("wait", "try"))]
 REQUESTS_PER_SECOND = 40
+# The site's `timeout`, and the second for which a new client waits longer.
+PAUSE_SECONDS = 8
 PERSISTENCE = {"snapshot": ("--save", "3600 1"), "aof": ("--appendonly", "yes")}
 Reply = dict[str, Any]
 
@@ -59,7 +61,7 @@ def start_site(stack: ExitStack, lock: str, server: Server, place: Path, options
 @pytest.mark.timed
 @pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
 @pytest.mark.parametrize("persistence", PERSISTENCE)
-def test_clean_restart_fails_only_what_redis_py_fails(
+def test_clean_restart_fails_only_what_redis_py_fails_and_what_meets_the_pause(
     own_server: Callable[..., Server], tmp_path: Path, persistence: str, options: list[str]
 ) -> None:
     # The delay for each key makes the server answer LOADING for a while.
@@ -77,7 +79,7 @@ def test_clean_restart_fails_only_what_redis_py_fails(
         server.start()
         eventually(lambda: has_loaded(server))
         back = time.monotonic()
-        time.sleep(7)
+        time.sleep(PAUSE_SECONDS + 4)
         return down, exited, back
 
     with ExitStack() as stack:
@@ -97,7 +99,8 @@ def test_clean_restart_fails_only_what_redis_py_fails(
         # A server may save a grant and exit without the reply. redis-py's retry meets it too.
         was_in_flight = reply["began"] < exited < reply["ended"]
         meets_own_grant = was_in_flight and (reply["outcome"], reply["way"]) == ("busy", "try")
-        return reply["outcome"] != "ok" and not is_fairly_busy and not meets_own_grant
+        is_paused = reply["outcome"] == "MutexPausedError" and reply["began"] < back + PAUSE_SECONDS
+        return reply["outcome"] != "ok" and not (is_fairly_busy or meets_own_grant or is_paused)
 
     def moment(reply: Reply) -> str:
         return "before" if reply["ended"] < down else "outage" if reply["began"] < back else "after"
@@ -118,5 +121,6 @@ def test_clean_restart_fails_only_what_redis_py_fails(
     # Without retries, redis-py fails each request that meets the outage.
     failed = [reply for reply in replies["redismutex"] if has_failed(reply)]
     assert [reply for reply in failed if moment(reply) != "outage" or reply["client"] == "host"] == []
-    assert free_after("redismutex") < 5
-    assert max(reply["ended"] for reply in replies["redismutex"] if reply["began"] < back + 1) < back + 5
+    assert free_after("redismutex") < PAUSE_SECONDS + 2
+    early = [reply for reply in replies["redismutex"] if reply["began"] < back + 1]
+    assert max(reply["ended"] for reply in early) < back + PAUSE_SECONDS + 2

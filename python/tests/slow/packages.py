@@ -85,7 +85,6 @@ class Project:
         return bool(self.conn.exists(f"redismutex:{{{key}}}:grant"))
 
     def is_paused(self) -> bool:
-        """Whether a full pause runs, since a try sleeps through a short one."""
         try:
             RedisMutex(self.conn).try_acquire("free").release()
         except MutexPausedError:
@@ -169,14 +168,14 @@ def test_redbeat_hands_over_when_stopped(project: Project) -> None:
 
 
 def test_redbeat_and_eventlet_worker_go_on_after_clean_restart(project: Project) -> None:
-    """The full pause would outlast PATIENCE. The leader is killed and its lock deleted, so that the
-    test does not depend on whether it meets the outage."""
-    leader, standby = start_beats(project, timeout=10 * LONG_LEASE, reply_timeout=PATIENCE)
+    """The leader is killed and its lock deleted, so that the test does not depend on whether it meets
+    the outage."""
+    leader, standby = start_beats(project, reply_timeout=PATIENCE)
     worker = project.celery(EVENTLET_WORKER)
     worker.wait_for("ticked")
     leader.kill()
     project.restart_server(keeps_data=True)
-    assert project.conn.delete(BEAT_KEY)
+    project.conn.delete(BEAT_KEY)
     with Stopwatch() as takeover:
         standby.wait_for("Acquired lock")
     print(f"the standby took over in {takeover.seconds:.1f} s")
@@ -298,7 +297,8 @@ def test_dogpile_does_not_wait_after_restart(project: Project, keeps_data: bool,
     project.write(DOGPILE % LONG_LEASE, **settings)
     own = "own.acquire(blocking=False) and own.release()"
     reader = project.call(
-        f"own = redismutex.Lock(URL, 'own', LONG_LEASE, **{settings}); {own}; get('first'); input()\n"
+        f"own = redismutex.Lock(URL, 'own', LONG_LEASE, on_pause='return_false', **{settings})\n"
+        f"{own}; get('first'); input()\n"
         f"{own}; region.delete('page'); get('second')"
     )
     project.conn.rpush("finish", 1)
@@ -307,7 +307,7 @@ def test_dogpile_does_not_wait_after_restart(project: Project, keeps_data: bool,
     project.conn.rpush("finish", 1)
     reader.child.communicate(b"\n", PATIENCE)
     assert reader.count("got second") and project.was_granted("_lockpage")
-    assert project.is_paused() == bool(settings or not keeps_data)
+    assert project.is_paused()
 
 
 DJANGO_REDIS = """
@@ -391,8 +391,8 @@ def nap():
 
 @restarts
 def test_task_that_retries_a_busy_lock_survives_restart(project: Project, keeps_data: bool) -> None:
-    """The short pause only delays the task, and the whole one looks like a busy lock."""
-    project.write(CELERY)
+    """The task handles only `False`, so it needs the pause to look like a busy lock."""
+    project.write(CELERY, on_pause="return_false")
     worker = project.celery(WORKER)
     project.run("report.delay('Monday')")
     worker.wait_for("succeeded")
@@ -402,7 +402,7 @@ def test_task_that_retries_a_busy_lock_survives_restart(project: Project, keeps_
     project.run("report.delay('Friday')")
     eventually(lambda: worker.count("report for Friday") or worker.count("Retry in") or worker.count("raised"))
     assert not worker.count("raised unexpected")
-    assert bool(worker.count("Retry in")) == project.is_paused() == (not keeps_data)
+    assert worker.count("Retry in") and project.is_paused()
 
 
 def test_busy_eventlet_worker_works_on_with_reply_timeout(project: Project) -> None:

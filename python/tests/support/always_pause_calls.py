@@ -71,16 +71,16 @@ def _take(lock: Any) -> None:
 
 
 def _lock(url: str, key: str, settings: Settings) -> Lock:
-    return Lock(url, key, LONG_LEASE, on_pause="raise", **settings)
+    return Lock(url, key, LONG_LEASE, **settings)
 
 
 def _patched(url: str, key: str, settings: Settings) -> None:
-    redismutex.patch_redis_py(on_pause="raise", **settings)
+    redismutex.patch_redis_py(**settings)
     _take(redis.from_url(url).lock(key, LONG_LEASE))
 
 
 def _patched_asyncio(url: str, key: str, settings: Settings) -> None:
-    redismutex.patch_redis_py(on_pause="raise", **settings)
+    redismutex.patch_redis_py(**settings)
     _enter(lambda: redis.asyncio.from_url(url).lock(key, LONG_LEASE, blocking=False))
 
 
@@ -130,7 +130,7 @@ BY_SIGNATURE: dict[object, Call] = {
     RedisMutex.local: lambda url, key, given: _try(RedisMutex.local(**given), key),
     aio.RedisMutex: lambda url, key, given: _enter(lambda: aio.RedisMutex(url, **given).acquire(key, block_time=0)),
     Lock: lambda url, key, given: _take(_lock(url, key, given)),
-    aio.Lock: lambda url, key, given: _enter(lambda: aio.Lock(url, key, blocking=False, on_pause="raise", **given)),
+    aio.Lock: lambda url, key, given: _enter(lambda: aio.Lock(url, key, blocking=False, **given)),
     redismutex.patch_redis_py: _patched,
     with_redismutex: lambda url, key, given: with_redismutex(url, key, block_time=0, **given)(_work)(),
     once: lambda url, key, given: once(url, key, every=3600, block_time=0, **given)(_work)(),

@@ -27,8 +27,8 @@ from redismutex import Guard, Lock, RedisMutex, aio, with_redismutex
 from support.waiting import LONG_LEASE, PATIENCE, eventually
 
 GRANTED = "GRANTED"
-#: How every interface reports a pause. The `with` block of a `Lock` says what redis-py's does.
-PAUSE = re.compile("pause|Unable to acquire lock")
+#: How every interface reports a pause.
+PAUSE = re.compile("pause")
 #: How every interface reports a server that is down or loading.
 FAULT = re.compile("refused|loading", re.IGNORECASE)
 
@@ -284,8 +284,7 @@ class Rivals:
         for call in [rival.call("earlier", PATIENCE) for rival in self._with(KNEW)]:
             call.result()
         for rival in self._with(FORGOT):
-            # Without `always_pause`, because the first server is young too.
-            _mutex(rival.cell._replace(after_restart=None), rival.cell.url)("earlier", PATIENCE)
+            _mutex(rival.cell, rival.cell.url)("earlier", PATIENCE)
 
     def meet_outage(self) -> None:
         self._meet_fault(WAITS_DOWN, RETRIES_DOWN)
@@ -311,14 +310,13 @@ class Rivals:
         gc.collect()
 
     def compete(self) -> None:
-        for rival in self._with(KNEW, RETRIES_DOWN, RETRIES_LOADING, NEW):
+        for rival in self._with(KNEW, RETRIES_DOWN, RETRIES_LOADING, NEW, FORGOT):
             rival.compete()
 
 
 class Holders:
     def __init__(self, cells: list[Cell]) -> None:
-        # A holder with `always_pause` would have to wait until the first server is old.
-        self._mutexes = {cell: RedisMutex(cell.url, **{**cell.settings, "after_restart": None}) for cell in cells}
+        self._mutexes = {cell: RedisMutex(cell.url, **cell.settings) for cell in cells}
         self._guards: list[Guard] = []
 
     def acquire(self) -> None:

@@ -27,13 +27,12 @@ from support.arrival_clients import (
     Cell,
 )
 from support.arrival_processes import COMMANDS, Worker, call, start_command
-from support.servers import Server
+from support.servers import REMOTE_HOST, Server
 from support.waiting import LONG_LEASE, PATIENCE, eventually
 
-SHORT_PAUSE_SECONDS = 3
 # The full pause lasts for LONG_LEASE.
 FULL_PAUSE_SECONDS = LONG_LEASE - 10
-# Outlasts the short pause, and a new client's wait at a server that has just started.
+# Outlasts the shortest wait at a server that has just started.
 WATCH_SECONDS = 4
 POLL_SECONDS = 0.2
 
@@ -46,11 +45,11 @@ class Failover(NamedTuple):
 
 
 class Outcome(Enum):
-    UNDECIDED = "no pause and no grant"
+    UNDECIDED = "no client has come"
     TWO_HOLDERS = "two holders"
-    AFTER_SHORT_PAUSE = "two holders after the short pause"
+    WAITS = "a wait without a record"
     FULL_PAUSE = "the full pause"
-    SHORT_PAUSE = "the short pause"
+    SHORTER_PAUSE = "a pause that ends before the lease"
 
 
 class Table:
@@ -72,7 +71,7 @@ class Table:
         self._databases: dict[Cell, int] = {}
         for failover, interface, arrival in itertools.product(settings, [*COMMANDS, *INTERFACES], arrivals):
             number = len(self._databases) + 1
-            url = f"redis://127.0.0.1:{server.port}/{number}?socket_timeout={PATIENCE}"
+            url = f"redis://{REMOTE_HOST}:{server.port}/{number}?socket_timeout={PATIENCE}"
             cell = Cell(interface, arrival, url, *failover, f"cell-{number}", str(logs / f"{number}.log"))
             # A command that has failed is gone, and the next one is a new client.
             if not (interface in COMMANDS and (cell.retries or arrival == FORGOT)):
@@ -138,9 +137,8 @@ class Table:
         for cell in self.cells:
             eventually(lambda cell=cell: PAUSE.search(cell.read_log()) or GRANTED in cell.read_log())
         self._judge()
-        assert [
-            describe(cell) for cell, outcome in self._outcomes.items() if outcome is not Outcome.UNDECIDED
-        ] == []
+        unrecorded = (Outcome.UNDECIDED, Outcome.WAITS)
+        assert [describe(cell) for cell, outcome in self._outcomes.items() if outcome not in unrecorded] == []
 
     def _start_commands(self, arrival: str) -> list[Cell]:
         cells = [cell for cell in self.cells if cell.interface in COMMANDS and cell.arrival == arrival]
@@ -148,30 +146,25 @@ class Table:
             start_command(cell, self._stack)
         return cells
 
-    def expect(self, of_defaults: Outcome, *, excuses_late_holders: bool = False) -> None:
-        """With `longest_lease` in all clients, every restart makes the full pause.
-
-        Without it, P15 covers older data only if the holder "reaches the server during the short
-        pause". A busy machine can prevent that, which `excuses_late_holders` allows for.
-        """
+    def expect(self, *, all_know: bool = False) -> None:
+        """A rival that knows of the event records the full pause. Any other may only wait."""
         # Give up while the holders' leases still run, because a later grant would be right.
-        self._watch(self._held_since + PATIENCE, lambda: self._is_decided(of_defaults))
+        self._watch(self._held_since + PATIENCE, lambda: not self._wrong_cells(all_know))
         self._watch(time.monotonic() + WATCH_SECONDS)
         assert time.monotonic() - self._held_since < LONG_LEASE, "the frozen holders' leases have ended"
-        wrong = []
-        for cell, outcome in self._outcomes.items():
-            expected = of_defaults if cell.longest_lease is None else Outcome.FULL_PAUSE
-            if outcome is Outcome.AFTER_SHORT_PAUSE and excuses_late_holders and cell.longest_lease is None:
-                print(f"excused: {describe(cell)}")
-            elif outcome is not expected:
-                wrong.append(f"{describe(cell)}: {outcome.value}; {cell.read_log().splitlines()[-2:]}")
+        wrong = [
+            f"{describe(cell)}: {self._outcomes[cell].value}; {cell.read_log().splitlines()[-2:]}"
+            for cell in self._wrong_cells(all_know)
+        ]
         if wrong:
             pytest.fail("\n".join([f"{len(wrong)} of {len(self.cells)} cells:", *wrong]), pytrace=False)
 
-    def _is_decided(self, of_defaults: Outcome) -> bool:
-        """A short pause is not the last word where a holder is going to make it whole."""
-        pending = {Outcome.UNDECIDED, Outcome.SHORT_PAUSE} - {of_defaults}
-        return pending.isdisjoint(self._outcomes.values())
+    def _wrong_cells(self, all_know: bool) -> list[Cell]:
+        def is_right(cell: Cell, outcome: Outcome) -> bool:
+            may_only_wait = not all_know and cell.arrival != KNEW
+            return outcome is Outcome.FULL_PAUSE or (outcome is Outcome.WAITS and may_only_wait)
+
+        return [cell for cell, outcome in self._outcomes.items() if not is_right(cell, outcome)]
 
     def _watch(self, until: float, is_done: Callable[[], bool] = lambda: False) -> None:
         self._judge()
@@ -186,23 +179,23 @@ class Table:
                 pipeline.execute_command("SELECT", number)
                 pipeline.mget("redismutex:{0}:era", f"redismutex:{{{cell.key}}}:grant")
             records = pipeline.execute()[1::2]
+        with self._server.admin() as admin:
+            # The judge's own connections are at the server's other address.
+            used = {int(one["db"]) for one in admin.client_list() if one.get("laddr", "").startswith(REMOTE_HOST)}
         for cell, (era, grant) in zip(self.cells, records):
-            self._outcomes[cell] = outcome_of(era, grant, self._frozen_at, self._outcomes[cell])
+            if self._outcomes[cell] is not Outcome.TWO_HOLDERS:
+                self._outcomes[cell] = outcome_of(era, grant, self._frozen_at, self._databases[cell] in used)
 
 
 def describe(cell: Cell) -> str:
     return f"{cell.interface} {cell.arrival}, with {'longest_lease' if cell.longest_lease else 'the defaults'}"
 
 
-def outcome_of(era: Optional[bytes], grant: Optional[bytes], frozen_at: float, before: Outcome) -> Outcome:
+def outcome_of(era: Optional[bytes], grant: Optional[bytes], frozen_at: float, has_client: bool) -> Outcome:
     """Judges a cell by its era record and its grant record, whose fence is the time of the grant."""
-    granted_at = int(grant.split()[0]) / 1e6 if grant else 0.0
-    is_taken = granted_at > frozen_at
-    if era is None:
-        return Outcome.TWO_HOLDERS if is_taken else Outcome.UNDECIDED
-    over, since = (int(field) / 1e6 for field in era.split()[1:3])
-    if not is_taken:
-        return Outcome.FULL_PAUSE if over - since >= FULL_PAUSE_SECONDS else Outcome.SHORT_PAUSE
-    if before in (Outcome.FULL_PAUSE, Outcome.TWO_HOLDERS) or granted_at < since + SHORT_PAUSE_SECONDS:
+    if grant and int(grant.split()[0]) / 1e6 > frozen_at:
         return Outcome.TWO_HOLDERS
-    return Outcome.AFTER_SHORT_PAUSE
+    if era is None:
+        return Outcome.WAITS if has_client else Outcome.UNDECIDED
+    over, since = (int(field) / 1e6 for field in era.split()[1:3])
+    return Outcome.FULL_PAUSE if over - since >= FULL_PAUSE_SECONDS else Outcome.SHORTER_PAUSE

@@ -11,3 +11,4 @@ ROOT = Path(__file__).resolve().parents[3]
 WINDOWS = sys.platform == "win32"
 
 unix_only = pytest.mark.skipif(WINDOWS, reason="needs Unix")
+linux_only = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")

@@ -65,7 +65,7 @@ class Node(Server):
         )
         self._admin = redis.StrictRedis(connection_pool=pool)
 
-    def start(self):
+    def start(self, aged=False):
         """Starts in a new directory, where no child of an earlier process can still write a snapshot."""
         self.data = Path(tempfile.mkdtemp(dir=self.dir))
         # A node of a cluster keeps its identity and its slots.
@@ -74,7 +74,7 @@ class Node(Server):
             lines.append(f"cluster-config-file {self.dir}/nodes.conf")
         (self.data / "conf").write_text("\n".join(lines) + "\n")
         (self.data / "log").touch()
-        aged = not hasattr(self, "process") and "--sentinel" not in self.options
+        aged = aged and "--sentinel" not in self.options
         self.process = launch("conf", *self.options, binary=self.binary, aged=aged, cwd=self.data)
         try:
             wait_for(self._answers)

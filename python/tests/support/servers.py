@@ -25,6 +25,11 @@ from support import wine
 from support.host import ROOT, WINDOWS
 from support.waiting import PATIENCE, eventually
 
+#: An address of this host that does not count as local. Only Linux has it.
+REMOTE_HOST = "127.0.0.2"
+#: The options of a server that listens there too.
+REMOTE_OPTIONS = ("--bind", "127.0.0.1", REMOTE_HOST)
+
 
 def server_binary() -> str:
     """The server's executable, found as the Rust tests find it."""
