@@ -33,12 +33,11 @@ async fn without_the_lock_the_work_does_not_begin() {
 /// do it again.
 #[tokio::test]
 async fn work_that_is_done_keeps_its_value_though_the_server_is_gone() {
-    let server = Server::start();
     for expiry in [RENEWED_LEASE, LONG_LEASE] {
+        let server = Server::start();
         let mutex = mutex(&server, expiry).await;
         let value = mutex.with("k", async || server.kill9()).await;
         assert!(value.is_ok(), "{value:?}");
-        server.restart();
     }
 }
 
