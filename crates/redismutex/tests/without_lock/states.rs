@@ -169,7 +169,8 @@ fn begin_pause(deployment: &Deployment) {
         restart_with_only_the_busy_locks(deployment);
     }
     let primaries: Vec<_> = deployment.primaries().iter().map(|it| it.0.admin()).collect();
-    let record = format!("{:040x} 1700000060001000 1700000000000000 600000 1", 1);
+    // The pause may count from the server's start, so it has to be longer than the server's age.
+    let record = format!("{:040x} 1700000060001000 1700000000000000 7200000 1", 1);
     for admin in &primaries {
         // A single server may have no era yet. In a cluster, the key depends on the shard.
         let keys = match deployment.topology {
