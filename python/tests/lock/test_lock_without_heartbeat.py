@@ -18,7 +18,7 @@ from support.host import unix_only
 from support.processes import end, run_script
 from support.runtimes import PATCH
 from support.servers import port_of
-from support.waiting import LIMITS, PATIENCE, done, eventually, eventually_async
+from support.waiting import LIMITS, LONG_LEASE, PATIENCE, done, eventually, eventually_async
 
 HALF_AN_HOUR = 1800
 both_classes = pytest.mark.parametrize("kind", [Lock, aio.Lock], ids=["threads", "asyncio"])
@@ -141,6 +141,8 @@ def test_clean_restart_and_released_lock_cause_no_warning(own_server, caplog):
     server = own_server("--appendonly", "yes")
     lock = Lock(server.url, "key", HALF_AN_HOUR)
     assert lock.acquire()
+    # This holder begins the second pause. Its lease is too short for a warning.
+    assert Lock(server.url, "other", LONG_LEASE).acquire()
     end(server.process)
     server.start()
     # The holder begins the pause, and then checks its lock.

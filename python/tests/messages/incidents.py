@@ -12,7 +12,7 @@ from typing import Callable
 
 from support.clusters import NODE_OPTIONS, form_cluster
 from support.servers import REMOTE_HOST, REMOTE_OPTIONS, free_port, running_sentinel
-from support.waiting import PATIENCE, SHORT_LEASE, eventually
+from support.waiting import SHORT_LEASE, eventually
 
 from .scene import PASSWORD, Command, Python, Scene, url
 
@@ -258,7 +258,7 @@ def restarted_with_data(scene: Scene) -> None:
     """Redis restarts with all its data. The work runs after a pause of one lease."""
     server = scene.server("--appendonly", "yes", "--appendfsync", "always")
     scene.urls[0] += f"&longest_lease={SHORT_LEASE}"
-    client = scene.python(f"block_time={PATIENCE}").call(USE)
+    client = scene.python().call(USE)
     server.kill()
     client.notice_outage()
     server.start()

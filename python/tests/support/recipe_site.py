@@ -74,7 +74,8 @@ def _kill_group(process):
 
 @contextlib.contextmanager
 def serve(text, server, place, command=UVICORN):
-    text = text.replace("redis://localhost:6379/1", server.url).replace("renew=True", "renew=True, **PATIENT")
+    text = text.replace("redis://localhost:6379/1", server.url).replace("renew=True, block_time=5)", "renew=True)")
+    text = text.replace("renew=True", "renew=True, **PATIENT")
     prelude = PRELUDE.format(tests=str(ROOT / "python/tests"), url=server.url)
     (place / "recipe.py").write_text(LIMITS + prelude + text)
     with socket.create_server(("127.0.0.1", 0)) as listener:
