@@ -20,7 +20,8 @@ fn waiting(seconds: u64) -> State {
 /// The row, a state, and the ms that its pause must have left. A pause for lost grants has 1 ms
 /// more for rounding.
 pub(super) fn rows() -> Vec<(u32, State, i64)> {
-    let young = |state: State, ms: u64| state.more_args(&[&format!("young={ms}")]);
+    let young =
+        |state: State, ms: u64| State { uptime: 0, ..state.more_args(&[&format!("young={ms}")]) };
     let new = || State::of("service");
     let short_pause = format!("{THIS} {} {} 60000 {BEGUN}", ago(7), ago(10));
     vec![
