@@ -186,7 +186,7 @@ fn negative_uptime_counts_as_a_start() {
     let server = young_server();
     let proxy = with_info(&server, SET_BACK);
     let said = call(&always_pausing(&proxy.url()), &["run", "-n", "key", "true"]).code(69);
-    said.stderr_has("clock").stderr_has("restart the server");
+    said.stderr_has("clock").stderr_has("--wait-out-pause").stderr_has("restart the server");
     let began = Instant::now();
     let plain = format!("{}&longest_lease=1", proxy.url());
     call(&plain, &["run", "-n", "key", "true"]).code(0).stderr_has("clock");
