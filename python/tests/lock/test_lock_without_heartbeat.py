@@ -137,22 +137,25 @@ def test_holder_warns_after_a_failover(sentinel, sentinel_failover, own_servers,
 
 
 @unix_only
-def test_clean_restart_and_released_lock_cause_no_warning(own_server, caplog):
+def test_clean_restart_warns_too_although_the_lock_survives(own_server, caplog):
     server = own_server("--appendonly", "yes")
     lock = Lock(server.url, "key", HALF_AN_HOUR)
     assert lock.acquire()
-    # This holder begins the second pause. Its lease is too short for a warning.
-    assert Lock(server.url, "other", LONG_LEASE).acquire()
     end(server.process)
     server.start()
-    # The holder begins the pause, and then checks its lock.
-    eventually(lambda: has_pause(server))
-    time.sleep(1)
+    eventually(lambda: doubts(caplog))
     assert lock.owned()
     lock.release()
-    server.options = ()
-    restart_empty(server)
-    eventually(lambda: has_pause(server))
+
+
+def test_released_lock_causes_no_warning(quiet_server, caplog):
+    lock = Lock(quiet_server.url, "key", HALF_AN_HOUR)
+    assert lock.acquire()
+    # This holder begins the pause. Its lease is too short for a warning.
+    assert Lock(quiet_server.url, "other", LONG_LEASE).acquire()
+    lock.release()
+    restart_empty(quiet_server)
+    eventually(lambda: has_pause(quiet_server))
     assert not doubts(caplog)
 
 

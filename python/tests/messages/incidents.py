@@ -280,8 +280,8 @@ def restarted_empty(scene: Scene) -> None:
 
 @incident
 def first_start(scene: Scene) -> None:
-    """Redis has just started for the first time, or has restarted before these processes did. They wait
-    for one lease, although they only try. Then their work runs."""
+    """Redis has just started for the first time, or has restarted before these processes did.
+    They wait for one lease, although they only try. Then their work runs."""
     server = scene.server(*REMOTE_OPTIONS, young=True)
     scene.aliases[f"{REMOTE_HOST}:{server.port}"] = "10.0.0.1:6379"
     scene.urls = [url(server.port).replace(server.host, REMOTE_HOST) + f"&longest_lease={2 * SHORT_LEASE}"]

@@ -1,4 +1,4 @@
-"""The pause after a restart: an idle holder begins it in every runtime, and no job is lost in it."""
+"""The pause after a restart: an idle holder begins it in every runtime, and it loses no job."""
 
 from __future__ import annotations
 
@@ -218,7 +218,7 @@ def test_celery_tasks_outlast_a_restart_and_its_pause(server: Server, durable: S
 
 
 def test_repeat_and_lead_lose_no_job(durable: Server) -> None:
-    """The pause outlasts their `block_time`. It begins after one period's run, and ends in the next."""
+    """The pause outlasts their `block_time`, and the next run is due during it."""
     period = 8
     mutex = RedisMutex(durable.url, expiry=4, block_time=0.1)
     stop = threading.Event()

@@ -1,4 +1,4 @@
-"""The wait at a server that has just started: it fails no call, says why it lasts, and can be ended."""
+"""The wait at a server that has just started: it fails no call, is logged, and can be ended."""
 
 from __future__ import annotations
 

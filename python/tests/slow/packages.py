@@ -168,8 +168,8 @@ def test_redbeat_hands_over_when_stopped(project: Project) -> None:
 
 
 def test_redbeat_and_eventlet_worker_go_on_after_clean_restart(project: Project) -> None:
-    """The leader is killed and its lock deleted, so that the test does not depend on whether it meets
-    the outage."""
+    """The leader is killed and its lock deleted, so that the test does not depend on whether it
+    meets the outage."""
     leader, standby = start_beats(project, reply_timeout=PATIENCE)
     worker = project.celery(EVENTLET_WORKER)
     worker.wait_for("ticked")
