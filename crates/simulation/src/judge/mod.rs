@@ -10,16 +10,15 @@
 //!   the deadline; `max_hold` ends every renewal.
 //! - **P5**: a wait ends within its block time and 4 s, or 15 s if messages may be delayed, which
 //!   is the cap of a call whose steps are answered. To these come the pauses of its process and,
-//!   with late executors, a second for each of eight turns (else one in all). The block time
-//!   begins anew after the wait at a young server, twice at most, and with the default wait after a
-//!   pause, for up to one horizon. A process begins at most
-//!   7 connections within a second in which no new fault happens. While a lock is awaited or
-//!   held, each server gets at most 20 requests and one more in each *interval*: the shortest lease
-//!   or `delay` requested for that lock, or `longest_lease`. A young server gets four more in each
-//!   second. A prover reads the primary's status at
-//!   most 40 times for each failover, on average. In *vanishing*, today's scripts grant no lock to
-//!   a subscribed waiter later than 2.2 s and eight messages after its block time, by true time.
-//!   With P10, that bounds the wait behind a vanished host.
+//!   with late executors, a second for each of eight turns (else one in all). The block time begins
+//!   anew after the wait at a young server, twice at most, and with the default wait after a pause,
+//!   for up to one horizon. A process begins at most 7 connections within a second in which no new
+//!   fault happens. While a lock is awaited or held, each server gets at most 20 requests and one
+//!   more in each *interval*: the shortest lease or `delay` requested for that lock, or
+//!   `longest_lease`. A young server gets four more in each second. A prover reads the primary's
+//!   status at most 40 times for each failover, on average. In *vanishing*, today's scripts grant
+//!   no lock to a subscribed waiter later than 2.2 s and eight messages after its block time, by
+//!   true time. With P10, that bounds the wait behind a vanished host.
 //! - **P7**: a lock reported as released was released; one reported as lost within its lease was
 //!   gone.
 //! - **P8**: every fence is greater than all before, in the order in which the server gave them.

@@ -12,8 +12,9 @@ pub(crate) const NO_NEEDLESS_PAUSE: &str = "P10 (a proved failover costs no paus
 const NO_PAUSE_WITHOUT_CAUSE: &str = "P10 (only a restart or a failover causes a pause)";
 
 impl Judge {
-    /// Checks the servers that still run as they have begun. A young one records its wait, which a delayed
-    /// request can begin late. With `acknowledged_by`, the first lock begins a pause at any age.
+    /// Checks the servers that still run as they have begun. A young one records its wait, which a
+    /// delayed request can begin late. With `acknowledged_by`, the first lock begins a pause at any
+    /// age.
     pub(super) fn check_causes_of_pauses(&mut self, world: &World) {
         let plan = &world.plan;
         for server in world.servers.iter().filter(|it| !it.may_pause && it.began_pause_at > 0) {

@@ -217,12 +217,15 @@ async fn waits_in_a_pause(workers: [Worker; 3]) {
     finish(&workers, held).await;
 }
 
-/// The recorded pause is over, but that of a new client with `longest_lease` is not.
+/// The recorded pause is over, but that of a new client with `longest_lease` is not. The server is
+/// too old for any wait, and its backlog keeps that age from dating the pause.
 async fn strict_client_comes_late(workers: [Worker; 3]) {
     let ([holder, _, strict], held) = (&workers, begin(&workers).await);
     holder.with(|world| {
         world.pause_for(holder.env.process, FROZEN);
         world.restart_alone(OldData);
+        world.server().set_started_long_ago();
+        world.server().machine.change_replication(|it| it.has_backlog = true);
     });
     strict.sleeps(1).await;
     strict.with(|world| {
@@ -236,12 +239,14 @@ async fn strict_client_comes_late(workers: [Worker; 3]) {
     finish(&workers, held).await;
 }
 
+/// The client has met the pause, and asks again only when that is over.
 async fn flushes_after_the_pause(workers: [Worker; 3]) {
     let [_, client, _] = &workers;
     client.must_get_a_free_lock().await;
     client.with(|world| world.restart_alone(All));
     client.sleeps(1).await;
-    client.releases(client.takes(OTHER, LEASE, LEASE * 2).await).await;
+    client.releases(client.holds().await).await;
+    client.sleeps(40).await;
     client.with(|world| world.server().machine.lose_data());
     client.must_get_a_free_lock().await;
     finish(&workers, None).await;
