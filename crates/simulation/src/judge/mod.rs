@@ -33,7 +33,7 @@
 //!   data, the same bounds hold for a first waiter that fits beside the holders (calm: as deadly),
 //!   and no script of a share leaves such a waiter in the queue, unless the clock was set back.
 //!   Without `acknowledged_by`, no pause begins at a server that has neither restarted nor failed
-//!   over, unless it was young when the run began.
+//!   over, apart from the recorded wait at its first start.
 //! - **P11**: no living waiter was before the one that gets a lock, and no dead one gets it. For
 //!   today's scripts, a waiter is dead once it is overdue. Not checked once a process was refused
 //!   the queue (NOPERM): then it polls.

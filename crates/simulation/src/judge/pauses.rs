@@ -1,10 +1,10 @@
 //! Checks that free locks meet no needless pause (P10): neither after a failover that was proved
 //! lossless, nor at a server that has neither restarted nor failed over.
 //!
-//! The second check applies without `acknowledged_by`, to servers that were old when the run began.
+//! The second check applies without `acknowledged_by`, once the server is no longer young.
 
 use super::Judge;
-use crate::time::ms;
+use crate::time::{SECOND, ms, nanos};
 use crate::world::World;
 use redismutex_testkit::Reply;
 
@@ -12,14 +12,16 @@ pub(crate) const NO_NEEDLESS_PAUSE: &str = "P10 (a proved failover costs no paus
 const NO_PAUSE_WITHOUT_CAUSE: &str = "P10 (only a restart or a failover causes a pause)";
 
 impl Judge {
-    /// Checks the servers that still run as they have begun. A young one records its wait, which a
-    /// delayed request can begin late. With `acknowledged_by`, the first lock begins a pause at any
-    /// age.
+    /// Checks the servers that still run as they have begun. Only a young one may record its wait.
+    /// With `acknowledged_by`, the first lock begins a pause whenever it comes.
     pub(super) fn check_causes_of_pauses(&mut self, world: &World) {
         let plan = &world.plan;
         for server in world.servers.iter().filter(|it| !it.may_pause && it.began_pause_at > 0) {
+            let youth =
+                (nanos(plan.longest_pause().max(plan.longest_expiry)) + 3 * SECOND) * 102 / 100;
+            let old_from = if plan.starts_young { youth } else { 0 };
             let has_replicas = plan.acknowledged_by > 0 || plan.mixes_replicas();
-            if !plan.starts_young && !has_replicas && plan.without.is_none() {
+            if server.began_pause_at > old_from && !has_replicas && plan.without.is_none() {
                 let text = format!("server {} has begun a pause", server.number + 1);
                 self.report(world, NO_PAUSE_WITHOUT_CAUSE, &text);
             }

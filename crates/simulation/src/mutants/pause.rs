@@ -258,8 +258,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "uptime is rounded up",
         Restarts,
         "protocol/failover/facts.lua",
-        "(seconds or 0) - 1",
-        "seconds or 0",
+        "math.max(0, seconds - 1)",
+        "seconds",
     ),
     script(
         "uptime counts for a replica that restarted as a primary",

@@ -40,6 +40,7 @@ pub(super) fn rows() -> Vec<(u32, State, i64)> {
         (21, young(waiting(5), 31_000), 31_000),
         (21, young(waiting(31), 5_000), 31_000),
         (21, waiting(5).arg(1, "90000"), 5_000),
+        (21, State { uptime: 61, ..young(new(), 31_000) }, 0),
         (21, young(new(), 61_000), 60_000),
         (22, restarted().promoted(), 70_001),
         (22, restarted().promoted().record(THIS, 65, BEGUN), 5_001),
