@@ -98,15 +98,13 @@ def site(request, own_server, tmp_path):
 def test_outage_before_the_body_delays_its_only_run(site):
     site.locks.kill()
     site.let_body_finish()
-    # The server's return begins a pause of one lease.
     site.send(SHORT_LEASE)
     first, *_ = eventually(site.endings)
-    assert first == {"retry": "RETRY", "skip": "FAILURE"}.get(site.recipe, "IGNORED")
+    assert first == ("RETRY" if site.recipe == "retry" else "IGNORED")
     assert site.runs() == 0
-    if site.recipe != "skip":
-        site.locks.start()
-        eventually(lambda: "SUCCESS" in site.endings())
-        assert site.runs() == 1
+    site.locks.start()
+    eventually(lambda: "SUCCESS" in site.endings())
+    assert site.runs() == 1
 
 
 @pytest.mark.parametrize("fault", ["SIGKILL", "SIGSTOP"])
