@@ -7,7 +7,8 @@ import pytest
 
 from redismutex import Lock, MutexPausedError, RedisMutex, aio
 
-# Lock("redis://stored.invalid", "report", 3600, blocking=False, renew=True, prefix="app:", label="stored")
+# Lock("redis://stored.invalid", "report", 3600, blocking=False, renew=True, prefix="app:",
+#      label="stored")
 RENEWED = """
 gASVywMAAAAAAACMD3JlZGlzbXV0ZXgubG9ja5SMBExvY2uUk5QpgZSMCGJ1aWx0aW5zlIwEZGljdJSTlH2UKIwEbmFtZZSMBnJlcG9ydJSMB3Rp
 bWVvdXSUTRAOjAVzbGVlcJRHP7mZmZmZmZqMCGJsb2NraW5nlImMEGJsb2NraW5nX3RpbWVvdXSUTowMdGhyZWFkX2xvY2FslIiMFnJhaXNlX29u

@@ -67,7 +67,7 @@ pub(super) struct Sighting<'a> {
 #[derive(Default)]
 pub(crate) struct ServerWatch {
     known: Mutex<Knowledge, { rank::SERVER_WATCH }>,
-    /// Whether the state is `Suspect` or `Restarted`. Every request reads this, so it needs no lock.
+    /// Whether the state is `Suspect` or `Restarted`. Each request reads this without a lock.
     is_suspect: AtomicBool,
     /// Whether the server accepts writes as a replica. If so, the scripts have to check its role.
     writes_as_replica: AtomicBool,

@@ -80,7 +80,7 @@ struct Youth {
     /// When the first handshake has read `uptime_s`.
     read: Instant,
     uptime_s: i64,
-    /// Whether the server is local and has started empty, so that it is young for the shortest time.
+    /// Whether the server is local and has started empty, which makes its youth the shortest.
     is_brief: bool,
     has_checked_uptime: bool,
     /// Whether a `check_era.lua` has got no replication id from this process. The other lane and
@@ -277,8 +277,8 @@ impl YoungWatch {
         }
     }
 
-    /// Takes the reply to a look that was sent at `sent`. `found_pause` is when it has shown a pause
-    /// for lost grants.
+    /// Takes the reply to a look that was sent at `sent`. `found_pause` is when it has shown a
+    /// pause for lost grants.
     pub(crate) fn on_look(&self, sent: Instant, found_pause: Option<Instant>) {
         let Some(youth) = &mut *lock(&self.youth) else { return };
         youth.looked = youth.looked.max(Some(sent));

@@ -93,7 +93,7 @@ impl LoginFetcher {
                     unreachable(address, format!("the credentials: {why}")).of_wrong_setting();
                 Err(if names_limit(&why) { fault.of_host_limit() } else { fault })
             }
-            // Optional work may run, but the server has not been asked, so it does not count as down.
+            // Optional work may run, but the server was not asked, so it does not count as down.
             Err(Failure::TimedOut) => {
                 let limit = connector.limits().system_step();
                 let why = format!("the credentials took longer than {}", rounded(limit));
