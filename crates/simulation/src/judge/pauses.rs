@@ -10,6 +10,9 @@ use redismutex_testkit::Reply;
 
 pub(crate) const NO_NEEDLESS_PAUSE: &str = "P10 (a proved failover costs no pause)";
 const NO_PAUSE_WITHOUT_CAUSE: &str = "P10 (only a restart or a failover causes a pause)";
+/// What a client without `acknowledged_by` adds to any pause of a promoted server behind one
+/// address, also to the one that a proof has left.
+const ADDRESS_MOVE_US: u64 = 10_000_000;
 
 impl Judge {
     /// Checks the servers that still run as they have begun. Only a young one may record its wait.
@@ -37,6 +40,8 @@ impl Judge {
         let declared_ms = world.plan.longest_lease().map_or(0, |it| it.as_millis() as u64);
         let end_of = |record| latest_end_us(record, declared_ms);
         let Some(end_us) = server.former_era.as_deref().and_then(end_of) else { return };
+        let has_plain_client = world.plan.is_behind_address && world.plan.mixes_replicas();
+        let end_us = end_us + if has_plain_client { ADDRESS_MOVE_US } else { 0 };
         if is_proved && world.plan.without.is_none() && end_us < server.script_us(world.now) {
             let text = format!("the server pauses for {:?} more", ms(left.unsigned_abs()));
             self.report(world, NO_NEEDLESS_PAUSE, &text);
