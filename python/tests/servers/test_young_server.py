@@ -107,7 +107,7 @@ def test_no_entry_fails_or_cuts_the_wait_short(young: Server, caplog: pytest.Log
     # The server counts whole seconds, and reads its clock ten times in each.
     assert [name for name, one in uptimes.items() if not 2 <= one.result() < PATIENCE] == []
     warnings = [line for line in caplog.messages if f":{young.port}" in line]
-    assert len(warnings) <= 1 and all(VARIABLE in line for line in warnings)
+    assert len(warnings) <= 1 and all("grant_at_once" in line for line in warnings)
 
 
 @linux_only

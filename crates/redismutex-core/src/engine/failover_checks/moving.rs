@@ -72,8 +72,10 @@ pub(super) fn on_verified(
     }
     let Some(left) = left else { return NextStep::Reply(reply.0.clone(), reply.1) };
     let confirming = home.and_then(|home| replicas::confirm(attempt, connection, home));
-    if report.as_ref().is_some_and(EraReport::is_young_wait) {
-        return NextStep::Fail(failover::young_fault_at(&attempt.address(), left));
+    if let Some(eras) = attempt.eras()
+        && report.as_ref().is_some_and(EraReport::is_young_wait)
+    {
+        return NextStep::Fail(eras.young.fault_at(&attempt.address(), left));
     }
     let origin = report.map_or(PauseOrigin::Unknown, |report| PauseOrigin::of(&report, None));
     let paused = || {

@@ -99,14 +99,17 @@ impl HolderQuery {
 /// The fault for a free lock that is withheld for `left` more.
 fn paused(attempt: &impl RequestAttempt, left: Duration) -> Fault {
     let address = attempt.address();
-    let is_due_to_clock = attempt.eras().is_some_and(|it| it.young.is_due_to_clock(attempt.sent()));
-    match attempt.eras().map(|eras| eras.protection.when_young) {
-        Some(YoungRule::Waits(_)) if is_due_to_clock => {
+    let Some(eras) = attempt.eras() else { return failover::fault(left) };
+    let is_due_to_clock = eras.young.is_due_to_clock(attempt.sent());
+    match eras.protection.when_young {
+        YoungRule::Waits(_) if is_due_to_clock => {
             failover::clock_fault_at(&address, left).in_young_wait()
         }
-        Some(YoungRule::Waits(_)) => failover::young_fault_at(&address, left),
+        YoungRule::Waits(_) => eras.young.fault_at(&address, left),
         _ if is_due_to_clock => failover::clock_fault_at(&address, left),
-        Some(YoungRule::AlwaysPauses) => failover::always_pause_fault_at(&address, left),
-        _ => failover::fallback_fault_at(&address, left),
+        YoungRule::AlwaysPauses => failover::always_pause_fault_at(&address, left),
+        YoungRule::PausesInFallback | YoungRule::Grants => {
+            failover::fallback_fault_at(&address, left)
+        }
     }
 }

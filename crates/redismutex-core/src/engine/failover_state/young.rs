@@ -29,6 +29,7 @@ use crate::engine::connection::ServerFacts;
 use crate::engine::failover_state::era_cache::Era;
 use crate::engine::failover_state::protection::{LocalHosts, Protection, YoungRule};
 use crate::engine::failover_state::server_state::UPTIME_ERROR;
+use crate::protocol::{Fault, failover};
 use crate::sync::{Mutex, lock};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -82,6 +83,8 @@ struct Youth {
     uptime_s: i64,
     /// Whether the server is local and has started empty, which makes its youth the shortest.
     is_brief: bool,
+    /// Whether it would be brief with `after_restart=local`.
+    may_be_brief: bool,
     has_checked_uptime: bool,
     /// Whether a `check_era.lua` has got no replication id from this process. The other lane and
     /// later connections may have no reason to run that script, so they rely on this.
@@ -195,11 +198,13 @@ impl YoungWatch {
             YoungRule::Waits(hosts) => facts.is_local || hosts == LocalHosts::Any,
             YoungRule::AlwaysPauses | YoungRule::PausesInFallback | YoungRule::Grants => false,
         };
+        let may_be_brief = facts.has_started_empty && !knew_other;
         let uptime_s = facts.uptime.and_then(|uptime| uptime.as_secs().try_into().ok());
         let youth = uptime_s.or(facts.negative_uptime).map(|uptime_s| Youth {
             read: facts.read,
             uptime_s,
-            is_brief: is_local && facts.has_started_empty && !knew_other,
+            is_brief: is_local && may_be_brief,
+            may_be_brief,
             has_checked_uptime: false,
             lacks_history: false,
             awaited_until: facts.read,
@@ -243,6 +248,12 @@ impl YoungWatch {
     pub(crate) fn wait_to_record(&self, now: Instant) -> Option<Duration> {
         let is_recorded = self.protection.fails_over && is_awaited(&self.protection);
         if is_recorded { left_until(self.get()?.awaited_until, now) } else { None }
+    }
+
+    /// The fault for an acquire that the server at `address` makes wait for `left`.
+    pub(crate) fn fault_at(&self, address: &str, left: Duration) -> Fault {
+        let local_would_help = self.get().is_some_and(|it| it.may_be_brief && !it.is_brief);
+        failover::young_fault_at(address, left, local_would_help)
     }
 
     /// Whether the server counts as young because its uptime is negative.

@@ -22,8 +22,9 @@ pub(crate) fn met<E: Env>(
     let reports = last_reports(node, keys);
     if let Some((server, slot)) = &reports
         && slot.as_ref().unwrap_or(server).is_young_wait()
+        && let Some(eras) = node.eras()
     {
-        return failover::young_fault_at(&node.env().address(), left);
+        return eras.young.fault_at(&node.env().address(), left);
     }
     let origin = reports.as_ref().map(|(server, slot)| PauseOrigin::of(server, slot.as_deref()));
     let since = reports.filter(|(server, _)| !server.left.is_zero()).map(|it| it.0.since.clone());

@@ -69,6 +69,21 @@ fn client_that_knew_another_process_gets_no_brief_wait() {
 }
 
 #[test]
+fn hint_names_the_variable_only_where_that_shortens_the_wait() {
+    let empty = ServerFacts { has_started_empty: true, ..aged(0) };
+    let as_local = Deployment { after_restart: Some(AfterRestart::Local), ..plain() };
+    for (settings, facts, hint) in [
+        (plain(), empty, "REDISMUTEX_AFTER_RESTART=local"),
+        (plain(), ServerFacts { is_local: true, ..empty }, "grant_at_once"),
+        (plain(), aged(0), "grant_at_once"),
+        (as_local, empty, "grant_at_once"),
+    ] {
+        let fault = watch(settings, facts).fault_at("URL", SECOND);
+        assert!(fault.hint().unwrap().contains(hint), "{fault}");
+    }
+}
+
+#[test]
 fn each_request_waits_for_its_own_lease() {
     let watch = watch(plain(), aged(10));
     assert_eq!(watch.step(NEW, START), None);

@@ -14,7 +14,7 @@ fn meet(acquisition: &mut Acquisition, now: Instant, pause: &Fault, allowance: D
 }
 
 fn young() -> Fault {
-    failover::young_fault_at("URL", PAUSE)
+    failover::young_fault_at("URL", PAUSE, false)
 }
 
 #[test]
