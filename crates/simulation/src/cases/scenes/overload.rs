@@ -42,7 +42,7 @@ use redismutex_core::{DEFAULT_EXPIRY, DEFAULT_REPLY_TIMEOUT, Settings};
 use std::time::Duration;
 
 /// Chooses the clocks and latencies. A cluster's `Stall` is close to the limit above, and costs a
-/// lease with about one seed in twelve.
+/// lease with 6 of the first 120 seeds.
 const SEED: u64 = 1;
 const HELD_LOCKS: usize = 20;
 const CALLS_PER_SECOND: u32 = 25;
