@@ -115,7 +115,8 @@ def install(language: str, folder: Path) -> None:
 @contextlib.contextmanager
 def server_of(page: str, port: int, folder: Path) -> Iterator[redis.Redis]:
     (command,) = (block for block in blocks(page, "sh") if block.startswith("redis-server "))
-    server = launch(*shlex.split(command)[1:], cwd=folder)
+    # A reader compiles the library for minutes after starting this server.
+    server = launch(*shlex.split(command)[1:], aged=True, cwd=folder)
     client = redis.Redis("127.0.0.1", port, socket_timeout=PATIENCE)
 
     def answers() -> bool:
