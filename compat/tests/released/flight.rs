@@ -1,4 +1,4 @@
-//! Single flight beside the last release: whoever computes, the other gets the result.
+//! Single flight beside the last release: each client gets the other's result.
 
 use crate::{KEY, ReleasedClient, current_client, wait_for_waiters};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};

@@ -8,7 +8,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 const SHORT_LEASE: Duration = Duration::from_secs(2);
-/// What a promoted server adds to its pause.
+/// The time that a promoted server adds to its pause.
 const ADDRESS_MOVE: Duration = Duration::from_secs(10);
 
 fn connect(url: String, lease: Duration) -> RedisMutex {

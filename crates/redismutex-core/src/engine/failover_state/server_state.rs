@@ -217,7 +217,7 @@ impl ServerWatch {
         self.set(known, state);
     }
 
-    /// What a `check_era.lua` that is sent to a single server at `now` is told.
+    /// The arguments of a `check_era.lua` that is sent to a single server at `now`.
     pub(super) fn single_server(&self, now: Instant) -> SingleServer {
         let known = lock(&self.known);
         // After a pause, this client only obeys a record that another has written, so a flush

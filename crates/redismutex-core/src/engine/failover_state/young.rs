@@ -50,7 +50,7 @@ pub(crate) enum YoungStep {
     Withhold(Duration),
 }
 
-/// What an acquire knows at a young server.
+/// The facts about an acquire that decide its [`YoungStep`].
 #[derive(Clone, Copy)]
 pub(crate) struct YoungRequest<'a> {
     pub(crate) lease: Duration,

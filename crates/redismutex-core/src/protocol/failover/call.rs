@@ -31,7 +31,7 @@ pub struct NeededReplicas {
     pub linked: Duration,
 }
 
-/// What only the client of a single server tells `check_era.lua`. The default is a new client.
+/// The arguments of `check_era.lua` for a single server. The default is those of a new client.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SingleServer {
     /// How long ago the client's connection to the server's former process has closed.
