@@ -120,6 +120,7 @@ fn the_guide_names_no_option_that_is_not_there() {
         "kubectl",
         "--graceful-timeout",
         "docker run",
+        "[redis-server,",
         "--command",
     ];
     let foreign = |line: &str| others.iter().any(|other| line.contains(other));
