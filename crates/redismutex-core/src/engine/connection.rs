@@ -2,6 +2,7 @@
 
 use crate::engine::reply::Reply;
 use crate::protocol::failover::confirmation::SentinelReading;
+use crate::protocol::failover::reading::ListedReplicas;
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Request, Script};
 use crate::text::rounded;
@@ -74,6 +75,8 @@ pub struct ServerFacts {
     pub promoted_history: Option<u64>,
     /// The end of `master_replid`, whether or not the server was promoted.
     pub history: Option<u64>,
+    /// The replicas that INFO lists; `None` if it names no replication id.
+    pub replicas: Option<ListedReplicas>,
     /// Whether the server refuses scripts, and allows
     /// [`ConnectOptions::release_probe`](super::ConnectOptions::release_probe).
     pub confirms_fallback: bool,

@@ -21,8 +21,8 @@ pub struct Inbox {
     pub(crate) local_queues: Arc<LocalQueues>,
     /// The scheduled renewals and retries of releases.
     pub background: Arc<JobSchedule>,
-    /// Wakes the task that proves failovers lossless.
-    pub(crate) prover: Arc<Wakers>,
+    /// Wakes the task that runs proofs and questions.
+    pub(crate) failover_tasks: Arc<Wakers>,
     /// Set if a server of the mutex pauses after a restart or a failover.
     pub(crate) leases: OnceLock<Arc<LeaseWatch>>,
     /// Stored here because every node of a mutex shares the inbox, including those found later.

@@ -22,11 +22,13 @@ const GROUP_COMPANIONS: [&str; 2] = [":shares", ":labels"];
 /// The suffix of the key that stores the result of a single flight.
 const RESULT: &str = ":result";
 /// The suffixes of the keys that describe a server or a cluster slot.
-const SERVER_RECORDS: [&str; 3] = [":era", ":lineage", ":inherited"];
+const SERVER_RECORDS: [&str; 4] = [":era", ":lineage", ":inherited", ":cut"];
 
 /// The key of a server's era record: its replication id and failover pause. In a cluster each slot
 /// has its own ([`era_of`]).
 pub const ERA: &[u8] = b"redismutex:{0}:era";
+/// The key of a primary's cut record, which remembers its silent replicas.
+pub const CUT: &[u8] = b"redismutex:{0}:cut";
 
 /// The name of one lock: the bytes of the user's key, verbatim.
 ///

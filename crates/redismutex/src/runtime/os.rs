@@ -153,6 +153,10 @@ impl Env for OsEnv {
         dial.last_reply()
     }
 
+    fn looked_up(dial: &ConnectAttempt) -> Option<Instant> {
+        dial.looked_up()
+    }
+
     fn wrong_setting(dial: &ConnectAttempt) -> Option<Fault> {
         dial.wrong_setting()
     }

@@ -102,6 +102,14 @@ impl Primary {
         self.ask(self.inner.status())
     }
 
+    pub fn stop(&self) -> Result<Option<Fault>, Error> {
+        self.ask(self.inner.stop())
+    }
+
+    pub fn end_stop(&self) -> Result<(), Error> {
+        self.ask(self.inner.end_stop())
+    }
+
     pub fn prove(&self) -> Result<(), Error> {
         self.ask(self.inner.prove())
     }

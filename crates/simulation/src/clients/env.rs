@@ -60,6 +60,7 @@ impl SimEnv {
             young_for: Duration::ZERO,
             gate: redismutex_core::protocol::Gate::Off,
             release_probe: None,
+            is_visit: false,
         })
     }
 

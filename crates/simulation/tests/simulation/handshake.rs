@@ -42,6 +42,7 @@ impl Refusing {
             young_for: Duration::ZERO,
             gate: redismutex_core::protocol::Gate::Off,
             release_probe: None,
+            is_visit: false,
         };
         let query = ServerQuery::send(
             self,

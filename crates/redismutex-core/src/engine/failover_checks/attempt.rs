@@ -44,8 +44,8 @@ pub(crate) trait RequestAttempt {
     fn load_slot_map(&mut self, connection: &Self::Connection) -> Option<Arc<SharedReply>>;
     /// Sends CLUSTER SLOTS unless the slot map was just loaded.
     fn refresh_slot_map(&mut self, connection: &Self::Connection) -> Option<Arc<SharedReply>>;
-    /// Wakes the task that proves failovers lossless.
-    fn wake_prover(&self);
+    /// Wakes the task that runs proofs and questions.
+    fn wake_failover_tasks(&self);
     /// Closes the server's connections, so that the next ones go to the current primary.
     fn leave(&self, why: &str);
     /// Warns that a command was `refused`. `cost` says what does not work without it.

@@ -205,7 +205,7 @@ pub(super) fn learn(
         && let Some(failover) = ProvableFailover::of(slot, report)
         && eras.proof.request(failover, now + report.left)
     {
-        attempt.wake_prover();
+        attempt.wake_failover_tasks();
     }
     let is_home = attempt.home_slot().is_none_or(|home| home == slot);
     let role = if is_home { SlotRole::Home } else { SlotRole::Locks };

@@ -10,6 +10,7 @@
 //! | What do we tell `check_era.lua`, and what do we learn? | `era_check` |
 //! | Does a pause begin, and how long is it? | the scripts `decide.lua` and `young.lua` in `protocol/failover` |
 //! | Which check follows a reply: a restore, or the replicas' word? | `request` |
+//! | Does a lease from a primary behind one address count? | `one_address` |
 //! | Is the request sent again? | [`machine::exchange`](crate::machine::exchange) |
 //!
 //! For example, a new client connects to a single server that has just restarted:
@@ -24,6 +25,7 @@ pub(super) mod attempt;
 mod dating;
 pub(super) mod era_check;
 pub(super) mod moving;
+pub(super) mod one_address;
 pub(super) mod phase;
 pub(super) mod preflight;
 mod replicas;

@@ -4,6 +4,7 @@ use crate::Instant;
 use crate::engine::failover_checks::dating::Dating;
 use crate::engine::failover_checks::withholding::HolderQuery;
 use crate::engine::failover_state::acknowledgements::ReplicaCheck;
+use crate::engine::failover_state::address_watch::PendingReading;
 use crate::engine::reply::Reply;
 use crate::engine::shared_reply::{SharedReply, SharedResult};
 use crate::machine::Response;
@@ -35,6 +36,10 @@ pub(crate) enum CheckPhase {
     Acknowledging(Arc<ReplicaCheck>, Response),
     /// The replicas did not confirm the primary, so a Sentinel has to. The response is held back.
     AskingSentinels(Arc<SharedReply>, Response),
+    /// The reading that travelled with the request was not enough. The response is held back.
+    ReadingReplicas(Arc<PendingReading>, Response),
+    /// A replica is missing, so a question has to show where the address leads. Likewise.
+    AskingAddress(Response),
     /// `check_era.lua` checks for a failover pause. The reply from a moving slot is held back.
     Verifying(Arc<SharedReply>, Option<u16>, SharedResult),
     /// The acquire met a pause, and waits for the proof that would end it.

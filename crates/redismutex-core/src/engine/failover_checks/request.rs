@@ -8,7 +8,8 @@ use crate::engine::failover_checks::phase::{CheckPhase, NextStep, Preflight};
 use crate::engine::failover_checks::preflight::{
     self, FirstStep, RequestState, SlotCheck, gated_eras,
 };
-use crate::engine::failover_checks::{moving, replicas, withholding};
+use crate::engine::failover_checks::{moving, one_address, replicas, withholding};
+use crate::engine::failover_state::address_watch::PendingReading;
 use crate::engine::failover_state::era_cache::Era;
 use crate::engine::failover_state::young::YoungStep;
 use crate::engine::handshake::replies::{text, unless_refused};
@@ -27,6 +28,7 @@ use crate::protocol::{Effect, Fault, Gate, Value, Verdict, era_of};
 use crate::{ConnectionId, Instant};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -48,6 +50,8 @@ pub(crate) struct FailoverChecks {
     is_missing: bool,
     /// `None` unless replicas have to acknowledge writes, or to confirm the primary.
     write_point: Option<WritePoint>,
+    /// The reading of the replicas that travels with the request.
+    reading: Option<Arc<PendingReading>>,
 }
 
 /// What was known when the request was written, for checking later that replicas have the write.
@@ -58,6 +62,27 @@ struct WritePoint {
 }
 
 impl FailoverChecks {
+    /// Queues a reading of the replicas for the next write, if one is due. Returns whether the
+    /// caller has to call `send_queued` after that write.
+    ///
+    /// # Errors
+    /// The request is not to be sent.
+    pub(crate) fn queue_reading(
+        &mut self,
+        attempt: &impl RequestAttempt,
+        connection: &impl Connection,
+    ) -> Result<bool, Fault> {
+        self.take_reading(attempt, connection);
+        self.reading = one_address::prepare(attempt, connection)?;
+        Ok(self.reading.is_some())
+    }
+
+    fn take_reading(&mut self, attempt: &impl RequestAttempt, connection: &impl Connection) {
+        if let Some(reading) = self.reading.take().filter(|it| it.connection == connection.id()) {
+            one_address::take_reading(attempt, connection, &reading);
+        }
+    }
+
     /// Sends the command that has to precede or replace the request, if there is one. `in_full`:
     /// use EVAL instead of EVALSHA.
     pub(crate) fn preflight<A: RequestAttempt>(
@@ -304,21 +329,24 @@ impl FailoverChecks {
 
     /// Finishes with `response`, or first asks the replicas if the reply does not count yet.
     pub(crate) fn acknowledge(
-        &self,
+        &mut self,
         attempt: &impl RequestAttempt,
         connection: &impl Connection,
         verdict: Verdict,
         response: Response,
     ) -> NextStep {
+        self.take_reading(attempt, connection);
+        let effect = attempt.request().effect();
+        if response.reply.is_err() || !replicas::needs_acknowledgement(effect, verdict) {
+            return NextStep::Finish(response);
+        }
         if let (Some(eras), Some(written)) = (attempt.eras(), &self.write_point)
-            && response.reply.is_ok()
-            && replicas::needs_acknowledgement(attempt.request().effect(), verdict)
             && !eras.trusts(attempt.lane(), connection, attempt.now())
         {
             let check = replicas::wait(attempt, connection, eras, written.first_wait);
             return NextStep::Wait(CheckPhase::Acknowledging(check, response));
         }
-        NextStep::Finish(response)
+        one_address::judge(attempt, connection, response)
     }
 
     pub(crate) fn poll(
@@ -406,6 +434,12 @@ impl FailoverChecks {
                     response.reply = Err(confirmation::fault(&attempt.address()));
                 }
                 NextStep::Finish(response.clone())
+            }
+            CheckPhase::ReadingReplicas(reading, response) => {
+                ready!(one_address::poll_late_reading(attempt, connection, reading, response, cx))
+            }
+            CheckPhase::AskingAddress(response) => {
+                ready!(one_address::poll_answer(attempt, connection, response, cx))
             }
             CheckPhase::Verifying(era_reply, home, reply) => {
                 let era_reply = ready!(era_reply.poll(cx)).0.clone();

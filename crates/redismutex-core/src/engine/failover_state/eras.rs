@@ -3,6 +3,7 @@
 use crate::Instant;
 use crate::engine::connection::{Connection, Lane};
 use crate::engine::failover_state::acknowledgements::WaitCommands;
+use crate::engine::failover_state::address_watch::AddressWatch;
 use crate::engine::failover_state::confirmation::Confirmation;
 use crate::engine::failover_state::era_cache::{Era, EraCache, PendingCheck, SlotRole};
 use crate::engine::failover_state::lease_watch::LeaseWatch;
@@ -38,6 +39,8 @@ pub(crate) struct EraTracker {
     pub(crate) acknowledgements: WaitCommands,
     /// `None` unless the protection confirms the primary.
     pub(crate) confirmation: Option<Confirmation>,
+    /// `None` unless the protection watches the address.
+    pub(crate) address: Option<AddressWatch>,
     pub(crate) proof: ProofState,
     pub(crate) leases: Arc<LeaseWatch>,
     pub(crate) young: YoungWatch,
@@ -58,6 +61,7 @@ impl EraTracker {
             server: ServerWatch::default(),
             acknowledgements: WaitCommands::default(),
             confirmation: protection.confirms_primary.then(Confirmation::default),
+            address: protection.watches_address.then(AddressWatch::default),
             proof: ProofState::default(),
             leases,
             young: YoungWatch::new(protection),
@@ -83,7 +87,9 @@ impl EraTracker {
     /// Whether a lease on `connection` counts at `now` without a further check of the replicas.
     pub(crate) fn trusts(&self, lane: Lane, connection: &impl Connection, now: Instant) -> bool {
         let is_confirmed = |it: &Confirmation| it.holds(lane, connection, now);
-        self.protection.replicas == 0 && self.confirmation.as_ref().is_none_or(is_confirmed)
+        self.protection.replicas == 0
+            && self.confirmation.as_ref().is_none_or(is_confirmed)
+            && self.address.as_ref().is_none_or(|watch| watch.trusts(connection, now))
     }
 
     /// Whether scripts have to check for a failover pause before they grant a lock.
@@ -157,8 +163,17 @@ impl EraTracker {
         self.server.down_since()
     }
 
-    /// Takes a new connection. `is_connected`: an earlier connection is still open.
-    pub(crate) fn on_handshake(&self, connection: &impl Connection, is_connected: bool) {
+    /// Takes a new connection, whose attempt began at `dialled`. `is_connected`: an earlier
+    /// connection is still open.
+    pub(crate) fn on_handshake(
+        &self,
+        connection: &impl Connection,
+        dialled: Instant,
+        is_connected: bool,
+    ) {
+        if let Some(watch) = &self.address {
+            watch.on_handshake(connection, dialled);
+        }
         let facts = connection.facts();
         let run = self.run_of(connection);
         if !self.server.knows_process(run.id) {

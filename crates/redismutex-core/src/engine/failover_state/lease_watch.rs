@@ -72,6 +72,11 @@ impl LeaseWatch {
         Arc::strong_count(&self.pending_checks) > 1
     }
 
+    /// Whether this client has a lease that is neither released nor over.
+    pub(crate) fn has_running(&self, now: Instant) -> bool {
+        lock(&self.state).writes.has_running(now)
+    }
+
     pub(crate) fn pending_check(&self) -> PendingCheck {
         PendingCheck { _count: self.pending_checks.clone() }
     }

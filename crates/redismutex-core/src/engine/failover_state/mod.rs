@@ -15,9 +15,11 @@
 //! | What has the handshake shown, and may the server have forgotten grants? | `server_state` |
 //! | Is it too young to grant? | `young` |
 //! | What has `check_era.lua` last said? | `era_cache` |
+//! | Behind one address, may it be cut off and replaced? | `standing`, shared by `address_watch` |
 //! | Which leases make the client return to a server by itself? | `lease_watch` |
 
 pub(super) mod acknowledgements;
+pub(super) mod address_watch;
 pub(crate) mod confirmation;
 pub(super) mod era_cache;
 pub(super) mod eras;
@@ -25,5 +27,6 @@ pub(super) mod lease_watch;
 pub(super) mod proof_state;
 pub(super) mod protection;
 pub(super) mod server_state;
+pub(super) mod standing;
 mod write_log;
 pub(super) mod young;

@@ -9,6 +9,7 @@
 //! | the length of a pause | the horizon | the longest lease | the longest lease | the longest lease |
 //! | the wait at a young server is recorded | no | no | yes | yes |
 //! | the primary must be confirmed | no | no | without `acknowledged_by` | no |
+//! | a missing replica casts doubt on the address | without `acknowledged_by` | no | no | no |
 //!
 //! A request's *horizon* is the longest lease that it has to expect of an earlier holder. That is
 //! `longest_lease`, or else the greater of the mutex's `expiry` and its own lease, up to a minute.
@@ -98,6 +99,8 @@ pub(crate) struct Protection {
     pub(crate) is_single: bool,
     /// Whether Sentinels or replicas have to confirm the primary.
     pub(super) confirms_primary: bool,
+    /// Whether the primary's replicas are read, and its address is asked while one is missing.
+    pub(super) watches_address: bool,
     /// How many replicas must have a lease before it counts.
     pub(crate) replicas: u32,
     /// Whether the mutex has `after_failover=grant_at_once`.
@@ -128,6 +131,7 @@ impl Protection {
             fails_over: false,
             is_single: false,
             confirms_primary: false,
+            watches_address: false,
             replicas,
             grants_at_once,
             when_young,
@@ -139,6 +143,8 @@ impl Protection {
                 gate: GateUse::WhenSuspect,
                 promotion_check: PromotionCheck::FirstHandshake,
                 is_single: true,
+                // Even `acknowledged_by=0` is the user's own word on the replicas.
+                watches_address: deployment.acknowledged_by.is_none() && !grants_at_once,
                 ..voter
             },
             ServerKind::Voter => voter,

@@ -1,5 +1,9 @@
-//! The tasks that read or end a failover pause. No lock call runs them.
+//! The tasks that read or end a failover pause, or ask where an address leads. They run beside the
+//! lock calls.
 
+pub(super) mod background;
 pub(super) mod operator;
-pub(super) mod prover;
+mod prover;
+mod question;
+mod visit;
 mod voter;

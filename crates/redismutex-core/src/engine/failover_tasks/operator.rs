@@ -7,7 +7,9 @@ use crate::engine::failover_checks::era_check::{FORMER_HOME_SLOTS, NO_REPLICATIO
 use crate::engine::failover_checks::preflight::HISTORY_FRESH_FOR;
 use crate::engine::failover_state::eras::EraTracker;
 use crate::engine::failover_state::protection::YoungRule;
+use crate::engine::failover_state::standing::PrimaryState;
 use crate::engine::failover_tasks::prover::prove;
+use crate::engine::handshake::replies::{text, unless_refused};
 use crate::engine::servers::Servers;
 use crate::engine::timeout::within;
 use crate::engine::transport::node::Node;
@@ -15,9 +17,12 @@ use crate::engine::transport::route::Route;
 use crate::protocol::failover::operator::{Amendment, amend, get_record, send_source_once};
 use crate::protocol::failover::promotion::SoleGranter;
 use crate::protocol::failover::proof::ProvableFailover;
+use crate::protocol::failover::reading::{
+    CUT_KEPT_FOR, CutRecord, ListedReplicas, Reading, ReadingForm,
+};
 use crate::protocol::failover::{
     EraCall, EraRecord, EraReport, EraScope, INFO_MAY_BE_WITHHELD, KnownHistory, NeededReplicas,
-    PauseCause, PauseLength, ReplicaConfirmation, ScriptForm, SingleServer, WaitReply,
+    PauseCause, PauseLength, ReplicaConfirmation, ScriptForm, SingleServer, WaitReply, info_field,
 };
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, FaultKind, LockKeys, Value, era_of, slot_of};
@@ -251,6 +256,49 @@ impl<E: Env> Primary<E> {
             slots: self.pausing_slots(&report).await?,
             history: report.history,
         })
+    }
+
+    /// The error of a new client's acquire if locks are stopped, because this primary behind one
+    /// address is cut off from its replicas. Changes nothing.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn stop(&self) -> Result<Option<Fault>, Fault> {
+        let sent = self.node.env().now();
+        let Some((_, replicas)) = self.without_live_replica().await? else { return Ok(None) };
+        let mut state = PrimaryState::default();
+        state.on_handshake(Some(replicas), sent);
+        match unless_refused(self.ask(CutRecord::get()).await)? {
+            Some(stored) => {
+                let stored = stored.bytes().unwrap_or_default();
+                let record = CutRecord::parse(stored, replicas.history, CUT_KEPT_FOR);
+                state.on_reading(Reading { replicas, record }, sent);
+            }
+            None => state.on_refused(ReadingForm::Script),
+        }
+        Ok(state.stop(sent).map(|stop| stop.fault(FaultKind::NotSent, &self.address())))
+    }
+
+    /// Lets locks go on at a primary that is cut off, until a replica is live again. It does so
+    /// even without a [`stop`](Self::stop), because running clients remember an evicted record.
+    ///
+    /// # Errors
+    /// The server does not answer, or refuses the cut record.
+    pub async fn end_stop(&self) -> Result<(), Fault> {
+        let Some((history, _)) = self.without_live_replica().await? else { return Ok(()) };
+        self.ask(CutRecord::end(&history)).await.map(drop)
+    }
+
+    /// The replication id and the listed replicas, if clients with the operator's URL watch this
+    /// server's address, and it has had replicas of which none is live.
+    async fn without_live_replica(&self) -> Result<Option<(String, ListedReplicas)>, Fault> {
+        if self.node.eras().is_none_or(|eras| eras.address.is_none()) {
+            return Ok(None);
+        }
+        let info = unless_refused(self.ask(ReadingForm::Info.command()).await)?;
+        let info = info.as_ref().and_then(text).unwrap_or_default();
+        let replicas = ListedReplicas::parse(&info).filter(|it| it.has_backlog && it.live == 0);
+        Ok(info_field(&info, "master_replid:").map(str::to_owned).zip(replicas))
     }
 
     /// The pause that a client with the operator's URL asks for, if it finds the server young. Only

@@ -1,10 +1,10 @@
-//! The background task that ends a failover pause by proving that the failover lost no write.
+//! Ends a failover pause by proving that the failover lost no write.
 
 use crate::Instant;
 use crate::engine::connection::{Connection, Lane};
 use crate::engine::env::{ConnectOptions, Env};
 use crate::engine::failover_state::proof_state::ProofState;
-use crate::engine::servers::Servers;
+use crate::engine::failover_tasks::visit::CloseOnDrop;
 use crate::engine::timeout::within;
 use crate::engine::transport::node::Node;
 use crate::engine::transport::route::cluster::{replicas_of_slot, slots_command};
@@ -28,23 +28,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// become its replica, so the first attempts often fail.
 const SHORTEST_RETRY: Duration = Duration::from_millis(5);
 const LONGEST_RETRY: Duration = Duration::from_secs(2);
-
-/// Ends each failover pause of `servers` for which a proof can be found. Never completes; run it
-/// beside the [`Watchdog`](crate::engine::Watchdog), and drop it with the mutex.
-pub async fn prove_failovers<E: Env>(servers: Arc<Servers<E>>) {
-    let mut proofs = Vec::new();
-    poll_fn::<(), _>(|cx| {
-        servers.inbox().prover.add(cx.waker());
-        for node in servers.nodes() {
-            if let Some((failover, until)) = node.eras().and_then(|eras| eras.proof.take_job()) {
-                proofs.push(Box::pin(prove(node, failover, until)));
-            }
-        }
-        proofs.retain_mut(|proof| proof.as_mut().poll(cx).is_pending());
-        Poll::Pending
-    })
-    .await;
-}
 
 /// Seeks the proof of `failover` until `until`, and ends the pause if it finds one.
 pub(super) async fn prove<E: Env>(node: Arc<Node<E>>, failover: ProvableFailover, until: Instant) {
@@ -172,20 +155,7 @@ async fn replica_addresses(
 }
 
 async fn replica_status(env: &impl Env, address: &str) -> Result<ServerStatus, Fault> {
-    let options = ConnectOptions {
-        lane: Lane::Background,
-        channels: Vec::new(),
-        // An inbox of its own, so that closing this connection disturbs no waiter or holder.
-        inbox: Arc::default(),
-        takes_messages: false,
-        is_repeated: false,
-        dates_promotion: false,
-        is_first: false,
-        young_for: Duration::ZERO,
-        gate: crate::protocol::Gate::Off,
-        release_probe: None,
-    };
-    let replica = CloseOnDrop(env.replica_at(address).dial(options).await?);
+    let replica = CloseOnDrop(env.replica_at(address).dial(ConnectOptions::for_visit()).await?);
     status_of(&*replica.0).await
 }
 
@@ -194,12 +164,4 @@ async fn status_of(connection: &impl Connection) -> Result<ServerStatus, Fault> 
     let mut replies = connection.send(&status_commands()).into_iter();
     let (info, time) = replies.next().zip(replies.next()).ok_or_else(nonsense)?;
     ServerStatus::parse(&info.await.0?, &time.await.0?).ok_or_else(nonsense)
-}
-
-struct CloseOnDrop<C: Connection>(Arc<C>);
-
-impl<C: Connection> Drop for CloseOnDrop<C> {
-    fn drop(&mut self) {
-        self.0.close("its replication state has been read");
-    }
 }

@@ -66,6 +66,10 @@ impl ConnectAttempt {
         lock(&self.progress).last_reply
     }
 
+    pub(crate) fn looked_up(&self) -> Option<Instant> {
+        lock(&self.progress).looked_up
+    }
+
     pub(crate) fn wrong_setting(&self) -> Option<Fault> {
         lock(&self.progress).wrong_setting.clone()
     }

@@ -116,7 +116,9 @@ async fn open_named(
     peer: &Destination<'_>,
     options: &ConnectOptions,
 ) -> DialResult {
-    open_any(connector, &connector.resolve(peer.address).await?, peer, options).await
+    let socket_addrs = connector.resolve(peer.address).await?;
+    connector.on_looked_up();
+    open_any(connector, &socket_addrs, peer, options).await
 }
 
 async fn open_any(

@@ -28,6 +28,7 @@ fn options() -> ConnectOptions {
         young_for: std::time::Duration::ZERO,
         gate: redismutex_core::protocol::Gate::Off,
         release_probe: None,
+        is_visit: false,
     }
 }
 

@@ -242,7 +242,12 @@ impl<E: Env> Exchange<E> {
         }
         let awaits_others = matches!(
             self.phase,
-            Phase::Failover(_, CheckPhase::AskingSentinels(..) | CheckPhase::Proving)
+            Phase::Failover(
+                _,
+                CheckPhase::AskingSentinels(..)
+                    | CheckPhase::AskingAddress(_)
+                    | CheckPhase::Proving
+            )
         );
         let silent = if awaits_others { None } else { self.connection().map(|it| it.id()) };
         match silent {

@@ -1,0 +1,190 @@
+//! Holds back a lease from a primary behind one address, until a reading or a question lets it
+//! count. `failover_state/standing.rs` decides.
+
+use crate::engine::connection::Connection;
+use crate::engine::failover_checks::attempt::RequestAttempt;
+use crate::engine::failover_checks::phase::{CheckPhase, NextStep};
+use crate::engine::failover_state::address_watch::{AddressWatch, PendingReading};
+use crate::engine::failover_state::standing::Standing;
+use crate::machine::Response;
+use crate::protocol::failover::reading::Reading;
+use crate::protocol::failover::stop::{ALLOW_CUT_RECORD, Stop};
+use crate::protocol::{Effect, Fault, FaultKind, Value};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+
+const ADDRESS_HAS_MOVED: &str = "its address leads to another primary now";
+
+/// `None` unless the request may start or prolong something that its caller relies on.
+fn watch(attempt: &impl RequestAttempt) -> Option<&AddressWatch> {
+    match attempt.request().effect() {
+        Effect::Releases | Effect::Reads => None,
+        _ if attempt.ignores_pauses() => None,
+        Effect::Takes | Effect::Lengthens | Effect::Replaces | Effect::Records => {
+            attempt.eras()?.address.as_ref()
+        }
+    }
+}
+
+/// Queues the reading that travels with the request, if one is due, and begins a due question.
+///
+/// # Errors
+/// The address leads to another primary, so the request is not to be sent.
+pub(super) fn prepare(
+    attempt: &impl RequestAttempt,
+    connection: &impl Connection,
+) -> Result<Option<Arc<PendingReading>>, Fault> {
+    let Some(watch) = watch(attempt) else { return Ok(None) };
+    if watch.replaced_at(connection).is_some() {
+        return Err(at_replaced_server(attempt, connection, watch, FaultKind::NotSent));
+    }
+    ask_if_due(attempt, watch);
+    Ok(watch.queue_reading(attempt.lane(), connection, attempt.sent()))
+}
+
+fn ask_if_due(attempt: &impl RequestAttempt, watch: &AddressWatch) {
+    if watch.begin_question(attempt.sent(), attempt.now()) {
+        attempt.wake_failover_tasks();
+    }
+}
+
+/// Leaves a replaced server, unless a lease still runs there. Its holder would restore it at the
+/// new primary, while a client with a cached address could take it at the former one.
+fn at_replaced_server(
+    attempt: &impl RequestAttempt,
+    connection: &impl Connection,
+    watch: &AddressWatch,
+    kind: FaultKind,
+) -> Fault {
+    let now = attempt.now();
+    let has_leases = attempt.eras().zip(watch.replaced_at(connection)).is_some_and(|(eras, at)| {
+        // No holder relies on a reply for longer.
+        now < at + eras.protection.longest.length && eras.leases.has_running(now)
+    });
+    if has_leases {
+        ask_if_due(attempt, watch);
+        return Stop::Replaced.fault(kind, &attempt.address());
+    }
+    attempt.leave(ADDRESS_HAS_MOVED);
+    moved(attempt, kind)
+}
+
+/// The fault after which a call repeats its request at once, on a new connection.
+fn moved(attempt: &impl RequestAttempt, kind: FaultKind) -> Fault {
+    let fault = Fault::new(kind, ADDRESS_HAS_MOVED).at(attempt.address());
+    fault.without_outage().with_new_connection()
+}
+
+/// Takes a reading whose request has been answered, and whose own reply has thus arrived.
+pub(super) fn take_reading(
+    attempt: &impl RequestAttempt,
+    connection: &impl Connection,
+    reading: &PendingReading,
+) {
+    // After a failure, a reply that needs a reading takes another.
+    let _ = poll_reading(attempt, connection, reading, &Context::from_waker(Waker::noop()));
+}
+
+fn poll_reading(
+    attempt: &impl RequestAttempt,
+    connection: &impl Connection,
+    reading: &PendingReading,
+    cx: &Context<'_>,
+) -> Poll<Result<(), Fault>> {
+    let reply = ready!(reading.reply.poll(cx));
+    let Some(watch) = watch(attempt) else { return Poll::Ready(Ok(())) };
+    let parsed = match &reply.0 {
+        Err(fault) if fault.may_pass() && !fault.is_about_key() => {
+            return Poll::Ready(Err(fault.clone()));
+        }
+        reply => Reading::parse(reply.as_ref().unwrap_or(&Value::Nil)),
+    };
+    watch.with_state(connection, |state| match parsed {
+        Some(parsed) => state.on_reading(parsed, reading.reply.sent),
+        None => state.on_refused(reading.form),
+    });
+    if watch.should_warn_of_record() {
+        let cost = "a new process does not know that the primary was cut off from its replicas, \
+                    so a lock may have two holders after a partition";
+        let why = Fault::not_sent("the script that keeps redismutex:{0}:cut is refused");
+        attempt.degraded(cost, why.with_hint(ALLOW_CUT_RECORD));
+    }
+    Poll::Ready(Ok(()))
+}
+
+/// The next step for a `response` that the caller would rely on.
+pub(super) fn judge(
+    attempt: &impl RequestAttempt,
+    connection: &impl Connection,
+    response: Response,
+) -> NextStep {
+    let Some(watch) = watch(attempt) else { return NextStep::Finish(response) };
+    let fault = match watch.with_state(connection, |state| state.standing(response.sent)) {
+        Some(Standing::Counts) => return NextStep::Finish(response),
+        Some(Standing::NeedsReading) => {
+            let reading = watch.queue_reading(attempt.lane(), connection, attempt.now());
+            connection.send_queued();
+            return NextStep::Wait(match reading {
+                Some(reading) => CheckPhase::ReadingReplicas(reading, response),
+                // Another request has just taken one, so this phase ends at its first poll.
+                None => CheckPhase::AskingAddress(response),
+            });
+        }
+        Some(Standing::NeedsAnswer) => return NextStep::Wait(CheckPhase::AskingAddress(response)),
+        Some(Standing::Stopped(Stop::Replaced)) => {
+            at_replaced_server(attempt, connection, watch, FaultKind::Unknown)
+        }
+        Some(Standing::Stopped(stop)) => stop.fault(FaultKind::Unknown, &attempt.address()),
+        None => moved(attempt, FaultKind::Unknown),
+    };
+    NextStep::Finish(Response { reply: Err(fault), ..response })
+}
+
+/// Polls [`CheckPhase::ReadingReplicas`].
+pub(super) fn poll_late_reading(
+    attempt: &impl RequestAttempt,
+    connection: &impl Connection,
+    reading: &PendingReading,
+    response: &Response,
+    cx: &Context<'_>,
+) -> Poll<NextStep> {
+    Poll::Ready(match ready!(poll_reading(attempt, connection, reading, cx)) {
+        Ok(()) => judge(attempt, connection, response.clone()),
+        Err(fault) => {
+            // Only the reading has failed: the request itself was executed.
+            let reply = Err(Fault { kind: FaultKind::Unknown, ..fault });
+            NextStep::Finish(Response { reply, ..response.clone() })
+        }
+    })
+}
+
+/// Polls [`CheckPhase::AskingAddress`].
+pub(super) fn poll_answer(
+    attempt: &impl RequestAttempt,
+    connection: &impl Connection,
+    response: &Response,
+    cx: &Context<'_>,
+) -> Poll<NextStep> {
+    if let Some(watch) = watch(attempt) {
+        watch.wake_at_answer(cx.waker());
+        ask_if_due(attempt, watch);
+        let standing = watch.with_state(connection, |state| state.standing(response.sent));
+        if standing == Some(Standing::NeedsAnswer) {
+            return Poll::Pending;
+        }
+    }
+    Poll::Ready(judge(attempt, connection, response.clone()))
+}
+
+/// The fault of a request whose time has ended in [`CheckPhase::AskingAddress`].
+pub(crate) fn unanswered(attempt: &impl RequestAttempt, connection: &impl Connection) -> Fault {
+    let stop = |watch: &AddressWatch| watch.with_state(connection, |it| it.stop(attempt.sent()))?;
+    match watch(attempt).and_then(stop) {
+        Some(stop) => stop.fault(FaultKind::Unknown, &attempt.address()),
+        None => {
+            let why = "a replica is missing, and a new connection has not yet shown whether the \
+                       address still leads to this primary";
+            Fault::unknown(why).at(attempt.address()).without_outage()
+        }
+    }
+}
