@@ -130,6 +130,8 @@ class Dialect:
             field = line.partition(":")[0]
             if line.startswith("#") or shows(self.service, field):
                 shown += f"{field}:{own[field]}\r\n" if field in own else f"{line}\r\n"
+            if field == "role" and self.service.placeholder_replica:
+                shown += f"connected_slaves:1\r\nslave0:{self.service.placeholder_replica}\r\n"
         return shown
 
 

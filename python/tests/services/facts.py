@@ -34,6 +34,8 @@ class Service:
     unknown_commands: str = "CONFIG"
     #: The only fields that `INFO` shows. None stands for all those of a real server.
     info_fields: str | None = None
+    #: The line that `INFO` shows as its only replica, whatever the real ones do.
+    placeholder_replica: str | None = None
     has_info_in_scripts: bool = True
     has_time_in_scripts: bool = True
     #: `run_id` and the uptime belong to the database, and outlive its processes.
@@ -106,11 +108,10 @@ REDIS_CLOUD = Service(
     # The real CONFIG GET shows a few settings.
     unknown_commands="CONFIG ROLE CLUSTER",
     # sidekiq/sidekiq issue 5086 shows version 6.0.9, with `run_id`, the uptime and no `maxmemory`.
-    # It has no policy either. That later versions show one is assumed, as are the replica's fields.
-    info_fields=(
-        f"{COMMON_FIELDS} run_id uptime_in_seconds used_memory maxmemory_policy aof_enabled"
-        " role connected_slaves slave0"
-    ),
+    # It has no policy either. That later versions show one is assumed.
+    info_fields=f"{COMMON_FIELDS} run_id uptime_in_seconds used_memory maxmemory_policy aof_enabled role",
+    # kubernetes/networking/ingress.md shows version 5.0.5, with this line and no replication id.
+    placeholder_replica="ip=0.0.0.0,port=0,state=online,offset=0,lag=0",
     # rs/references/compatibility/commands.
     has_info_in_scripts=False,
     # The same issue shows an uptime of 2830 days, more than the age of that version. That `run_id`

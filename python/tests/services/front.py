@@ -74,6 +74,11 @@ class Front(Relay):
                 session.is_stale = True
         self._is_open.set()
 
+    @property
+    def connection_count(self):
+        """How many connections clients have made."""
+        return len(self._sessions)
+
     def await_port(self):
         if not self._is_open.wait(PATIENCE if self.keeps_connections else 0):
             raise ConnectionRefusedError

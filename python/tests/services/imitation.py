@@ -134,6 +134,13 @@ class Imitation:
             self.primary.kill()
             self._promote_heir(takes_over=True)
 
+    def move_address(self):
+        """Promotes a replica. The old primary runs on, and is not told."""
+        self.await_heir()
+        self.primary = self.replicas[0]
+        self.primary.admin().replicaof("NO", "ONE")
+        self.front.resume(self.primary.port)
+
     def lose_all(self, seconds):
         with self.outage(seconds):
             for node in self.nodes:

@@ -11,12 +11,13 @@ from functools import partial
 from types import SimpleNamespace
 
 from diagnoses.tools import Tools
-from server_settings.clients import Answer, Client
+from server_settings.clients import KEY, Answer, Client
 from services import page
 from services.dialect import shows
 from services.facts import SERVICES, Form
 from services.imitation import Imitation
 from support.nodes import PASSWORD, USER
+from support.replicas import silence, thaw
 from support.waiting import PATIENCE, POLL_SECONDS, wait_for
 
 #: Leases and outages are this many times shorter than the page's and the provider's.
@@ -24,6 +25,11 @@ SPEED_UP = 3
 #: A holder renews after a third of its lease, so the worst moment for an outage is just before.
 WORST_PART_OF_LEASE = 0.3
 RIVAL_GAP_SECONDS = 0.5
+#: For how long a client relies on a list of the replicas.
+READING_SECONDS = 3
+#: For how long a new connection confirms the address.
+QUESTION_SECONDS = 5
+CUT_RECORD = "redismutex:{0}:cut"
 UNPROTECTED = "expiry=30&after_failover=grant_at_once"
 #: The words with which `doctor` promises a wait after each kind of crash.
 PROMISES = {
@@ -41,7 +47,24 @@ def trials():
         found[f"control, {name} without a pause"] = partial(play, Trial.run_control, SERVICES[name], row)
     lossy = replace(SERVICES["memorydb"], is_durable=False)
     found["control, memorydb that loses writes"] = partial(play, Trial.run_control, lossy, rows[lossy.row])
-    return found
+    return {**found, **trials_of_silence(rows)}
+
+
+def trials_of_silence(rows):
+    """Every service with replicas that a plain URL can reach, with the plain set of parameters."""
+    services = {name: it for name, it in SERVICES.items() if it.replicas and it.form is not Form.CLUSTER}
+    # Without a replication id, no client looks at the placeholder.
+    cloud = SERVICES["redis-cloud-pro"]
+    services["redis-cloud-pro with a replication id"] = replace(
+        cloud,
+        info_fields=f"{cloud.info_fields} master_replid",
+        placeholder_replica=cloud.placeholder_replica.replace("lag=0", "lag=60"),
+    )
+    plain = {"query": page.parameter_sets()["plain"], "names_cluster": False, "replicas": None}
+    return {
+        f"{name}, silent replicas": partial(play, Trial.run_silence, it, replace(rows[it.row], **plain))
+        for name, it in services.items()
+    }
 
 
 def play(steps, service, row, program, factory):
@@ -112,6 +135,49 @@ class Trial:
 
     def run_control(self):
         self.expect(self.gives_two_holders(self.crashes[0]), "the crash cannot show two holders")
+
+    def run_silence(self):
+        site = self.site
+        lists_replicas = shows(self.service, "slave0")
+        with self.client() as client:
+            client.call("hold", "first-lock", PATIENCE)
+            client.call("release")
+            self.try_lock(client)
+            log, connections = client.call("log"), site.front.connection_count
+            silence(site.primary, site.replicas)
+            time.sleep(QUESTION_SECONDS)
+            answer, error = self.try_lock(client)
+            self.transcript.append(f"{len(site.replicas)} silent: {answer.name} {error}")
+            stops = lists_replicas and len(site.replicas) > 1
+            self.expect((answer is Answer.GRANTED) != stops, f"with silent replicas, a try gets {answer.name}")
+            self.expect(("locks are stopped" in error) == stops, f"with silent replicas, the error is {error!r}")
+            has_asked = site.front.connection_count > connections
+            self.expect(has_asked == lists_replicas, f"a new connection was {'' if has_asked else 'not '}made")
+            has_record = bool(site.primary.admin().exists(CUT_RECORD))
+            self.expect(has_record == lists_replicas, f"the cut was {'' if has_record else 'not '}recorded")
+            thaw(site.replicas)
+            wait_for(lambda: self.try_lock(client)[0] is Answer.GRANTED)
+            self.expect(client.call("log") == log, f"silent replicas were logged: {client.call('log')[len(log) :]}")
+            self.expect(not any(CUT_RECORD in line for line in log), f"the log names the cut record: {log}")
+            if lists_replicas:
+                self.check_moved_address(client)
+
+    def try_lock(self, client):
+        answer, error = client.call("acquire", f"probe:{time.monotonic()}", 0)
+        if answer == Answer.GRANTED.name:
+            client.call("release")
+        return Answer[answer], error
+
+    def check_moved_address(self, client):
+        """`client` leaves the old primary, although its connection there stays open."""
+        old = self.site.primary
+        self.site.move_address()
+        time.sleep(READING_SECONDS + QUESTION_SECONDS)
+        answer, error = client.acquire(0)
+        self.transcript.append(f"after the address has moved: {answer.name} {error}")
+        is_granted_at_old = answer is Answer.GRANTED and old.admin().exists(KEY)
+        self.expect(not is_granted_at_old, "the old primary still grants locks after the address has moved")
+        self.expect(answer in (Answer.GRANTED, Answer.PAUSED), "the client has not reached the new primary")
 
     def check_first_lock(self):
         """The page's command, and then the other kinds of lock."""
