@@ -47,7 +47,7 @@ DEPLOYMENTS = [
     Deployment("sentinel", Sentinel, ACKNOWLEDGED),
     Deployment("cluster", Cluster, ACKNOWLEDGED),
     Deployment("quorum", Quorum, ALWAYS_PAUSE),
-    Deployment("replicated-unacknowledged", Replicated, ALWAYS_PAUSE, only=(Subject.REPLICATION,)),
+    Deployment("replicated-unacknowledged", Replicated, ALWAYS_PAUSE, only=(Subject.REPLICATION, Subject.COMMANDS)),
     Deployment("sentinel-unacknowledged", Sentinel, ALWAYS_PAUSE, only=(Subject.COMMANDS,)),
     Deployment("cluster-unacknowledged", Cluster, ALWAYS_PAUSE, only=(Subject.COMMANDS, Subject.CLUSTER)),
     Deployment("one-shard", OneShard, ACKNOWLEDGED, only=(Subject.CLUSTER,)),
