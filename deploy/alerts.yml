@@ -28,7 +28,7 @@ groups:
           severity: critical
         annotations:
           summary: No new lock can be acquired.
-          description: "It is full, read-only, short of replicas, paused or closed to new clients. The exporter's log and `redismutex doctor` say which."
+          description: "It is full, read-only, short of replicas, cut off from them, paused or closed to new clients. The exporter's log and `redismutex doctor` say which."
 
       # Behind a proxy that never lets the exporter have redismutex_grantable, remove the first part.
       - alert: RedismutexExporterRestricted

@@ -19,9 +19,9 @@ without.
   as starting a replica, and no problem may remain.
 
 The states are a full memory, a snapshot that fails, `maxclients`, replicas that are down or apply
-no writes, ACLs, unserved slots, an unconfirmed primary, pauses, dead and hung servers, and servers
-with another password. With a hung server, the fastest of up to three runs of `doctor` must take
-less than 10 s. Where an ACL denies the lock, the alert may be the warning
+no writes, ACLs, unserved slots, an unconfirmed primary, pauses, a stop, dead and hung servers, and
+servers with another password. With a hung server, the fastest of up to three runs of `doctor` must
+take less than 10 s. Where an ACL denies the lock, the alert may be the warning
 `RedismutexExporterRestricted`, because the exporter's denial says nothing of other users. A refused
 `WAIT` is a limit, stated in docs/reference/metrics.md, of `ls` and the exporter, so that scene
 judges only `doctor` and `pause`. Replicas that apply no writes are such a limit of `ls` alone.

@@ -101,6 +101,10 @@ def with_second_name(site, urls):
     return [urls[0], urls[0].replace("127.0.0.1", "localhost"), urls[2]]
 
 
+def without_acknowledgement(site, urls):
+    return [url.replace(f"&{ACKNOWLEDGED}", "") for url in urls]
+
+
 def as_one_server(site, urls):
     return [re.sub(r"\+cluster|,[^?]*", "", urls[0])]
 
@@ -120,6 +124,7 @@ MANUAL_ACL = do.acl(f"resetkeys {LOCK_KEYS} {ERA_KEYS} resetchannels &redismutex
 EVICTS = do.together(do.config("maxmemory", "1gb"), do.config("maxmemory-policy", "volatile-lru"))
 FULL = do.config("maxmemory", 1, repair=0)
 MINORITY = f"{LEASES_WITH_MARGIN}&{ACKNOWLEDGED}"
+PLAIN_URL = do.urls(without_acknowledgement, repair=True)
 NO_OWN_KEYS = do.acl(f"resetkeys {LOCK_KEYS}")
 
 HEALTHY = [
@@ -200,6 +205,10 @@ STATES = [
     *survived("dead", do.kill, "", [VOTER, ONE_SENTINEL]),
     *outage("hung", do.hang, "", [SERVER, SHARD]),
     *survived("hung", do.hang, "", [VOTER, REPLICA, ONE_SENTINEL, CLUSTER_REPLICA]),
+    *outage("a plain URL, and hung", do.together(PLAIN_URL, do.hang), "cut off from 2 replicas.*pause --end",
+            [(Replicated, "replicas")]),
+    *survived("a plain URL, and hung", do.together(PLAIN_URL, do.hang), "", [(Replicated, "replica")]),
+    *survived("a plain URL, and dead", do.together(PLAIN_URL, do.kill), "", [(Replicated, "replicas")]),
     *outage("another password", do.other_password, "", [MAJORITY]),
     *survived("another password", do.other_password, "WRONGPASS|password|login", [VOTER, REPLICA]),
     *outage("a voter with two names, and dead", do.together(do.urls(with_second_name, repair=True), do.kill), "",

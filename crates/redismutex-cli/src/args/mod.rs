@@ -200,7 +200,8 @@ pub(crate) struct InspectArgs {
 ///
 /// Once connected, it goes on waiting while the server restarts. It also waits through a failover
 /// pause, because a lock that looks free in that time may still have a holder. If the timeout ends
-/// in a pause and the lock shows no holder, it exits with 69.
+/// in a pause and the lock shows no holder, it exits with 69. The same holds while locks are
+/// stopped, because the primary is cut off from its replicas.
 ///
 /// At a server that has just started, it waits as `run` does. That does not count against --wait.
 #[derive(Args)]

@@ -11,6 +11,10 @@ use std::time::Duration;
 /// or a cluster slot is in a failover pause, or may begin one at the next acquire. Exits with 69 or
 /// 70 if it cannot read a server. docs/operations/runbook.md says when to use the options.
 ///
+/// It also exits with 1 while locks are stopped, because the primary behind one address is cut off
+/// from its replicas. It then shows the cause and the way out. A URL with `acknowledged_by` or
+/// `grant_at_once` neither shows nor ends that stop, so use the URL of your clients.
+///
 /// If something else keeps locks from being granted, such as a full server or too few replicas,
 /// standard error says "no lock can be granted" and names it. That does not change the exit code.
 ///
@@ -39,13 +43,16 @@ use std::time::Duration;
 #[command(group = ArgGroup::new("action").args(["prove", "end", "set_length"]))]
 pub(crate) struct PauseArgs {
     /// After a planned failover, verify that it lost no writes, which ends its pause. Exits with 0
-    /// if no pause remains: the former primary may then be restarted. It tries for 5 seconds on
-    /// each primary, and waits up to 15 seconds for the Sentinels to name the new one.
+    /// if no pause or stop remains: the former primary may then be restarted. It tries for 5
+    /// seconds on each primary, and waits up to 15 seconds for the Sentinels to name the new one.
     #[arg(long)]
     pub(crate) prove: bool,
     /// End the pause without checking for lost writes. A holder whose lock Redis has lost may still
     /// be working, and another client can then get the same lock. It asks for confirmation, so add
     /// --yes in a script.
+    ///
+    /// It also ends a stop, until a replica follows the primary again. That is safe only if no
+    /// replica has been or will be promoted. It needs the key `redismutex:{0}:cut`.
     #[arg(long)]
     pub(crate) end: bool,
     /// Store the length of future pauses; asks before raising it. Clients with a greater

@@ -13,8 +13,8 @@ use crate::report::pause::{LockState, Pause};
 use crate::text::elapsed;
 use redismutex::unstable::pause::PauseStatus;
 use redismutex::{Holder, Shares};
-use redismutex_core::protocol::Share;
 use redismutex_core::protocol::failover::PauseCause;
+use redismutex_core::protocol::{Fault, Share};
 use serde::Serialize;
 use std::io::{self, Write};
 use std::time::SystemTime;
@@ -67,6 +67,7 @@ pub(super) enum JsonRecord {
         length_ms: Option<u64>,
         set_by: Option<String>,
         slots: Vec<SlotPauseJson>,
+        stop: Option<String>,
     },
     /// `doctor`: what one check found.
     Checked {
@@ -154,19 +155,24 @@ pub(super) fn cause_name(status: &PauseStatus) -> &'static str {
 }
 
 impl JsonRecord {
-    pub(super) fn pause(server: String, status: &PauseStatus) -> Self {
+    pub(super) fn pause(server: String, status: &PauseStatus, stop: Option<&Fault>) -> Self {
         let state = match status {
+            _ if stop.is_some() => "stopped",
             _ if status.left.is_zero() => "open",
             PauseStatus { waits_for_replicas: true, .. } => "waits_for_replicas",
             PauseStatus { is_pending: true, .. } => "pending",
             _ => "paused",
+        };
+        let cause = match stop {
+            Some(_) => Some("cut_off"),
+            None => (!status.left.is_zero()).then(|| cause_name(status)),
         };
         let slots = status.slots.iter();
         Self::Pause {
             server,
             state,
             left_ms: millis(status.left),
-            cause: (!status.left.is_zero()).then(|| cause_name(status)),
+            cause,
             young: status.is_young,
             provable: status.is_provable,
             length_ms: status.length.map(millis),
@@ -174,6 +180,7 @@ impl JsonRecord {
             slots: slots
                 .map(|(&slot, &left)| SlotPauseJson { slot, left_ms: millis(left) })
                 .collect(),
+            stop: stop.map(|stop| stop.message.clone()),
         }
     }
 

@@ -1,13 +1,14 @@
-//! `redismutex pause`: shows, proves, ends or sets the failover pause of each primary.
+//! `redismutex pause`: shows, proves, ends or sets the failover pause of each primary. It also
+//! shows and ends the stop of a primary that is cut off from its replicas.
 
 use super::confirm::confirm;
 use super::json::{JsonRecord, cause_name};
 use super::output::Stdout;
 use super::survey::facts::Facts;
 use super::survey::readiness::{Readiness, at_server, readiness};
-use super::survey::{Node, Survey};
+use super::survey::{Node, Survey, can_stop};
 use crate::args::PauseArgs;
-use crate::exit::{BUSY, Failure, print_error};
+use crate::exit::{BUSY, Failure, fault_of, print_error, without_hint};
 use crate::report::pause::{JUST_STARTED, SHORTER_WAIT, SKIPPED};
 use crate::server::{connect, is_pause_skipped, summaries};
 use crate::text::{clean, span};
@@ -17,10 +18,11 @@ use redismutex::unstable::pause::{PauseStatus, Primary};
 use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::failover::PauseCause;
 use redismutex_core::protocol::failover::promotion::ADDRESS_MOVE;
+use redismutex_core::protocol::failover::reading::ListedReplicas;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
-/// The exit code if a pause remains, or the requested change was not made.
+/// The exit code if a pause or a stop remains, or the requested change was not made.
 const NOT_DONE: u8 = BUSY;
 /// INFO gives the uptime in whole seconds, so two ends of one wait can differ by this much.
 const UPTIME_PRECISION: Duration = Duration::from_secs(2);
@@ -33,6 +35,8 @@ const RISK: &str = "ending the pause is safe only if every holder from before th
                     restart has stopped: otherwise two clients may hold the same lock. If you \
                     are preparing this server to replace another, by a switch of DNS or IP, do \
                     not end it: clients would not pause at that switch";
+const STOP_RISK: &str = "ending a stop is safe only if no replica has been or will be promoted: \
+                         otherwise two primaries may grant the same lock";
 
 /// The pause of one primary.
 struct Answer {
@@ -82,6 +86,7 @@ impl Report {
             let changed = change(&primary, &status).map(|is_accepted| is_done &= is_accepted);
             if let Ok(Facts { primary: Some(facts), .. }) = &mut self.survey.nodes[node].facts {
                 facts.pause = changed.and_then(|()| primary.status()).map_err(Failure::from);
+                facts.stop = primary.stop().unwrap_or(facts.stop.take());
             }
             self.add(node, Some(primary));
         }
@@ -96,6 +101,18 @@ impl Report {
 
     fn pauses(&self) -> bool {
         self.answers.iter().any(|it| it.status.pauses())
+    }
+
+    /// Only a single server can stop.
+    fn stop(&self) -> Option<&Fault> {
+        self.survey.nodes[self.answers.first()?.node].stop()
+    }
+
+    /// Whether running clients may have stopped, even if the server has no record of that.
+    fn may_have_stopped(&self) -> bool {
+        let listed = |node: &Node| ListedReplicas::parse(&node.facts.as_ref().ok()?.info);
+        let mut replicas = self.survey.nodes.iter().filter_map(listed);
+        can_stop(&self.survey.urls) && replicas.any(|it| it.has_backlog && it.live == 0)
     }
 
     /// Whether a server waits because it is young. No message then suggests `--end`, whose record
@@ -120,10 +137,17 @@ impl Report {
 
     fn write(&self, out: &mut dyn Write, as_json: bool) -> io::Result<()> {
         self.answers.iter().try_for_each(|Answer { node, primary, status }| {
+            let node = &self.survey.nodes[*node];
             if as_json {
-                return JsonRecord::pause(primary.address(), status).write(out);
+                return JsonRecord::pause(primary.address(), status, node.stop()).write(out);
             }
-            describe(out, primary, status, &self.survey.nodes[*node], self.is_skipped)
+            if let Some(stop) = node.stop() {
+                writeln!(out, "{}\n  hint    {}", stop.facts(), stop.hint().unwrap_or_default())?;
+                if !status.pauses() {
+                    return Ok(());
+                }
+            }
+            describe(out, primary, status, node, self.is_skipped)
         })
     }
 }
@@ -162,7 +186,7 @@ pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
         Some(length) => set_length(&mut report, length, args.yes)?,
         None if args.end => end(&mut report, args.yes)?,
         None if args.prove => proved(&report),
-        None if report.pauses() => Err(String::new()),
+        None if report.pauses() || report.stop().is_some() => Err(String::new()),
         None => Ok(String::new()),
     };
     let code = report.failure.unwrap_or(if outcome.is_ok() { 0 } else { NOT_DONE });
@@ -182,8 +206,8 @@ pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
     } else {
         let _ = io::stdout().write_all(&text);
     }
-    // The exit code is only about the pause, which hooks wait for, so an obstacle leaves it alone.
-    if let Some(obstacle) = report.obstacle() {
+    // Hooks wait for a pause or a stop, so another obstacle leaves the exit code alone.
+    if let Some(obstacle) = report.obstacle().filter(|_| report.stop().is_none()) {
         print_error(&obstacle);
     }
     match outcome {
@@ -196,6 +220,9 @@ pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
 type Outcome = Result<String, String>;
 
 fn proved(report: &Report) -> Outcome {
+    if report.stop().is_some() {
+        return Err("no proof can end a stop; hint: bring back a replica".into());
+    }
     if !report.pauses() {
         return Ok(match report.obstacle() {
             Some(_) => "no pause".into(),
@@ -236,8 +263,15 @@ fn agrees(report: &mut Report, risk: &str, question: &str) -> Result<bool, Failu
 fn end(report: &mut Report, is_confirmed: bool) -> Result<Outcome, Failure> {
     const ENDED: &str = "the pause is ended";
     let has_paused = report.pauses();
-    let (risk, question, done) = match has_paused {
+    let has_stopped = report.stop().is_some();
+    let (mut risk, question, done) = match has_paused {
+        true if has_stopped => (RISK.into(), "End both?", "the pause and the stop are ended"),
         true => (RISK.into(), "End it?", ENDED),
+        false if has_stopped => (
+            format!("this also prevents the pause of a past failover or restart; {RISK}"),
+            "End the stop?",
+            "the stop is ended",
+        ),
         false => (
             format!("no pause is known, but a client from before a restart may begin one; {RISK}"),
             "Prevent it?",
@@ -245,18 +279,46 @@ fn end(report: &mut Report, is_confirmed: bool) -> Result<Outcome, Failure> {
              future ones still pause new locks",
         ),
     };
+    let is_stop_hidden = !has_stopped && report.may_have_stopped();
+    if has_stopped {
+        risk = format!("{STOP_RISK}; {risk}");
+    } else if is_stop_hidden {
+        risk = format!("{risk}. No replica follows, so this also ends any stop; {STOP_RISK}");
+    }
     if !is_confirmed && !agrees(report, &risk, question)? {
         return Ok(Err("nothing was changed".into()));
     }
-    Ok(match report.change(Primary::end_pause) && !report.pauses() {
-        true if has_paused && report.obstacle().is_none() => {
-            Ok(format!("{ENDED}: new locks can be acquired"))
+    let mut remark = "";
+    match report.answers.iter().try_for_each(|it| it.primary.end_stop()) {
+        Err(error) if has_stopped => return Err(stop_remains(error, "the stop")),
+        // A promoted replica has no replica yet, and its pause must end without the cut record.
+        Err(error) => _ = stop_remains(error, "a stop that running clients may remember").report(),
+        Ok(()) if is_stop_hidden => remark = ". Any stop of running clients is ended too",
+        Ok(()) => {}
+    }
+    let is_done = report.change(Primary::end_pause) && !report.pauses() && report.stop().is_none();
+    Ok(match is_done {
+        true if (has_paused || has_stopped) && report.obstacle().is_none() => {
+            Ok(format!("{done}: new locks can be acquired{remark}"))
         }
-        true => Ok(done.into()),
+        true => Ok(format!("{done}{remark}")),
         false => Err("a server has changed meanwhile, and may pause again: check it, and repeat \
                       the command"
             .into()),
     })
+}
+
+/// The failure to write the cut record, which would have ended `stop`.
+fn stop_remains(error: Error, stop: &str) -> Failure {
+    let why = match fault_of(&error).is_some_and(Fault::is_acl_denial) {
+        true => format!(
+            "{}; hint: allow this user and all clients ~redismutex:{{0}}:cut, reconnect them, and \
+             repeat the command",
+            without_hint(&error)
+        ),
+        false => error.to_string(),
+    };
+    Failure { message: format!("could not end {stop}: {why}"), ..error.into() }
 }
 
 fn set_length(

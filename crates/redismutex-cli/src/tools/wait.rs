@@ -14,7 +14,11 @@ use crate::server::{builder, connect_with, default_expiry, deployment, shard, su
 use crate::signals::Signals;
 use crate::text::{quoted, span};
 use redismutex::Error;
+use redismutex::blocking::RedisMutex;
+use redismutex::unstable::pause::Primary;
 use redismutex_core::DEFAULT_LONGEST_LEASE;
+use redismutex_core::external::{self, Operation};
+use redismutex_core::protocol::Key;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
@@ -41,10 +45,18 @@ pub(crate) fn run(args: &WaitArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes().to_vec();
     let longest_lease = deployment(&args.server)?.longest_lease.unwrap_or(DEFAULT_LONGEST_LEASE);
     let mut memory = HolderMemory::new(longest_lease);
-    let poller = Poller::start(POLL_INTERVAL, move || memory.read(&mutex, &key))?;
+    let read = move || unless_stopped(memory.read(&mutex, &key)?, &mutex, &key);
+    let poller = Poller::start(POLL_INTERVAL, read)?;
     let code = until_free(args, &poller, &signals, &report);
     report.end_waiting();
     code
+}
+
+/// A lock that looks free at a stopped primary may have a holder at its successor.
+fn unless_stopped(lock: LockState, mutex: &RedisMutex, key: &[u8]) -> InspectResult {
+    let stop = || Primary::all(mutex, None).ok()?.first()?.stop().ok()?;
+    let Some(fault) = lock.is_free().then(stop).flatten() else { return Ok(lock) };
+    Err(external::Error::Fault { key: Key::new(key), fault, operation: Operation::Other }.into())
 }
 
 fn until_free(

@@ -7,6 +7,8 @@ use std::thread;
 /// The rules for the keys that record the failover pause, without which `doctor` exits with 1.
 pub(crate) const ERA_RULE: &str = "~redismutex:{0}:era";
 pub(crate) const LINEAGE_RULE: &str = "~redismutex:{0}:lineage";
+/// The rule for the key that remembers a primary's silent replicas.
+pub(crate) const CUT_RULE: &str = "~redismutex:{0}:cut";
 
 pub(crate) fn on_each_version(test: impl Fn(Flavor) + Sync) {
     thread::scope(|scope| {

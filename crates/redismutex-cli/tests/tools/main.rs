@@ -9,6 +9,7 @@ mod support;
 mod acl;
 mod alerts;
 mod cost;
+mod cut_off;
 mod denied_database;
 mod doctor;
 mod doctor_failover;

@@ -17,7 +17,7 @@ use crate::tools::survey::{Role, Survey};
 use redismutex::blocking::Server;
 use redismutex::unstable::UrlSummary;
 use redismutex::{Error, Value};
-use redismutex_core::protocol::failover::ERA;
+use redismutex_core::protocol::failover::{CUT, ERA};
 use redismutex_core::protocol::{Fault, era_of};
 
 pub(super) const CHECK: &str = "acl";
@@ -111,6 +111,11 @@ impl Lack {
         let mut findings = missing.findings(Some(host), user);
         if !host.skips_pause() {
             findings.extend(missing.without_records(host.url()));
+        }
+        if host.listed() > 1 && missing.denied.contains(&cut_rule().rule) {
+            let text = "this user may not record that the primary is cut off from its replicas, so \
+                        a new process can miss the stop, and a lock can have two holders";
+            findings.push(Finding::warning(Kind::TwoHolders, "cut", text).with_hint(SEE_RULES));
         }
         findings
     }
@@ -321,19 +326,24 @@ fn sends(url: &UrlSummary, sender: Sender) -> bool {
 fn key_rules(url: &UrlSummary, user: &AclUser) -> Vec<KeyRule> {
     let own = KeyRule { rule: user.keys.clone(), example: user.key.clone() };
     let companions = KeyRule { rule: user.companions.clone(), example: user.grant.clone() };
+    let records = record_rules(url).into_iter().chain(user.needs_cut.then(cut_rule));
     if user.is_guess {
-        record_rules(url)
+        records.collect()
     } else if own.rule == "~*" {
         // The server would reject any further pattern.
         vec![own]
     } else {
-        [own, companions].into_iter().chain(tagged_rule(user)).chain(record_rules(url)).collect()
+        [own, companions].into_iter().chain(tagged_rule(user)).chain(records).collect()
     }
 }
 
 fn tagged_rule(user: &AclUser) -> Option<KeyRule> {
     let tagged = user.tagged.as_ref()?;
     Some(KeyRule { rule: tagged.rule()?, example: tagged.grant.clone() })
+}
+
+fn cut_rule() -> KeyRule {
+    KeyRule { rule: format!("~{}", String::from_utf8_lossy(CUT)), example: CUT.to_vec() }
 }
 
 fn record_rules(url: &UrlSummary) -> Vec<KeyRule> {

@@ -74,6 +74,9 @@ pub(super) fn replication(host: Host<'_>) -> Finding {
             .with_hint(advice_without_wait())
             .with_cures([url::cure_without_acknowledgement(host.survey)]);
     }
+    if let Some(stop) = host.node().stop() {
+        return Finding::remedy(Kind::Blocks(Blocker::Servers), CHECK, &stop.message);
+    }
     if let Some(warning) = host.without_info(CHECK, "role") {
         return warning;
     }
@@ -109,7 +112,7 @@ pub(super) fn replication(host: Host<'_>) -> Finding {
 
 fn behind_one_address(host: Host<'_>) -> Finding {
     let text = "there are replicas, and if one takes over this address, clients that still reach \
-                the old primary get the same locks, which gives them two holders";
+                the old primary can get the same locks, which gives them two holders";
     let finding = Finding::warning(Kind::TwoHolders, MAJORITY.check(), text).breaking(&MAJORITY);
     if let Some(why) = host.cannot_acknowledge() {
         return finding.with_note(format!("acknowledged_by cannot prevent that, because {why}"));

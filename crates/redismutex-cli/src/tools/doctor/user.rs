@@ -3,6 +3,7 @@
 use super::string_of;
 use crate::identity;
 use crate::text::escaped;
+use crate::tools::survey::can_stop;
 use redismutex::Value;
 use redismutex::blocking::Server;
 use redismutex::unstable::UrlSummary;
@@ -31,6 +32,8 @@ pub(super) struct AclUser {
     pub(super) companions: String,
     /// `None` if the prefix is a guess, or if `companions` covers keys with a hash tag too.
     pub(super) tagged: Option<TaggedKeys>,
+    /// Whether the user's clients keep the cut record.
+    pub(super) needs_cut: bool,
     /// Whether the check `acl` has printed rules.
     pub(super) lacks_rules: bool,
     /// Why the ACL refuses the test lock, if no rule can be printed for that.
@@ -87,6 +90,7 @@ impl AclUser {
             key,
             grant,
             last,
+            needs_cut: can_stop(urls),
             lacks_rules: false,
             obstacle: None,
         })

@@ -4,6 +4,7 @@ use crate::exit::Failure;
 use crate::report::pause::Pause;
 use crate::server::slots::SlotCoverage;
 use redismutex::unstable::pause::PauseStatus;
+use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::failover::{ReplicaLine, info_field};
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -79,6 +80,8 @@ pub(crate) struct PrimaryFacts {
     pub(crate) pause: Result<PauseStatus, Failure>,
     /// If `pause` is refused: the pause that a client has recorded, which needs no INFO.
     pub(crate) recorded_pause: Option<Pause>,
+    /// The error of a new client if locks are stopped, because the primary is cut off.
+    pub(crate) stop: Option<Fault>,
     /// For how much longer the server counts as just started.
     pub(crate) young_for: Option<Duration>,
     /// Whether the server would accept a write. Nothing is written.

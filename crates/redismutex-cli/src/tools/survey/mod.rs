@@ -10,7 +10,8 @@ use facts::{Facts, PrimaryFacts};
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::pause::Primary;
 use redismutex::unstable::{TopologyKind, UrlSummary, peers};
-use redismutex_core::Deployment;
+use redismutex_core::protocol::Fault;
+use redismutex_core::{AfterFailover, AfterRestart, Deployment};
 use std::collections::BTreeSet;
 use std::thread;
 
@@ -59,6 +60,11 @@ impl Node {
     /// `None` unless this is a primary that has answered.
     pub(crate) fn as_primary(&self) -> Option<&PrimaryFacts> {
         self.facts.as_ref().ok()?.primary.as_ref()
+    }
+
+    /// See [`PrimaryFacts::stop`].
+    pub(crate) fn stop(&self) -> Option<&Fault> {
+        self.as_primary()?.stop.as_ref()
     }
 
     /// The id that tells a server from others, under whichever address it answers.
@@ -149,6 +155,15 @@ impl Survey {
     pub(crate) fn with_role(&self, role: Role) -> impl Iterator<Item = &Node> + Clone {
         self.nodes.iter().filter(move |node| node.role == role)
     }
+}
+
+/// Whether clients with `urls` stop at a primary that is cut off, and so need its cut record.
+pub(crate) fn can_stop(urls: &[UrlSummary]) -> bool {
+    let [UrlSummary { kind, deployment, .. }] = urls else { return false };
+    !matches!(kind, TopologyKind::Sentinel | TopologyKind::Cluster)
+        && deployment.acknowledged_by.is_none()
+        && deployment.after_restart != Some(AfterRestart::GrantAtOnce)
+        && deployment.after_failover != Some(AfterFailover::GrantAtOnce)
 }
 
 /// A node, and the result of the probe there.

@@ -181,6 +181,9 @@ fn cause(node: &Node) -> Option<Cause> {
     if let Some(coverage) = facts.coverage().filter(|it| !it.is_full()) {
         return Some(Cause::UnservedSlots { served: coverage.served });
     }
+    if let Some(stop) = &primary.stop {
+        return Some(Cause::Refusal(stop.message.clone()));
+    }
     if let Err(failure) = &primary.write
         && let Some(cause) = refusal(failure).or_else(|| is_full(facts).then_some(Cause::Full))
     {

@@ -1,7 +1,7 @@
 //! Asks one server for its facts, and writes nothing. The first silence ends the visit.
 
 use super::facts::{Clock, Facts, PrimaryFacts};
-use super::{Depth, Preparation};
+use super::{Depth, Preparation, can_stop};
 use crate::exit::{Failure, fault_of};
 use crate::tools::locks::current_pause;
 use redismutex::blocking::{RedisMutex, Server};
@@ -78,6 +78,7 @@ pub(super) fn primary(
     let needs_keys = |it: &Fault| it.is_acl_denial() && !it.is_acl_denial_of_command();
     let may_inspect = !is_quorum && pause.as_ref().is_err_and(|it| !has(it, needs_keys));
     let recorded_pause = may_inspect.then(|| current_pause(mutex)).flatten();
+    let stop = answer(primary.stop())?.ok().flatten();
     visitor.read_cluster(depth)?;
     let write = visitor.try_write()?;
     let needed = urls[voter].deployment.acknowledged_by.unwrap_or(0);
@@ -85,11 +86,13 @@ pub(super) fn primary(
     if depth == Depth::Everything {
         visitor.read_setup()?;
     } else {
+        // `pause --end` says whether it may end a stop that only running clients remember.
+        let may_end_stop = depth == Depth::Slots && can_stop(urls);
         let sections = [
             // The `run_id` shows a voter with two names, and the uptime a restart.
             (is_quorum || depth == Depth::Slots).then_some("server"),
             write.is_err().then_some("memory"),
-            (needed > 0 || has_sentinels).then_some("replication"),
+            (needed > 0 || has_sentinels || may_end_stop).then_some("replication"),
         ];
         visitor.read_info(sections.into_iter().flatten())?;
     }
@@ -105,6 +108,7 @@ pub(super) fn primary(
     let found = PrimaryFacts {
         pause,
         recorded_pause,
+        stop,
         young_for,
         write,
         current_replicas,
