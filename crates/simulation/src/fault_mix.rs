@@ -11,6 +11,9 @@
 //! one run of three the servers' clocks are seconds apart, while leases replicate with absolute end
 //! times.
 //!
+//! Without `acknowledged_by`, the URL is plain. `world/splits.rs` describes the partitions of such
+//! runs with Sentinels, and `world/isolation.rs` those behind an address.
+//!
 //! Servers have a `run_id`, replication ids, offsets, byte counts and a backlog, and resync by the
 //! rules of Redis. The real prover reads these. A failover is planned (writes stop, the replica
 //! catches up, the old primary follows), forced, done in the wrong order (the primary is demoted

@@ -106,6 +106,10 @@ pub enum InjectedBug {
     PingCountsAsHello,
     /// The first hellos after a partition count.
     CutIsForgotten,
+    /// A question goes to the server that the client is connected to.
+    QuestionSkipsLookUp,
+    /// A replica that has closed its link stays listed, as a silent one does.
+    ClosedLinkIsSilent,
     /// The user's own client reports every renewal as successful.
     ExternalRenewalNeverFails,
     /// No `external::Cleanup` is run.

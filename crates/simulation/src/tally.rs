@@ -60,8 +60,14 @@ pub struct Tally {
     pub failovers: u64,
     /// The failovers at which a majority had to acknowledge each lease.
     pub(crate) acknowledged: u64,
-    /// Partitions of a Sentinel service with the default settings.
+    /// Partitions of a Sentinel service or behind one address, with the default settings.
     pub splits: u64,
+    /// How often a client behind one address has read the replicas, apart from handshakes.
+    pub readings: u64,
+    /// New connections that have asked where the address leads.
+    pub questions: u64,
+    /// Acquisitions that have failed because locks were stopped.
+    pub stops: u64,
     /// Queries in which no Sentinel confirmed the server.
     pub unconfirmed: u64,
     /// Clients that dated a promotion or restart, and found every replica older than 15 s.
@@ -126,6 +132,7 @@ impl Tally {
             ($($field:ident),*) => { $(self.$field += other.$field;)* };
         }
         sum!(splits, unconfirmed, late_clients, loads, excused_overlaps);
+        sum!(readings, questions, stops);
         sum!(denied, fallback_grants, withheld_by_script, withheld_by_reads);
         sum!(new_addresses, lost_servers, recoveries, recoveries_after_pause, excused_first_calls);
         sum!(simulated, events, scripts, requests, external_acquisitions, external_renewals);
@@ -204,6 +211,10 @@ impl fmt::Display for Tally {
                  servers were asked {withheld_by_script} times by script and {withheld_by_reads} \
                  times by plain commands"
             )?;
+        }
+        if self.readings > 0 {
+            let Self { readings, questions, stops, .. } = self;
+            writeln!(f, "{readings} readings of replicas, {questions} questions, {stops} stops")?;
         }
         if self.splits > 0 {
             let Self { splits, unconfirmed, .. } = self;

@@ -2,6 +2,7 @@
 
 use crate::clients::connection::SimConnection;
 use crate::clients::env::{Endpoint, SimEnv, Sleep};
+use crate::mutant::InjectedBug;
 use crate::world::World;
 use crate::world::addresses::node_at;
 use crate::world::client::{ClientEnd, ConnectionPhase};
@@ -35,6 +36,7 @@ impl Dial {
         let connection = SimConnection { sim: env.sim.clone(), wire, identity: None, is_watched };
         let expected = match env.endpoint {
             Endpoint::Replica(_) => ExpectedRole::Any,
+            _ if options.is_visit => ExpectedRole::Any,
             _ => ExpectedRole::Primary,
         };
         let query = ServerQuery::send(&connection, &options, User::Anonymous, None, expected);
@@ -60,8 +62,17 @@ fn open_wire(world: &mut World, env: &SimEnv, options: &ConnectOptions) -> usize
     let (process, lane) = (env.process, options.lane);
     let client = ClientEnd::new(lane, options.inbox.clone(), world.clock(process));
     let at_node = |address| (node_at(address), Some(address));
+    let is_question = options.is_visit && env.endpoint == Endpoint::Address;
+    world.tally.questions += u64::from(is_question);
     let (server, address) = match env.endpoint {
-        Endpoint::Address => (world.resolve_address(), None),
+        _ if is_question && world.plan.has_bug(InjectedBug::QuestionSkipsLookUp) => {
+            let wire = world.wires_of(process).first().copied();
+            (wire.map_or(world.primary, |it| world.wires[it].server), None)
+        }
+        Endpoint::Address => match world.look_up(process) {
+            Some(server) => (server, None),
+            None => return world.unresolved_wire(process, client),
+        },
         Endpoint::Sentinels => (world.resolve_by_sentinels(process, lane), None),
         Endpoint::Voter(number) => (number, None),
         Endpoint::Replica(address) => (node_at(address), None),
@@ -70,6 +81,7 @@ fn open_wire(world: &mut World, env: &SimEnv, options: &ConnectOptions) -> usize
     };
     let wire = world.new_wire(process, server, client);
     world.wires[wire].address = address;
+    world.wires[wire].is_visit = options.is_visit;
     // The TCP handshake takes one round trip.
     let lag = world.latency() * 2;
     let (channels, loads_scripts) = (options.channels.clone(), lane == Lane::Callers);

@@ -40,10 +40,12 @@ impl Worker {
         let Attempt { key, keys, token, settings, giver, .. } = &attempt;
         let acquiring = async {
             let (servers, keys, token) = (self.servers.clone(), keys.clone(), token.clone());
-            match giver {
+            let begun = env.sim.with(|world| world.now);
+            let held = match giver {
                 None => acquire(servers, settings, keys, token).await,
                 Some(giver) => adopt(servers, settings, keys, giver.clone(), token).await,
-            }
+            };
+            held.inspect_err(|why| env.judge(|judge, world| judge.on_refused(world, begun, why)))
         };
         let Some(held) = attempt.run(env, acquiring).await else {
             return env.ends_attempt(*key, token, false);

@@ -2,6 +2,8 @@
 //!
 //! P5: for each wait and each held lock, a server gets at most [`REQUESTS`] requests, plus one per
 //! lease length or polling delay, whichever is shorter. A young server gets two more for each look.
+//! Readings of the replicas count apart: a connection takes at most one a second, except in a
+//! partition. No request has more than two.
 
 use super::Judge;
 use crate::time::{Nanos, SECOND, nanos};
@@ -56,6 +58,15 @@ impl Judge {
         self.tally.most_requests = sent * 100 / allowed.max(1);
         if sent > allowed {
             let text = format!("{sent} requests were sent, and {allowed} are allowed");
+            self.report(world, "P5 (no storm of requests)", &text);
+        }
+        let of_seconds = 2 * world.processes.len() as u64 * (world.now / SECOND);
+        let by_time = of_seconds + world.wires.len() as u64;
+        let may_stop = world.tally.splits > 0 || world.plan.has_partitions();
+        let (taken, allowed) = (world.tally.readings, 2 * sent);
+        let allowed = if may_stop { allowed } else { allowed.min(by_time) };
+        if taken > allowed {
+            let text = format!("the replicas were read {taken} times, and {allowed} are allowed");
             self.report(world, "P5 (no storm of requests)", &text);
         }
     }

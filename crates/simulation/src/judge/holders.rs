@@ -81,8 +81,12 @@ impl Judge {
             self.tally.joined += u64::from(!valid.is_empty());
         }
         valid.extend(is_valid_now.then(|| guard.token().clone()));
+        self.holders.insert(number, holder);
+        self.update_gaps(world);
         if !may_hold_together(valid.iter().map(|token| token.as_bytes())) {
             let count = valid.len();
+            let gap = valid.iter().find_map(|token| self.gaps.excused.get(token).copied());
+            self.gaps.met = self.gaps.met.or(gap);
             valid.retain(|token| !self.is_excused(token));
             self.tally.excused_overlaps += u64::from(valid.len() < count);
         }
@@ -91,7 +95,6 @@ impl Judge {
             let text = format!("{valid:?} are valid at once on key{key}");
             self.report(world, Self::exclusion_promise(&world.plan), &text);
         }
-        self.holders.insert(number, holder);
         self.check_record(world, number, "gets a guard");
         let end = world.processes[process].clock.when(guard.deadline());
         self.schedule(world, end.saturating_sub(1), ScheduledCheck::Audit { holder: number });

@@ -13,6 +13,8 @@ use std::sync::Arc;
 /// Every key expires within this time: the queue after four minutes, and the last fence ten minutes
 /// after its lease.
 const LONGEST_TTL: Nanos = 12 * 60 * SECOND;
+/// How long a primary remembers that it was cut off from its replicas.
+const CUT_TTL: Nanos = 3600 * SECOND;
 /// How long an invalidation is remembered for a computation that it has overtaken.
 const OVERTAKEN_TTL: Nanos = 24 * 3600 * SECOND;
 /// The longest backoff between unanswered background releases.
@@ -119,7 +121,11 @@ impl Judge {
         if self.keeps_data {
             self.check_queues(world);
         }
-        let longest_ttl = if world.plan.has_flights { OVERTAKEN_TTL } else { LONGEST_TTL };
+        let longest_ttl = match world.server().machine.peek(b"redismutex:{0}:cut") {
+            _ if world.plan.has_flights => OVERTAKEN_TTL,
+            Some(_) => CUT_TTL,
+            None => LONGEST_TTL,
+        };
         later += longest_ttl + longest_ttl / 50;
         let voters = &world.servers[..world.plan.peers];
         let servers = voters.iter().chain((voters.is_empty()).then(|| world.server()));

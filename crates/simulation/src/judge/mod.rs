@@ -33,7 +33,8 @@
 //!   data, the same bounds hold for a first waiter that fits beside the holders (calm: as deadly),
 //!   and no script of a share leaves such a waiter in the queue, unless the clock was set back.
 //!   Without `acknowledged_by`, no pause begins at a server that has neither restarted nor failed
-//!   over, apart from the recorded wait at its first start.
+//!   over, apart from the recorded wait at its first start. Behind one address, locks stop only
+//!   after a primary was cut off or replaced (see `gaps.rs`).
 //! - **P11**: no living waiter was before the one that gets a lock, and no dead one gets it. For
 //!   today's scripts, a waiter is dead once it is overdue. Not checked once a process was refused
 //!   the queue (NOPERM): then it polls.
@@ -52,6 +53,7 @@ mod cost;
 mod denials;
 mod excuses;
 mod flights;
+mod gaps;
 mod grants;
 mod guard;
 mod holders;
@@ -65,6 +67,8 @@ mod timed;
 mod waits;
 
 pub(crate) use confirmations::ONE_DEAD_HOST;
+pub use gaps::Gap;
+pub(crate) use gaps::NO_NEEDLESS_STOP;
 pub(crate) use guard::Guard;
 pub(crate) use pauses::NO_NEEDLESS_PAUSE;
 pub(crate) use recovery::ProbeKind;
@@ -135,6 +139,7 @@ pub(crate) struct Judge {
     /// Whether the run promises that a live holder restores a lock that the server has forgotten.
     restores_locks: bool,
     excuses: excuses::Excuses,
+    gaps: gaps::Gaps,
     denials: denials::DenialExcuses,
     cost: RequestBudget,
     crowd: overload::CrowdCalls,
@@ -209,6 +214,7 @@ impl Judge {
             self.waits.retain(|_, wait| world.processes[wait.process].is_alive);
         }
         self.update_excuses(world);
+        self.update_gaps(world);
         self.update_denial_excuses(world);
         self.check_causes_of_pauses(world);
         if world.plan.fault_mix == FaultMix::Calm && world.tally.losses > 0 {

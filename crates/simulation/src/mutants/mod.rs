@@ -11,6 +11,7 @@ mod fills;
 mod first_client;
 mod flights;
 pub(crate) mod matrix;
+pub(crate) mod one_address;
 mod overload;
 mod pause;
 mod recovery;
@@ -48,6 +49,8 @@ pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
         first_client::MUTANTS,
         recovery::MUTANTS,
         overload::MUTANTS,
+        one_address::UNSAFE,
+        one_address::STOPPING,
     ]
     .into_iter()
     .flatten()

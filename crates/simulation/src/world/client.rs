@@ -52,11 +52,14 @@ impl World {
             return slot
                 .fill(Err(Fault::not_sent("the connection is closed")), self.clock(process));
         }
+        let is_reading = matches!(&up, Upstream::Request(call) if call.reads_replicas())
+            && self.plan.reads_replicas(process);
         let client = &mut self.wires[wire].client;
         client.expected.push_back(slot);
         let is_of_engine = Arc::ptr_eq(&client.inbox, &self.processes[process].inbox);
         if is_of_engine && client.phase == ConnectionPhase::Open {
-            self.tally.requests += 1;
+            self.tally.readings += u64::from(is_reading);
+            self.tally.requests += u64::from(!is_reading);
             let is_status = matches!(&up, Upstream::Request(call) if call.is_plain_info());
             self.tally.status_reads += u64::from(is_status);
         }

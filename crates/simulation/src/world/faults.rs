@@ -90,7 +90,8 @@ impl World {
             {
                 self.break_condition();
             }
-            9.. if self.may_split() => self.split_randomly(process),
+            9.. if self.plan.has_splits() && self.is_whole() => self.split_randomly(process),
+            7.. if self.plan.has_isolations() && self.is_whole() => self.isolate_randomly(process),
             0 => self.cut_one(process),
             1 => self.stall_one(process),
             2 => self.pause(process),

@@ -59,6 +59,18 @@ impl Call {
         matches!(self, Self::Command(argv) if *argv == [b"INFO"])
     }
 
+    /// Whether this is `INFO replication`, or runs `read_replicas.lua`.
+    pub(crate) fn reads_replicas(&self) -> bool {
+        let is_info = |argv: &RawCommand| *argv == [&b"INFO"[..], b"replication"];
+        self.keeps_cut_record() || matches!(self, Self::Command(argv) if is_info(argv))
+    }
+
+    /// Whether this call runs `read_replicas.lua`.
+    pub(crate) fn keeps_cut_record(&self) -> bool {
+        let is_it = |source: &Vec<u8>| source.starts_with(b"-- read_replicas.lua");
+        matches!(self, Self::Command(argv) if argv.get(1).is_some_and(is_it))
+    }
+
     /// Whether this call runs `withheld.lua`.
     pub(crate) fn is_withheld(&self) -> bool {
         let is_it = |source: &Vec<u8>| source.starts_with(b"-- withheld.lua");

@@ -6,6 +6,7 @@ mod denials;
 pub(crate) mod event_queue;
 pub(crate) mod failover;
 pub(crate) mod faults;
+pub(crate) mod isolation;
 pub(crate) mod losses;
 pub(crate) mod message;
 pub(crate) mod network;
@@ -31,6 +32,7 @@ use crate::tally::Tally;
 use crate::time::Nanos;
 use crate::world::addresses::DeadAddress;
 use crate::world::event_queue::EventQueue;
+use crate::world::isolation::Isolation;
 use crate::world::message::{Call, Downstream, Upstream};
 use crate::world::network::TcpConnection;
 use crate::world::process::Process;
@@ -74,7 +76,7 @@ pub(crate) enum Event {
     Announcement { process: usize },
     /// The Sentinels' replies reach a process.
     SentinelsAnswer(SentinelQuery),
-    /// The Sentinels replace a primary that a `Split` has isolated.
+    /// A replica replaces a primary that a `Split` has isolated.
     Elect,
     /// A `Split` ends.
     Heal,
@@ -128,6 +130,11 @@ pub(crate) struct World {
     /// Whether a failover has begun and the former primary is not yet demoted.
     pub(crate) is_failing_over: bool,
     pub(crate) split: Option<Split>,
+    pub(crate) isolation: Option<Isolation>,
+    /// The end of the last `Isolation` that has cut off or could replace the primary.
+    pub(crate) may_stop_until: Nanos,
+    /// Until this time, no process can resolve the fixed address.
+    pub(crate) look_ups_fail_until: Nanos,
     /// The time of the last promotion or restart.
     pub(crate) promoted_at: Nanos,
     /// The restarts of primaries that may have lost grants, oldest first.
@@ -184,6 +191,9 @@ impl World {
             primary: 0,
             is_failing_over: false,
             split: None,
+            isolation: None,
+            may_stop_until: 0,
+            look_ups_fail_until: 0,
             promoted_at: 0,
             restarts: Vec::new(),
             unnoticed_failbacks: 0,

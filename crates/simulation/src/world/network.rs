@@ -41,6 +41,8 @@ pub(crate) struct TcpConnection {
     pub(crate) server: usize,
     /// The address that was dialled, if the server is a node of a cluster.
     pub(crate) address: Option<usize>,
+    /// Whether it only reads the server's state.
+    pub(crate) is_visit: bool,
     up: Pipe,
     down: Pipe,
     /// Whether the server still considers the connection open.
@@ -72,6 +74,7 @@ impl World {
             process,
             server,
             address: None,
+            is_visit: false,
             up,
             down,
             is_served,
@@ -90,6 +93,15 @@ impl World {
             self.lose_all(wire);
             self.close_at_server(wire);
         }
+        wire
+    }
+
+    /// A connection attempt whose look-up fails, so that it reaches no server.
+    pub(crate) fn unresolved_wire(&mut self, process: usize, client: ClientEnd) -> usize {
+        let wire = self.new_wire(process, self.primary, client);
+        self.wires[wire].is_served = false;
+        let when = self.now + self.latency();
+        self.schedule(when, Event::ToProcess { wire, down: Downstream::Refused, landed: true });
         wire
     }
 

@@ -33,6 +33,8 @@ pub(crate) struct Process {
     pub(crate) known: SentinelView,
     /// Whether the process relies on a primary without confirming it.
     pub(crate) skips_confirmation: bool,
+    /// The `run_id` of the last server that has listed all replicas to it.
+    pub(crate) knows_replicas_of: String,
     /// The connections that it had when a server last denied it a command or a key.
     pub(crate) denied_wires: Vec<usize>,
 }

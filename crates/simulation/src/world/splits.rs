@@ -36,6 +36,7 @@
 //!   uses the old primary in the 3 s for which an earlier confirmation may last. A lease that it
 //!   grants then can outlast the pause.
 
+use crate::mutant::InjectedBug;
 use crate::time::{Nanos, SECOND, ms, nanos};
 use crate::world::sentinels::last_beat;
 use crate::world::{Event, World};
@@ -43,6 +44,9 @@ use std::time::Duration;
 
 /// Sentinel's default for `down-after-milliseconds`.
 pub(crate) const DEFAULT_DOWN_AFTER: Duration = ms(30_000);
+
+/// Redis's `repl-timeout`, after which a primary drops a silent replica.
+pub(super) const REPL_TIMEOUT: Nanos = 60 * SECOND;
 
 /// A partition between some hosts and all others. A dead host is one that is isolated alone.
 pub(crate) struct Split {
@@ -68,6 +72,10 @@ pub(crate) struct Split {
     pub(crate) side: Option<usize>,
     /// This process reaches every server, and no Sentinel.
     pub(crate) deaf: Option<usize>,
+    /// Whether every process reaches every server all the same.
+    pub(crate) spares_clients: bool,
+    /// Whether the primary sees the links to its replicas close. Otherwise they fall silent.
+    pub(crate) resets_links: bool,
 }
 
 impl Split {
@@ -76,7 +84,8 @@ impl Split {
     }
 
     fn reaches(&self, process: usize, server: usize) -> bool {
-        self.deaf == Some(process) || self.isolates(process) == self.servers.contains(&server)
+        let is_beside = self.isolates(process) == self.servers.contains(&server);
+        is_beside || self.spares_clients || self.deaf == Some(process)
     }
 
     pub(crate) fn hears(&self, process: usize, sentinel: usize) -> bool {
@@ -105,15 +114,17 @@ impl World {
             failover: self.now + nanos(self.plan.down_after()),
             side: None,
             deaf: None,
+            spares_clients: false,
+            resets_links: false,
         }
     }
 
-    /// Whether the run has partitions, and the service has recovered from the last fault.
-    pub(crate) fn may_split(&self) -> bool {
+    /// Whether the service has recovered from the last fault.
+    pub(super) fn is_whole(&self) -> bool {
         let is_whole = self.servers.iter().all(|it| {
             it.number == self.primary || it.follows == Some(self.primary) && !it.has_diverged
         });
-        self.plan.has_splits() && is_whole && !self.is_failing_over && self.is_up(self.primary)
+        is_whole && !self.is_failing_over && self.is_up(self.primary)
     }
 
     /// Starts a partition of a random kind, in which `process` may be isolated or deaf.
@@ -175,11 +186,15 @@ impl World {
         self.split.as_ref().filter(|it| it.servers.contains(&one) != it.servers.contains(&other))
     }
 
-    /// Whether INFO lists a replica. An isolated primary does not notice that its replicas leave.
+    /// Whether INFO lists a replica. One that is silent stays for [`REPL_TIMEOUT`].
     pub(crate) fn lists(&self, primary: usize, replica: usize) -> bool {
-        let is_silent =
-            self.split_between(primary, replica).is_some_and(|it| it.primary == primary);
-        is_silent || self.servers[replica].follows == Some(primary)
+        match self.split_between(primary, replica).filter(|it| it.primary == primary) {
+            Some(it) if it.resets_links && !self.plan.has_bug(InjectedBug::ClosedLinkIsSilent) => {
+                false
+            }
+            Some(_) => self.reported_lag(primary, replica) <= REPL_TIMEOUT / SECOND,
+            None => self.servers[replica].follows == Some(primary),
+        }
     }
 
     /// The `lag` of a replica in INFO: the difference of two times in whole seconds.
@@ -203,6 +218,7 @@ impl World {
         self.disruptions += 1;
         if primary == self.primary {
             self.is_failing_over = false;
+            self.end_isolation();
         } else {
             let demoted = self.now + self.random_time(1, 3_000);
             self.schedule(demoted, Event::Rejoin { server: primary });

@@ -84,6 +84,7 @@ fn name_of(call: &Call) -> Option<String> {
         b"SCRIPT" | b"TIME" => return None,
         _ if call.is_plain_info() => "INFO, TIME".to_owned(),
         _ if call.is_proof() => "prove".to_owned(),
+        _ if call.keeps_cut_record() => "read_replicas".to_owned(),
         // Of the other two scripts, `check_era.lua` is the one with a single key.
         b"EVAL" | b"EVALSHA" if argv[2] == b"1" => "check_era".to_owned(),
         b"EVAL" | b"EVALSHA" => "restore".to_owned(),

@@ -12,6 +12,7 @@ mod handshake;
 mod lua54;
 mod luacheck;
 mod mutants;
+mod one_address;
 mod overload;
 mod promises;
 mod recovery;

@@ -115,7 +115,10 @@ impl Replication {
             let _ = write!(info, "slave_read_repl_offset:{offset}\r\n");
         }
         for (number, ((host, port), lag)) in replicas.iter().enumerate() {
-            let _ = write!(info, "slave{number}:ip={host},port={port},state=online,lag={lag}\r\n");
+            let _ = write!(
+                info,
+                "slave{number}:ip={host},port={port},state=online,offset={offset},lag={lag}\r\n"
+            );
         }
         let _ = write!(
             info,
