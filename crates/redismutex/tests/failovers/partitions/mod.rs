@@ -90,8 +90,9 @@ fn measure(number: usize) -> (String, bool) {
             rows += &format!("{name}: {grants} grants, {lost} lost, overlaps: {overlaps}\n");
             assert!(lost > 0, "{name}: the isolated holders were not disturbed");
         }
-        // Every client here has reached all Sentinels before the cut, so none is excused.
-        if way == Way::Ours && scenario.is_exclusive() && !report.overlaps.is_empty() {
+        // None is excused: every client has reached all Sentinels before the cut, and a primary
+        // behind one address is cut off from both of its replicas.
+        if way == Way::Ours && !report.overlaps.is_empty() {
             eprintln!("{name}: cut at {cut_ns} ns, healed at {healed_ns} ns");
             eprintln!("attempts 1-N are isolated\n{report}");
             is_sound = false;

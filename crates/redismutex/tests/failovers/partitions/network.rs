@@ -130,6 +130,15 @@ impl Network {
         self.run(side, &format!("nft insert rule ip cut input {packets} accept"));
     }
 
+    /// Leads both sides' new connections for `address` to the host of `target`. Open ones stay.
+    pub(super) fn redirect(&self, address: Ipv4Addr, target: Side) {
+        let rule = format!("ip daddr {address} dnat to {}", target.at(0).ip());
+        for side in Side::BOTH {
+            self.run(side, "nft add chain ip cut output { type nat hook output priority 0 ; }");
+            self.run(side, &format!("nft insert rule ip cut output {rule}"));
+        }
+    }
+
     pub(super) fn heal(&self) {
         for side in Side::BOTH {
             self.run(side, "nft flush chain ip cut input");

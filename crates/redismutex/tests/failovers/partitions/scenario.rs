@@ -14,7 +14,7 @@
 //! `SENTINEL FAILOVER` while one side reaches the old primary but no Sentinel.
 
 use super::network::Cut;
-use super::servers::Topology;
+use super::servers::{Address, Topology};
 use crate::crowd::DEFAULT_LEASE;
 use std::time::Duration;
 
@@ -72,7 +72,8 @@ impl Scenario {
             Topology::Sentinel,
             Topology::SentinelWithReplica,
             Topology::Cluster,
-            Topology::OneAddress,
+            Topology::OneAddress(Address::Splits),
+            Topology::OneAddress(Address::Moves),
         ] {
             all.extend([false, true].map(|is_recommended| Self {
                 topology,
@@ -146,10 +147,5 @@ impl Scenario {
         }
         let (longest, half) = (self.lease().as_secs(), self.topology.replicas().div_ceil(2));
         format!("{url}?longest_lease={longest}&acknowledged_by={half}")
-    }
-
-    /// Whether the docs promise that redismutex has no two holders here.
-    pub(super) fn is_exclusive(self) -> bool {
-        self.is_recommended || !self.topology.sentinels().is_empty()
     }
 }

@@ -17,7 +17,7 @@ pub(super) const TAG: &str = "{b}";
 /// `down-after-milliseconds`, `cluster-node-timeout`, and the time until the one address moves.
 const DOWN_AFTER_MS: u64 = 3000;
 const PORT: u16 = 6379;
-const FLOATING_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 100);
+const SERVICE_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 100);
 /// The source address of the isolated Sentinel, where a rule has to tell it from the clients.
 const PING_SOURCE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 11);
 
@@ -30,7 +30,16 @@ pub(super) enum Topology {
         replicas: u16,
     },
     Cluster,
-    OneAddress,
+    OneAddress(Address),
+}
+
+/// What becomes of the one address when a replica is promoted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Address {
+    /// A floating IP. On the isolated side, it still leads to the old primary.
+    Splits,
+    /// As with DNS, new connections of both sides reach the new primary, and open ones stay.
+    Moves,
 }
 
 impl Topology {
@@ -40,7 +49,8 @@ impl Topology {
             Self::SentinelWithReplica => "Sentinel, primary and one replica".into(),
             Self::SentinelsApart { replicas } => format!("Sentinel, {replicas} replicas"),
             Self::Cluster => "cluster".into(),
-            Self::OneAddress => "one address".into(),
+            Self::OneAddress(Address::Splits) => "one address that splits".into(),
+            Self::OneAddress(Address::Moves) => "one address that moves".into(),
         }
     }
 
@@ -58,11 +68,11 @@ impl Topology {
         places
     }
 
-    pub(super) fn sentinels(self) -> Vec<(Side, u16)> {
+    fn sentinels(self) -> Vec<(Side, u16)> {
         let first = match self {
             Self::Sentinel | Self::SentinelWithReplica => Isolated,
             Self::SentinelsApart { .. } => Majority,
-            Self::Cluster | Self::OneAddress => return Vec::new(),
+            Self::Cluster | Self::OneAddress(_) => return Vec::new(),
         };
         [first, Majority, Majority].into_iter().zip(SENTINEL_PORT..).collect()
     }
@@ -71,7 +81,7 @@ impl Topology {
     fn seeds(self) -> Vec<SocketAddr> {
         let places = match self {
             Self::Cluster => self.places().into_iter().step_by(3).collect(),
-            Self::OneAddress => return vec![(FLOATING_IP, PORT).into()],
+            Self::OneAddress(_) => return vec![(SERVICE_IP, PORT).into()],
             _ => self.sentinels(),
         };
         places.into_iter().map(|(side, port)| side.at(port)).collect()
@@ -81,7 +91,7 @@ impl Topology {
         let hosts = self.seeds().iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         match self {
             Self::Cluster => format!("redis+cluster://{hosts}"),
-            Self::OneAddress => format!("redis://{hosts}"),
+            Self::OneAddress(_) => format!("redis://{hosts}"),
             _ => format!("redis+sentinel://{hosts}/service"),
         }
     }
@@ -90,7 +100,7 @@ impl Topology {
         let seeds = self.seeds();
         Arc::new(move || {
             let seed = connect(*Rng::any().pick(&seeds))?;
-            if matches!(self, Self::Cluster | Self::OneAddress) {
+            if matches!(self, Self::Cluster | Self::OneAddress(_)) {
                 return Some(seed);
             }
             let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "service"];
@@ -181,8 +191,10 @@ impl Servers {
         for primary in nodes.iter().step_by(replicas + 1) {
             primary.wait_for("INFO replication", "state=online", replicas);
         }
-        if topology == Topology::OneAddress {
-            float(&network, Isolated, "add");
+        match topology {
+            Topology::OneAddress(Address::Splits) => float(&network, Isolated, "add"),
+            Topology::OneAddress(Address::Moves) => network.redirect(SERVICE_IP, Isolated),
+            _ => {}
         }
         let sentinels = monitor(&network, &nodes[0], scenario);
         Self { scenario, nodes, sentinels, network }
@@ -217,11 +229,18 @@ impl Servers {
             }
             None => {}
         }
-        if topology == Topology::OneAddress {
+        if let Topology::OneAddress(address) = topology {
             sleep_until(Duration::from_millis(DOWN_AFTER_MS));
             next.ask("REPLICAOF NO ONE");
             follow(other, next);
-            float(&self.network, Majority, "add");
+            match address {
+                Address::Splits => float(&self.network, Majority, "add"),
+                Address::Moves => {
+                    self.network.admit(Majority, &format!("tcp dport {PORT}"));
+                    self.network.admit(Isolated, &format!("tcp sport {PORT}"));
+                    self.network.redirect(SERVICE_IP, Majority);
+                }
+            }
         }
         sleep_until(self.scenario.cut_length());
         let is_promoted = |node: &Node| node.count("INFO replication", "role:master") == 1;
@@ -229,10 +248,12 @@ impl Servers {
         assert!(replicas.iter().any(is_promoted), "{}: no failover", self.scenario.name());
         let healed_ns = now_ns();
         self.network.heal();
-        if topology == Topology::OneAddress {
+        if let Topology::OneAddress(address) = topology {
             follow(old, next);
             old.ask("CLIENT KILL TYPE normal");
-            float(&self.network, Isolated, "delete");
+            if address == Address::Splits {
+                float(&self.network, Isolated, "delete");
+            }
         }
         healed_ns
     }
@@ -243,7 +264,7 @@ fn follow(replica: &Node, primary: &Node) {
 }
 
 fn float(network: &Network, side: Side, change: &str) {
-    network.run(side, &format!("ip address {change} {FLOATING_IP}/32 dev lo"));
+    network.run(side, &format!("ip address {change} {SERVICE_IP}/32 dev lo"));
 }
 
 fn monitor(network: &Network, primary: &Node, scenario: Scenario) -> Vec<Node> {
