@@ -9,6 +9,8 @@ use redismutex_testkit::{LONG_LEASE, ManualSentinel, Server, eventually};
 use std::time::{Duration, UNIX_EPOCH};
 
 const LINEAGE: &str = "redismutex:{0}:lineage";
+const CUT: &str = "redismutex:{0}:cut";
+/// The formats that have records of their own for a lock or a pause.
 const FORMATS: [&str; 6] = ["1", "2", "3", "4", "5", "6"];
 /// The length of the recorded failover pauses.
 const PAUSE: Duration = Duration::from_secs(600);
@@ -153,4 +155,62 @@ fn short_pause_is_obeyed_and_made_full() {
     let error = current_client(&server).try_acquire(KEY).unwrap_err();
     assert!(error.retry_after().is_some_and(|left| left > PAUSE / 2), "{error}");
     assert_eq!(ReleasedClient::connect(&server, "old").acquire(None), None);
+}
+
+/// A primary whose replica has gone, and which so can have a cut record.
+fn primary_without_its_replica() -> Server {
+    let server = Server::start();
+    drop(Server::replica_of(&server));
+    eventually(|| server.admin().info("replication", "connected_slaves").unwrap() == "0");
+    server
+}
+
+/// The cut record of `format`, under the replication id of `server`.
+fn cut_record(server: &Server, format: &str) -> String {
+    let record = record(format, "cut").unwrap();
+    record.replace(field(record, 0), &server.history())
+}
+
+fn store_cut_record(server: &Server, record: &str) {
+    server.admin().cmd(&["SET", CUT, record, "EX", "3600"]);
+}
+
+#[test]
+fn cut_record_stops_locks_under_its_replication_id_until_it_is_ended() {
+    let server = primary_without_its_replica();
+    store_cut_record(&server, record("7", "cut").unwrap());
+    current_client(&server).acquire(KEY).unwrap().release().unwrap();
+
+    store_cut_record(&server, &cut_record(&server, "7"));
+    let current = current_client(&server);
+    let error = current.try_acquire(KEY).unwrap_err();
+    assert!(error.to_string().contains("cut off from 2 replicas"), "{error}");
+    let primary = &Primary::all(&current, None).unwrap()[0];
+    assert!(primary.stop().unwrap().is_some());
+
+    // The client has its own copy by now, so a record that it cannot read would not end the stop.
+    store_cut_record(&server, &cut_record(&server, "7-ended"));
+    current.acquire(KEY).unwrap().release().unwrap();
+    assert!(primary.stop().unwrap().is_none());
+    server.admin().del(CUT);
+    primary.end_stop().unwrap();
+    assert_eq!(server.admin().get(CUT), Some(cut_record(&server, "7-ended")));
+}
+
+/// The last release does not know the record, and so goes on locking.
+#[test]
+fn released_and_current_clients_exclude_each_other_beside_a_cut_record() {
+    let server = primary_without_its_replica();
+    let (released, current) = (ReleasedClient::connect(&server, "old"), current_client(&server));
+    let guard = current.acquire(KEY).unwrap();
+    store_cut_record(&server, &cut_record(&server, "7"));
+    assert_eq!(released.acquire(None), None);
+    guard.release().unwrap();
+
+    assert!(released.acquire(None).is_some());
+    let stopped = current_client(&server);
+    assert!(stopped.try_acquire("free").is_err());
+    assert!(stopped.try_acquire(KEY).unwrap().is_none());
+    assert!(released.renew() && released.release());
+    assert_eq!(server.admin().get(CUT), Some(cut_record(&server, "7")));
 }
