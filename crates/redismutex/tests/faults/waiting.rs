@@ -99,7 +99,7 @@ fn old_and_new_clients_exclude_each_other(kind: Kind) {
 
 fn a_thousand_dead_waiters_cost_one_release(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.mutex();
+    let (mutex, begun) = (bench.mutex(), Instant::now());
     let guard = mutex.acquire("k").unwrap();
     let waiter = mutex.acquiring("k");
     // A waiter checks its position once, in a request with all seven arguments. That request would
@@ -118,7 +118,10 @@ fn a_thousand_dead_waiters_cost_one_release(kind: Kind) {
     let (guard, wait) = waiter.guard_after(released);
     assert!(wait < LONG_LEASE / 2, "{wait:?}: no dead waiter is waited for");
     assert_eq!(bench.proxy.requests_matching(&release_requests()), 1);
-    assert_eq!(bench.proxy.requests_matching(&acquire_requests()), 0, "the waiter was told");
+    // A waiter confirms its grant only if the last reading of the replicas has ended.
+    let confirmations = usize::from(begun.elapsed() >= ms(3000));
+    let acquires = bench.proxy.requests_matching(&acquire_requests());
+    assert!(acquires <= confirmations, "the waiter was told, but has asked {acquires} times");
     guard.release().unwrap();
     assert_eq!(bench.admin.keys_matching("redismutex:*:queue"), Vec::<String>::new());
     assert!(!bench.admin.exists("k"));

@@ -27,12 +27,13 @@ fn one_request_takes_it_and_one_gives_it_back(kind: Kind) {
     let mutex = bench.mutex();
     mutex.acquire("k").unwrap().release().unwrap();
     bench.proxy.clear_log();
+    let begun = Instant::now();
     for _ in 0..10 {
         mutex.acquire("k").unwrap().release().unwrap();
     }
     assert_eq!(bench.proxy.requests_matching(&acquire_requests()), 10);
     assert_eq!(bench.proxy.requests_matching(&release_requests()), 10);
-    assert_eq!(bench.proxy.requests(), 20, "and nothing else: {:?}", bench.proxy.log().len());
+    assert_eq!(bench.requests_besides_readings(begun), 20, "and nothing else");
 }
 
 /// This many clients acquire the lock in turn, and release it at once.

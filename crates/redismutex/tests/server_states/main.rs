@@ -13,6 +13,7 @@ mod exit;
 #[cfg(feature = "tracing")]
 mod fallbacks;
 mod login;
+mod one_address;
 mod out_of_memory;
 mod permissions;
 #[cfg(feature = "tracing")]

@@ -249,6 +249,15 @@ impl Bench {
         Mutex::new(self.kind, self.server.url()).patient()
     }
 
+    /// How many requests the proxy has logged besides the [`readings`]. Panics if those are more
+    /// than one a second since `begun`.
+    #[track_caller]
+    pub(crate) fn requests_besides_readings(&self, begun: Instant) -> usize {
+        let readings = self.proxy.requests_matching(&readings());
+        assert!(readings as u64 <= 1 + begun.elapsed().as_secs(), "{readings} readings");
+        self.proxy.log().len() - readings
+    }
+
     /// Waits until `count` waiters stand in the queue of `key`.
     pub(crate) fn queued(&self, key: &str, count: i64) {
         let queue = format!("redismutex:{{{key}}}:queue");
@@ -289,6 +298,15 @@ pub(crate) fn acquire_requests() -> Matcher {
 
 pub(crate) fn release_requests() -> Matcher {
     script("4", 1..=2)
+}
+
+/// The readings of a primary's replicas, in either form. They come by time, not by request.
+pub(crate) fn readings() -> Matcher {
+    Matcher::test(|args| match args {
+        [command, section] => command == b"INFO" && section == b"replication",
+        [command, _, _, key, ..] => command == b"EVAL" && key == b"redismutex:{0}:cut",
+        _ => false,
+    })
 }
 
 /// Renewals and extensions.

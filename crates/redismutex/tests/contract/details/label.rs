@@ -21,6 +21,8 @@ fn holder_is_named_by_host_process_and_program_unless_it_opts_out() {
 fn label_costs_a_share_in_a_group_one_command() {
     let server = Server::start();
     let admin = server.admin();
+    // A reading of the replicas may travel with any acquire. `calls` sees the INFO before it.
+    let besides_info = || admin.commands_processed() + 1 - admin.calls("info").unwrap();
     let commands = |mutex: &RedisMutex, key: &str, others: usize| {
         let _others: Vec<_> = (0..others).map(|_| mutex.acquire(key).unwrap()).collect();
         // The first round loads the scripts and forms the group.
@@ -28,10 +30,9 @@ fn label_costs_a_share_in_a_group_one_command() {
         // A share that begins in the same millisecond as the others does not move the group's end,
         // which saves five commands.
         std::thread::sleep(Duration::from_millis(5));
-        let before = admin.commands_processed();
+        let before = besides_info();
         mutex.with(key, |_| ()).unwrap();
-        // The first INFO counts too.
-        admin.commands_processed() - before - 1
+        besides_info() - before
     };
     // With this lease, no renewal is counted.
     let labelled = connect(&server.url()).with_limit(5).with_expiry(Duration::from_secs(3600));
