@@ -11,6 +11,7 @@ import time
 from typing import Callable
 
 from support.clusters import NODE_OPTIONS, form_cluster
+from support.replicas import PRIMARY_OPTIONS, add_replicas, silence
 from support.servers import REMOTE_HOST, REMOTE_OPTIONS, free_port, running_sentinel
 from support.waiting import SHORT_LEASE, eventually
 
@@ -309,6 +310,23 @@ def full(scene: Scene) -> None:
 def replica(scene: Scene) -> None:
     """The URL points to a replica. The work does not run."""
     scene.server("--replicaof", "127.0.0.1", str(free_port()))
+    try_both(scene)
+
+
+@incident
+def cut_off(scene: Scene) -> None:
+    """The primary stops hearing from both its replicas. The first process finishes its work without
+    the lock, and the work of the others does not run."""
+    primary = scene.server(*PRIMARY_OPTIONS)
+    replicas = add_replicas(primary, scene.server)
+    scene.urls = [url(primary.port)]
+    holder = scene.python(RENEWED_SHORT_LEASE).begin(BLOCK).working()
+    silence(primary, replicas)
+    holder.logs("no longer ours")
+    holder.finish()
+    # The renewals that did not count have prolonged the key.
+    admin = scene.admin(primary)
+    eventually(lambda: not admin.exists("invoice:7"))
     try_both(scene)
 
 
