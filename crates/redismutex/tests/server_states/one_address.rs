@@ -247,7 +247,7 @@ fn client_with_a_lease_stops_at_a_moved_address_until_that_has_ended(kind: Kind)
     let guard = mutex.acquire("key").unwrap();
     let renewed = mutex.clone().expiry(RENEWED_LEASE).acquire("renewed").unwrap();
     // The first renewal opens a second connection, which has to lead to the former primary too.
-    renewed.await_renewal();
+    (0..2).for_each(|_| renewed.await_renewal());
     assert_stopped(move_address(&bench, &replica, &mutex), MOVED);
     assert!(renewed.lost_within(PATIENCE / 2), "its renewals count");
     guard.release().unwrap();
