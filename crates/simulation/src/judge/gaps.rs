@@ -41,6 +41,8 @@ pub(super) struct Gaps {
     /// The owner tokens of the guards that the isolated primary has granted or renewed.
     of_former_primary: HashSet<Arc<str>>,
     pub(super) excused: HashMap<Arc<str>, Gap>,
+    /// The owner tokens that were valid beside an excused one, whose restore may displace them.
+    pub(super) rivals: HashSet<Arc<str>>,
     /// The gap that has excused the first two holders.
     pub(super) met: Option<Gap>,
 }

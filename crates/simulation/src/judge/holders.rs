@@ -87,6 +87,9 @@ impl Judge {
             let count = valid.len();
             let gap = valid.iter().find_map(|token| self.gaps.excused.get(token).copied());
             self.gaps.met = self.gaps.met.or(gap);
+            if gap.is_some() {
+                self.gaps.rivals.extend(valid.iter().cloned());
+            }
             valid.retain(|token| !self.is_excused(token));
             self.tally.excused_overlaps += u64::from(valid.len() < count);
         }
@@ -144,7 +147,9 @@ impl Judge {
 
     /// Whether the run promises that this process keeps a lock that the server has forgotten.
     pub(super) fn keeps_lock(&self, world: &World, process: usize, token: &str) -> bool {
-        let is_excused = self.is_excused(token) || self.cannot_restore(token);
+        let is_excused = self.is_excused(token)
+            || self.cannot_restore(token)
+            || self.gaps.rivals.contains(token);
         self.restores_locks && !world.plan.is_outsider(process) && !is_excused
     }
 
