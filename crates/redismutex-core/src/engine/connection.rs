@@ -7,6 +7,7 @@ use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Request, Script};
 use crate::text::rounded;
 use crate::{ConnectionId, Instant};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// One of the two connections to a server.
@@ -161,4 +162,13 @@ pub trait Connection: 'static {
     fn read_if_idle(&self);
     /// Writes the buffered requests, except those that are still being collected for a batch.
     fn write_now(&self) {}
+}
+
+/// A connection that no node keeps.
+pub(crate) struct CloseOnDrop<C: Connection>(pub(crate) Arc<C>);
+
+impl<C: Connection> Drop for CloseOnDrop<C> {
+    fn drop(&mut self) {
+        self.0.close("it is no longer used");
+    }
 }

@@ -6,7 +6,9 @@ use crate::support::{Bench, Kind, Mutex, ms, on_both_apis, readings};
 use redismutex::Error;
 use redismutex::unstable::pause::Primary;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Admin, PATIENCE, RENEWED_LEASE, Server, eventually, random_key};
+use redismutex_testkit::{
+    Admin, LONG_LEASE, PATIENCE, RENEWED_LEASE, Server, eventually, random_key,
+};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -23,6 +25,7 @@ on_both_apis! {
 
 const CUT: &str = "redismutex:{0}:cut";
 const CUT_OFF: &str = "locks are stopped: the primary is cut off from 2 replicas";
+const MOVED: &str = "the address now leads to another primary";
 /// The longest time for which a reading lasts.
 const READING: Duration = Duration::from_millis(3100);
 /// The time for which a new connection confirms the address.
@@ -241,7 +244,6 @@ fn client_without_leases_follows_a_moved_address(kind: Kind) {
 }
 
 fn client_with_a_lease_stops_at_a_moved_address_until_that_has_ended(kind: Kind) {
-    const MOVED: &str = "the address now leads to another primary";
     let (bench, [replica]) = with_replicas(kind);
     let mutex = proxied(&bench);
     let guard = mutex.acquire("key").unwrap();
@@ -253,6 +255,20 @@ fn client_with_a_lease_stops_at_a_moved_address_until_that_has_ended(kind: Kind)
     guard.release().unwrap();
     assert!(!bench.admin.exists("key"));
     assert_at_the_new_primary(take_free_lock(&mutex));
+}
+
+/// A first renewal opens the second connection. So does an operator's read, at a chosen time.
+#[test]
+fn second_connection_does_not_take_a_holder_from_a_replaced_primary() {
+    let (bench, [replica]) = with_replicas(Kind::Blocking);
+    let mutex = crate::builder(bench.proxy.url()).expiry(LONG_LEASE).connect().unwrap();
+    let take = || mutex.try_acquire(random_key())?.expect("nobody has this key").release();
+    let _guard = mutex.acquire("key").unwrap();
+    replica.promote();
+    bench.proxy.turn_to(replica.address());
+    eventually(|| take().is_err());
+    assert_stopped(Primary::all(&mutex, None).unwrap()[0].status().map(drop), MOVED);
+    assert_stopped(take(), MOVED);
 }
 
 fn reading_is_not_awaited_before_its_request(kind: Kind) {

@@ -48,20 +48,14 @@ fn ask_if_due(attempt: &impl RequestAttempt, watch: &AddressWatch) {
     }
 }
 
-/// Leaves a replaced server, unless a lease still runs there. Its holder would restore it at the
-/// new primary, while a client with a cached address could take it at the former one.
+/// Leaves a replaced server, unless a lease still runs there.
 fn at_replaced_server(
     attempt: &impl RequestAttempt,
     connection: &impl Connection,
     watch: &AddressWatch,
     kind: FaultKind,
 ) -> Fault {
-    let now = attempt.now();
-    let has_leases = attempt.eras().zip(watch.replaced_at(connection)).is_some_and(|(eras, at)| {
-        // No holder relies on a reply for longer.
-        now < at + eras.protection.longest.length && eras.leases.has_running(now)
-    });
-    if has_leases {
+    if attempt.eras().is_some_and(|eras| eras.must_stay_at(connection, attempt.now())) {
         ask_if_due(attempt, watch);
         return Stop::Replaced.fault(kind, &attempt.address());
     }

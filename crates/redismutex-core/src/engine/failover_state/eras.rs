@@ -92,6 +92,16 @@ impl EraTracker {
             && self.address.as_ref().is_none_or(|watch| watch.trusts(connection, now))
     }
 
+    /// Whether the address has left the server of `connection`, but a lease still runs there. Its
+    /// holder would restore it at the new primary, while a client with a cached address could take
+    /// it at the former one.
+    pub(crate) fn must_stay_at(&self, connection: &impl Connection, now: Instant) -> bool {
+        let replaced_at = self.address.as_ref().and_then(|watch| watch.replaced_at(connection));
+        // No holder relies on a reply for longer.
+        let may_rely = replaced_at.is_some_and(|at| now < at + self.protection.longest.length);
+        may_rely && self.leases.has_running(now)
+    }
+
     /// Whether scripts have to check for a failover pause before they grant a lock.
     pub(crate) fn needs_gate(&self) -> bool {
         self.protection.gate == GateUse::Always || self.server.needs_gate()

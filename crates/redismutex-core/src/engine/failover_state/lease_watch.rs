@@ -72,9 +72,14 @@ impl LeaseWatch {
         Arc::strong_count(&self.pending_checks) > 1
     }
 
-    /// Whether this client has a lease that is neither released nor over.
-    pub(crate) fn has_running(&self, now: Instant) -> bool {
-        lock(&self.state).writes.has_running(now)
+    /// Whether this client has a lease that is not released, over or lost. The log may outlast a
+    /// holder, because it also has the renewals that did not count.
+    pub(super) fn has_running(&self, now: Instant) -> bool {
+        let state = lock(&self.state);
+        let running = state.writes.running_count(now);
+        let held = state.writes.held_after(now);
+        drop(state);
+        running > held.iter().filter(|lease| lease.loss_at(now).is_some()).count()
     }
 
     pub(crate) fn pending_check(&self) -> PendingCheck {

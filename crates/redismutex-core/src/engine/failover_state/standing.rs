@@ -234,7 +234,7 @@ impl PrimaryState {
         has_turn && (self.is_unconfirmed(sent) || self.replaced_at.is_some())
     }
 
-    /// Begins a question if a request that was sent at `sent` needs one, and returns whether it has.
+    /// Begins a question if a request that was sent at `sent` needs one. Returns whether it has.
     pub(super) fn begin_question(&mut self, sent: Instant, now: Instant) -> bool {
         let is_due = self.is_question_due(sent);
         if is_due {

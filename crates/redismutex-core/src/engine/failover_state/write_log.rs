@@ -109,6 +109,10 @@ impl WriteLog {
         self.leases.values().chain(&self.dropped).filter(move |it| now < it.end)
     }
 
+    pub(super) fn running_count(&self, now: Instant) -> usize {
+        self.running(now).count()
+    }
+
     pub(super) fn has_running(&self, now: Instant) -> bool {
         self.running(now).next().is_some()
     }

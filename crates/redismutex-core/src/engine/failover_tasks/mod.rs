@@ -5,5 +5,4 @@ pub(super) mod background;
 pub(super) mod operator;
 mod prover;
 mod question;
-mod visit;
 mod voter;

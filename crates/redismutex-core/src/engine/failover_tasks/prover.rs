@@ -1,10 +1,9 @@
 //! Ends a failover pause by proving that the failover lost no write.
 
 use crate::Instant;
-use crate::engine::connection::{Connection, Lane};
+use crate::engine::connection::{CloseOnDrop, Connection, Lane};
 use crate::engine::env::{ConnectOptions, Env};
 use crate::engine::failover_state::proof_state::ProofState;
-use crate::engine::failover_tasks::visit::CloseOnDrop;
 use crate::engine::timeout::within;
 use crate::engine::transport::node::Node;
 use crate::engine::transport::route::cluster::{replicas_of_slot, slots_command};

@@ -1,10 +1,9 @@
 //! Asks where the address of a single server leads now, by a new look-up and connection.
 
-use crate::engine::connection::Connection;
+use crate::engine::connection::{CloseOnDrop, Connection};
 use crate::engine::env::{ConnectOptions, Env};
 use crate::engine::failover_state::address_watch::AskedServer;
 use crate::engine::failover_state::standing::{ANSWER_AWAITED_FOR, Answer};
-use crate::engine::failover_tasks::visit::CloseOnDrop;
 use crate::engine::handshake::replies::{sent, text};
 use crate::engine::timeout::within;
 use crate::engine::transport::node::Node;

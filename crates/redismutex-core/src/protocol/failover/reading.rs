@@ -32,7 +32,7 @@ pub struct ListedReplicas {
     pub silent: u32,
     /// The greatest `lag` of a live one.
     pub lag: Duration,
-    /// Whether the server has had a replica under this replication id, and so may have a cut record.
+    /// Whether the server has had a replica under this id, and so may have a cut record.
     pub has_backlog: bool,
 }
 
