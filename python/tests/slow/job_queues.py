@@ -222,6 +222,6 @@ def test_job_fails_once_in_an_outage_longer_than_its_lease(site):
 @pytest.mark.parametrize("site", ["RQ", "Taskiq"], ids=queue_id, indirect=True)
 def test_optional_retries_repeat_a_job_unless_its_loss_is_only_logged(site, on_lost, runs):
     site.turn_on_retries()
-    site.recipe = site.recipe.replace("renew=True", f"renew=True, on_lost={on_lost!r}")
+    site.recipe = site.recipe.replace("block_time=1", f"block_time=1, on_lost={on_lost!r}")
     site.finish_job_in_an_outage(outlasts_lease=True)
     assert site.count_all_runs() == runs

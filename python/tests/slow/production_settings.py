@@ -70,8 +70,7 @@ def single_server_url(server):
 def web_service(control, place):
     recipe = example("integrations/web.md", "A request that waits")
     text = replaced(recipe, '{"shipped": order}', "await asyncio.to_thread(checkpoint)")
-    # `serve` would add the times of the tests after `renew=True`.
-    return serve(replaced(text, "renew=True", "renew = True"), control, place)
+    return serve(text, control, place)
 
 
 @both_faults

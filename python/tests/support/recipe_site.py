@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -26,6 +27,8 @@ def checkpoint():
         raise ValueError("the work failed")
     return order
 """
+#: The call that has a recipe's settings. A mutex whose URL comes from the environment keeps its own.
+LOCK_ARGUMENTS = re.compile(r'(^mutex = \S*RedisMutex\(".*?|cache_lock\(.*?)(?:, block_time=5)?\)', re.MULTILINE)
 ASYNC_CHECKPOINT = "await asyncio.to_thread(checkpoint)"
 UVICORN = f"uvicorn recipe:app --fd {{fd}} --timeout-keep-alive {PATIENCE}"
 GUNICORN = "gunicorn recipe:app -b fd://{fd} -k gthread --threads 4 --timeout 0 --no-control-socket"
@@ -74,8 +77,9 @@ def _kill_group(process):
 
 @contextlib.contextmanager
 def serve(text, server, place, command=UVICORN):
-    text = text.replace("redis://localhost:6379/1", server.url).replace("renew=True, block_time=5)", "renew=True)")
-    text = text.replace("renew=True", "renew=True, **PATIENT")
+    text = text.replace("redis://localhost:6379/1", server.url)
+    # `PATIENT` has an `expiry`, which would turn the recipe's renewal off.
+    text = LOCK_ARGUMENTS.sub(r"\1, renew=True, **PATIENT)", text)
     prelude = PRELUDE.format(tests=str(ROOT / "python/tests"), url=server.url)
     (place / "recipe.py").write_text(LIMITS + prelude + text)
     with socket.create_server(("127.0.0.1", 0)) as listener:
