@@ -64,7 +64,7 @@ mod _core {
     #[pymodule_export]
     use super::settings::{
         FenceRetention, check_seconds, check_share, flight_block_time, server_error,
-        sets_reply_timeout, unquote_url, url_address, url_leases, url_warning,
+        sets_reply_timeout, unquote_url, url_address, url_leases,
     };
     #[pymodule_export]
     use super::skip_log::SkipLog;

@@ -52,7 +52,6 @@ fn dispatch(command: Command) -> u8 {
         let warnings = [
             job.and_then(parse::missing_key_warning),
             command.key_warning(),
-            command.server().and_then(server::url_warning),
             warned_server.and_then(server::protection_warning),
             job.and_then(|job| executable::crlf_warning(job.command.first()?)),
             job.and_then(|job| shell_line::warning(job.shell_command.as_ref()?)),

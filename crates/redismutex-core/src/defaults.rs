@@ -19,3 +19,5 @@ pub const SHORTEST_EXPIRY: Duration = Duration::from_millis(10);
 /// The upper limit of every duration setting: far above any sensible lease, and far below an
 /// overflow on the server.
 pub const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+/// A lease is renewed after a third of its length, so it survives an outage of two thirds.
+pub const DEFAULT_RENEWALS_PER_LEASE: u32 = 3;

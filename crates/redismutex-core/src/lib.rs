@@ -35,8 +35,8 @@ mod time_limits;
 
 pub use connection_id::ConnectionId;
 pub use defaults::{
-    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION, LONGEST,
-    SHORTEST_DELAY, SHORTEST_EXPIRY,
+    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION,
+    DEFAULT_RENEWALS_PER_LEASE, LONGEST, SHORTEST_DELAY, SHORTEST_EXPIRY,
 };
 pub use deployment::{AfterFailover, AfterRestart, DEFAULT_LONGEST_LEASE, Deployment};
 pub use duration::parse_duration;

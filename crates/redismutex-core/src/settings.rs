@@ -2,8 +2,8 @@
 
 use crate::Patience;
 use crate::defaults::{
-    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION, LONGEST,
-    SHORTEST_DELAY, SHORTEST_EXPIRY,
+    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION,
+    DEFAULT_RENEWALS_PER_LEASE, LONGEST, SHORTEST_DELAY, SHORTEST_EXPIRY,
 };
 use crate::protocol::{Share, ShareSettings};
 use std::sync::Arc;
@@ -39,6 +39,8 @@ pub struct Settings {
     pub expiry: Duration,
     /// Whether leases are renewed while their guard lives.
     pub renew: bool,
+    /// How often a lease is renewed within its length.
+    pub renewals_per_lease: u32,
     /// Longest time that a lock is held in spite of renewal.
     pub max_hold: Option<Duration>,
     /// Shortest time that a lock is held after its caller got the guard, whenever it is released.
@@ -84,6 +86,7 @@ impl Default for Settings {
             delay: None,
             expiry: DEFAULT_EXPIRY,
             renew: true,
+            renewals_per_lease: DEFAULT_RENEWALS_PER_LEASE,
             max_hold: None,
             min_hold: Duration::ZERO,
             label: "".into(),

@@ -8,7 +8,7 @@ pub(crate) mod shard;
 pub(crate) mod slots;
 mod urls;
 
-pub(crate) use urls::{protection_warning, url_warning, withhold_password};
+pub(crate) use urls::{protection_warning, withhold_password};
 
 use crate::args::ServerArgs;
 use crate::exit::Failure;

@@ -93,17 +93,6 @@ impl ServerUrls {
     }
 }
 
-/// The warning for a URL that drops a setting. The command itself reports an invalid URL.
-pub(crate) fn url_warning(args: &ServerArgs) -> Option<String> {
-    // `ServerUrls::of` would start the private server.
-    if args.is_local() {
-        return None;
-    }
-    let ServerUrls { origin, urls, .. } = ServerUrls::of(args).ok()?;
-    let warning = urls.iter().find_map(|url| redismutex::unstable::url_warning(url))?;
-    Some(format!("{origin}: {warning}"))
-}
-
 /// The warning for a quorum in which only some URLs ask for a protection.
 pub(crate) fn protection_warning(args: &ServerArgs) -> Option<String> {
     // `ServerUrls::of` would start the private server.

@@ -96,12 +96,18 @@ impl Once {
         Self { machine: self.machine.max_late(max_late), ..self }
     }
 
+    /// See [`machine::Once::lasting`].
+    #[must_use]
+    pub fn lasting(self, is_lasting: bool) -> Self {
+        Self { machine: self.machine.lasting(is_lasting), ..self }
+    }
+
     /// For one attempt of a repeating job, which retries a loading server by itself. See
     /// [`machine::Once::retry_delay`].
     #[must_use]
     pub fn retry_delay(self, retry_delay: Duration) -> Self {
         let machine = self.machine.retry_delay(retry_delay).awaits_load_until(self.started);
-        Self { machine, ..self }
+        Self { machine, ..self }.lasting(true)
     }
 
     /// The fault that the wait for the lock is retrying, if any.

@@ -78,6 +78,7 @@ pub struct Once {
     tries: u32,
     max_late: Option<Duration>,
     retry_delay: Duration,
+    is_lasting: bool,
     /// The current period; a placeholder until the first reply brings the server's time.
     due: DuePeriod,
     /// The server's time in the last reply, and when that was read.
@@ -101,6 +102,7 @@ impl Once {
             tries,
             max_late: None,
             retry_delay: Duration::ZERO,
+            is_lasting: false,
             due,
             clock: ServerClock::default(),
             state,
@@ -134,6 +136,13 @@ impl Once {
         Self { retry_delay, ..self }
     }
 
+    /// Whether the record of the run gets no expiry at a server that evicts only keys with one.
+    /// Nothing ever removes such a record, so this is only for callers that have few keys.
+    #[must_use]
+    pub fn lasting(self, is_lasting: bool) -> Self {
+        Self { is_lasting, ..self }
+    }
+
     /// The server's time in the last reply, in milliseconds since 1970.
     pub fn server_ms(&self) -> u64 {
         self.clock.server_ms
@@ -162,8 +171,8 @@ impl Once {
             OnceState::Checking { .. } | OnceState::Acquiring { .. } => "".into(),
         };
         let label = self.label.clone();
-        let Self { due, tries, retry_delay, .. } = *self;
-        OnceStep::Send(Command::OnceBegin { token, label, due, tries, retry_delay })
+        let Self { due, tries, retry_delay, is_lasting, .. } = *self;
+        OnceStep::Send(Command::OnceBegin { token, label, due, tries, retry_delay, is_lasting })
     }
 
     /// Handles the reply to [`OnceStep::Send`]. `due_at` returns the run that is due at a server
@@ -175,7 +184,7 @@ impl Once {
         &mut self,
         now: Instant,
         reply: BeginReply,
-        due_at: impl FnOnce(u64) -> Result<DuePeriod, E>,
+        due_at: impl Fn(u64) -> Result<DuePeriod, E>,
     ) -> Result<(), E> {
         self.back_off(now);
         self.load_fault = None;
@@ -187,12 +196,20 @@ impl Once {
         self.state = match (reply.turn, reply.last, &self.state) {
             (Turn::Other, ..) => {
                 self.due = due_at(reply.now_ms)?;
+                // Whether or not this period has had its run, or two early hosts would both run.
+                if matches!(self.state, OnceState::Checking { was_busy: false })
+                    && let Some(rest) = self.due.rest_if_early(reply.now_ms)
+                {
+                    self.due = due_at(self.due.next_ms)?;
+                    self.send_at = now + rest;
+                }
                 return Ok(());
             }
             (Turn::Run, last, OnceState::Starting(_)) => {
                 let (started_ms, tries) =
                     last.map_or((reply.now_ms, 1), |last| (last.started_ms, last.tries));
-                let run = BegunRun { due, started_ms, tries, label: self.label.clone() };
+                let label = self.label.clone();
+                let run = BegunRun { due, started_ms, tries, label, is_lasting: self.is_lasting };
                 OnceState::Ended(OnceStep::Run(run.into()))
             }
             (Turn::Done, Some(last), OnceState::Starting(_)) => {

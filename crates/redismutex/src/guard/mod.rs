@@ -95,6 +95,12 @@ macro_rules! guard_getters {
         pub fn set_mode(&mut self, mode: redismutex_core::engine::HoldMode) {
             self.0.set_mode(mode);
         }
+
+        /// For the Python package: turns the renewal of a held lock on or off.
+        #[doc(hidden)]
+        pub fn set_renewal(&mut self, renews: bool) {
+            self.0.set_renewal(renews);
+        }
     };
 }
 #[cfg(feature = "blocking")]

@@ -37,6 +37,8 @@ pub struct Schedule {
     pub(crate) shared_delay: Duration,
     /// Whether `once` waits for a server that loads its data.
     pub(crate) awaits_load: bool,
+    /// Whether the record of a run is to outlast evictions.
+    pub(crate) is_lasting: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -55,6 +57,7 @@ impl From<Duration> for Schedule {
             max_late: None,
             shared_delay: Duration::ZERO,
             awaits_load: true,
+            is_lasting: false,
         }
     }
 }
@@ -78,14 +81,7 @@ impl Schedule {
     #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
     pub fn cron(line: &str) -> Result<Self, Error> {
         let times = Recurrence::Calendar(Box::new(Calendar::parse(line)?));
-        Ok(Self {
-            times,
-            retries: 0,
-            retry_delay: None,
-            max_late: None,
-            shared_delay: Duration::ZERO,
-            awaits_load: true,
-        })
+        Ok(Self { times, ..Self::from(Duration::ZERO) })
     }
 
     /// The time zone of a [`cron`](Self::cron) schedule, by its IANA name.
@@ -138,7 +134,16 @@ impl Schedule {
     #[must_use]
     pub fn with_shared_delay(self, shared_delay: Duration) -> Self {
         // The job retries by itself, and each attempt gets a `max_late` that is up to date.
-        Self { shared_delay, ..self }.without_wait_for_load()
+        Self { shared_delay, ..self }.without_wait_for_load().lasting()
+    }
+
+    /// This schedule for a caller with few keys: see [`Once::lasting`].
+    ///
+    /// [`Once::lasting`]: redismutex_core::machine::Once::lasting
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lasting(self) -> Self {
+        Self { is_lasting: true, ..self }
     }
 
     /// This schedule for a call that fails at once if the server is loading its data.

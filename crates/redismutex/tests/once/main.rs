@@ -250,6 +250,7 @@ fn server_clock_decides_which_run_is_due() {
             due,
             tries: 1,
             retry_delay: Duration::ZERO,
+            is_lasting: false,
         };
         let request = Request { keys, command };
         let keys: Vec<_> = request.keys_of(request.script()).map(<[u8]>::to_vec).collect();

@@ -58,6 +58,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             due: DuePeriod::every(expiry, 0),
             tries: 2,
             retry_delay: expiry,
+            is_lasting: true,
         },
         Command::OnceEnd { token: token(), exit_code: Some(1), run: None },
         Command::OnceBegin {
@@ -66,6 +67,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             due: DuePeriod::every(expiry, 0),
             tries: 2,
             retry_delay: Duration::ZERO,
+            is_lasting: false,
         },
         Command::OnceEnd { token: token(), exit_code: None, run: None },
         Command::Inspect { most: 10, caller: None },

@@ -126,3 +126,31 @@ fn only_the_start_is_retried_after_a_fault() {
     assert!(once.on_fault(NOW, true) && matches!(once.step(NOW), OnceStep::Wait(_)));
     assert!(sends(&once.step(NOW + ONCE_BACKOFF), "token"));
 }
+
+#[test]
+fn call_in_the_last_hundredth_of_a_period_waits_and_counts_for_the_next() {
+    const DAY_MS: u64 = 86_400_000;
+    for (period_ms, rest_ms, is_early) in [
+        (DAY_MS, 50, true),
+        (DAY_MS, 1000, true),
+        (DAY_MS, 1001, false),
+        (2000, 20, true),
+        (2000, 21, false),
+    ] {
+        let mut once = Once::new("us".into(), 1);
+        let now_ms = DAY_MS - rest_ms;
+        let reply = BeginReply {
+            turn: Turn::Other,
+            now_ms,
+            last: None,
+            is_running: false,
+            retry_at_ms: None,
+        };
+        let due_at = |ms| Ok::<_, ()>(DuePeriod::every(Duration::from_millis(period_ms), ms));
+        once.on_reply(NOW, reply, due_at).unwrap();
+        let next = NOW + Duration::from_millis(rest_ms);
+        assert_eq!(matches!(once.step(NOW), OnceStep::Wait(until) if until == next), is_early);
+        let OnceStep::Send(Command::OnceBegin { due, .. }) = once.step(next) else { panic!() };
+        assert_eq!(due.since_ms == DAY_MS, is_early, "{period_ms} {rest_ms}");
+    }
+}

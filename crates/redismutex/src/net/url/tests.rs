@@ -29,8 +29,8 @@ fn who(login: &Login) -> String {
 }
 
 #[test]
-fn second_question_mark_is_accepted_with_a_warning() {
-    for (url, warns) in [
+fn second_question_mark_is_refused() {
+    for (url, is_refused) in [
         ("redis://h?socket_timeout=5?acknowledged_by=1", true),
         ("redis://h?db=1&client_name=a?misspelled=1", true),
         ("redis://h?password=a?b?acknowledged_by=1", true),
@@ -41,8 +41,9 @@ fn second_question_mark_is_accepted_with_a_warning() {
         ("redis://h?password=a?b=c", false),
         ("redis://h?client_name=a%3Fdb=1", false),
     ] {
-        assert!(Topology::parse(url).is_ok(), "{url}");
-        assert_eq!(url_warning(url).is_some(), warns, "{url}");
+        let error = Topology::parse(url).err();
+        assert_eq!(error.is_some(), is_refused, "{url}");
+        assert!(error.is_none_or(|it| it.contains("write & between")), "{url}");
     }
 }
 

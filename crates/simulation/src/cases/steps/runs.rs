@@ -30,11 +30,18 @@ impl ScriptFixture {
             }
             None => vec![b"PEXPIRE".to_vec(), last, b"0".to_vec()],
         });
-        let run = Some(Arc::new(BegunRun { due: DUE, started_ms: 1, tries: 2, label: "".into() }));
+        let run = Some(Arc::new(BegunRun {
+            due: DUE,
+            started_ms: 1,
+            tries: 2,
+            label: "".into(),
+            is_lasting: false,
+        }));
         let end = Command::OnceEnd { token: "first".into(), exit_code: Some(exit_code), run };
         self.run(Script::OnceEnd, end);
         let (token, label, retry_delay) = ("".into(), "".into(), Duration::ZERO);
-        let command = Command::OnceBegin { token, label, due: DUE, tries: 3, retry_delay };
+        let command =
+            Command::OnceBegin { token, label, due: DUE, tries: 3, retry_delay, is_lasting: false };
         let request = Request { keys: self.keys.clone(), command };
         let read = Call::Script { script: Script::OnceBegin, mode: CallMode::InFull, request };
         let reply = value(self.server.run_released(&read));

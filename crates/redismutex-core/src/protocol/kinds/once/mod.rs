@@ -9,6 +9,10 @@ use std::time::Duration;
 
 /// The record of the last run is kept for two periods plus this long.
 const EXTRA_RETENTION: Duration = Duration::from_secs(24 * 3600);
+/// A call counts for the next period within this fraction of a period, so that frequent callers
+/// seldom wait, and within `EARLIEST_CALL`.
+const EARLY_DIVISOR: u32 = 100;
+const EARLIEST_CALL: Duration = Duration::from_secs(1);
 
 pub(crate) const KIND: LockKind =
     LockKind { works_without_scripts: false, works_in_moving_slot: false };
@@ -39,6 +43,14 @@ impl DuePeriod {
         Self { since_ms, next_ms: since_ms.saturating_add(period) }
     }
 
+    /// The rest of the period at `now_ms`, if a call is so close to its end that it is meant for
+    /// the next one: its timer has fired early, or its clock runs ahead of the server's.
+    pub(crate) fn rest_if_early(&self, now_ms: u64) -> Option<Duration> {
+        let period = Duration::from_millis(self.next_ms.saturating_sub(self.since_ms));
+        let rest = Duration::from_millis(self.next_ms.saturating_sub(now_ms));
+        (rest <= (period / EARLY_DIVISOR).min(EARLIEST_CALL)).then_some(rest)
+    }
+
     /// How long the server keeps the record of the run. The period is capped at `LONGEST`, because
     /// the last period of a finite schedule never ends.
     pub(crate) fn retention(&self) -> Duration {
@@ -59,6 +71,8 @@ pub struct BegunRun {
     pub tries: u32,
     /// The label of the host.
     pub label: Arc<str>,
+    /// See [`Once::lasting`](crate::machine::Once::lasting).
+    pub is_lasting: bool,
 }
 
 /// The record of the last run. Times are in milliseconds since 1970 by the server's clock.

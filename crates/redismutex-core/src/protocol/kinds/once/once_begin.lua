@@ -12,6 +12,7 @@
 -- ARGV[5] record_ttl  ms that the record is kept
 -- ARGV[6] owner       " <length of token> <token><label>"
 -- ARGV[7] max_delay   ms from a recorded failure until the next attempt; optional
+-- ARGV[8] lasting     1: the record is to outlast evictions (see store_run.lua); optional
 -- returns {turn, server time ms, last run or nil, 1 if that run is in progress, else 0}; turn is
 --         run     the run has begun
 --         done    the period has had its run, or the next attempt is delayed until the server time
@@ -74,7 +75,6 @@ end
 if only_reads or holder ~= token then return answer('wait') end
 
 local new_record = string.format('%s %.0f 0 %.0f 0', due, now, tries_in_period + 1) .. owner
--- A server at maxmemory accepts SET only from a script that has already written.
-call('PEXPIRE', last_key, record_ttl)
-call('SET', last_key, new_record, 'PX', record_ttl)
+--#include store_run.lua
+store_run(last_key, new_record, record_ttl, ARGV[8])
 return { 'run', now, new_record, 1 }

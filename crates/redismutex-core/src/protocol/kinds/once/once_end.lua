@@ -5,7 +5,7 @@
 -- KEYS[1] lock, KEYS[2] last (see once_begin.lua)
 -- ARGV[1] token   owner token under which the run began
 -- ARGV[2] code    exit code; 0: success; empty: the run never started
--- ARGV[3] due, ARGV[4] started, ARGV[5] tries, ARGV[6] kept, ARGV[7] owner
+-- ARGV[3] due, ARGV[4] started, ARGV[5] tries, ARGV[6] kept, ARGV[7] owner, ARGV[8] lasting
 --                 as once_begin.lua has recorded them; optional, and only with an exit code
 -- returns 1 recorded, 0 another run has begun since
 
@@ -25,9 +25,8 @@ local function restore()
   if due and not is_earlier_attempt and due + 0 >= ARGV[3] + 0 then return 0 end
   if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
   local whole = table.concat({ ARGV[3], ARGV[4], now_ms(), ARGV[5], ARGV[2] }, ' ') .. ARGV[7]
-  -- A server at maxmemory accepts SET only from a script that has already written.
-  redis.call('PEXPIRE', KEYS[2], ARGV[6])
-  redis.call('SET', KEYS[2], whole, 'PX', ARGV[6])
+  --#include store_run.lua
+  store_run(KEYS[2], whole, ARGV[6], ARGV[8])
   return 1
 end
 
@@ -42,8 +41,9 @@ else
   finished = now_ms()
 end
 local head = table.concat({ due, started, finished, tries, code, length }, ' ')
--- For maxmemory, as above.
+-- A server at maxmemory accepts SET only from a script that has already written.
 local left = redis.call('PTTL', KEYS[2])
 if left > 0 then redis.call('PEXPIRE', KEYS[2], string.format('%.0f', left)) end
+if left == -1 then redis.call('DEL', KEYS[2]) end
 redis.call('SET', KEYS[2], head .. ' ' .. rest, 'KEEPTTL')
 return 1
