@@ -81,6 +81,11 @@ impl Grant {
         self.0.keep_for(now, min_hold);
     }
 
+    /// Tells whether the driver renews the lease, which decides the reason of a loss.
+    pub fn set_renewal(&self, renews: bool) {
+        self.0.set_renewal(renews);
+    }
+
     /// The time until the next renewal.
     pub fn renewal_due(&self, now: Instant) -> Duration {
         now.until(self.0.renewal_due(now))

@@ -45,7 +45,7 @@ impl DuePeriod {
 
     /// The rest of the period at `now_ms`, if a call is so close to its end that it is meant for
     /// the next one: its timer has fired early, or its clock runs ahead of the server's.
-    pub(crate) fn rest_if_early(&self, now_ms: u64) -> Option<Duration> {
+    pub fn rest_if_early(&self, now_ms: u64) -> Option<Duration> {
         let period = Duration::from_millis(self.next_ms.saturating_sub(self.since_ms));
         let rest = Duration::from_millis(self.next_ms.saturating_sub(now_ms));
         (rest <= (period / EARLY_DIVISOR).min(EARLIEST_CALL)).then_some(rest)
