@@ -6,6 +6,7 @@
 use crate::callback::{call, call_method};
 use crate::dropped::log_drop;
 use crate::errors::is_ours;
+use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple};
 use redismutex_core::sync::{Mutex, lock};
@@ -50,8 +51,8 @@ fn unless_interrupted(block: &Bound<'_, Block>, done: PyResult<Bound<'_, PyAny>>
 }
 
 /// Detects that the result of `acquire_lock` was dropped without being used in a `with` block. The
-/// drop stores `hold` in `kept`, so that the thread keeps the lock until `release_lock()`. If an
-/// exception is propagating, nothing is stored and the lock is released.
+/// drop stores `hold` in `kept`, so that the thread keeps the lock until `release_lock()`, and
+/// leaves it to expire otherwise. If an exception is propagating, the lock is released instead.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct UnenteredLock {
     hold: Py<PyAny>,
@@ -68,15 +69,23 @@ impl UnenteredLock {
     }
 }
 
+impl UnenteredLock {
+    fn keep(&self, py: Python<'_>) -> PyResult<()> {
+        let hold = self.hold.bind(py);
+        if hold.getattr(intern!(py, "is_kept"))?.is_truthy()? {
+            self.kept.bind(py).set_item(&self.reference, hold)?;
+            let leak = hold.getattr("inner")?.getattr("grant")?.getattr("leak")?;
+            hold.setattr("pending_leak", Finalizer::new(leak.unbind()))?;
+        }
+        Ok(())
+    }
+}
+
 impl Drop for UnenteredLock {
     fn drop(&mut self) {
         Python::attach(|py| {
-            if PyErr::occurred(py) {
-                return;
-            }
-            let is_kept = |hold: &Bound<'_, PyAny>| hold.getattr("is_kept")?.is_truthy();
-            if is_kept(self.hold.bind(py)).unwrap_or(false) {
-                let _ = self.kept.bind(py).set_item(&self.reference, &self.hold);
+            if !PyErr::occurred(py) {
+                let _ = self.keep(py);
             }
         });
     }

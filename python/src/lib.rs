@@ -43,6 +43,8 @@ mod _core {
     #[pymodule_export]
     use super::convert::{rounded, share_of};
     #[pymodule_export]
+    use super::dropped::TruthTest;
+    #[pymodule_export]
     use super::events::{EventQueue, WaitFaults};
     #[pymodule_export]
     use super::native::asyncio::operation::Operation;

@@ -186,6 +186,10 @@ impl Grant {
         self.grant.loss(clock::now()).map(|reason| reason.to_string())
     }
 
+    fn set_renewal(&self, renews: bool) {
+        self.grant.set_renewal(renews);
+    }
+
     fn renewal_due(&self) -> f64 {
         self.grant.renewal_due(clock::now()).as_secs_f64()
     }
@@ -218,7 +222,10 @@ impl Grant {
     }
 
     fn leak(&self) {
-        self.grant.leak();
+        // A forked child may find the mutex of the lease locked.
+        if self.process.is_this() {
+            self.grant.leak();
+        }
     }
 }
 

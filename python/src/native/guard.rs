@@ -104,7 +104,14 @@ macro_rules! guard_class {
             fn set_timed(&self, py: Python<'_>, in_block: bool) {
                 use redismutex_core::engine::HoldMode::{Idle, InBlock};
                 if self.context.owner.is_in_this_process() {
-                    self.set_mode(py, if in_block { InBlock } else { Idle });
+                    let mode = if in_block { InBlock } else { Idle };
+                    self.change(py, move |guard| guard.set_mode(mode));
+                }
+            }
+
+            fn set_renewal(&self, py: Python<'_>, renews: bool) {
+                if self.context.owner.is_in_this_process() {
+                    self.change(py, move |guard| guard.set_renewal(renews));
                 }
             }
 

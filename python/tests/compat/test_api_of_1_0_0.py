@@ -46,8 +46,7 @@ def test_what_is_not_a_client_is_a_type_error(connection: Any) -> None:
 def test_contradicting_settings_are_a_value_error(conn: redis.StrictRedis) -> None:
     with pytest.raises(ValueError, match="delay"):
         RedisMutex(conn, block_time=1, delay=2)
-    with pytest.raises(ValueError, match="expiry"):
-        RedisMutex(conn, block_time=8)
+    RedisMutex(conn, block_time=8)
     with pytest.raises(ValueError, match="expiry"):
         RedisMutex(conn, block_time=3, expiry=2)
     RedisMutex(conn, block_time=7, delay=7, expiry=7)

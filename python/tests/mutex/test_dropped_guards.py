@@ -3,15 +3,16 @@
 import asyncio
 import gc
 import logging
-import re
 import sys
 import threading
 
 import pytest
+import redis.asyncio
 
 from redismutex import RedisMutex, aio
 from redismutex._runtime import dropped
-from support.waiting import PATIENT, eventually
+from support.processes import run_script
+from support.waiting import LONG_LEASE, PATIENT, eventually
 
 
 @pytest.fixture
@@ -30,7 +31,7 @@ def mutex(conn, transport):
 
 def test_dropped_guard_is_released_and_logged_once(mutex, key, logged):
     guards = [mutex.acquire(f"{key}:{number}") for number in range(2)]
-    assert mutex.try_acquire(key)
+    mutex.try_acquire(key)
     guards.clear()
     [record] = logged()
     assert record.levelno == logging.WARNING
@@ -38,14 +39,109 @@ def test_dropped_guard_is_released_and_logged_once(mutex, key, logged):
     eventually(lambda: not mutex.locked(key))
 
 
-def test_hint_fits_the_result_of_acquire_lock(mutex, key, logged):
-    thread = threading.Thread(target=mutex.acquire_lock, args=(key,))
+def outlast_a_release(mutex, key):
+    """Returns once a guard that is dropped after the caller's locks has been released."""
+    mutex.acquire(f"{key}:later")
+    eventually(lambda: not mutex.locked(f"{key}:later"))
+
+
+@pytest.mark.parametrize("reentrant", [False, True])
+def test_unentered_acquire_lock_outlives_its_thread_and_mutex(mutex, conn, transport, key, logged, reentrant):
+    settings = dict(PATIENT, transport=transport, reentrant=reentrant)
+    kept = RedisMutex(conn, **settings)
+    thread = threading.Thread(target=kept.acquire_lock, args=(f"{key}:thread",))
     thread.start()
     thread.join()
-    [record] = eventually(logged)
-    methods = re.findall(r"(\w+)\(\)", record.getMessage())
-    with mutex.acquire_lock(key) as held:
-        assert methods and all(hasattr(held, name) for name in methods)
+    RedisMutex(conn, **settings).acquire_lock(f"{key}:mutex")
+    gc.collect()
+    assert not logged()
+    outlast_a_release(mutex, key)
+    assert conn.exists(f"{key}:thread", f"{key}:mutex") == 2
+
+
+def test_unentered_acquire_lock_outlives_its_process(server, conn, key):
+    done = run_script(f"""
+import asyncio, redis
+from redismutex import RedisMutex, aio
+
+for transport in "native", "client":
+    mutex = RedisMutex(redis.from_url({server.url!r}), transport=transport, expiry={LONG_LEASE})
+    mutex.acquire_lock("{key}:dropped:" + transport)
+    globals()[transport] = mutex.acquire_lock("{key}:kept:" + transport)
+
+async def main():
+    await aio.RedisMutex({server.url!r}, expiry={LONG_LEASE}).acquire_lock("{key}:task")
+
+asyncio.run(main())
+""")
+    assert (done.returncode, done.stderr) == (0, "")
+    assert len(conn.keys(f"{key}:*")) == 5
+
+
+@pytest.mark.parametrize(
+    "take",
+    [
+        lambda mutex, key: mutex.try_acquire(key),
+        lambda mutex, key: mutex.acquire_all([key]),
+        lambda mutex, key: mutex.once(key, 86400),
+    ],
+    ids=["try_acquire", "acquire_all", "once"],
+)
+def test_guard_that_its_truth_test_drops_protects_the_work(mutex, key, logged, take):
+    if take(mutex, key):
+        [record] = logged()
+        outlast_a_release(mutex, key)
+        assert mutex.locked(key)
+    assert f'"{key}" is left to expire' in record.getMessage()
+
+
+@pytest.mark.timed
+def test_guard_that_its_truth_test_drops_is_not_renewed(conn, transport, key):
+    mutex = RedisMutex(conn, transport=transport, renew=True, expiry=1)
+    if not mutex.try_acquire(key):
+        pytest.fail("the lock is free")
+    eventually(lambda: not mutex.locked(key))
+
+
+def test_truth_test_spares_a_rate_and_a_nested_guard(conn, transport, key, logged):
+    rate = RedisMutex(conn, transport=transport, min_hold=0.1, **PATIENT)
+    nested = RedisMutex(conn, transport=transport, reentrant=True, **PATIENT)
+    with nested.acquire(f"{key}:nested"):
+        if not rate.try_acquire(key) or not nested.try_acquire(f"{key}:nested"):
+            pytest.fail("both locks are available")
+    eventually(lambda: not conn.exists(key, f"{key}:nested"))
+    assert not logged()
+
+
+def test_tested_guard_in_a_variable_is_released_when_it_is_dropped(mutex, key):
+    def work():
+        guard = mutex.try_acquire(key)
+        if not guard:
+            pytest.fail("the lock is free")
+
+    work()
+    eventually(lambda: not mutex.locked(key))
+
+
+async def test_cancelled_task_releases_only_the_tested_guard_that_it_kept(server, conn, transport, key):
+    async def work():
+        if await mutex.try_acquire(f"{key}:tested"):
+            guard = await mutex.try_acquire(key)
+            if guard:
+                has_begun.set()
+                await asyncio.Event().wait()
+
+    async with redis.asyncio.from_url(server.url) as client:
+        mutex = aio.RedisMutex(client, transport=transport, **PATIENT)
+        has_begun = asyncio.Event()
+        task = asyncio.create_task(work())
+        await has_begun.wait()
+        task.cancel()
+        await asyncio.wait([task])
+        del task
+        gc.collect()
+        async with mutex.acquire(key):
+            assert conn.exists(f"{key}:tested")
 
 
 def test_downgraded_guard_is_logged(mutex, key, logged):

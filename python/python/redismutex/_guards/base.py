@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Generic, NoReturn, Optional, TypeVar
+from typing import TYPE_CHECKING, Generic, Literal, NoReturn, Optional, TypeVar
 
+from .. import _core
 from .._holding.blocks import enter_block
 from .._holding.guard_inner import GuardInner
 from .._holding.lease_log import lease_log
+from .._holding.truth_tests import expiry_of
 from .._keys import Key, is_prefixed, mark_key, quoted, short_repr
 from .._types import BaseGrant
 from ..errors import MutexConfigError, MutexError, MutexUnlockError
@@ -87,7 +90,7 @@ class Holding:
                 inner.log_loss(error)
             raise
         self._extended()
-        if inner.is_renewed:
+        if inner.is_observed:
             lease_log().add(inner)
 
     def _enter(self) -> None:
@@ -98,6 +101,12 @@ class Holding:
     def _give_back(self) -> None:
         """Ends a `with` block whose entry or exit was interrupted."""
         self._guard_inner.give_back()
+
+    def __bool__(self) -> Literal[True]:
+        inner = self._guard_inner
+        if inner.outlasts_truth_test:
+            inner.truth_test = _core.TruthTest(sys._getframe, expiry_of(inner))
+        return True
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(

@@ -30,6 +30,8 @@ class ReentrantLock:
         self.client = client
         self.grant: AnyGrant = guard.grant
         self.is_renewed = guard.is_renewed
+        #: False if the first acquisition has limited the lease, which nested ones cannot undo.
+        self.may_renew = guard.is_renewed or guard.renews_in_block
         self.watch = guard.watch
         self.process = os.getpid()
         # Weak references, so that a dropped guard no longer counts.
@@ -38,6 +40,14 @@ class ReentrantLock:
         self.mutex = threading.RLock()
         #: Set by `leak`. It leaks the grant when the last acquisition ends or is dropped.
         self.pending_leak: Optional[_core.Finalizer] = None
+
+    def update_renewal(self) -> None:
+        """Renews the lock for as long as one of its acquisitions asks for that."""
+        grants = (reference() for reference in self.acquisitions.copy())
+        renews = any(grant is not None and grant.renews for grant in grants)
+        if renews != self.is_renewed:
+            self.is_renewed = renews
+            self.grant.set_renewal(renews)
 
 
 class CountedGrant:
@@ -48,6 +58,7 @@ class CountedGrant:
         self.shared: Union[AnyGrant, _EndedGrant] = lock.grant
         self._key = key
         self._is_nested = bool(lock.acquisitions)
+        self.renews = lock.is_renewed
         # `dict.pop` is the callback because a Python callback would swallow a signal handler's
         # exception.
         lock.acquisitions[weakref.ref(self, lock.acquisitions.pop)] = None
@@ -72,6 +83,11 @@ class CountedGrant:
         """`min_hold` belongs to the acquisition that took the lock from the server."""
         if self._lock is not None and not self._is_nested:
             self._lock.grant.keep_for(min_hold)
+
+    def set_renewal(self, renews: bool) -> None:
+        self.renews = renews
+        if self._lock is not None:
+            self._lock.update_renewal()
 
     def set_logs_drop(self, logs: bool) -> None:
         """The block of a nested acquisition does not release the outer one."""
@@ -117,7 +133,9 @@ class CountedGrant:
         # Let go of the grant, so that dropping the remaining guards still releases the lock.
         self.shared = _EndedGrant(self._key, lock.grant)
         self._lock = None
-        if is_last and lock.pending_leak is not None:
+        if not is_last:
+            lock.update_renewal()
+        elif lock.pending_leak is not None:
             lock.pending_leak.run()
         return False
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime, timezone
-from typing import Literal, Optional
+from typing import Optional
 
 from .._holding.failed_release import keeping_cancellation
 from .._keys import Key
@@ -31,9 +31,6 @@ class Turn(Guard):
         super().__init__(key, run, on_lost)
         self.due: datetime = due_since(run)
         self._repeats = False
-
-    def __bool__(self) -> Literal[True]:
-        return True
 
     def finish(self, exit_code: int = 0) -> None:
         """Records the outcome of the run on the server and releases the lock.

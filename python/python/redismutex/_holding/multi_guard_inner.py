@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Generic
 
+from .. import _core
 from .._settings import OnLost
 from .._types import Grant
 from .guard_inner import GuardInner, R_co
@@ -12,6 +13,8 @@ from .guard_inner import GuardInner, R_co
 class MultiGuardInner(Generic[R_co]):
     #: Only a run of `once` has an end to record, and it has one key.
     lacks_record = False
+    #: The last truth test of the guard.
+    truth_test: _core.TruthTest
 
     def __init__(self, guards: list[GuardInner[R_co]], on_lost: OnLost) -> None:
         #: `Lost` watches this attribute, as it does that of a single guard.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Generic, Optional, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from .._holding.refusals import refusal, self_wait_error
 from .._keys import Key, KeyLike, Name, as_bytes, key_list, key_name, mark_key
@@ -33,12 +33,12 @@ class KeyRequest(Generic[G, R]):
         keys: Iterable[KeyLike],
         share: ShareOptions,
         waits: bool,
-        settings: Optional[NativeSettings],
+        settings: NativeSettings,
     ) -> None:
         self._mutex = mutex
         self.share = share
         self.waits: bool = waits
-        self.settings: NativeSettings = settings or mutex.native_settings()
+        self.settings: NativeSettings = settings
         if not waits:
             self.settings["block_time"] = 0.0
         #: The name in Redis of each key as it was passed.
@@ -66,7 +66,7 @@ class KeyRequest(Generic[G, R]):
         Returns the other keys, by the names to request from the transport."""
         if self._mutex.options.reentrant:
             for key in self._keys.values():
-                reentrancy.reenter(self._mutex, key, self.share, kind, self.add)
+                reentrancy.reenter(self._mutex, key, self.settings, kind, self.add)
         return {key_name(key): key for name, key in self._keys.items() if name not in self.guards}
 
     def batches(self, missing: dict[Name, Key], nested: set[Name]) -> Iterator[tuple[list[Name], NativeSettings]]:

@@ -18,7 +18,7 @@ from .._log import with_cause, without_hint
 from .._redis_py import proxies
 from .._runtime.flow import lock_owner
 from .._settings import WHOLE_LOCK
-from .._types import BaseGrant, ShareOptions
+from .._types import BaseGrant, NativeSettings, ShareOptions
 from ..errors import LockLost, MutexLockError
 from .inner import MutexInner
 
@@ -45,7 +45,7 @@ def register(mutex: MutexInner, guard: GuardInner[AnyGrant], owner: object) -> N
 def reenter(
     mutex: MutexInner,
     key: Key,
-    share: ShareOptions,
+    settings: NativeSettings,
     kind: Callable[..., G],
     wrap: Callable[[G], T],
     owner: object = None,
@@ -61,10 +61,15 @@ def reenter(
             if not lock.acquisitions:
                 # Another thread has just released the last guard.
                 return None
-            _check_nested(key, lock.grant, share)
+            _check_nested(key, lock.grant, settings["share"])
             grant = _count(lock, key, kind is Guard)
         guard = kind(key, grant, mutex.options.on_lost)
         inner = guard._guard_inner
+        if lock.may_renew and settings["renews_in_block"]:
+            inner.renews_in_block = True
+            grant.set_renewal(False)
+        elif lock.may_renew and settings["renew"]:
+            grant.set_renewal(True)
         inner.is_renewed = lock.is_renewed
         inner.watch = lock.watch
         return wrap(guard)

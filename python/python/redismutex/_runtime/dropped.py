@@ -1,6 +1,6 @@
 """Logs a guard that is garbage collected while it holds its lock.
 
-`if mutex.try_acquire(key): work()` drops its guard before the work. A program that leaves the
+A bare `mutex.acquire(key)` drops its guard before the work. A program that leaves the
 release to garbage collection looks the same, so this is one line in a process, and never an error.
 
 The transport's grant reports the drop, and not the guard. So a reentrant guard that releases nothing
@@ -13,14 +13,19 @@ import contextlib
 import logging
 
 from .._interpreter import once_per_interpreter
-from .._keys import Name, quoted
+from .._keys import Key, Name, quoted
 from .threads import after_fork_in_child
 
 _LOGGER = "redismutex.dropped"
-# The hint has to fit both a guard and the result of `acquire_lock`.
-_MESSAGE = (
-    "the lock %s was released because the object that held it was garbage collected, so later code is not "
-    "protected; hint: keep the result of the acquiring call, and do the work in `with result:` (`async with` in "
+_RELEASED = (
+    "the lock %s was released because the object that held it was garbage collected, so later code is not protected"
+)
+_EXPIRES = (
+    "the lock %s is left to expire because the object that held it was garbage collected, so later code is "
+    "protected only until its lease ends"
+)
+_HINT = (
+    "; hint: keep the result of the acquiring call, and do the work in `with result:` (`async with` in "
     f"asyncio), or call result.release() afterwards. This is logged once, by the logger {_LOGGER}"
 )
 
@@ -31,12 +36,20 @@ is_logged = False
 @once_per_interpreter
 def log_dropped_guard(key: Name) -> None:
     """The extension calls this by its name."""
+    _log_once(_RELEASED, key)
+
+
+def log_expiring_guard(key: Key) -> None:
+    _log_once(_EXPIRES, key)
+
+
+def _log_once(fact: str, key: Key) -> None:
     global is_logged
     if not is_logged:
         is_logged = True
         # Where warnings are errors, a handler's exception in a finalizer would fail the program.
         with contextlib.suppress(Exception):
-            logging.getLogger(_LOGGER).warning(_MESSAGE, quoted(key))
+            logging.getLogger(_LOGGER).warning(fact + _HINT, quoted(key))
 
 
 @after_fork_in_child

@@ -26,6 +26,10 @@ class UnsetFloat(float):
     __module__ = _PICKLED_MODULE
 
 
+def is_unset(value: object) -> bool:
+    return isinstance(value, (UnsetInt, UnsetFloat))
+
+
 DEFAULT_BLOCK_TIME = UnsetInt(_core.DEFAULT_BLOCK_TIME)
 DEFAULT_DELAY = UnsetFloat(_core.DEFAULT_DELAY)
 DEFAULT_EXPIRY = UnsetInt(_core.DEFAULT_EXPIRY)

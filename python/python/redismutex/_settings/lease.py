@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple, Optional
 
 from .. import _core
-from .defaults import UnsetFloat, UnsetInt
+from .defaults import UnsetFloat, UnsetInt, is_unset
 from .values import Seconds
 
 # The default lease of a renewed lock, and so the longest time that a killed process blocks others.
@@ -18,6 +18,8 @@ class LeaseDefaults(NamedTuple):
 
     url_expiry: Optional[float] = None
     longest_lease: Optional[float] = None
+    #: False for a client that a renewal would disturb, such as a mock.
+    renews: bool = True
 
     @classmethod
     def of(cls, urls: list[str], longest_lease: Optional[float] = None) -> LeaseDefaults:
@@ -27,9 +29,14 @@ class LeaseDefaults(NamedTuple):
 
     def named(self, expiry: Seconds) -> Seconds:
         """The setting `expiry`, as if the URL's value were written where the code has none."""
-        if self.url_expiry is not None and isinstance(expiry, (UnsetInt, UnsetFloat)):
+        if self.url_expiry is not None and is_unset(expiry):
             return self.url_expiry
         return expiry
+
+    def renews_unasked(self, expiry: Seconds) -> bool:
+        """Whether a lock with the setting `expiry` is renewed if `renew` is unset. An `expiry` in the
+        code is a limit, whereas that of a URL only sets the length of the lease."""
+        return self.renews and is_unset(expiry)
 
     def lease(self, expiry: Seconds) -> Seconds:
         """The lease for the setting `expiry`. Only a mutex's own default is capped."""

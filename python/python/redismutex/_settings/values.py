@@ -84,6 +84,10 @@ def switch(name: str, value: Any, advice: str = "") -> bool:
     return meant
 
 
+def optional_switch(name: str, value: Any) -> Optional[bool]:
+    return None if value is None else switch(name, value)
+
+
 #: A mutex without shares, which is also the write lock of a read-write lock.
 WHOLE_LOCK = ShareOptions()
 

@@ -3,18 +3,21 @@
 use redismutex::Guard;
 use redismutex_core::engine::HoldMode;
 use redismutex_core::sync::{Mutex, lock};
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+
+type Change = Box<dyn FnOnce(&mut Guard) + Send>;
 
 #[derive(Default)]
 struct CellState {
     /// `None` while a task has borrowed the guard, and after its disposal.
     guard: Option<Guard>,
     disposal: Option<Disposal>,
-    /// The mode that a borrowed guard gets when it returns.
-    next_mode: Option<HoldMode>,
+    /// What is applied to a borrowed guard when it returns.
+    changes: VecDeque<Change>,
     /// Whether a task has consumed the guard, so that it never returns to the cell.
     is_consumed: bool,
     /// The tasks that wait for the guard, and the task that uses it, which a release must cancel.
@@ -112,9 +115,10 @@ impl GuardCell {
         guard
     }
 
-    pub(crate) fn set_mode(&self, mode: HoldMode) {
+    /// Applies `change` as soon as no task uses the guard.
+    pub(crate) fn change(&self, change: Change) {
         let mut state = lock(&self.0);
-        state.next_mode = Some(mode);
+        state.changes.push_back(change);
         let guard = state.guard.take();
         drop(state);
         if guard.is_some() {
@@ -166,10 +170,10 @@ impl GuardCell {
 
     fn put_back(&self, mut guard: Option<Guard>) {
         let mut state = lock(&self.0);
-        while let (Some(mode), Some(guard)) = (state.next_mode.take(), &mut guard) {
-            // `set_mode` may wake the watchdog.
+        while let (Some(change), Some(guard)) = (state.changes.pop_front(), &mut guard) {
+            // A change may wake the watchdog.
             drop(state);
-            guard.set_mode(mode);
+            change(guard);
             state = lock(&self.0);
         }
         state.is_consumed = guard.is_none();

@@ -17,7 +17,6 @@ use operation::{Operation, outcome};
 use pyo3::prelude::*;
 use reactor::Reactor;
 use redismutex::{Error, Guard, Key, RedisMutex};
-use redismutex_core::engine::HoldMode;
 use std::sync::Arc;
 use task::{DeferredResult, ReadyQueue, Task};
 
@@ -181,8 +180,8 @@ guard_class!(AsyncGuard, Guard, {
 });
 
 impl AsyncGuard {
-    fn set_mode(&self, _: Python<'_>, mode: HoldMode) {
-        self.cell.set_mode(mode);
+    fn change(&self, _: Python<'_>, change: impl FnOnce(&mut Guard) + Send + 'static) {
+        self.cell.change(Box::new(change));
     }
 }
 

@@ -131,14 +131,19 @@ guard_class!(Guard, blocking::Guard, {
 });
 
 impl Guard {
-    fn set_mode(&self, py: Python<'_>, mode: HoldMode) {
+    /// Applies `change`, which does not wait, as soon as no other call uses the guard.
+    fn change(
+        &self,
+        py: Python<'_>,
+        change: impl Fn(&mut blocking::Guard) + Copy + Send + 'static,
+    ) {
         let set = move |slot: &mut Option<blocking::Guard>| {
-            slot.iter_mut().for_each(|guard| guard.set_mode(mode));
+            slot.iter_mut().for_each(change);
             Ok(())
         };
         // Giving up the GIL is slow beside busy threads, so do it only to wait for the guard.
         if self.cell.if_unused(set).is_none() {
-            let _ = py.detach(|| self.cell.with(set));
+            let _ = py.detach(move || self.cell.with(set));
         }
     }
 
