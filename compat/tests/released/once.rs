@@ -29,6 +29,21 @@ fn a_period_of_once_has_one_run_across_versions() {
 }
 
 #[test]
+fn a_released_client_obeys_a_record_without_an_expiry() {
+    let server =
+        Server::builder().arg("maxmemory-policy", "volatile-lru").arg("maxmemory", "1gb").start();
+    let (released, current) = (ReleasedClient::connect(&server, "old"), current_client(&server));
+    current.repeat(KEY, PERIOD).next().unwrap().unwrap().finish(1).unwrap();
+    assert_eq!(server.admin().pttl(&companion("last")), -1);
+
+    released.acquire(None).unwrap();
+    assert_eq!(released.begin_once(PERIOD, 1, None), "done");
+    assert_eq!(released.begin_once(PERIOD, 2, None), "run");
+    assert!(released.end_once(0) && released.release());
+    assert_eq!(current.inspect(KEY).unwrap().last_run.unwrap().exit_code, Some(0));
+}
+
+#[test]
 fn a_current_client_delays_its_retry_after_a_released_one_has_failed() {
     let (server, delay) = (Server::start(), Duration::from_millis(200));
     let (released, current) = (ReleasedClient::connect(&server, "old"), current_client(&server));

@@ -89,7 +89,7 @@ fn grant_record_gives_the_holder_its_fence_and_label() {
 fn last_run_keeps_its_fields_and_its_period_from_running_again() {
     for (_, stored) in records("last", 2) {
         let server = Server::start();
-        // The run is moved into the present period.
+        // The run is moved into the present period. Like a lasting record, it has no expiry.
         let now = UNIX_EPOCH.elapsed().unwrap().as_millis();
         let due = now - now % PERIOD.as_millis();
         let stored = &stored.replacen(field(stored, 0), &due.to_string(), 1);

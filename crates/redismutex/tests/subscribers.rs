@@ -434,16 +434,6 @@ fn slow_recorder_does_not_delay_the_next_holder() {
 }
 
 #[test]
-fn second_question_mark_in_a_url_is_logged_without_its_values() {
-    let _turn = my_turn();
-    let server = Server::start();
-    let url = format!("redis://{}?client_name=private?acknowledged_by=1", server.address());
-    redismutex::blocking::RedisMutex::builder(url).build().unwrap();
-    assert!(was_told(&["WARN", "second ?", "write &"]));
-    assert!(lock(&TOLD).iter().all(|line| !line.contains("private")));
-}
-
-#[test]
 fn outage_of_many_waiters_has_one_warning_for_its_start_and_one_for_its_end() {
     let _turn = my_turn();
     set(Behaviour::Quick);

@@ -3,6 +3,8 @@
 #![cfg(all(feature = "blocking", feature = "tokio"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+mod early_timer;
+mod eviction;
 mod hosts;
 mod leader;
 mod repeat;

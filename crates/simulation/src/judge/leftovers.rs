@@ -1,7 +1,8 @@
 //! Checks for leftover state.
 //!
 //! P12: a live process leaves nothing behind from a finished acquisition. P13: every key expires
-//! eventually.
+//! eventually. The exception is a lasting record of `once` at a server that evicts, and no
+//! simulated server does.
 
 use super::{Judge, ScheduledCheck, holder_of, is_holder, one_way, seconds, waiters};
 use crate::plan::FaultMix;
