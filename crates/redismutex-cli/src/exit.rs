@@ -31,7 +31,7 @@ pub(crate) const NOT_FOUND: u8 = 127;
 pub(crate) const SIGNALLED: u8 = 128;
 
 pub(crate) const TABLE: &[(&str, &str)] = &[
-    ("0", "success; also if busy with --quiet-busy, or if the run of `once` was already started"),
+    ("0", "success; also if busy with --quiet-busy, or if `once` skips a run that has not failed"),
     ("1", "the lock is busy (-E changes this code); for other commands, a negative result"),
     ("2", "usage error: a bad option, variable or file, or no server given"),
     (

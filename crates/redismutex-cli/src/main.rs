@@ -50,11 +50,9 @@ fn dispatch(command: Command) -> u8 {
     if !env::is_background_hold() {
         let job = command.job();
         let warnings = [
-            job.and_then(parse::missing_key_warning),
             command.key_warning(),
             warned_server.and_then(server::protection_warning),
             job.and_then(|job| executable::crlf_warning(job.command.first()?)),
-            job.and_then(|job| shell_line::warning(job.shell_command.as_ref()?)),
             job.and_then(container_client::warning),
             unstoppable::warning(&command),
         ];

@@ -1,11 +1,10 @@
 //! Parses the command line, and applies the defaults that depend on the server's URL.
 
-use crate::args::{Cli, Command, RunArgs, command_line};
+use crate::args::{Cli, Command, command_line};
 use crate::{exit, hints, hold, server, text};
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
-use std::os::unix::ffi::OsStrExt as _;
 
 /// Returns the subcommand with its arguments. Exits on a usage error.
 pub(crate) fn command() -> Command {
@@ -27,21 +26,6 @@ pub(crate) fn command() -> Command {
         apply_url_to_expiry(&mut command);
     }
     command
-}
-
-/// Warns of `run -- CMD ARGS`, as from an unset `$KEY`: all jobs of that program share one lock.
-/// A key behind `--` is meant if it begins with a hyphen, or if another `--` follows it.
-pub(crate) fn missing_key_warning(job: &RunArgs) -> Option<String> {
-    let mut before = std::env::args_os().rev().skip(job.command.len());
-    let is_behind_dashes = before.next()? == job.key && before.next()? == "--";
-    let is_meant = job.key.as_bytes().starts_with(b"-") || job.command.first()? == "--";
-    (is_behind_dashes && !is_meant).then(|| {
-        format!(
-            "no key comes before `--`, so the key is {}, and the command begins after it. Write \
-             KEY -- CMD, and check that the key's variable is set",
-            text::clean_key(job.key.as_bytes())
-        )
-    })
 }
 
 /// Replaces clap's guesses, which go by spelling, with a hint that goes by meaning.

@@ -12,8 +12,9 @@ use std::time::Duration;
 ///
 /// The output sets REDISMUTEX_KEY, REDISMUTEX_VALUE, REDISMUTEX_FENCE and REDISMUTEX_EXPIRES_AT.
 /// The lock is renewed in the background, and released by "redismutex release KEY" or when the
-/// shell exits. If the lock is lost, the shell gets TERM before another client can acquire it, and
-/// KILL after 5 seconds.
+/// shell exits. If the lock cannot be renewed, the shell gets TERM, and then KILL before another
+/// client can acquire it. They are a sixth of the lease apart, and 5 seconds at most. If the lock
+/// was taken away, the shell gets TERM at once, and KILL after 5 seconds.
 ///
 /// The script needs another first line if the key is a variable, redismutex may be missing or
 /// killed, the shell is fish, the system has no /proc, or steps use sudo. Those lines, and the
@@ -67,7 +68,7 @@ pub(crate) struct HoldArgs {
     /// replaces the default. Without one, longest_lease caps the default.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]
     pub(crate) expiry: Duration,
-    /// Treat the lock as lost after this time.
+    /// Treat the lock as lost after this time. The shell gets TERM before that.
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
     pub(crate) max_hold: Option<Duration>,
     /// Hold the lock until this process exits [default: the shell that evaluates the output]. With

@@ -10,10 +10,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// Run a command once in each period, on one of many hosts.
 ///
 /// Periods follow the server's clock, not the hosts' clocks. Start it on every host, by cron or a
-/// timer, at any time within the period: the first host runs the command, the others exit with 0 at
-/// once. A run counts even if its host dies. Runs never overlap: a run that outlasts its period
-/// delays the next. REDISMUTEX_DUE_AT gives the command the Unix time at which its run was due,
-/// which is the same on every host.
+/// timer, at any time within the period: the first host runs the command. The others exit at once,
+/// with 0 unless that run has failed. A run counts even if its host dies. Runs never overlap: a run
+/// that outlasts its period delays the next. REDISMUTEX_DUE_AT gives the command the Unix time at
+/// which its run was due, which is the same on every host.
+///
+/// A timer may fire early. So a call in the last hundredth of a period, and at most in its last
+/// second, waits and counts for the next period.
+///
+/// If the server is down, it waits for ten minutes or until the period ends, and for at least 5
+/// seconds. If standard error is a terminal, it waits for only 5 seconds. --wait-for-server,
+/// --nonblock and --wait replace that limit.
 ///
 /// Without --wait or --repeat, it exits with 69 if its period has ended by the host's clock, and
 /// the server has been gone or has rejected its requests for 30 seconds, as when Redis is out of
@@ -53,10 +60,19 @@ pub(crate) struct OnceArgs {
     /// attempts fit into the period [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires_all = ["repeat", "retry"])]
     retry_delay: Option<Duration>,
-    /// If this period's run has failed and no attempt is left, exit with that run's code instead of
-    /// 0, or with 79 if its host has died. A scheduler's retry then does not hide the failure.
-    #[arg(long, conflicts_with = "repeat")]
-    inherit_exit_code: bool,
+    /// If this period's run has failed and no attempt is left, exit with that run's code, or with
+    /// 79 if its host has died. A scheduler's retry then does not hide the failure. No hook runs.
+    /// With --inherit-exit-code=false, exit with 0 [default: true]
+    #[arg(
+        long,
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        hide_possible_values = true,
+        conflicts_with = "repeat"
+    )]
+    inherit_exit_code: Option<bool>,
     /// Keep running until a signal arrives, and run the command in each period. For hosts without
     /// cron, such as containers.
     #[arg(long, conflicts_with_all = ["nonblock", "wait"])]
@@ -89,8 +105,9 @@ impl OnceArgs {
 
     /// The exit code that `--inherit-exit-code` takes from `last`, the run of this period.
     pub(crate) fn inherited_exit_code(&self, last: &LastRun) -> Option<u8> {
+        let inherits = self.inherit_exit_code.unwrap_or(!self.repeat);
         let has_ended = !last.is_missed() && !last.is_running;
-        (self.inherit_exit_code && has_ended).then(|| last.exit_code.unwrap_or(exit::LOST))
+        (inherits && has_ended).then(|| last.exit_code.unwrap_or(exit::LOST))
     }
 
     pub(crate) fn schedule(&self) -> Result<Schedule, Failure> {
@@ -111,7 +128,7 @@ impl OnceArgs {
             Ok(schedule)
         });
         let schedule = schedule.map_err(|error| Failure::usage(error.to_string()))?;
-        let schedule = schedule.retries(self.retry);
+        let schedule = schedule.retries(self.retry).lasting();
         Ok(self.retry_delay.into_iter().fold(schedule, Schedule::retry_delay))
     }
 

@@ -7,7 +7,8 @@ use redismutex_core::{LONGEST, SHORTEST_DELAY, parse_duration};
 use std::ffi::OsString;
 use std::time::Duration;
 
-const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time from TERM to KILL where no deadline decides it.
+const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(5);
 
 /// Acquire a lock, run a command, release the lock.
 ///
@@ -58,7 +59,7 @@ pub(crate) struct RunArgs {
     /// Wait this long until the key's server can answer, even with --nonblock, as for a pod whose
     /// network comes up late, or a server that loads its data. With --password-file or
     /// --password-command, a refused password is retried too [default: --wait, none with
-    /// --nonblock, and otherwise 5s]
+    /// --nonblock, up to 10m for `once` outside a terminal, and otherwise 5s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) wait_for_server: Option<Duration>,
     /// Exit with 0 and print nothing if the lock is busy.
@@ -78,7 +79,8 @@ pub(crate) struct RunArgs {
     /// differ do not each run the same job.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) min_hold: Option<Duration>,
-    /// Treat the lock as lost after this time, even if it could be renewed.
+    /// Treat the lock as lost after this time, even if it could be renewed. TERM comes before that:
+    /// see --on-lost.
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
     pub(crate) max_hold: Option<Duration>,
     /// What to do to the command when the lock is lost [default: term]
@@ -87,10 +89,15 @@ pub(crate) struct RunArgs {
     /// What to do if the server is down, full or in a failover pause.
     #[arg(long, value_enum, value_name = "ACTION", default_value_t = OnUnavailable::Fail)]
     pub(crate) on_unavailable: OnUnavailable,
-    /// Send KILL this long after TERM. If a signal ends the command, its remaining child processes
-    /// are also killed after this time.
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
-    pub(crate) kill_after: Duration,
+    /// Send KILL this long after TERM, even if another client can acquire the lock by then. TERM
+    /// comes no earlier than this time requires. If a signal ends the command, its remaining child
+    /// processes are also killed after this time, or without this option after 5 seconds [default:
+    /// a sixth of the lease]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) kill_after: Option<Duration>,
+    /// The signal that tells the command of the deadline, if it has work of its own to kill.
+    #[arg(skip)]
+    pub(crate) deadline_signal: Option<i32>,
     /// Forward signals to the command alone, for a service that stops its own children. HUP, USR1
     /// and USR2 are ignored while no command runs. A lost lock still stops all descendants.
     #[arg(long)]
@@ -142,15 +149,9 @@ impl RunArgs {
         std::iter::once(&self.key).chain(&self.also)
     }
 
-    /// How long to wait until the key's server can answer.
-    pub(crate) fn connect_timeout(&self) -> Duration {
-        let default = if self.busy.nonblock { Duration::ZERO } else { SERVER_RESTART_TIMEOUT };
-        self.explicit_connect_timeout().unwrap_or(default)
-    }
-
-    /// The wait for the server that the user has asked for.
-    pub(crate) fn explicit_connect_timeout(&self) -> Option<Duration> {
-        self.wait_for_server.or(self.busy.wait)
+    /// The time from TERM to KILL, unless the end of the lease decides it.
+    pub(crate) fn kill_after(&self) -> Duration {
+        self.kill_after.unwrap_or(DEFAULT_KILL_AFTER)
     }
 
     /// Whether the command runs without the lock if the server is unavailable.
@@ -178,8 +179,9 @@ pub(crate) enum OnUnavailable {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnLost {
-    /// TERM up to a second before another client can acquire the lock; KILL after --kill-after. A
-    /// command that needs longer to end may overlap with the next holder.
+    /// KILL up to a second before another client can acquire the lock, and TERM a sixth of the
+    /// lease before that. The lease is the least of --expiry, --max-hold and the URL's
+    /// `longest_lease`. If the lock was taken away, TERM at once and KILL after 5 seconds.
     #[default]
     Term,
     /// KILL at once.

@@ -22,7 +22,7 @@ const SUMMARIES: &[(&str, &str)] = &[
     ("wait-for-server", "Wait this long for the server, even with -n"),
     ("on-unavailable", "If the server is down"),
     // Stopping the command
-    ("on-lost", "On a lost lock [default: term]"),
+    ("on-lost", "On a loss [default: term]"),
     ("kill-after", "Send KILL this long after TERM"),
     ("signal-command-only", "Forward signals to the command, not its descendants"),
     // The schedule of `once`
@@ -32,7 +32,7 @@ const SUMMARIES: &[(&str, &str)] = &[
     ("max-late", "Skip a run that is this late"),
     ("retry", "Let this many more hosts try after a failure"),
     ("retry-delay", "With --repeat, the delay after a failure [default: 10s]"),
-    ("inherit-exit-code", "Exit with the code of this period's failed run"),
+    ("inherit-exit-code", "Exit with a failed run's code [default: true]"),
     ("repeat", "Keep running, and run the command in each period"),
     ("finish-run", "With --repeat, let a running job finish after TERM"),
     // Hooks

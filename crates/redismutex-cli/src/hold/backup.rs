@@ -49,7 +49,7 @@ impl Drop for BackupProcess {
 /// Runs `__backup`: reads lists of shell PIDs, and terminates the last list at EOF, which comes
 /// only if the holder process was killed.
 pub(super) fn run() -> Result<(), Failure> {
-    let _signals = Signals::catch_all()?;
+    let signals = Signals::catch_all()?;
     io::stdout().write_all(b"\n")?;
     let mut shells: Vec<Shell> = Vec::new();
     for line in io::stdin().lines() {
@@ -58,6 +58,6 @@ pub(super) fn run() -> Result<(), Failure> {
         pids.retain(|pid| shells.iter().all(|it| it.process.pid() != *pid));
         shells.extend(pids.into_iter().filter_map(Shell::of));
     }
-    terminate_all(&shells);
+    terminate_all(&shells, &signals, signals.pending());
     Ok(())
 }

@@ -75,7 +75,7 @@ fn hold(shell: i32, may_attach: bool, watched: &Arc<SharedShells>) -> Result<(),
             if is_lost {
                 // Rename the process, so that `redismutex release` in a trap does not wait for it.
                 linux::set_name(c"lock-lost");
-                terminate_all(&watched.shells);
+                terminate_all(&watched.shells, &signals, pending);
             }
             return Ok(());
         }

@@ -22,6 +22,9 @@ pub(super) const HOLDER_NAME: &CStr = c"lock-holder";
 
 /// Ends the holder without terminating the shells, which SIGTERM would do.
 pub(super) const RELEASE_SIGNAL: Signal = Signal::SIGUSR1;
+/// Follows SIGTERM when the lease is about to end, and has the shells killed. It is harmless to a
+/// process that does not expect it.
+pub(super) const DEADLINE_SIGNAL: Signal = Signal::SIGURG;
 /// Ends the holder's output. It is unambiguous, because a key from `argv` cannot contain NUL.
 pub(super) const END_MARK: u8 = 0;
 /// Begins the holder's answer to an `__attach` that it accepts. A warning may follow.
@@ -40,6 +43,7 @@ mod tests {
         assert_eq!([env::KEY, env::VALUE], ["REDISMUTEX_KEY", "REDISMUTEX_VALUE"]);
         assert_eq!(HOLDER_NAME, c"lock-holder");
         assert_eq!(RELEASE_SIGNAL, Signal::SIGUSR1);
+        assert_eq!(DEADLINE_SIGNAL, Signal::SIGURG);
         assert_eq!(END_MARK, 0);
         assert_eq!(ACCEPTED, "ok\n");
     }

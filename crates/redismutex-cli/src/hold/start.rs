@@ -1,7 +1,7 @@
 //! The `hold` that the shell calls: starts the background run, and relays the holder's output.
 
 use super::backup::BACKGROUND;
-use super::protocol::{ATTACH, END_MARK, HOLDER, RELEASE_SIGNAL};
+use super::protocol::{ATTACH, DEADLINE_SIGNAL, END_MARK, HOLDER, RELEASE_SIGNAL};
 use super::terminate::KILL_AFTER;
 use super::{pid_one, shell};
 use crate::args::{HoldArgs, RunArgs};
@@ -75,7 +75,7 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     command.stdin(errors.try_clone()?).stderr(theirs);
     let signals = Signals::catch()?;
     // The holder learns of a loss and of a release by these signals, whatever the script ignores.
-    [Signal::SIGTERM, RELEASE_SIGNAL]
+    [Signal::SIGTERM, DEADLINE_SIGNAL, RELEASE_SIGNAL]
         .into_iter()
         .try_for_each(|it| restore_for_children(it as i32))?;
     let relay = Relay::start(errors, io::stderr(), |_| {});
@@ -181,7 +181,8 @@ fn as_run(args: &HoldArgs, command: Vec<OsString>) -> RunArgs {
         busy: args.busy.clone(),
         expiry: args.expiry,
         max_hold: args.max_hold,
-        kill_after: KILL_AFTER + HOLDER_MARGIN,
+        kill_after: Some(KILL_AFTER + HOLDER_MARGIN),
+        deadline_signal: Some(DEADLINE_SIGNAL as i32),
         quiet: args.quiet,
         verbose: args.verbose,
         label: args.label.clone().or_else(|| Some(crate::identity::label("hold".as_ref()))),

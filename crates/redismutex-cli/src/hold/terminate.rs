@@ -2,20 +2,23 @@
 
 use super::notice::LossNotice;
 use super::pid_one::{self, is_immune_to_sigterm};
+use super::protocol::DEADLINE_SIGNAL;
 use super::shell::{SHELL_POLL_INTERVAL, Shell};
 use super::steps::{StepFinder, is_interactive};
 use crate::process::{self, Handle, Kinship, Orphans, Process, ProcessTree, group_id, now_ticks};
 use crate::report::refusal_sentence;
+use crate::signals::Signals;
 use nix::unistd::getpgrp;
 use std::time::{Duration, Instant};
 
-/// When the lock is lost, KILL follows TERM after this time.
+/// When the lock is lost, KILL follows TERM after this time, or earlier at [`DEADLINE_SIGNAL`].
 pub(super) const KILL_AFTER: Duration = Duration::from_secs(5);
 /// How often to look for new commands of a shell that survives SIGTERM after the lock is lost.
 const STEP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Terminates all shells after the lock is lost, and their steps, which they would wait for.
-pub(super) fn terminate_all(shells: &[Shell]) {
+/// `pending` is what the caller has last read from `signals`.
+pub(super) fn terminate_all(shells: &[Shell], signals: &Signals, mut pending: Vec<i32>) {
     let alive: Vec<Process> =
         shells.iter().filter(|it| it.is_alive()).map(|it| it.process).collect();
     let is_nested = |shell: &Process| {
@@ -39,7 +42,7 @@ pub(super) fn terminate_all(shells: &[Shell]) {
     let mut work =
         ProcessTree::new(roots.into_iter().map(Handle::open), orphans).sparing(getpgrp().as_raw());
     prompts.iter().for_each(|shell| work.add_children_of(shell.pid()));
-    let kill_at = Instant::now() + KILL_AFTER;
+    let mut kill_at = Instant::now() + KILL_AFTER;
     // The trap must be pending before the current step ends, or the next one would start.
     if immune.is_some() && !pid_one::end_script() {
         notice.add(std::iter::once(pid_one::RUNS_ON.to_owned()));
@@ -56,6 +59,9 @@ pub(super) fn terminate_all(shells: &[Shell]) {
         if immune.is_some_and(Process::is_alive) {
             work.signal_new();
         }
+        if pending.contains(&(DEADLINE_SIGNAL as i32)) {
+            kill_at = Instant::now();
+        }
         let is_killed = Instant::now() >= kill_at;
         // A process that refuses the signals is awaited too, which keeps a lock that is not lost.
         let runs_on = work.pursue_or_kill(kill_at);
@@ -65,6 +71,7 @@ pub(super) fn terminate_all(shells: &[Shell]) {
         }
         let is_slow = is_killed && immune.is_none();
         std::thread::sleep(if is_slow { SHELL_POLL_INTERVAL } else { STEP_POLL_INTERVAL });
+        pending = signals.pending();
     }
 }
 

@@ -405,7 +405,7 @@ impl LossReason {
             }
             Self::NotRenewed(Some(why)) => format!("it could not be renewed: {why}"),
             Self::NotRenewed(None) => {
-                "it could not be renewed: the server did not answer for the whole lease".to_owned()
+                "it could not be renewed: the server did not answer in time".to_owned()
             }
         }
     }

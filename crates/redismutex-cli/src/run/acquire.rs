@@ -1,12 +1,12 @@
 //! Waits until the lock is acquired, the timeout passes, or a signal arrives.
 
 use super::cause::cause_of;
-use super::connect::may_retry;
 use super::fault_watch::FaultWatch;
 use super::held::HeldLock;
 use super::interrupt::interrupting_signal;
 use super::pause::WaitBudget;
 use super::periods::OnceSchedule;
+use super::server_wait::ServerWait;
 use super::validate::check_nesting;
 use crate::args::RunArgs;
 use crate::exit::Failure;
@@ -75,20 +75,22 @@ fn request(
 }
 
 /// Waits for the lock. For `once` (`periods` is set), it is granted only if a run is still due.
-/// `began` is when the wait began, before connecting.
-pub(crate) fn acquire(
+/// `began` is when the wait began, before connecting. `server_wait` is `None` for a standby,
+/// which retries by itself.
+pub(super) fn acquire(
     args: &RunArgs,
     periods: Option<&OnceSchedule<'_>>,
     mutex: &RedisMutex,
     signals: &Rc<Signals>,
     report: &Reporter,
     began: Instant,
-    is_standby: bool,
+    server_wait: Option<ServerWait>,
 ) -> Result<AcquireOutcome, Failure> {
+    let is_standby = server_wait.is_none();
     if !args.busy.timeout().is_zero() {
         args.keys().try_for_each(|key| check_nesting(key, mutex))?;
     }
-    let wait = Wait::new(args, mutex, began, is_standby);
+    let wait = Wait::new(args, mutex, began, server_wait);
     let watch = FaultWatch::new(args, periods, began);
     let login = watch.login.clone();
     let on_tick = wait.on_tick(watch, signals, report, is_standby);
@@ -160,8 +162,10 @@ struct Wait<'a> {
     /// The owner token of the first request.
     token: Option<String>,
     started: Instant,
-    /// When the attempt began to connect. `None` for a standby, which retries by itself.
-    connecting_since: Option<Instant>,
+    /// When the attempt began to connect.
+    connecting_since: Instant,
+    /// `None` for a standby, which retries by itself.
+    server_wait: Option<ServerWait>,
     /// The signal that has ended the wait.
     interrupted: Rc<Cell<Option<i32>>>,
     /// The failure with which the [`FaultWatch`] has ended the wait.
@@ -170,13 +174,19 @@ struct Wait<'a> {
 }
 
 impl<'a> Wait<'a> {
-    fn new(args: &'a RunArgs, mutex: &'a RedisMutex, began: Instant, is_standby: bool) -> Self {
+    fn new(
+        args: &'a RunArgs,
+        mutex: &'a RedisMutex,
+        began: Instant,
+        server_wait: Option<ServerWait>,
+    ) -> Self {
         Self {
             args,
             mutex,
             token: identity::token(),
             started: Instant::now(),
-            connecting_since: (!is_standby).then_some(began),
+            connecting_since: began,
+            server_wait,
             interrupted: Rc::default(),
             failure: Rc::default(),
             budget: Rc::new(WaitBudget::new(&args.busy, began)),
@@ -278,11 +288,9 @@ impl<'a> Wait<'a> {
             return false;
         }
         let is_unready = cause.fault().is_unready() || cause.fault().is_auth_failure();
-        // The default of `--wait-for-server` covers only the connection.
-        let is_asked_for = self.args.explicit_connect_timeout().is_some();
-        let since = self.connecting_since.map(|since| since + self.budget.young_wait());
-        let has_time = since.is_some_and(|since| may_retry(self.args, since));
-        is_unready && is_asked_for && has_time
+        let since = self.connecting_since + self.budget.young_wait();
+        let has_time = |wait: ServerWait| wait.outlasts_connecting() && wait.may_retry(since);
+        is_unready && self.server_wait.is_some_and(has_time)
     }
 }
 

@@ -12,6 +12,7 @@ use super::loss::LossContext;
 use super::periods::OnceSchedule;
 use super::program::Program;
 use super::release::{ReleaseOutcome, record_exit, release};
+use super::server_wait::ServerWait;
 use super::supervise::{self, CommandExit};
 use super::validate::check_options;
 use crate::args::{OnLost, RunArgs};
@@ -28,6 +29,7 @@ use std::time::Instant;
 pub(super) struct RunAttempt<'a> {
     pub(super) args: &'a RunArgs,
     pub(super) periods: Option<&'a OnceSchedule<'a>>,
+    pub(super) server_wait: ServerWait,
     /// The signal queue of `lead` or `once --repeat`, which outlives an attempt. Otherwise `None`.
     pub(super) caught: Option<&'a Rc<Signals>>,
     /// The mutex of `lead` or `once --repeat`, which outlives an attempt too.
@@ -61,7 +63,8 @@ impl<'a> RunAttempt<'a> {
             report.emit(&Event::Interrupted { number });
             Ok(RunOutcome::Exit(exit::of_signal(number)))
         };
-        let outcome = acquire(args, periods, &mutex, signals, report, began, caught.is_some());
+        let server_wait = caught.is_none().then_some(self.server_wait);
+        let outcome = acquire(args, periods, &mutex, signals, report, began, server_wait);
         let lock = match outcome.map_err(|failure| self.not_acquired(failure))? {
             AcquireOutcome::Held(lock) => lock,
             AcquireOutcome::Skipped => {
@@ -143,12 +146,12 @@ impl<'a> RunAttempt<'a> {
 
     /// Starts the guardian and connects in parallel, as both take about equally long.
     fn start_up(&self, program: &Program) -> Result<(Hooks<'a>, Guardian, RedisMutex), Failure> {
-        let Self { args, caught, kept, report, .. } = *self;
+        let Self { args, server_wait, caught, kept, report, .. } = *self;
         let builder = builder(args, &program.name)?;
         let restarts = caught.is_some();
         let policy = StopPolicy {
             on_lost: args.on_lost(),
-            kill_after: args.kill_after,
+            kill_after: args.kill_after(),
             restarts,
             command_only: args.signal_command_only,
         };
@@ -157,7 +160,7 @@ impl<'a> RunAttempt<'a> {
         let (guardian, mutex) = std::thread::scope(|scope| {
             let connecting = std::thread::Builder::new().spawn_scoped(scope, || {
                 block_uncommon();
-                connect(args, &builder, kept, report)
+                connect(args, server_wait, &builder, kept, report)
             });
             let guardian = Guardian::start(program, policy, output);
             (guardian, connecting.map(|thread| thread.join()))

@@ -1,6 +1,8 @@
 //! Connects to the server, and retries while the server restarts.
 
 use super::kept_mutex::{KeptMutex, new_mutex};
+use super::loss::RENEWALS_PER_LEASE;
+use super::server_wait::{RECONNECT_BACKOFF, ServerWait};
 use crate::args::RunArgs;
 use crate::exit::Failure;
 use crate::report::Reporter;
@@ -10,9 +12,7 @@ use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
-use std::time::{Duration, Instant};
-
-pub(super) const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
+use std::time::Instant;
 
 /// The builder for the run's mutex. With `--local`, this also starts the private server.
 pub(super) fn builder(args: &RunArgs, program: &OsStr) -> Result<Builder, Failure> {
@@ -29,6 +29,7 @@ pub(super) fn builder(args: &RunArgs, program: &OsStr) -> Result<Builder, Failur
 /// Connects for one attempt. The time spent counts against the wait for the lock.
 pub(super) fn connect(
     args: &RunArgs,
+    server_wait: ServerWait,
     builder: &Builder,
     kept: Option<&KeptMutex>,
     report: &Reporter,
@@ -38,6 +39,7 @@ pub(super) fn connect(
         Some(kept) => kept.for_attempt(builder)?,
         None => new_mutex(builder)?,
     };
+    let mutex = redismutex::unstable::with_renewals_per_lease(mutex, RENEWALS_PER_LEASE);
     if args.is_optional() {
         // The acquisition connects, and gives up sooner than `connect` would.
         return Ok(redismutex::unstable::optional(args.share.apply(mutex)));
@@ -51,8 +53,8 @@ pub(super) fn connect(
             }
             kept.judge(outcome, builder)?;
         }
-        None => connect_with_retries(args, &mutex, began, report)
-            .map_err(|error| with_default_limit(error.into(), args))?,
+        None => connect_with_retries(args, server_wait, &mutex, began, report)
+            .map_err(|error| with_default_limit(error.into(), args, server_wait))?,
     }
     let left = args.busy.timeout().saturating_sub(began.elapsed());
     Ok(args.share.apply(mutex).with_block_time(left))
@@ -61,13 +63,14 @@ pub(super) fn connect(
 /// One mutex makes all tries, so that it notices if one of its servers restarts meanwhile.
 fn connect_with_retries(
     args: &RunArgs,
+    server_wait: ServerWait,
     mutex: &RedisMutex,
     began: Instant,
     report: &Reporter,
 ) -> Result<(), Error> {
     loop {
         let Err(error) = redismutex::unstable::connect(mutex) else { return Ok(()) };
-        if !may_retry(args, began) || !is_transient(args, &error) {
+        if !server_wait.may_retry(began) || !is_transient(args, server_wait, &error) {
             return Err(error);
         }
         if !args.quiet && began.elapsed() >= MESSAGE_AFTER {
@@ -79,35 +82,29 @@ fn connect_with_retries(
 }
 
 /// Says why a command that would wait for the lock without a limit has given up on the server.
-fn with_default_limit(failure: Failure, args: &RunArgs) -> Failure {
-    let is_default = !args.busy.nonblock && args.explicit_connect_timeout().is_none();
+fn with_default_limit(failure: Failure, args: &RunArgs, server_wait: ServerWait) -> Failure {
     // A hint of the cause is more specific, and a message has at most one.
     let has_hint = failure.fault.as_ref().is_some_and(|fault| fault.hint().is_some());
     let blames_command = args.server.password_command.is_some()
         && failure.fault.as_ref().is_some_and(|fault| fault.is_wrong_setting());
-    if !is_default || !failure.is_outage || has_hint || blames_command {
+    if !server_wait.is_default() || !failure.is_outage || has_hint || blames_command {
         return failure;
     }
     let message = format!(
         "{}; hint: to wait longer than {} for Redis, pass --wait-for-server TIME",
         failure.message,
-        text::span(args.connect_timeout())
+        text::span(server_wait.limit())
     );
     Failure { message, ..failure }
 }
 
-/// Whether the wait for the server, which `began` then, has time for another try.
-pub(super) fn may_retry(args: &RunArgs, began: Instant) -> bool {
-    began.elapsed() + RECONNECT_BACKOFF < args.connect_timeout()
-}
-
 /// Whether connecting again may help. A refused password is retried only if the user has asked for
 /// a wait.
-fn is_transient(args: &RunArgs, error: &Error) -> bool {
+fn is_transient(args: &RunArgs, server_wait: ServerWait, error: &Error) -> bool {
     match error {
         Error::Unavailable { .. } => true,
         Error::Denied { .. } => {
-            args.explicit_connect_timeout().is_some() && args.server.has_password_source()
+            matches!(server_wait, ServerWait::Explicit(_)) && args.server.has_password_source()
         }
         _ => false,
     }

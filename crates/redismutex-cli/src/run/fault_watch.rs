@@ -33,7 +33,7 @@ impl FaultWatch {
     pub(super) fn new(args: &RunArgs, periods: Option<&OnceSchedule<'_>>, began: Instant) -> Self {
         let period_end = match periods {
             Some(periods) if !periods.args.repeat && args.busy.wait.is_none() => {
-                periods.after(SystemTime::now() - began.elapsed())
+                periods.period_end(SystemTime::now() - began.elapsed())
             }
             _ => None,
         };

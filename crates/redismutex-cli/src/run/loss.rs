@@ -1,13 +1,15 @@
 //! Decides how early to terminate the command, and diagnoses why a lock was lost.
 
 use super::cause::cause_of;
-use super::guardian::BootInstant;
-use crate::args::RunArgs;
+use super::guardian::{BootInstant, Deadline};
+use crate::args::{OnLost, RunArgs};
 use crate::report::LossReason;
 use crate::report::holders::held_by;
 use crate::text;
+use nix::libc::SIGKILL;
 use redismutex::blocking::{RedisMutex, interruptible};
 use redismutex::{Error, Key, Lease, Loss};
+use std::num::NonZeroU32;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
@@ -17,6 +19,11 @@ const MAX_HOLD_MARGIN: Duration = Duration::from_millis(100);
 /// [`LossContext::margin`] is the lease divided by this, but at most `LONGEST_MARGIN`.
 const MARGIN_DIVISOR: u32 = 20;
 const LONGEST_MARGIN: Duration = Duration::from_secs(1);
+/// [`LossContext::grace`] is at most the lease divided by this.
+const GRACE_DIVISOR: u32 = 6;
+/// Twice as often as the libraries renew, so that the grace does not shorten the outage that a
+/// command survives.
+pub(super) const RENEWALS_PER_LEASE: NonZeroU32 = NonZeroU32::new(6).unwrap();
 
 /// The data needed to react to a lost lock and to explain the loss.
 pub(super) struct LossContext<'a> {
@@ -36,12 +43,37 @@ impl<'a> LossContext<'a> {
         self.args.expiry.min(self.mutex.reply_validity())
     }
 
-    /// How long before the end of the lease the command is signalled.
-    pub(super) fn margin(&self) -> Duration {
-        let longest = self.args.max_hold.unwrap_or(Duration::MAX).min(self.renewal_validity());
-        // For `hold` the margin is doubled, as TERM passes through the guardian and the holder.
+    /// How long before the end of the lease the command gets its first signal.
+    pub(super) fn lead_time(&self) -> Duration {
+        self.grace() + self.margin()
+    }
+
+    /// What ends a command that outlives TERM. `None` if there is no TERM, or if `--kill-after`
+    /// alone decides.
+    pub(super) fn deadline(&self) -> Option<Deadline> {
+        let is_default = self.args.on_lost() == OnLost::Term && self.args.kill_after.is_none();
+        let signal = self.args.deadline_signal.or(is_default.then_some(SIGKILL))?;
+        Some(Deadline { grace: self.grace(), signal })
+    }
+
+    /// The time from TERM to the deadline, in which the command can clean up under its lock.
+    fn grace(&self) -> Duration {
+        let longest = self.lease_length() / GRACE_DIVISOR;
+        match self.args.on_lost() {
+            OnLost::Term => self.args.kill_after.map_or(longest, |needed| needed.min(longest)),
+            OnLost::Kill | OnLost::Warn => Duration::ZERO,
+        }
+    }
+
+    /// The time from the deadline to the end of the lease, which allows for a busy machine.
+    fn margin(&self) -> Duration {
+        // For `hold` the margin is doubled, as a signal passes through the guardian and the holder.
         let hops = if crate::env::is_background_hold() { 2 } else { 1 };
-        (longest / MARGIN_DIVISOR * hops).min(LONGEST_MARGIN)
+        (self.lease_length() / MARGIN_DIVISOR * hops).min(LONGEST_MARGIN)
+    }
+
+    fn lease_length(&self) -> Duration {
+        self.args.max_hold.unwrap_or(Duration::MAX).min(self.renewal_validity())
     }
 
     pub(super) fn held_for(&self) -> Duration {
@@ -58,7 +90,7 @@ impl<'a> LossContext<'a> {
         stopped: bool,
         fault: Option<String>,
     ) -> LossReason {
-        let is_at_max_hold = self.lease.max_hold_ends_within(self.margin() + MAX_HOLD_MARGIN);
+        let is_at_max_hold = self.lease.max_hold_ends_within(self.lead_time() + MAX_HOLD_MARGIN);
         if is_at_max_hold && let Some(most) = self.args.max_hold {
             return LossReason::MaxHold(most);
         }

@@ -17,6 +17,7 @@ mod periods;
 mod program;
 mod release;
 mod repeat;
+mod server_wait;
 mod supervise;
 mod validate;
 
@@ -30,6 +31,7 @@ use crate::signals::Signals;
 use attempt::RunAttempt;
 use kept_mutex::KeptMutex;
 use periods::OnceSchedule;
+use server_wait::ServerWait;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -88,7 +90,8 @@ fn run_once(
         Ok(report) => report,
         Err(failure) => return RunOutcome::Exit(failure.report()),
     };
-    let attempt = RunAttempt { args, periods, caught: signals, kept, report: &report };
+    let server_wait = ServerWait::of(args, periods);
+    let attempt = RunAttempt { args, periods, server_wait, caught: signals, kept, report: &report };
     let end = attempt.run().unwrap_or_else(|failure| {
         report.emit(&Event::Failed { message: &failure.message });
         match failure.code {

@@ -1,7 +1,7 @@
 //! The time that a wait has left for further requests. Its timeout does not run at a server that
 //! has just started, nor during any failover pause with `--wait-out-pause`.
 
-use super::connect::RECONNECT_BACKOFF;
+use super::server_wait::RECONNECT_BACKOFF;
 use crate::args::BusyArgs;
 use redismutex::{Cause, Error};
 use redismutex_core::SHORTEST_DELAY;

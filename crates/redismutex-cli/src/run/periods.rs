@@ -54,6 +54,12 @@ impl<'a> OnceSchedule<'a> {
         }
     }
 
+    /// The end of the period that a call at `time` counts for, by this host's clock.
+    pub(super) fn period_end(&self, time: SystemTime) -> Option<SystemTime> {
+        let period = self.schedule.due_at(unix_ms(time)).ok()?;
+        self.after(time + period.rest_if_early(unix_ms(time)).unwrap_or_default())
+    }
+
     /// The next due time after `due`.
     pub(super) fn after(&self, due: SystemTime) -> Option<SystemTime> {
         let next_ms = self.schedule.due_at(unix_ms(due)).ok()?.next_ms;

@@ -60,6 +60,7 @@ pub(super) fn run(
     };
     let began = BootInstant::now();
     let lease_end = loss.map_or(began.after(LONGEST), end_of);
+    requests.extend(loss.and_then(LossContext::deadline).map(Request::Deadline));
     requests.push(Request::Start(lease_end));
     let requested = CommandState::Requested(Instant::now());
     let command = if guardian.send(&requests) { requested } else { CommandState::Absent };
@@ -96,7 +97,7 @@ struct Supervisor<'a> {
     hooks: &'a Hooks<'a>,
     report: &'a Reporter,
     notices: MessageReader,
-    /// The deadline that was last sent to the guardian.
+    /// The time for `--on-lost` that was last sent to the guardian.
     lease_end: BootInstant,
     command: CommandState,
     status: Option<ExitStatus>,
@@ -162,7 +163,7 @@ impl Supervisor<'_> {
     /// runs on that refuses the signals.
     fn end_orphans(&self) -> Failure {
         let mut tree = self.guardian.orphans(self.command);
-        let kill_at = Instant::now() + self.args.kill_after;
+        let kill_at = Instant::now() + self.args.kill_after();
         tree.terminate();
         let mut was_refused = false;
         let runs_on = loop {
@@ -303,9 +304,9 @@ fn variable((name, value): (&str, OsString)) -> Request {
     Request::Environment(pair)
 }
 
-/// The guardian's deadline: a margin before the end of the lease, to allow for a busy machine. The
-/// clock is read first, so a stall between the two reads makes the deadline early, never late.
+/// The end of the lease for the guardian, which applies `--on-lost` then. The clock is read first,
+/// so a stall between the two reads makes that time early, never late.
 fn end_of(loss: &LossContext<'_>) -> BootInstant {
     let now = BootInstant::now();
-    now.after(loss.lease.valid_for().saturating_sub(loss.margin()))
+    now.after(loss.lease.valid_for().saturating_sub(loss.lead_time()))
 }

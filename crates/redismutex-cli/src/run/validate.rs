@@ -4,7 +4,7 @@ use crate::args::{OnLost, RunArgs};
 use crate::env::HELD;
 use crate::exit::Failure;
 use crate::report::holders::is_held_by;
-use crate::text;
+use crate::{executable, shell_line, text};
 use redismutex::blocking::RedisMutex;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -15,6 +15,8 @@ const LONGEST_KEY: usize = 128 * 1024 - "REDISMUTEX_KEY=\0".len();
 const MOST_KEYS: usize = (128 * 1024 - "REDISMUTEX_FENCES=".len()) / 17;
 
 pub(super) fn check_options(args: &RunArgs) -> Result<(), Failure> {
+    check_key_is_given(args)?;
+    args.shell_command.as_deref().map_or(Ok(()), shell_line::check)?;
     args.share.share()?;
     if args.key.len() > LONGEST_KEY {
         return Err(Failure::usage(format!(
@@ -38,6 +40,22 @@ pub(super) fn check_options(args: &RunArgs) -> Result<(), Failure> {
         ))),
         _ => Ok(()),
     }
+}
+
+/// Refuses `run -- CMD ARGS`, as from an unset `$KEY`: it would lock CMD and run ARGS. A key behind
+/// `--` is meant if it is no program, or if another `--` follows it.
+fn check_key_is_given(args: &RunArgs) -> Result<(), Failure> {
+    let words = std::env::args_os().rev().skip(args.command.len());
+    let is_behind_dashes = words.take(2).eq([args.key.clone(), "--".into()]);
+    let is_before_dashes = args.command.first().is_some_and(|word| word == "--");
+    if !is_behind_dashes || is_before_dashes || executable::find(&args.key).is_err() {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "no key comes before `--`, so the command did not run: {} is a program, and would be taken \
+         for the key; hint: write KEY -- CMD, and check that the key's variable is set",
+        text::quoted(args.key.as_bytes())
+    )))
 }
 
 fn check_optional(args: &RunArgs) -> Result<(), Failure> {

@@ -23,13 +23,14 @@ fn refusing(server: &Server, error: &'static str) -> Proxy {
 
 /// Starts each form of a job that may wait for the server, and calls `mend` after [`DELAY`].
 fn assert_jobs_outlast_the_delay(url: &str, mend: impl FnOnce()) {
-    let forms: [&[&str]; 7] = [
+    let forms: [&[&str]; 8] = [
         &["run", "-n", "--wait-for-server", ENDLESS, "--wait-out-pause", "--quiet-busy"],
         &["run", "-w", "1", "--wait-for-server", ENDLESS],
         &["run", "-n", "--wait-for-server", ENDLESS, "--also", "{job}:other"],
         &["once", "--every", "1d", "-n", "--wait-for-server", ENDLESS],
         &["once", "--every", "1d", "--wait-for-server", ENDLESS],
         &["once", "--every", "1d", "-w", ENDLESS],
+        &["once", "--every", "500w"],
         &["lead"],
     ];
     let start = |(at, form): (usize, &&[&str])| {
@@ -95,6 +96,6 @@ fn once_without_a_wait_asks_a_loading_server_only_briefly() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     let refusals = proxy.rule(Rule::when(scripts()).then(Action::Refuse(LOADING)));
-    output(program_at(&proxy.url(), &["once", "--every", "1d", "k", "true"])).code(69);
+    output(program_at(&proxy.url(), &["once", "--every", "1d", "-n", "k", "true"])).code(69);
     assert!(refusals.fired() < 5, "{} requests", refusals.fired());
 }

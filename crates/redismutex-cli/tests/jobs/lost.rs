@@ -113,9 +113,9 @@ fn renewal_keeps_it_for_longer_than_its_expiry() {
 #[test]
 fn steady_signals_do_not_postpone_the_check_of_the_lease() {
     let bench = Bench::new("winch");
-    let mut held = bench.hold(&["--expiry", "15s"]);
+    let mut held = bench.hold(&["--expiry", "18s"]);
     assert!(bench.server.admin().del(&bench.key));
-    // The renewal finds the loss after 5 s. Without a check, the command would run for 14 s.
+    // The renewal finds the loss after 3 s. Without a check, the command would run for 14 s.
     let is_stopped = within(Duration::from_secs(12), || {
         held.process.signal(Signal::SIGWINCH);
         !is_alive(held.command)
@@ -147,7 +147,7 @@ fn an_outage_shorter_than_the_lease_is_survived() {
     assert!(becomes_true(|| bench.file("up").exists()));
     proxy.cut();
     let admin = bench.server.admin();
-    // A renewal was due when 8 s were left.
+    // A renewal was due when 10 s were left.
     assert!(becomes_true(|| admin.pttl(&bench.key) < 7500));
     proxy.heal();
     assert!(becomes_true(|| admin.pttl(&bench.key) > 7500), "it was not renewed after the outage");

@@ -13,6 +13,7 @@ mod busy;
 mod busy_messages;
 mod command;
 mod cost;
+mod deadline;
 mod ends;
 mod environment;
 mod exits;

@@ -29,13 +29,16 @@ fn skip_of_a_failed_run_names_a_retry_that_runs_it_again() {
         let words = ["once", "-q", "--every", PERIOD, "--label=web-1", "--retry", retry, "k"];
         output(bench.program(&[&words[..], &["-c", script]].concat()))
     };
-    let skip = || output(bench.program(&["once", "--every", PERIOD, "k", "false"])).code(0);
+    let skip = || output(bench.program(&["once", "--every", PERIOD, "k", "false"]));
     once("0", "exit 3").code(3);
-    skip().stderr_has("failed with exit code 3 on \"web-1\"").stderr_has("pass --retry 1\n");
+    skip()
+        .code(3)
+        .stderr_has("failed with exit code 3 on \"web-1\"")
+        .stderr_has("pass --retry 1\n");
     once("1", "exit 4").code(4);
-    skip().stderr_has("pass --retry 2\n");
+    skip().code(4).stderr_has("pass --retry 2\n");
     once("2", "echo ran").code(0).stdout_is("ran\n");
-    skip().stderr_has("skipped \"k\": this period's run already succeeded on \"web-1\"\n");
+    skip().code(0).stderr_has("skipped \"k\": this period's run already succeeded on \"web-1\"\n");
 }
 
 #[test]

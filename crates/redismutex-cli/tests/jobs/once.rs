@@ -3,8 +3,10 @@
 #![cfg(target_os = "linux")]
 
 use crate::support::{
-    Bench, CommandOutput, SHORT_LEASE, becomes_true, exit_code, output, patience, read, start,
+    Bench, CommandOutput, Logged, SHORT_LEASE, Terminal, becomes_true, exit_code, output, patience,
+    program_at, read, start, until,
 };
+use redismutex_testkit::proxy::{Action, Matcher, Proxy, Rule};
 use std::process::Command;
 
 /// So long that no test sees two periods: 9 years of 365 days.
@@ -37,7 +39,7 @@ fn who_had_the_turn_is_told_and_shown() {
     let due = output(once(&bench, &["--label", "the first"], script)).code(3).stdout;
     let said = output(once(&bench, &["--json"], "exit 4"));
     let events = events(&said);
-    said.code(0);
+    said.code(3);
     let told = &events[0];
     assert_eq!((&told["event"], &told["key"]), (&"had_turn".into(), &(*bench.key).into()));
     assert_eq!(told["last_run"]["label"], "the first");
@@ -58,8 +60,64 @@ fn retry_gives_the_turn_of_a_failed_run_to_another() {
     let script = format!("echo ran >> {}; exit 5", log.display());
     output(once(&bench, &["--retry", "1"], &script)).code(5);
     output(once(&bench, &["--retry", "1"], &script)).code(5);
-    output(once(&bench, &["--retry", "1"], &script)).code(0);
+    output(once(&bench, &["--retry", "1"], &script)).code(5);
     assert_eq!(read(&log), "ran\nran\n");
+}
+
+#[test]
+fn later_host_reports_the_failed_run_without_its_hooks() {
+    let bench = Bench::new("inherited");
+    let hooks = ["--on-start=echo start", "--on-success=echo success", "--on-failure=echo failure"];
+    output(once(&bench, &[], "exit 3")).code(3);
+    output(once(&bench, &hooks, "echo ran")).code(3).stdout_is("");
+}
+
+#[test]
+fn repeat_outlasts_the_failed_run_of_another_host() {
+    let bench = Bench::new("outlasts");
+    output(once(&bench, &[], "exit 3")).code(3);
+    let mut host = Logged::start(once(&bench, &["--repeat"], "true"));
+    host.says("already failed");
+    std::thread::sleep(std::time::Duration::from_millis(200));
+    host.terminate().code(143);
+}
+
+/// All cases share one outage.
+#[test]
+fn outage_is_waited_out_unless_somebody_watches_or_a_limit_ends() {
+    let bench = Bench::new("outage");
+    let proxy = Proxy::start(bench.server.address());
+    let closed = proxy.rule(Rule::when(Matcher::any()).then(Action::CloseBefore));
+    let url = proxy.url() + "&after_failover=grant_at_once";
+    let words = |options: &[&'static str]| [&["once"], options, &["k", "echo", "ran"]].concat();
+    let host = |options: &[&'static str]| Logged::start(program_at(&url, &words(options)));
+    let mut unattended = host(&["--every", AGE]);
+    unattended.says("waiting for");
+    let mut watched = Terminal::call(&url, &words(&["--every", AGE]));
+    let limited = [
+        host(&["--every", "2s"]),
+        host(&["--every", AGE, "-n"]),
+        host(&["--every", AGE, "-w", "1"]),
+        host(&["--every", AGE, "--wait-for-server", "1"]),
+    ];
+    watched.ends(69);
+    limited.into_iter().for_each(|mut it| _ = it.end().code(69));
+    closed.remove();
+    unattended.end().code(0).stdout_is("ran\n");
+}
+
+#[test]
+fn record_outlasts_a_backlog_that_evicts_every_key_with_an_expiry() {
+    let bench = Bench::new("evicted");
+    let admin = bench.server.admin();
+    admin.config_set("maxmemory-policy", "volatile-lru");
+    admin.config_set("maxmemory", "8mb");
+    output(once(&bench, &[], "echo ran")).code(0).stdout_is("ran\n");
+    admin.cmd(&["SETRANGE", "backlog", "16000000", "x"]);
+    let has_expiry = |key: &String| admin.pttl(key) > 0;
+    until("all is evicted", || !admin.keys_matching("*").iter().any(has_expiry));
+    assert!(admin.del("backlog"));
+    output(once(&bench, &["-n"], "echo ran")).stdout_is("").stderr_has("already succeeded");
 }
 
 #[test]
@@ -82,7 +140,8 @@ fn killed_host_has_had_its_turn_unless_others_may_retry() {
     let host = start(once(&bench, &["--expiry", SHORT_LEASE], &script));
     assert!(becomes_true(|| flag.exists()), "it does not begin");
     host.signal(nix::sys::signal::Signal::SIGKILL);
-    output(once(&bench, &[], "exit 9")).code(0);
+    // The code would depend on whether the dead host's lease has ended.
+    output(once(&bench, &["--inherit-exit-code=false"], "exit 9")).code(0);
     // The lock is free when the dead host's lease has ended.
     output(once(&bench, &["--retry", "1", "-w", patience()], "exit 9")).code(9);
 }
@@ -90,9 +149,9 @@ fn killed_host_has_had_its_turn_unless_others_may_retry() {
 #[test]
 fn calendar_runs_once_for_each_of_its_times() {
     let bench = Bench::new("calendar");
-    let line = ["once", "--cron", "0 0 1 1 *", &*bench.key, "--", "sh", "-c", "exit 6"];
-    output(bench.program(&line)).code(6);
-    output(bench.program(&line)).code(0);
+    let line = ["once", "--cron", "0 0 1 1 *", &*bench.key, "--", "echo", "ran"];
+    output(bench.program(&line)).code(0).stdout_is("ran\n");
+    output(bench.program(&line)).code(0).stdout_is("");
 }
 
 #[test]

@@ -68,25 +68,25 @@ fn scheduled_recipes_do_not_wait_for_a_busy_lock_and_need_their_backoff_limit() 
 }
 
 #[test]
-fn retry_of_a_failed_once_fails_too_with_the_option() {
+fn retry_of_a_failed_once_fails_too() {
     let bench = Bench::new("inherits");
     let once =
         |key, more: &[&str], job| call(&bench.url(), &[&WEEKLY, more, &[key, "-c", job]].concat());
-    let inherits = ["--inherit-exit-code"];
-    once("failed", &inherits, "exit 3").code(3);
-    once("failed", &inherits, "echo ran").code(3).stdout_is("");
+    once("failed", &[], "exit 3").code(3);
+    once("failed", &[], "echo ran").code(3).stdout_is("");
+    once("failed", &["--inherit-exit-code"], "echo ran").code(3).stdout_is("");
+    once("failed", &["--inherit-exit-code=false"], "echo ran").code(0).stdout_is("");
+    once("failed", &["--retry", "1"], "echo ran").code(0).stdout_is("ran\n");
     once("failed", &[], "echo ran").code(0).stdout_is("");
-    once("failed", &["--inherit-exit-code", "--retry", "1"], "echo ran").code(0).stdout_is("ran\n");
-    once("failed", &inherits, "echo ran").code(0).stdout_is("");
 
     let mut dying =
         Logged::start(bench.program(&[&WEEKLY[..], &["-v", "dead", "sleep", "600"]].concat()));
     dying.says("acquired");
-    once("dead", &inherits, "echo ran").code(0).stdout_is("");
+    once("dead", &[], "echo ran").code(0).stdout_is("");
     dying.process.signal(nix::sys::signal::Signal::SIGKILL);
     dying.end();
     bench.server.admin().del("dead");
-    once("dead", &inherits, "echo ran").code(79).stdout_is("");
+    once("dead", &[], "echo ran").code(79).stdout_is("");
     once("failed", &["--inherit-exit-code", "--repeat"], "true").code(2);
 }
 

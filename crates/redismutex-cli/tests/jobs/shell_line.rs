@@ -1,25 +1,28 @@
 //! A string for `-c` that was written for bash.
 
-use crate::support::{Bench, output, script};
+use crate::support::{Bench, output, read, script};
 
 #[test]
-fn redirection_of_bash_causes_a_warning_if_the_shell_lacks_it() {
+fn redirection_of_bash_is_refused_if_the_shell_lacks_it() {
     let bench = Bench::new("bashism");
     let lacks_it = output(script(&bench, "/bin/sh", "false &>/dev/null")).code == 0;
     for (command, line) in [
-        (&["run"][..], "true &> /dev/null"),
-        (&["once", "--every", "1h"], "true \"it's\" $# &>>/dev/null"),
-        (&["lead"], "true&>/dev/null; wait"),
+        (&["run"][..], "echo ran; true &> /dev/null"),
+        (&["once", "--every", "1h"], "echo ran; true \"it's\" $# &>/dev/null"),
+        (&["lead"], "echo ran; true&>/dev/null; wait"),
+        (&["run"], "echo ran\n: \"$(true &>>/dev/null)\""),
     ] {
         let mut job = bench.program(&[command, &["-q", &bench.key, "-c", line]].concat());
         job.env("SHELL", "/bin/bash");
-        let said = output(job);
-        assert_eq!(said.stderr.contains("/bin/sh, which lacks `&>`"), lacks_it, "{said:?}");
+        match lacks_it {
+            true => output(job).code(2).stdout_is("").stderr_has("lacks `&>`").stderr_has("2>&1"),
+            false => output(job).stdout_is("ran\n"),
+        };
     }
 }
 
 #[test]
-fn same_characters_cause_no_warning_where_they_are_no_operator() {
+fn same_characters_are_accepted_where_they_are_no_operator() {
     let bench = Bench::new("portable");
     for line in [
         "true 'job &> log'",
@@ -27,7 +30,12 @@ fn same_characters_cause_no_warning_where_they_are_no_operator() {
         "true \\&>/dev/null",
         "true &&>/dev/null true",
         "true >/dev/null 2>&1 # not &>",
+        "true <<END\njob &> log\nEND",
+        "true \"$(echo \"job &> log\")\"",
     ] {
-        output(bench.run_words(&["-q", &bench.key, "-c", line])).code(0).stderr_is("");
+        let line = format!("echo ran >> {}; {line}", bench.file("log").display());
+        output(bench.run_words(&["-q", &bench.key, "-c", &line])).code(0).stderr_is("");
+        assert_eq!(read(&bench.file("log")), "ran\n", "{line}");
+        std::fs::remove_file(bench.file("log")).unwrap();
     }
 }

@@ -1,7 +1,7 @@
 //! `doctor`, on servers and as users that have something wrong with them.
 
 use crate::support::{ERA_RULE, Terminal, acl_advice, call, json, level, url_of};
-use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server, patient};
+use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server};
 
 #[test]
 fn all_is_well_and_nothing_is_left_behind() {
@@ -346,15 +346,14 @@ fn rule_for_hash_tags_is_printed_only_for_a_prefix_that_ends_in_a_separator() {
 }
 
 #[test]
-fn second_question_mark_gets_one_warning_from_doctor_and_other_commands() {
+fn second_question_mark_is_refused_by_doctor_and_other_commands() {
     let server = Server::start();
-    let url =
-        patient(format!("redis://{}?client_name=private?acknowledged_by=1", server.address()));
+    let url = format!("redis://{}?client_name=private?acknowledged_by=1", server.address());
     for words in [&["doctor"][..], &["ls"], &["run", "key", "true"]] {
-        let output = call(&url, words).code(0);
+        let output = call(&url, words).code(2).stderr_has("write &");
         assert_eq!(output.stderr.matches("second ?").count(), 1, "{output:?}");
         assert!(!output.stderr.contains("private"), "{output:?}");
     }
-    let output = call(&url, &["run", "--json", "key", "true"]).code(0).stderr_has("second ?");
+    let output = call(&url, &["run", "--json", "key", "true"]).code(2).stderr_has("second ?");
     assert!(output.stderr.lines().all(|line| line.starts_with('{')), "{output:?}");
 }

@@ -10,15 +10,23 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[test]
-fn key_behind_the_dashes_is_named_in_a_warning() {
+fn program_in_the_place_of_the_key_is_refused() {
     let bench = Bench::new("dashes");
-    let said = |line: String| call(&bench.url(), &words(&line)).code(0);
+    let said = |line: String| call(&bench.url(), &words(&line));
     for runner in RUNNERS {
-        said(format!("{runner} -q -- bash echo ran")).stdout_is("ran\n").stderr_has("key is bash");
-        let events = said(format!("{runner} --json -- sh true")).stderr;
-        assert_eq!(json(events.lines().next().unwrap())["event"], "warning");
-        for meant in ["-- -k true", "a -- true", "b true -- b", "c -- true -- c", "-- d -- true"] {
-            said(format!("{runner} {meant}")).stderr_is("");
+        let refusal = said(format!("{runner} -q -- env echo ran")).code(2).stdout_is("");
+        refusal.stderr_has("no key comes before `--`").stderr_has("write KEY -- CMD");
+        let events = said(format!("{runner} --json -- sh true")).code(2).stderr;
+        assert_eq!(json(events.lines().next().unwrap())["event"], "failed");
+        for meant in [
+            "-- -k true",
+            "a -- true",
+            "b true -- b",
+            "c -- true -- c",
+            "-- env -- true",
+            "-- deploy/production true",
+        ] {
+            said(format!("{runner} {meant}")).code(0).stderr_is("");
         }
     }
 }

@@ -94,7 +94,7 @@ fn error_of_a_server_is_escaped_and_cut_in_every_subcommand() {
         &["release", "--force", "--yes", "k"],
         &["doctor"],
         &["run", "-n", "k", "true"],
-        &["once", "--every", "1h", "k", "true"],
+        &["once", "-n", "--every", "1h", "k", "true"],
         &["hold", "--pid", &std::process::id().to_string(), "-n", "k"],
     ];
     for args in calls {

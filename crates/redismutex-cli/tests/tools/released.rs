@@ -78,6 +78,10 @@ fn add_flags(command: &str, help: &str, facts: &mut BTreeSet<String>) {
     for line in help.lines() {
         let (text, indent) = (line.trim(), line.len() - line.trim_start().len());
         let spellings = if text.starts_with('-') && matches!(indent, 2 | 6) {
+            // A flag with an optional value, as in `--flag[=<X>]`, still works without one.
+            if let Some((bare, _)) = text.split_once("[=") {
+                facts.insert(format!("{command} {bare}"));
+            }
             value = if text.contains('<') { " VALUE" } else { "" };
             text
         } else if let Some((name, _)) = text.strip_prefix("- ").and_then(|it| it.split_once(':')) {

@@ -10,7 +10,7 @@ mod protocol;
 mod signal_log;
 
 pub(crate) use monitor::step;
-pub(super) use protocol::{BootInstant, GuardianMessage, MessageReader, Request};
+pub(super) use protocol::{BootInstant, Deadline, GuardianMessage, MessageReader, Request};
 
 use super::program::Program;
 use crate::args::OnLost;

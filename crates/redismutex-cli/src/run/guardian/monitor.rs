@@ -1,7 +1,7 @@
 //! The guardian's event loop: one thread that waits for signals, requests and timers.
 
 use super::job::{CommandSpec, RunningCommand};
-use super::protocol::{self, BootInstant, GuardianMessage, MessageReader, Request};
+use super::protocol::{self, BootInstant, Deadline, GuardianMessage, MessageReader, Request};
 use super::signal_log::{Recipient, SAME_SIGNAL_WINDOW, SignalAction, SignalLog};
 use super::{SUBCOMMAND, StopPolicy};
 use crate::args::OnLost;
@@ -11,7 +11,7 @@ use crate::process::{self, POLL_INTERVAL, Refusal, linux, ps};
 use crate::report::refusal_sentence;
 use crate::signals::{self, Signals, block_uncommon};
 use clap::ValueEnum as _;
-use nix::libc::{SIGCHLD, SIGINT, SIGQUIT};
+use nix::libc::{SIGCHLD, SIGINT, SIGKILL, SIGQUIT};
 use nix::sys::signal::SigSet;
 use std::ffi::OsString;
 use std::io;
@@ -50,7 +50,9 @@ fn monitor(policy: StopPolicy) -> Result<(), Failure> {
     let mut spec =
         CommandSpec { input: fd_passing::receive(&supervisor)?, ..CommandSpec::default() };
     let mut supervisor = MessageReader::new(supervisor);
-    let Some((lease_end, rest)) = until_start(&mut spec, &signals, &mut supervisor) else {
+    let Some(Start { lease_end, deadline, rest }) =
+        until_start(&mut spec, &signals, &mut supervisor)
+    else {
         return Ok(());
     };
     if lease_end.left().is_zero() {
@@ -74,6 +76,7 @@ fn monitor(policy: StopPolicy) -> Result<(), Failure> {
                 signals,
                 is_supervisor_alive: true,
                 lease_end,
+                deadline,
                 needs_listing: !process::has_procfs(),
                 lost: false,
                 is_terminating: false,
@@ -82,6 +85,7 @@ fn monitor(policy: StopPolicy) -> Result<(), Failure> {
                 is_asked_to_end: false,
                 terminate_rest_at: None,
                 kill_at: None,
+                deadline_at: None,
                 signal_log: SignalLog::default(),
             };
             // A pending signal may be older than the command, so it is dated before the start.
@@ -96,13 +100,22 @@ fn monitor(policy: StopPolicy) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits for [`Request::Start`]. Returns the end of the lease and the requests that followed, or
-/// `None` if the supervisor exits first. Signals are left to the supervisor until then.
+/// The supervisor's order to start the command.
+struct Start {
+    lease_end: BootInstant,
+    deadline: Option<Deadline>,
+    /// The requests that followed.
+    rest: Vec<Request>,
+}
+
+/// Waits for [`Request::Start`], or returns `None` if the supervisor exits first. Signals are left
+/// to the supervisor until then.
 fn until_start(
     spec: &mut CommandSpec,
     signals: &Signals,
     supervisor: &mut MessageReader,
-) -> Option<(BootInstant, Vec<Request>)> {
+) -> Option<Start> {
+    let mut deadline = None;
     loop {
         signals.wait(Some(supervisor.socket().as_fd()), None);
         signals.pending();
@@ -111,11 +124,12 @@ fn until_start(
             match request {
                 Request::Argument(arg) => spec.args.push(arg),
                 Request::Environment(pair) => spec.environment.push(variable(&pair)),
+                Request::Deadline(given) => deadline = Some(given),
                 Request::Start(lease_end) => {
                     let args = spec.args.split_off(spec.args.len().min(2));
                     [spec.file, spec.name] =
                         std::mem::replace(&mut spec.args, args).try_into().ok()?;
-                    return Some((lease_end, requests.collect()));
+                    return Some(Start { lease_end, deadline, rest: requests.collect() });
                 }
                 _ => {}
             }
@@ -130,6 +144,16 @@ fn variable(pair: &OsString) -> (OsString, Option<OsString>) {
     (arg(&pair[..at]), pair.get(at + 1..).map(arg))
 }
 
+#[derive(Clone, Copy)]
+enum LossCause {
+    /// `lease_end` has come.
+    NotRenewed,
+    /// The lease lasts for a while, but nobody renews it any more.
+    SupervisorDied,
+    /// Another client may hold the lock already, so no deadline can prevent an overlap.
+    TakenAway,
+}
+
 /// The guardian's state while the command runs: it forwards signals, and applies `policy` if the
 /// lease ends or the supervisor dies.
 struct GuardianLoop {
@@ -140,6 +164,7 @@ struct GuardianLoop {
     signals: Signals,
     is_supervisor_alive: bool,
     lease_end: BootInstant,
+    deadline: Option<Deadline>,
     /// Whether `ps` has yet to list the command's descendants ahead of `lease_end`.
     needs_listing: bool,
     lost: bool,
@@ -154,6 +179,8 @@ struct GuardianLoop {
     /// When to terminate the descendants of a command that died of a signal.
     terminate_rest_at: Option<Instant>,
     kill_at: Option<Instant>,
+    /// When to send the signal of `deadline`, after a loss.
+    deadline_at: Option<Instant>,
     signal_log: SignalLog,
 }
 
@@ -202,9 +229,8 @@ impl GuardianLoop {
         match self.supervisor.read() {
             Some(requests) => requests.into_iter().for_each(|request| self.handle(request)),
             None => {
-                // The supervisor is gone, so the lease is no longer renewed.
                 self.is_supervisor_alive = false;
-                self.handle_loss();
+                self.handle_loss(LossCause::SupervisorDied);
             }
         }
     }
@@ -229,7 +255,7 @@ impl GuardianLoop {
     }
 
     fn has_kill_begun(&self) -> bool {
-        self.kill_at.is_some() || self.is_killed
+        self.kill_at.is_some() || self.deadline_at.is_some() || self.is_killed
     }
 
     fn report_refusals(&mut self) {
@@ -250,8 +276,8 @@ impl GuardianLoop {
         let head_start = if self.needs_listing { ps::HEAD_START } else { Duration::ZERO };
         let lease = (!self.lost).then(|| self.lease_end.left().saturating_sub(head_start));
         let look = (self.job.has_ended() || self.has_kill_begun()).then_some(POLL_INTERVAL);
-        let others = [self.kill_at, self.signal_log.due()].into_iter().flatten().map(until);
-        others.chain(lease).chain(look).min()
+        let others = [self.kill_at, self.deadline_at, self.signal_log.due()];
+        others.into_iter().flatten().map(until).chain(lease).chain(look).min()
     }
 
     fn handle(&mut self, request: Request) {
@@ -264,8 +290,15 @@ impl GuardianLoop {
                 self.lease_end = end;
                 self.needs_listing = !process::has_procfs();
             }
-            Request::Lost => self.handle_loss(),
-            Request::Argument(_) | Request::Environment(_) | Request::Start(_) => {}
+            // The supervisor reports the end of the lease too, in case this process was stopped.
+            Request::Lost if self.lease_end.left().is_zero() => {
+                self.handle_loss(LossCause::NotRenewed)
+            }
+            Request::Lost => self.handle_loss(LossCause::TakenAway),
+            Request::Argument(_)
+            | Request::Environment(_)
+            | Request::Deadline(_)
+            | Request::Start(_) => {}
         }
     }
 
@@ -286,13 +319,16 @@ impl GuardianLoop {
         }
         let left = self.lease_end.left();
         if left.is_zero() {
-            self.handle_loss();
+            self.handle_loss(LossCause::NotRenewed);
         } else if left <= ps::HEAD_START && !self.lost && std::mem::take(&mut self.needs_listing) {
             ps::refresh_within(left);
         }
         if self.is_terminating && self.job.has_ended() && !self.has_kill_begun() {
             // Descendants that outlive the command get `kill_after` to exit.
             self.kill_at = Some(Instant::now() + self.policy.kill_after);
+        }
+        if self.deadline_at.take_if(is_due).is_some() {
+            self.signal_deadline();
         }
         if self.kill_at.is_some_and(|when| when <= Instant::now()) {
             self.kill();
@@ -357,7 +393,7 @@ impl GuardianLoop {
         }
     }
 
-    fn handle_loss(&mut self) {
+    fn handle_loss(&mut self, cause: LossCause) {
         if std::mem::replace(&mut self.lost, true) {
             return;
         }
@@ -365,7 +401,7 @@ impl GuardianLoop {
         match self.policy.on_lost {
             OnLost::Term if !self.is_killed => {
                 self.is_terminating = true;
-                self.kill_at = Some(Instant::now() + self.policy.kill_after);
+                self.schedule_kill(cause);
                 self.job.tree.terminate();
             }
             OnLost::Term | OnLost::Kill => self.kill(),
@@ -376,8 +412,32 @@ impl GuardianLoop {
         refusals.into_iter().for_each(|refusal| self.report(refusal));
     }
 
+    /// Sets the timers for a command that outlives the SIGTERM after a loss.
+    fn schedule_kill(&mut self, cause: LossCause) {
+        let now = Instant::now();
+        let deadline = match cause {
+            LossCause::NotRenewed | LossCause::SupervisorDied => self.deadline,
+            LossCause::TakenAway => None,
+        };
+        self.deadline_at = deadline.map(|it| now + self.lease_end.after(it.grace).left());
+        self.kill_at = match (cause, deadline) {
+            // The command has its whole grace, even if that is longer than `kill_after`.
+            (LossCause::NotRenewed, Some(Deadline { signal: SIGKILL, .. })) => None,
+            _ => Some(now + self.policy.kill_after),
+        };
+    }
+
+    fn signal_deadline(&mut self) {
+        match self.deadline.map(|it| it.signal) {
+            Some(SIGKILL) => self.kill(),
+            Some(number) => self.job.tree.signal(&[number]),
+            None => {}
+        }
+    }
+
     fn kill(&mut self) {
         self.kill_at = None;
+        self.deadline_at = None;
         self.is_terminating = true;
         self.is_killed = true;
         self.job.tree.kill();

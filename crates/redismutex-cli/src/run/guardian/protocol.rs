@@ -28,6 +28,15 @@ impl BootInstant {
     }
 }
 
+/// The last moment at which the command may run under a lease that is not renewed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Deadline {
+    /// How long it follows the instant of [`Request::Start`] or [`Request::Lease`].
+    pub(crate) grace: Duration,
+    /// What the command gets then: SIGKILL, or a signal that has it kill its own work.
+    pub(crate) signal: i32,
+}
+
 /// A message from the supervisor to the guardian.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Request {
@@ -35,7 +44,9 @@ pub(crate) enum Request {
     Argument(OsString),
     /// `NAME=value`, for the environment of the command, or `NAME` to remove that variable.
     Environment(OsString),
-    /// Start the command. The lease lasts until this instant.
+    /// Comes before `Start`, unless `kill_after` alone says when SIGKILL follows SIGTERM.
+    Deadline(Deadline),
+    /// Start the command. The lease counts as lost at this instant.
     Start(BootInstant),
     /// The lease was renewed until this instant.
     Lease(BootInstant),
@@ -81,6 +92,9 @@ impl WireMessage for Request {
         match self {
             Self::Argument(message) => (b'a', message.as_bytes().to_vec()),
             Self::Environment(pair) => (b'e', pair.as_bytes().to_vec()),
+            Self::Deadline(Deadline { grace, signal }) => {
+                (b'd', format!("{} {signal}", grace.as_micros()).into_bytes())
+            }
             Self::Start(end) => (b's', number(end.0.0)),
             Self::Lease(end) => (b'l', number(end.0.0)),
             Self::Lost => (b'x', Vec::new()),
@@ -93,6 +107,11 @@ impl WireMessage for Request {
         Some(match kind {
             b'a' => Self::Argument(OsString::from_vec(rest.to_vec())),
             b'e' => Self::Environment(OsString::from_vec(rest.to_vec())),
+            b'd' => {
+                let mut words = rest.split(|byte| *byte == b' ');
+                let grace = Duration::from_micros(parse(words.next()?)?);
+                Self::Deadline(Deadline { grace, signal: parse(words.next()?)? })
+            }
             b's' => Self::Start(BootInstant(Instant(parse(rest)?))),
             b'l' => Self::Lease(BootInstant(Instant(parse(rest)?))),
             b'x' => Self::Lost,
@@ -207,6 +226,7 @@ mod tests {
         let requests = || {
             [
                 Request::Environment(pair.clone()),
+                Request::Deadline(Deadline { grace: Duration::from_micros(1667), signal: 9 }),
                 Request::Start(end),
                 Request::Signal(64),
                 Request::Lost,
