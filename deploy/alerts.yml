@@ -133,7 +133,9 @@ groups:
           severity: warning
         annotations:
           summary: The job {{ $labels.key }} has not succeeded for {{ $value | humanizeDuration }}.
-          description: It fails, hangs, or is started by no host. `redismutex ls` shows its last run.
+          description: >-
+            It fails, hangs, or is started by no host. `redismutex ls` shows its last run.
+            If the job is retired, delete its record: see docs/guides/once.md#retiring-a-job.
 
   ## In your application
   - name: redismutex-application
