@@ -1,6 +1,7 @@
 """Wrappers of a scheduler, and jobs that a request adds."""
 
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -52,6 +53,34 @@ def test_wrapper_that_hides_its_scheduler_is_logged(scheduler, server, key, capl
     wrapper = SimpleNamespace(running=False, start=scheduler.start, add_listener=scheduler.add_listener)
     start_in_one_process(wrapper, server.url, key)
     assert "pass the scheduler" in caplog.text
+
+
+def test_key_is_required(scheduler, server):
+    with pytest.raises(MutexConfigError, match='pass key="apscheduler"'):
+        start_in_one_process(scheduler, server.url)
+    assert not scheduler.running
+
+
+@pytest.mark.timed
+def test_one_off_job_in_memory_is_refused_after_a_lease_as_a_standby(scheduler, server, key, tmp_path):
+    def is_refused():
+        try:
+            scheduler.add_job(int).remove()
+        except MutexConfigError as error:
+            return "job store" in str(error)
+
+    scheduler.add_jobstore(SQLAlchemyJobStore(f"sqlite:///{tmp_path}/jobs"), "shared")
+    with RedisMutex(server.url, expiry=LONG_LEASE).acquire(key):
+        started = time.monotonic()
+        start_in_one_process(scheduler, server.url, key, expiry=1)
+        eventually(is_refused)
+        assert time.monotonic() - started > 1 and not scheduler.get_jobs()
+        scheduler.add_job(int, "interval", hours=1)
+        scheduler.add_job(dict, jobstore="shared")
+    eventually(lambda: not scheduler.get_jobs("shared"))
+    ran = threading.Event()
+    scheduler.add_job(ran.set)
+    assert ran.wait(PATIENCE)
 
 
 def test_first_one_off_job_in_a_standby_is_logged(scheduler, server, key, caplog, tmp_path):

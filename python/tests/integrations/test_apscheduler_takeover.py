@@ -8,13 +8,15 @@ import sys
 import threading
 import time
 from datetime import datetime, timedelta, timezone
+from unittest import mock
 
 import pytest
+from apscheduler.events import EVENT_JOB_EXECUTED, EVENT_JOB_MISSED
 from apscheduler.jobstores.redis import RedisJobStore
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.schedulers.background import BackgroundScheduler
 
-from redismutex import RedisMutex
+from redismutex import MutexUnavailableError, RedisMutex
 from redismutex.apscheduler import start_in_one_process
 from support.locks import queued
 from support.servers import free_port
@@ -112,6 +114,67 @@ def test_fire_time_without_a_leader_runs_late(start, conn, key):
     conn.set(key, "somebody", px=1000)
     settle(start("second", {"trigger": "date", "run_date": in_seconds(0.3)}))
     assert eventually(lambda: RUNS) == ["second"]
+
+
+def with_default_grace(store=None):
+    """A scheduler, and whether each of its jobs has run or was missed."""
+    scheduler = BackgroundScheduler(timezone=timezone.utc, jobstores={"default": store} if store else {})
+    has_run = {}
+    scheduler.add_listener(
+        lambda event: has_run.update({event.job_id: event.code == EVENT_JOB_EXECUTED}),
+        EVENT_JOB_EXECUTED | EVENT_JOB_MISSED,
+    )
+    return scheduler, has_run
+
+
+def hourly(name, at, **options):
+    return {"id": name, "trigger": "interval", "hours": 1, "next_run_time": at, **options}
+
+
+@pytest.mark.timed
+def test_time_without_a_leader_is_no_lateness_unless_the_job_has_its_own_limit(start, conn, key):
+    scheduler, has_run = with_default_grace()
+    at = in_seconds(0.3)
+    conn.set(key, "a killed leader", px=2600)
+    jobs = hourly("default", at), hourly("own", at, misfire_grace_time=2), hourly("before", in_seconds(-5))
+    start("second", *jobs, scheduler=scheduler)
+    eventually(lambda: len(has_run) == 3)
+    assert has_run == {"default": True, "own": False, "before": False}
+    assert scheduler.get_job("default").misfire_grace_time == 1
+
+
+@pytest.mark.timed
+def test_stored_run_starts_late_by_up_to_a_lease_and_a_pause(start, store):
+    scheduler, has_run = with_default_grace(store())
+    jobs = hourly("takeover", in_seconds(-35)), hourly("downtime", in_seconds(-55))
+    start("second", *jobs, scheduler=scheduler, expiry=20, longest_lease=30)
+    eventually(lambda: len(has_run) == 2)
+    assert has_run == {"takeover": True, "downtime": False}
+    assert scheduler.get_job("takeover").misfire_grace_time == 1
+
+
+@pytest.mark.timed
+def test_interval_that_each_process_counts_from_its_own_start_does_not_run_twice(start):
+    first = start("first", hourly("job", in_seconds(0)))
+    eventually(lambda: RUNS)
+    scheduler, has_run = with_default_grace()
+    start("second", hourly("job", in_seconds(0.1).replace(microsecond=999_999)), scheduler=scheduler)
+    # The time of the standby must be over a second ago.
+    time.sleep(2.2)
+    first.shutdown()
+    assert eventually(lambda: has_run) == {"job": False}
+
+
+@pytest.mark.timed
+def test_run_that_the_leader_could_not_claim_in_time_starts_late(start, monkeypatch):
+    scheduler, has_run = with_default_grace()
+    start("first", scheduler=scheduler)
+    eventually(lambda: scheduler.state == 1)
+    with monkeypatch.context() as patch:
+        patch.setattr(RedisMutex, "release_by_force", mock.Mock(side_effect=MutexUnavailableError("down")))
+        scheduler.add_job(int, id="job")
+        time.sleep(1.3)
+    assert eventually(lambda: has_run) == {"job": True}
 
 
 def test_lock_is_kept_until_running_jobs_have_ended(start, leader, conn, key):

@@ -120,7 +120,7 @@ def job(number):
 
 stores = {"default": RedisJobStore(2, host="127.0.0.1", port=int(port))} if store == "shared" else {}
 scheduler = BackgroundScheduler(jobstores=stores, job_defaults={"misfire_grace_time": 3600})
-start_in_one_process(scheduler, lock_url, expiry=SHORT_LEASE)
+start_in_one_process(scheduler, lock_url, "apscheduler", expiry=SHORT_LEASE)
 print("started", flush=True)
 for number, due in enumerate(sys.stdin.readline().split() if adds == "True" else []):
     scheduler.add_job(job, "date", [number], run_date=datetime.fromtimestamp(float(due), timezone.utc))

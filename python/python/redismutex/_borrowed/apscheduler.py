@@ -64,10 +64,6 @@ def has_job_stores(scheduler: object) -> bool:
     return hasattr(scheduler, "_jobstores")
 
 
-def job_store(scheduler: Any, alias: str) -> Any:
-    return scheduler._jobstores.get(alias)
-
-
 def job_stores(scheduler: Any) -> list[Any]:
     return list(scheduler._jobstores.values())
 
@@ -80,6 +76,15 @@ def job_stores_lock(scheduler: Any) -> AbstractContextManager[object]:
 
 def executors(scheduler: Any) -> list[Any]:
     return list(scheduler._executors.values())
+
+
+def copy_of(job: Any) -> Any:
+    """`copy.copy` would raise for a job that cannot be pickled, such as that of a lambda."""
+    copy = object.__new__(type(job))
+    for name in set(job.__slots__) - {"__weakref__"}:
+        if hasattr(job, name):
+            setattr(copy, name, getattr(job, name))
+    return copy
 
 
 def has_running_jobs(executor: Any) -> bool:

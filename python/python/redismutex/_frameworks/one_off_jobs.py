@@ -1,46 +1,58 @@
-"""Logs the first one-off job that is added to the memory of a standby's APScheduler."""
+"""One-off jobs in the memory of a standby's APScheduler, which the leader cannot see."""
 
 from __future__ import annotations
 
 import threading
 from typing import Any, Optional
 
-from apscheduler.jobstores.memory import MemoryJobStore
 from apscheduler.triggers.date import DateTrigger
 
 from .. import _log
-from .._borrowed import apscheduler as apscheduler_internals
+from ..errors import MutexConfigError
+
+_REMEDY = "use a job store that all processes share"
 
 
-class OneOffJobLog:
-    """A process without the lock may be about to get it, and then it runs the job. So the message
-    waits until another process is seen to lead."""
+class OneOffJobs:
+    """Refuses such a job once another process has been seen to lead for a lease. An earlier one may
+    come from startup code, or this process may be about to lead. So it is only logged, and only
+    when another process is seen to lead."""
 
-    def __init__(self, scheduler: Any) -> None:
-        self._scheduler = scheduler
+    def __init__(self, lease: float) -> None:
+        self._lease = lease
+        self._standby_since: Optional[float] = None
+        self._refuses = False
         # What this thread adds before the first election ends is startup code, which the leader
         # runs too.
         self._starting_thread: Optional[int] = threading.get_ident()
         self._job_name: Optional[str] = None
 
-    def on_added(self, job_id: str, store_alias: str) -> None:
-        """Call it only while this process does not lead."""
-        if self._job_name is not None or threading.get_ident() == self._starting_thread:
+    def before_adding(self, job: Any) -> None:
+        """Call it for a job in memory, and only while this process does not lead."""
+        if not isinstance(job.trigger, DateTrigger):
             return
-        store = apscheduler_internals.job_store(self._scheduler, store_alias)
-        job = store.lookup_job(job_id) if isinstance(store, MemoryJobStore) else None
-        if job is not None and isinstance(job.trigger, DateTrigger):
+        if self._refuses:
+            raise MutexConfigError(
+                f"the one-off job {job.name!r} was not added, because it would stay in the memory of a standby, "
+                f"which the leader cannot see: {_REMEDY}"
+            )
+        if self._job_name is None and threading.get_ident() != self._starting_thread:
             self._job_name = job.name
 
     def on_leading(self) -> None:
         self._starting_thread = None
         self._job_name = None
+        self._standby_since = None
+        self._refuses = False
 
     def on_standby(self) -> None:
         self._starting_thread = None
+        if self._standby_since is None:
+            self._standby_since = _log.now()
+        self._refuses = _log.now() - self._standby_since > self._lease
         if self._job_name is not None:
             message = (
                 f"the one-off job {self._job_name!r} may never run, because it was added to the memory of a "
-                "standby, which the leader cannot see: use a job store that all processes share"
+                f"standby, which the leader cannot see: {_REMEDY}"
             )
             _log.once(self, message, topic="one-off job")
