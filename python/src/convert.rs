@@ -48,9 +48,14 @@ pub(crate) fn rounded(seconds: f64) -> String {
     text::rounded(Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX))
 }
 
-/// The schedule of `once`: its period or cron line, its time zone, and `max_late`.
+/// Python's `Schedule`.
 #[derive(FromPyObject)]
-pub(crate) struct ScheduleArgs(Recurrence, Option<String>, Option<Seconds>);
+pub(crate) struct ScheduleArgs {
+    recurrence: Recurrence,
+    zone: Option<String>,
+    max_late: Option<Seconds>,
+    pub(crate) is_lasting: bool,
+}
 
 #[derive(FromPyObject)]
 enum Recurrence {
@@ -60,21 +65,24 @@ enum Recurrence {
 
 impl ScheduleArgs {
     pub(crate) fn schedule(&self, py: Python<'_>) -> PyResult<Schedule> {
-        let mut schedule = match &self.0 {
+        let mut schedule = match &self.recurrence {
             Recurrence::Calendar(line) => Schedule::cron(line),
             Recurrence::Every(period) => Schedule::every(period.0),
         };
-        if let Some(zone) = &self.1 {
+        if let Some(zone) = &self.zone {
             schedule = schedule.and_then(|schedule| schedule.tz(zone));
         }
         if let Some(late) = self.max_late() {
             schedule = schedule.and_then(|schedule| schedule.max_late(late));
         }
+        if self.is_lasting {
+            schedule = schedule.map(Schedule::lasting);
+        }
         schedule.map_err(|error| to_exception(py, &error))
     }
 
     pub(crate) fn max_late(&self) -> Option<Duration> {
-        self.2.map(|late| late.0)
+        self.max_late.map(|late| late.0)
     }
 }
 

@@ -41,7 +41,7 @@ impl Once {
         let tries = retries.saturating_add(1);
         external::Once::new(&key.0, token, &settings.into(), due_at, tries, clock::now())
             .map(|started| {
-                let started = started.max_late(when.max_late());
+                let started = started.max_late(when.max_late()).lasting(when.is_lasting);
                 Self(Machine::new(match retry_delay {
                     Some(Seconds(delay)) => started.retry_delay(delay),
                     None => started,

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import time
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import celery
@@ -100,6 +103,48 @@ def test_task_says_what_it_lacks(conn: redis.StrictRedis) -> None:
         task(object())
     with pytest.raises(ValueError, match="mutex_on_busy"):
         app.task(base=MutexTask, mutex_on_busy="wait", name="odd", lazy=False)(unused)
+
+
+def default_key_of(conn: redis.StrictRedis, key: str, *args: Any, **kwargs: Any) -> str:
+    """What follows the task's name in its key."""
+
+    @celery.Celery("here", broker="memory://").task(base=MutexTask, name=key, mutex_conn=conn, shared=False)
+    def task(first: Any = None, *rest: Any, **named: Any) -> Any:
+        return conn.keys(f"{key}:*")
+
+    (name,) = task(*args, **kwargs)
+    return str(name.decode().removeprefix(f"{key}:"))
+
+
+def test_default_key_shows_no_argument_that_can_be_a_secret(conn: redis.StrictRedis, key: str) -> None:
+    calls = [(["secret"], {}), ([7, "secret"], {}), ([], {"password": "secret"}), ([{"secret": 1}], {})]
+    names = {default_key_of(conn, key, *args, **kwargs) for args, kwargs in calls}
+    assert len(names) == len(calls)
+    assert all(re.fullmatch("[0-9a-f]{64}", name) for name in names)
+
+
+def test_default_key_of_ids_is_that_of_the_last_release(conn: redis.StrictRedis, key: str) -> None:
+    shown = '{"first": 7, "named": {"full": true}, "rest": [0.5, null]}'
+    assert default_key_of(conn, key, 7, 0.5, None, full=True) == shown
+    order = uuid.uuid4()
+    assert order.hex in default_key_of(conn, key, order).replace("-", "")
+
+
+@pytest.mark.parametrize(
+    ("schema", "settings", "start"),
+    [("shop", {}, "shop:{"), ("public", {}, "{"), ("main", {"PUBLIC_SCHEMA_NAME": "main"}, "{")],
+)
+def test_default_key_has_any_schema_but_the_public_one(conn, key, monkeypatch, schema, settings, start):
+    conf = SimpleNamespace(settings=SimpleNamespace(configured=True, **settings))
+    database = SimpleNamespace(connection=SimpleNamespace(schema_name=schema))
+
+    @celery.Celery("here", broker="memory://").task(base=MutexTask, name=key, mutex_conn=conn, lazy=False)
+    def task() -> Any:
+        return conn.keys(f"{key}:*")
+
+    monkeypatch.setitem(sys.modules, "django.conf", conf)
+    monkeypatch.setitem(sys.modules, "django.db", database)
+    assert task() == [f"{key}:{start}}}".encode()]
 
 
 def unused() -> None: ...

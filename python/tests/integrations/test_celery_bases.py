@@ -1,10 +1,11 @@
-"""A task that meets another base class or decorator has its lock, or is logged."""
+"""A task that meets another base class or decorator has its lock, or is refused."""
 
 import inspect
 
 import pytest
-from celery import Celery, Task
+from celery import Celery, Task, shared_task
 
+from redismutex import MutexConfigError, once, with_redismutex
 from redismutex.celery import MutexTask
 from support.celery_worker import Worker
 from support.processes import read_program, run_script
@@ -22,8 +23,8 @@ def worker(server, tmp_path_factory):
 def warnings_after_two_runs(worker, name):
     # A result is stored before the warning is logged, so another task comes last.
     for each in (name, name, "plain"):
-        worker.send(each).get(PATIENCE, propagate=False)
-    return [line for line in worker.log().splitlines() if name in line and "its lock" in line]
+        worker.send(each).get(PATIENCE)
+    return [line for line in worker.log().splitlines() if f"tasks.{name} " in line and "its lock" in line]
 
 
 def test_later_base_class_runs_under_the_lock(worker, key):
@@ -35,21 +36,86 @@ def test_later_base_class_runs_under_the_lock(worker, key):
     ("name", "remedy"),
     [
         ("flask_first", "super().__call__"),
-        ("failing", "super().__call__"),
+        ("flask_first_with_retries", "super().__call__"),
         ("no_base", "base=MutexTask"),
+        ("no_base_with_retries", "base=MutexTask"),
         ("async_body", "take the lock inside"),
-        ("lock_above", "@with_redismutex below Celery's"),
-        ("once_above", "@once below Celery's"),
+        ("generator_body", "take the lock inside"),
     ],
 )
-def test_task_without_its_lock_is_logged_once(worker, name, remedy):
-    (line,) = warnings_after_two_runs(worker, name)
-    assert remedy in line
+def test_task_without_its_lock_fails_before_its_body(worker, conn, key, name, remedy):
+    assert remedy in str(worker.send(name, key).get(PATIENCE, propagate=False))
+    worker.send("plain").get(PATIENCE)
+    assert not conn.exists(key)
+    assert f"{name} has run" not in worker.log()
 
 
-@pytest.mark.parametrize("name", ["cached", "own_lock", "bad_key", "plain"])
-def test_task_that_needs_no_lock_is_not_logged(worker, name):
+def test_later_base_class_runs_a_coroutine_under_the_lock(worker, key):
+    assert worker.send("async_second", key).get(PATIENCE) == 1
+
+
+def test_other_option_without_the_base_is_logged_once(worker):
+    (line,) = warnings_after_two_runs(worker, "other_option")
+    assert "base=MutexTask" in line
+
+
+@pytest.mark.parametrize("name", ["cached", "own_lock", "reads_its_key", "calls_run", "plain"])
+def test_task_that_needs_no_lock_runs_and_is_not_logged(worker, name):
     assert warnings_after_two_runs(worker, name) == []
+
+
+class CallsRun(MutexTask):
+    def __call__(self, *args):
+        return self.run(*args)
+
+
+class CallsSuper(MutexTask):
+    def __call__(self, *args):
+        return super().__call__(*args)
+
+
+def new_app(**settings):
+    app = Celery(broker="memory://", set_as_current=False)
+    app.conf.update(settings)
+    return app
+
+
+def add(number):
+    return number + 1
+
+
+def test_eager_call_is_refused_only_if_it_has_a_server(server):
+    app = new_app()
+    task = app.task(add, base=CallsRun, shared=False)
+    assert task.apply([1]).get() == 2
+    app.conf.mutex_conn = server.url
+    with pytest.raises(MutexConfigError, match="did not run"):
+        task.apply([1]).get()
+    assert task.run(1) == 2
+
+
+def test_subclass_of_a_registered_class_keeps_its_lock_and_signature(server, conn, key):
+    class First(CallsSuper):
+        name = key
+
+        def run(self, number):
+            return conn.exists(f'{self.name}:{{"number": {number}}}')
+
+    class Second(First):
+        name = f"{key}:second"
+
+    app = new_app(mutex_conn=server.url)
+    for task in map(app.register_task, (First, Second)):
+        assert task.apply([7]).get() == task(7) == 1
+
+
+@pytest.mark.parametrize("lock", [with_redismutex("redis://h", "key"), once("redis://h", "key", every=60)])
+def test_lock_above_a_task_is_refused(lock, monkeypatch):
+    # Celery would add a shared task to every later app.
+    monkeypatch.setattr("celery._state._on_app_finalizers", set())
+    for task in new_app().task(add, shared=False), shared_task(add):
+        with pytest.raises(TypeError, match=f"@{type(lock).__name__} below Celery's"):
+            lock(task)
 
 
 class CommonBase(Task):

@@ -1,4 +1,4 @@
-"""A lock above the decorator of a task is logged. The tasks are stand-ins, which have the modules,
+"""A lock above the decorator of a task is refused. The tasks are stand-ins, which have the modules,
 class names and attributes of the real ones."""
 
 import functools
@@ -43,13 +43,12 @@ TASKS = [
 
 @pytest.mark.parametrize("kind", [with_redismutex, functools.partial(once, every=60), single_flight])
 @pytest.mark.parametrize(("queue", "task"), TASKS)
-def test_lock_above_a_task_is_logged(kind, queue, task, caplog):
+def test_lock_above_a_task_is_refused(kind, queue, task):
     decorator = kind(URL, "report")
-    decorator(task)
-    [record] = caplog.records
-    assert record.levelname == "WARNING"
-    assert record.getMessage() == (
-        f"workers run report without its lock: put @{type(decorator).__name__} below {queue}'s decorator, "
+    with pytest.raises(TypeError) as raised:
+        decorator(task)
+    assert str(raised.value) == (
+        f"workers would run report without its lock: put @{type(decorator).__name__} below {queue}'s decorator, "
         "directly above def"
     )
 
@@ -62,11 +61,11 @@ def test_lock_above_prefect_is_logged_without_blaming_its_workers(path, caplog):
     assert "put @with_redismutex below Prefect's decorator" in record.getMessage()
 
 
-def test_task_whose_name_cannot_be_read_is_logged_by_its_class(caplog):
+def test_task_whose_name_cannot_be_read_is_named_by_its_class():
     task = stand_in("dagster.AssetsDefinition", keys=[])
     type(task).node_def = property(lambda _: 1 / 0)
-    with_redismutex(URL, "report")(task)
-    assert "workers run AssetsDefinition without its lock" in caplog.text
+    with pytest.raises(TypeError, match="workers would run AssetsDefinition without its lock"):
+        with_redismutex(URL, "report")(task)
 
 
 def test_own_class_with_the_name_of_a_task_is_not_logged(caplog):

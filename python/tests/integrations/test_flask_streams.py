@@ -15,24 +15,27 @@ def stream():
 
 @pytest.mark.parametrize("rest", [(200,), ({"A": "b"},), ("200 OK", {"A": "b"})])
 @pytest.mark.parametrize(
-    ("body", "warnings"),
+    ("body", "is_generated"),
     [
-        (stream, 1),
-        (lambda: flask.Response(stream()), 1),
-        (lambda: flask.Response(flask.stream_with_context(stream())), 1),
-        (lambda: flask.Response(io.BytesIO(b"body")), 0),
-        (lambda: flask.send_file(io.BytesIO(b"body"), "text/plain"), 0),
-        (lambda: "body", 0),
+        (stream, True),
+        (lambda: flask.Response(stream()), True),
+        (lambda: flask.Response(flask.stream_with_context(stream())), True),
+        (lambda: flask.Response(io.BytesIO(b"body")), False),
+        (lambda: flask.send_file(io.BytesIO(b"body"), "text/plain"), False),
+        (lambda: "body", False),
     ],
 )
-def test_only_a_generated_body_is_logged(server, key, caplog, body, warnings, rest):
+def test_only_a_generated_body_is_refused(server, key, body, is_generated, rest):
     app = flask.Flask("site")
+    app.testing = True
 
     @app.get("/")
     @with_redismutex(server.url, key, **PATIENT)
     def view():
         return body(), *rest
 
-    for _ in range(2):
+    if is_generated:
+        with pytest.raises(TypeError, match=r"returned a stream.*take the lock where the work is done"):
+            app.test_client().get("/")
+    else:
         assert app.test_client().get("/").data == b"body"
-    assert caplog.text.count("take the lock inside the stream") == warnings

@@ -47,10 +47,9 @@ def test_computation_that_returns_a_compiled_coroutine_is_sent_to_asyncio(server
 
 
 @pytest.mark.parametrize("body", [Generator, lambda: flask.Response(Generator())])
-def test_compiled_stream_in_a_tuple_of_flask_is_logged(server, key, body, caplog):
-    with flask.Flask(__name__).test_request_context():
+def test_compiled_stream_in_a_tuple_of_flask_is_refused(server, key, body):
+    with flask.Flask(__name__).test_request_context(), pytest.raises(TypeError, match="returned a stream"):
         with_redismutex(server.url, key, **PATIENT)(lambda: (body(), 200))()
-    assert "streams its body after the lock is released" in caplog.text
 
 
 def test_class_with_the_methods_of_a_generator_is_a_result(server, key):

@@ -32,7 +32,7 @@ def user_warnings(caught):
     return [warning for warning in caught if warning.category is UserWarning]
 
 
-@pytest.mark.parametrize("kind", [list, tuple, collections.deque, lambda keys: dict.fromkeys(keys).keys()])
+@pytest.mark.parametrize("kind", [tuple, collections.deque, lambda keys: dict.fromkeys(keys).keys()])
 async def test_collection_as_one_key_warns_at_the_callers_line(server, conn, key, kind):
     keys, mutex = kind([key, "b"]), RedisMutex(conn, expiry=LONG_LEASE)
     for call in (
@@ -82,13 +82,13 @@ def test_decorator_refuses_one_key_as_keys(conn):
         with_redismutex(conn, "a", keys=["b"])
 
 
-def test_django_locks_several_keys_and_warns_of_a_list(server, tmp_path):
+def test_django_locks_several_keys_and_refuses_a_list(server, tmp_path):
     Project(tmp_path, server.url).script("""
 import pytest
 from redismutex import MutexConfigError, MutexLockError
 from redismutex.django import cache_lock, with_cache_lock
 
-with pytest.warns(UserWarning, match="acquire_all"):
+with pytest.raises(TypeError, match="acquire_all"):
     with_cache_lock(lambda: ["a", "b"])(lambda: None)()
 for using in ("default", "shards"):
     both = with_cache_lock(keys=["{t}1", "{t}2"], using=using, blocking=False)(lambda: "ran")
@@ -111,11 +111,51 @@ DECORATORS = {
     "with_redismutex": lambda key: with_redismutex("redis://h", key),
     "keys": lambda key: with_redismutex("redis://h", keys=["a", key]),
     "prefix": lambda key: with_redismutex("redis://h", "a", prefix=key),
-    "once": lambda key: once("redis://h", key, every=1),
-    "single_flight": lambda key: single_flight("redis://h", key),
     "django": with_cache_lock,
     "celery": lambda key: lambda function: celery_task(function, mutex_key=key),
 }
+
+
+SKIPPING_DECORATORS = {
+    "skip": lambda key: with_redismutex("redis://h", key, on_busy="skip"),
+    "keys": lambda key: with_redismutex("redis://h", keys=["a", key], on_busy="skip"),
+    "once": lambda key: once("redis://h", key, every=1),
+    "single_flight": lambda key: single_flight("redis://h", key),
+    "prefix": lambda key: single_flight("redis://h", lambda user: "a", prefix=key),
+    "django": lambda key: with_cache_lock(key, on_busy="skip"),
+    "celery": lambda key: lambda function: celery_task(function, mutex_key=key, mutex_on_busy="skip"),
+}
+
+
+@pytest.mark.parametrize("decorator", SKIPPING_DECORATORS.values(), ids=SKIPPING_DECORATORS)
+def test_key_that_names_a_parameter_is_refused_where_calls_are_skipped(decorator):
+    with pytest.raises(MutexConfigError, match=r"is not a template.*lambda user:"):
+        decorator("p:{user}")(lambda user=None: None)
+
+
+@pytest.mark.parametrize(
+    ("function", "suits_once", "suits_flight"),
+    [
+        (lambda: None, True, True),
+        (lambda cls: None, True, True),
+        (lambda self: None, True, False),
+        (lambda verbose=False: None, True, False),
+        (lambda self, *args, **options: None, True, False),
+        (lambda user: None, False, False),
+        (lambda cls, *, user: None, False, False),
+    ],
+)
+def test_constant_key_is_refused_if_arguments_can_tell_calls_apart(function, suits_once, suits_flight):
+    for decorator, suits in (
+        (lambda key: once("redis://h", key, every=1), suits_once),
+        (lambda key: single_flight("redis://h", key), suits_flight),
+    ):
+        decorator(lambda *args, **kwargs: "job")(function)
+        if suits:
+            decorator("job")(function)
+        else:
+            with pytest.raises(MutexConfigError, match=r"share the key 'job'.*lambda \*args, \*\*kwargs: 'job'"):
+                decorator("job")(function)
 
 
 @pytest.mark.parametrize("decorator", DECORATORS.values(), ids=DECORATORS)
@@ -128,11 +168,11 @@ def test_key_that_names_a_parameter_warns(decorator):
         decorator(hash_tag)(lambda user: None)
 
 
-def test_celery_warns_of_a_limit_for_each_set_of_arguments():
+def test_celery_refuses_a_limit_for_each_set_of_arguments():
     limit = {"mutex_settings": {"limit": 2}}
-    with pytest.warns(UserWarning, match="each set of arguments.*mutex_key=.*requeue") as caught:
+    with pytest.raises(MutexConfigError, match=r"each set of arguments.*mutex_key=.*requeue"):
         celery_task(lambda url: None, **limit)
-    assert len(user_warnings(caught)) == 1
+    celery_task(lambda url: None, mutex_key=lambda url: url, **limit)
     celery_task(lambda url: None, mutex_key="api", **limit)
     celery_task(lambda: None, **limit)
     celery_task(lambda self: None, bind=True, **limit)

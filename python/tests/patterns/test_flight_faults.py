@@ -219,7 +219,7 @@ async def test_newest_task_takes_over_a_computation_without_the_server(own_serve
     server = own_server()
     kill(server)
 
-    @single_flight(server.url, key, on_unavailable="compute", **LONG)
+    @single_flight(server.url, lambda name: key, on_unavailable="compute", **LONG)
     async def page(name):
         return name or await asyncio.Event().wait()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import subprocess
 import sys
 import threading
@@ -25,6 +26,7 @@ from support.host import unix_only
 from support.locks import leftovers, renewed
 from support.servers import Server
 from support.waiting import LIMITS, PATIENCE, PATIENT, SHORT_LEASE, eventually
+from support.waiting import done as result_of
 
 # No test should meet the end of its period.
 DAYS = timedelta(days=1000)
@@ -180,6 +182,41 @@ async def test_decorated_coroutine_runs_once_in_a_period(conn: redis.StrictRedis
     await turn.finish(3)
     done = await mutex.once(key + "2", DAYS)
     assert isinstance(done, Done) and done.last.exit_code == 3
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_only_the_record_of_a_fixed_job_outlasts_evictions(own_server, transport, is_async):
+    server = own_server("--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru")
+    conn = server.client()
+    settings = {"transport": transport, **PATIENT}
+    client = redis.asyncio.Redis(host=server.host, port=server.port, db=1) if is_async else conn
+    mutex = (aio.RedisMutex if is_async else RedisMutex)(client, **settings)
+
+    async def awaited():
+        pass
+
+    for key in ("constant", lambda: "function"):
+        await result_of(once(client, key, every=DAYS, **settings)(awaited if is_async else lambda: None)())
+    turns = mutex.repeat("repeat", DAYS)
+    await result_of((await turns.__anext__() if is_async else next(turns)).finish())
+    await result_of((await result_of(mutex.once("method", DAYS))).finish())
+    ttls = {key: conn.ttl(f"redismutex:{{{key}}}:last") for key in ("constant", "repeat", "function", "method")}
+    assert ttls["constant"] == ttls["repeat"] == -1 and min(ttls["function"], ttls["method"]) > 0
+    await result_of(client.connection_pool.disconnect())
+
+
+@pytest.mark.timed
+def test_call_just_before_a_period_counts_for_that_period(conn, key, transport):
+    mutex = RedisMutex(conn, transport=transport, **PATIENT)
+    mutex.locked(key)
+    # Periods count from 1970. The hundredth ends in a moment, so this call is in its last second.
+    seconds, microseconds = conn.time()
+    period = math.ceil((seconds + microseconds / 1e6 + 0.7) * 10) / 1000
+    with mutex.once(key, period) as turn:
+        assert turn.due.timestamp() == pytest.approx(100 * period, abs=0.2)
+        seconds, microseconds = conn.time()
+        assert seconds + microseconds / 1e6 >= turn.due.timestamp()
+    assert not mutex.once(key, period)
 
 
 def test_others_wait_for_a_run_that_may_be_retried(conn: redis.StrictRedis, key: str, transport: Any) -> None:

@@ -189,7 +189,7 @@ async def test_single_flight_computes_while_its_credential_provider_is_down_too(
     server = own_server()
     client = redis.Redis(port=server.port, credential_provider=Unreachable())
     server.kill()
-    call = single_flight(client, "key", ttl=60, block_time=0.5, on_unavailable="compute")(work)
+    call = single_flight(client, lambda: "key", ttl=60, block_time=0.5, on_unavailable="compute")(work)
     assert await done(call()) == "ran"
 
 
@@ -217,7 +217,7 @@ async def test_single_flight_computes_at_a_silent_shard_although_another_node_re
     other, owner = two_shards(own_server)
     set_password(owner, "old")
     url = f"redis+cluster://app:old@127.0.0.1:{owner.port}"
-    call = single_flight(url, "a", ttl=60, on_unavailable="compute")(work)
+    call = single_flight(url, lambda: "a", ttl=60, on_unavailable="compute")(work)
     with unless_stalled(other):
         assert await done(call()) == "ran"
         owner.signal("SIGSTOP")

@@ -2,7 +2,6 @@
 
 import asyncio
 import flask
-import redismutex
 
 from tasks import MutexTask, app, celery, conn
 
@@ -36,8 +35,17 @@ class OwnLock(celery.Task):
 
 
 class Async(MutexTask):
-    def __call__(self):
-        return asyncio.run(super().__call__())
+    def __call__(self, *args):
+        return asyncio.run(super().__call__(*args))
+
+
+class AsyncTask(celery.Task):
+    def __call__(self, *args):
+        return asyncio.run(self.run(*args))
+
+
+class AsyncSecond(MutexTask, AsyncTask):
+    pass
 
 
 @app.task(base=FlaskSecond, bind=True, mutex_key=lambda key: key)
@@ -46,35 +54,58 @@ def flask_second(self, key):
 
 
 @app.task(base=FlaskFirst)
-def flask_first():
-    pass
+def flask_first(key):
+    conn.set(key, "ran")
 
 
-@app.task(base=FlaskFirst)
-def failing():
-    return 1 / 0
+@app.task(base=FlaskFirst, bind=True, autoretry_for=(OSError,))
+def flask_first_with_retries(self, key):
+    conn.set(key, "ran")
 
 
 @app.task(mutex_key="no base")
-def no_base():
+def no_base(key):
+    conn.set(key, "ran")
+
+
+@app.task(mutex_key="no base", bind=True, autoretry_for=(OSError,))
+def no_base_with_retries(self, key):
+    conn.set(key, "ran")
+
+
+@app.task(mutex_on_busy="skip")
+def other_option():
     pass
 
 
 @app.task(base=Async)
-async def async_body():
-    pass
+async def async_body(key):
+    conn.set(key, "ran")
 
 
-@redismutex.with_redismutex(conn, "above")
+@app.task(base=MutexTask)
+def generator_body(key):
+    yield conn.set(key, "ran")
+
+
+@app.task(base=AsyncSecond, mutex_key=lambda key: key)
+async def async_second(key):
+    return conn.exists(key)
+
+
+@app.task(base=FlaskFirst)
+def helper():
+    return "ran"
+
+
 @app.task
-def lock_above():
-    pass
+def calls_run():
+    return helper.run()
 
 
-@redismutex.once(conn, "above", every=60)
-@celery.shared_task
-def once_above():
-    pass
+@app.task(mutex_key="read by the body")
+def reads_its_key():
+    return reads_its_key.mutex_key
 
 
 @app.task(base=Cached)
@@ -84,11 +115,6 @@ def cached():
 
 @app.task(base=OwnLock, mutex_key="own lock")
 def own_lock():
-    pass
-
-
-@app.task(base=MutexTask, mutex_key=lambda: 1 / 0)
-def bad_key():
     pass
 
 

@@ -19,7 +19,7 @@ async def view():
 
 for decorator in (
     with_cache_lock("key"),
-    cache_single_flight("key", using="dummy"),
+    cache_single_flight(lambda *_: "key", using="dummy"),
     with_cache_lock("key", using="other", transport="client"),
     with_redismutex(cache_client(), "key"),
     with_redismutex(os.environ["TEST_URL"], "key"),

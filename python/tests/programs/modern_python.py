@@ -43,7 +43,7 @@ def check_decorator(decorator):
     keys = [new_key() for _ in range(3)]
 
     class Account[T]:
-        @decorator(keys[0])
+        @decorator(lambda self, other: keys[0])
         def merge(self, other: Account[T], ledger: Ledger = None) -> Decimal:
             return is_locked(keys[0])
 
@@ -51,7 +51,7 @@ def check_decorator(decorator):
         async def pay[U: Decimal](self, amounts: Amounts[U]) -> Account[U]:
             return is_locked(keys[1])
 
-    @decorator(keys[2])
+    @decorator(lambda: keys[2])
     def total[**P](*args: P.args, start: Decimal = 0) -> Ledger:
         return is_locked(keys[2])
 
@@ -101,9 +101,8 @@ def lazy_annotations():
     ]
     for decorator in decorators:
         for function in callables:
-            with warnings.catch_warnings(record=True, action="always") as caught:
-                decorator(function)
-            assert "lambda amount" in str(caught[0].message)
+            with warnings.catch_warnings(action="error"):
+                assert "lambda amount" in str(error_of(functools.partial(decorator, function)))
             assert "billing" not in sys.modules, (decorator, function)
     locked = redismutex.with_redismutex(URL, "pay")(pay)
     assert inspect.signature(locked).return_annotation is Invoice

@@ -19,7 +19,7 @@ from __main__ import (
 )
 
 for using in ("default", "other", "shards", "subclass", "lazy"):
-    stored = cache_single_flight(KEY + using, using=using, ttl=LONG_LEASE)(echo)
+    stored = cache_single_flight(lambda *_: KEY + using, using=using, ttl=LONG_LEASE)(echo)
 
     def result(tenant, value, invalidates=False):
         async def view():

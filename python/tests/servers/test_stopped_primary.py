@@ -11,7 +11,7 @@ import celery
 import pytest
 import redis
 import redis.asyncio
-from celery.exceptions import Ignore, Retry
+from celery.exceptions import Ignore
 from redis.backoff import ConstantBackoff, NoBackoff
 from redis.retry import Retry as ClientRetry
 
@@ -145,10 +145,8 @@ async def test_single_flight_still_serves_a_stored_result(stopped, key, is_async
     assert await done(mutex.get_or_compute(key, pytest.fail, ttl=LONG_LEASE)) == b"stored"
 
 
-@pytest.mark.parametrize(
-    ("on_busy", "ending"), [("raise", Ignore), ("skip", Ignore), ("requeue", Ignore), ("retry", Retry)]
-)
-def test_celery_task_goes_back_to_its_broker(stopped, key, on_busy, ending):
+@pytest.mark.parametrize("on_busy", ["raise", "skip", "requeue", "retry"])
+def test_celery_task_goes_back_to_its_broker_however_long_the_stop_lasts(stopped, key, on_busy):
     app = celery.Celery("here", broker="memory://", set_as_current=False)
     options = {"mutex_conn": stopped.url, "mutex_key": key, "mutex_on_busy": on_busy}
 
@@ -157,9 +155,11 @@ def test_celery_task_goes_back_to_its_broker(stopped, key, on_busy, ending):
 
     task = app.task(body, name=key, base=MutexTask, lazy=False, shared=False, **options)
     task.push_request(id=str(uuid.uuid4()), called_directly=False, args=(), kwargs={})
-    with mock.patch.object(task, "apply_async") as send, pytest.raises(ending):
+    with mock.patch.object(task, "apply_async") as send, pytest.raises(Ignore):
         task()
     assert send.call_count == 1
+    # Only this header puts an end to the requeues.
+    assert "redismutex_outage_since" not in send.call_args.kwargs["headers"]
 
 
 @pytest.mark.timed

@@ -72,13 +72,12 @@ def in_each_schema(task, *args):
     return [schema_context(schema)(task.delay)(*args) for schema in {SCHEMAS}]
 """
 THIRTY_CALLS = """
-# The key without a tenant must keep out the task of each tenant.
-key = 'tasks.index:{"pk": 7}'
-conn.set(key, "another worker")
+keys = [f'tasks.index:{tenant}{{"pk": 7}}' for tenant in ("", "a:", "b:")]
+conn.mset(dict.fromkeys(keys, "another worker"))
 results = [result for _ in range(10) for result in in_each_schema(index, 7)]
 while conn.scard("requeued") < len(set(results)):
     time.sleep(0.01)
-conn.delete(key)
+conn.delete(*keys)
 print(*(result.get(PATIENCE) for result in results))
 """
 

@@ -53,7 +53,8 @@ async def locks_the_key_of_each_tenant(using, case):
 
 async def shares_after_its_request(using, case):
     """After an upload, uvicorn runs later requests in the context of one that has ended."""
-    flight = cache_single_flight(uuid.uuid4().hex, using=using, ttl=LONG_LEASE, **PATIENT)(echo)
+    name = uuid.uuid4().hex
+    flight = cache_single_flight(lambda _: name, using=using, ttl=LONG_LEASE, **PATIENT)(echo)
     has_ended = asyncio.Event()
 
     async def later():

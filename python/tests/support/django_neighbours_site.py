@@ -148,7 +148,7 @@ def unlocked(request):
     return HttpResponse()
 
 
-@cache_single_flight("host", ttl=LONG_LEASE)
+@cache_single_flight(lambda *_: "host", ttl=LONG_LEASE)
 async def stored(value):
     return value
 

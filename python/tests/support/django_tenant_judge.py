@@ -98,7 +98,7 @@ def tenants_on_server(key: str) -> list[str]:
 
 
 def judge_flight(evidence: Evidence, key: str) -> tuple[Verdict, object]:
-    flight = cache_single_flight(key, ttl=LONG_LEASE, **PATIENT)(echo)
+    flight = cache_single_flight(lambda *_: key, ttl=LONG_LEASE, **PATIENT)(echo)
     jobs = play("aba", lambda job: flight(f"{job.tenant}{job.number}"))
     if verdict := evidence.of_errors(jobs):
         return verdict, [job.error for job in jobs]
@@ -117,7 +117,7 @@ def judge_flight(evidence: Evidence, key: str) -> tuple[Verdict, object]:
 
 
 def judge_invalidate(evidence: Evidence, key: str) -> tuple[Verdict, object]:
-    decorator = cache_single_flight(key, ttl=LONG_LEASE, **PATIENT)
+    decorator = cache_single_flight(lambda *_: key, ttl=LONG_LEASE, **PATIENT)
 
     def in_sync_code(value: str) -> str:
         site.choose_language()

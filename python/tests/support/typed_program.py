@@ -131,11 +131,11 @@ async def decorated(order: UUID) -> None:
     assert_type(per_user_or_skip(URL, on_busy="skip")(count)(1), Optional[int])
     assert_type(Account().pay(1), str)
     assert_type(Account().audit(), Optional[str])
-    assert_type(once(URL, "key", every=3600, retries=1)(count)(1), Optional[int])
-    assert_type(await once(URL, "key", cron="5 3 * * *", tz="UTC")(fetch)(1), Optional[int])
+    assert_type(once(URL, str, every=3600, retries=1)(count)(1), Optional[int])
+    assert_type(await once(URL, str, cron="5 3 * * *", tz="UTC")(fetch)(1), Optional[int])
     assert_type(single_flight(URL, lambda user: f"profile:{user}", serializer=json)(count)(1), int)
-    assert_type(await single_flight(URL, "key", ttl=5, serializer=pickle)(fetch)(1), int)
-    single_flight(URL, "key", ttl=lambda result: result, on_unavailable="compute")(count).invalidate(1)
+    assert_type(await single_flight(URL, str, ttl=5, serializer=pickle)(fetch)(1), int)
+    single_flight(URL, str, ttl=lambda result: result, on_unavailable="compute")(count).invalidate(1)
     assert_type(with_cache_lock("key", using="locks", expiry=30)(count)(1), int)
     assert_type(with_cache_lock("key", on_busy="skip")(count)(1), Optional[int])
 
@@ -149,7 +149,7 @@ class Limited(MutexTask):
 def frameworks(scheduler: Any) -> None:
     with cache_lock("report", using="locks", renew=True) as guard:
         assert_type(guard, Guard)
-    start_in_one_process(scheduler, cache_client(raw_keys=True), expiry=10)
+    start_in_one_process(scheduler, cache_client(raw_keys=True), "apscheduler:shop", expiry=10)
     telemetry.measure()
 
 

@@ -19,6 +19,7 @@ from ..guard import Holder
 from ..mutex import RedisMutex
 from .celery_task import (
     acquire_unless_far_off,
+    is_pause_or_stop,
     is_redelivered,
     log_name,
     requeue_in_outage,
@@ -126,7 +127,7 @@ class _TaskDelivery:
         """Raises `Ignore` if the task goes back to the broker."""
         if not self._from_broker:
             return
-        if self._requeues or isinstance(error, MutexPausedError):
+        if self._requeues or is_pause_or_stop(error):
             requeue_later(self._task, error, self._requeue_headers())
         # A wrong password or certificate is no outage that passes.
         is_outage = isinstance(error, MutexUnavailableError) and error._allows_running
@@ -152,9 +153,10 @@ class _TaskDelivery:
                     if not (self._from_broker and self._is_held_by_predecessor(key)):
                         self._ignore_if_finished()
                         raise
-        except MutexPausedError:
-            # The marker may expire before the pause ends, and the next delivery would run.
-            self._ignore_if_finished()
+        except MutexUnavailableError as error:
+            if is_pause_or_stop(error):
+                # The marker may expire before that ends, and the next delivery would run.
+                self._ignore_if_finished()
             raise
         try:
             self.guards.append(guard)

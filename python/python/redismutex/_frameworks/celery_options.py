@@ -5,18 +5,20 @@ from __future__ import annotations
 import difflib
 import hashlib
 import inspect
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, get_args
+import sys
+from collections.abc import Iterator, Mapping
+from numbers import Number
+from typing import TYPE_CHECKING, Any, Optional, get_args
+from uuid import UUID
 
 from kombu.utils.json import dumps
 
 from .._settings import OnBusy
 from .._signatures import signature_of
-from .._warn import warn_caller
 from ..errors import MutexConfigError
-from .celery_unique import check_options
+from .celery_unique import check_options, tenant_schema
 from .common import renewing
-from .templates import parameter_names, warn_if_template
+from .constant_keys import check_template, parameters_of
 
 if TYPE_CHECKING:
     from ..celery import MutexTask
@@ -24,6 +26,8 @@ if TYPE_CHECKING:
 OPTIONS = ("mutex_conn", "mutex_key", "mutex_on_busy", "mutex_settings", "mutex_unique_for")
 # Longer arguments are replaced by their digest in the key.
 _LONGEST_TEXT = 200
+# The types of the arguments that a key may show. Any other can hold a secret.
+_SHOWN_TYPES = (Number, UUID, type(None))
 
 
 def refuse_wrong_options(kind: type[MutexTask]) -> None:
@@ -38,21 +42,24 @@ def refuse_wrong_options(kind: type[MutexTask]) -> None:
         check_options(kind)
 
 
-def warn_of_doubtful_key(kind: type[MutexTask]) -> None:
-    """Warns if the key probably does not group the calls as its author has meant."""
+def check_key(kind: type[MutexTask]) -> None:
+    """Checks that the key groups the calls as its author has meant."""
     # A subclass may define `mutex_settings` as a property.
     settings = with_task_defaults(kind.mutex_settings) if isinstance(kind.mutex_settings, Mapping) else {}
-    parameters = parameter_names(kind.run)
+    parameters = parameters_of(kind.run)
     if not isinstance(inspect.getattr_static(kind, "run"), (staticmethod, classmethod)):
         # The first parameter is the task itself.
         del parameters[:1]
-    warn_if_template(kind.mutex_key, kind.name, parameters, "mutex_key")
-    warn_if_template(settings.get("prefix"), kind.name, parameters, "mutex_key, instead of a prefix")
+    skips_calls = kind.mutex_on_busy == "skip"
+    check_template(kind.mutex_key, kind.name, parameters, "mutex_key", skips_calls=skips_calls)
+    prefix = settings.get("prefix")
+    check_template(prefix, kind.name, parameters, "mutex_key, instead of a prefix", skips_calls=skips_calls)
     if settings.get("limit") is not None and kind.mutex_key is None and parameters:
-        warn_caller(
-            f"the limit of {kind.name} applies to each set of arguments separately, because each has its own "
+        raise MutexConfigError(
+            f"the limit of {kind.name} would apply to each set of arguments separately, because each has its own "
             f"key. To limit all calls together, set a key: @app.task(base=MutexTask, mutex_key={kind.name!r}, "
-            f"mutex_settings={{'limit': {settings['limit']}}}, mutex_on_busy='requeue', default_retry_delay=1)"
+            f"mutex_settings={{'limit': {settings['limit']}}}, mutex_on_busy='requeue', default_retry_delay=1). "
+            "To limit each set, make mutex_key a function of the arguments"
         )
 
 
@@ -62,7 +69,7 @@ def with_task_defaults(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def default_key(task: MutexTask, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-    """The key of a task without `mutex_key`: its name and its arguments."""
+    """The key of a task without `mutex_key`: its name, its tenant and its arguments."""
     call = signature_of(task.run).bind(*args, **kwargs)
     call.apply_defaults()
     try:
@@ -70,4 +77,22 @@ def default_key(task: MutexTask, args: tuple[Any, ...], kwargs: dict[str, Any]) 
         text: str = dumps(call.arguments, sort_keys=True)  # type: ignore[no-untyped-call]
     except TypeError as error:
         raise MutexConfigError(f"no key can be made of the arguments of {task.name}: set mutex_key") from error
-    return f"{task.name}:{text if len(text) <= _LONGEST_TEXT else hashlib.sha256(text.encode()).hexdigest()}"
+    if len(text) > _LONGEST_TEXT or not all(isinstance(value, _SHOWN_TYPES) for value in _values(call)):
+        text = hashlib.sha256(text.encode()).hexdigest()
+    tenant = _tenant()
+    return f"{task.name}:{text}" if tenant is None else f"{task.name}:{tenant}:{text}"
+
+
+def _values(call: inspect.BoundArguments) -> Iterator[object]:
+    """The arguments, with each of `*args` and `**kwargs` by itself."""
+    yield from call.args
+    yield from call.kwargs.values()
+
+
+def _tenant() -> Optional[str]:
+    """The schema of django-tenants, unless it is the public one."""
+    schema = tenant_schema()
+    if not schema:
+        return None
+    public = getattr(sys.modules["django.conf"].settings, "PUBLIC_SCHEMA_NAME", "public")
+    return None if schema == public else schema

@@ -30,6 +30,8 @@ _WAITED_HEADER = "redismutex_waited"
 _LONGEST_DELAY_SECONDS = 300.0
 # The least and the greatest delay in an outage. They are whole, as quorum queues need.
 _OUTAGE_DELAY_SECONDS = 2, 4
+# The delay in a stop of locks, which has no known end.
+_STOP_DELAY_SECONDS = 10.0
 _BROKER_POLL_SECONDS = 1.0
 # The delay in binary, which Celery puts before the routing key for RabbitMQ's quorum queues.
 _DELAY_PREFIX = re.compile(r"^(?:[01]\.){28}")
@@ -48,6 +50,15 @@ def is_redelivered(task: Any) -> bool:
 def was_requeued(task: Any) -> bool:
     """Whether this delivery has sent its message back to the broker. `Ignore` has other causes."""
     return bool(task.request.get("redismutex_requeued"))
+
+
+def is_pause_or_stop(error: MutexError) -> bool:
+    """Whether the server answers, but may grant no lock until a failover is over."""
+    return isinstance(error, MutexPausedError) or _is_stop(error)
+
+
+def _is_stop(error: MutexError) -> bool:
+    return isinstance(error, MutexUnavailableError) and error._code == "STOPPED"
 
 
 def acquire_unless_far_off(mutex: RedisMutex, acquire: Callable[..., Held]) -> Held:
@@ -74,10 +85,15 @@ def retry_later(task: Any, error: MutexError) -> Any:
 
 def requeue_later(task: Any, error: MutexError, headers: dict[str, Any]) -> NoReturn:
     """Requeues a delivery for `default_retry_delay`, or until a permit is free if that is later,
-    or for the rest of a failover pause."""
+    or for the rest of a failover pause, or for some seconds of a stop."""
     usual = task.default_retry_delay or 0
     free_in = getattr(error, "free_in", None) or 0
-    least = error.retry_after if isinstance(error, MutexPausedError) else max(usual, free_in)
+    if isinstance(error, MutexPausedError):
+        least = error.retry_after
+    elif _is_stop(error):
+        least = _STOP_DELAY_SECONDS
+    else:
+        least = max(usual, free_in)
     # Not from `random` itself, which a task may have seeded alike in all workers.
     delay = least + random.SystemRandom().uniform(0, min(least, usual) / 2)
     if _has_quorum_queues(task):

@@ -48,10 +48,12 @@ def deferred_result(result: Any) -> Optional[str]:
         return f"a {kind.__name__} that is not done"
     if inspect.isawaitable(result):
         return f"an awaitable {kind.__name__}"
+    if issubclass(kind, tuple) and _has_flask_stream(result):
+        return "a stream with a status or headers"
     return f"a {kind.__name__} that is written later" if _is_streamed(result) else None
 
 
-def has_flask_stream(result: tuple[object, ...]) -> bool:
+def _has_flask_stream(result: tuple[object, ...]) -> bool:
     """Whether `result` is Flask's tuple of a generated body with a status, headers or both."""
     flask = sys.modules.get("flask")
     # Another thread may still be importing Flask.

@@ -77,14 +77,14 @@ class Job(Attempts):
                 )
 
     def request(self) -> tuple[_calls.Once, NativeSettings]:
-        when = (*self._when[:2], self._machine.max_late())
+        when = self._when._replace(max_late=self._machine.max_late())
         call = _calls.Once(self.name, when, self._retries, self._stop_check(), self._machine.retry_delay())
         return call, self._mutex.native_settings(block_time=None, share=WHOLE_LOCK)
 
     def turn_of(self, outcome: Union[G, DoneRecord]) -> Optional[G]:
         if isinstance(outcome, dict):
             self._ask_after(self._machine.had_turn(outcome["left"]))
-            if self._when[2] is not None and outcome["last"]["tries"] == 0:
+            if self._when.max_late is not None and outcome["last"]["tries"] == 0:
                 skipped(self.key, outcome)
             return None
         turn = outcome._guard_inner

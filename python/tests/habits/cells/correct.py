@@ -317,9 +317,10 @@ CELLS = [
         setup=CELERY,
     ),
     *_each_launcher(
-        "task that skips its lock on purpose",
+        "task that skips its lock in a test without a server",
         """
         handed_over()
+        app.conf.mutex_conn = None
         class Base(MutexTask):
             def __call__(self, force):
                 return self.run() if force else super().__call__()
