@@ -298,7 +298,7 @@ def test_recipe_refreshes_an_object_that_was_loaded_before_the_lock(session, mut
         stale = session.get(Account, 1)
         database.execute("UPDATE account SET balance = 10")
         transaction_lock(session, mutex, "account:1")
-        assert session.scalar(select(Account)).balance == 0
+        assert session.scalar(select(Account)).balance == 10
     names["deposit"](session, 1)
     assert stale.balance == balance(database) == 11
 
