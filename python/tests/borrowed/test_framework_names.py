@@ -165,6 +165,16 @@ def test_sqlalchemy_calls_back_between_the_last_flush_and_the_commit(session):
     assert steps.count("callback") == 1
 
 
+def test_sqlalchemy_calls_a_first_listener_until_it_is_stopped(session):
+    steps = []
+    event.listen(session, "after_commit", lambda _: steps.append("listener"), insert=True)
+    stop = sqlalchemy.listen_first(session, after_commit=lambda _: steps.append("first"))
+    session.commit()
+    stop()
+    session.commit()
+    assert steps == ["first", "listener", "listener"]
+
+
 def test_sqlalchemy_shows_that_it_flushes(session):
     seen = []
     event.listen(session, "before_flush", lambda *_: seen.append(sqlalchemy.is_flushing(session)))

@@ -59,6 +59,10 @@ def test_celery(row, server):
 
 @each_name(sqlalchemy)
 def test_sqlalchemy(row, server, key):
+    if row.borrowed is sqlalchemy.LISTENERS:
+        use = f"import redismutex, sqlalchemy.orm; redismutex.RedisMutex(url).acquire({key!r}).release()"
+        check_loss(row, server.url, use=use, outcome="warning")
+        return
     imports = """
     import asyncio
     from sqlalchemy import create_engine, text

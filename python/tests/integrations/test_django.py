@@ -372,6 +372,25 @@ def test_no_password_on_the_error_page(own_server, tmp_path):
     assert [line for line in page.splitlines() if "S3cret" in line] == []
 
 
+def test_no_password_of_a_lock_server_among_the_settings_of_an_error_mail(tmp_path):
+    script = """
+import os
+from django.conf import settings
+from django.views.debug import ExceptionReporter
+
+settings.SECRET_KEY = "test"
+server = settings.CACHES["dummy"]["LOCK_SERVER"]
+assert isinstance(server, str) and server == os.environ["TEST_URL"]
+for cache in settings.CACHES.values():
+    # Django shows this one regardless.
+    cache.pop("LOCATION", None)
+report = ExceptionReporter(None, None, None, None, is_email=True)
+print(report.get_traceback_text(), report.get_traceback_html())
+"""
+    mail = Project(tmp_path, "redis://:S3cret@127.0.0.1:1/0").script(script)
+    assert "LOCK_SERVER" in mail and "S3cret" not in mail
+
+
 def test_command_takes_a_permit(project, conn, key):
     holder = RedisMutex(conn, limit=2, **PATIENT).acquire(f"app:1:{key}")
     command = ["with_redismutex", "--nonblock", "--limit", "2"]

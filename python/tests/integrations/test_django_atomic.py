@@ -1,4 +1,4 @@
-"""`atomic=` on PostgreSQL: under gunicorn, with a frozen holder, and in each end of a transaction."""
+"""`cache_lock` on PostgreSQL: under gunicorn, with a frozen holder, and in each end of a transaction."""
 
 import json
 import os
@@ -64,15 +64,16 @@ def paid(database):
     return database.execute("SELECT paid FROM orders")[0][0]
 
 
-def test_cases_in_a_configured_django(shop):
+@pytest.mark.parametrize("cases", ["atomic", "commit"])
+def test_cases_in_a_configured_django(shop, cases):
     words = f"-m pytest -q --tb=short -c {os.devnull} --rootdir . --noconftest -p no:cacheprovider -W error"
-    ran = run_program([sys.executable, *words.split(), "support/django_atomic_cases.py"], **shop)
+    ran = run_program([sys.executable, *words.split(), f"support/django_{cases}_cases.py"], **shop)
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
 
-def test_only_atomic_keeps_a_second_request_out_until_the_commit(send, database, quiet_conn):
+def test_cache_lock_keeps_a_second_request_out_until_the_commit(send, database, quiet_conn):
     totals = {}
-    for form in ("redis-py", "Lock", "plain", "atomic"):
+    for form in ("redis-py", "plain", "atomic"):
         database.execute("UPDATE orders SET paid = 0")
         quiet_conn.delete("at-gate", "gate-open", "has-read")
         # The first request waits between the end of its block and its commit.
@@ -83,20 +84,20 @@ def test_only_atomic_keeps_a_second_request_out_until_the_commit(send, database,
         quiet_conn.set("gate-open", 1)
         finish(first, second)
         totals[form] = paid(database)
-    assert totals == {"redis-py": 1, "Lock": 1, "plain": 1, "atomic": 2}
+    assert totals == {"redis-py": 1, "plain": 2, "atomic": 2}
 
 
 def test_pairs_of_increments_lose_nothing(send, database):
     """With REDISMUTEX_TEST_INCREMENTS=320 and `-s`, this also prints what the other forms lose."""
     measured = os.environ.get("REDISMUTEX_TEST_INCREMENTS")
     pairs = int(measured or 20) // 2
-    for form in ("redis-py", "plain", "atomic") if measured else ("atomic",):
+    for form in ("redis-py", "Lock") * bool(measured) + ("plain", "atomic"):
         database.execute("UPDATE orders SET paid = 0")
         began = time.monotonic()
         for _ in range(pairs):
             finish(*(send(f"/increment/{form}?work=0.005") for _ in range(2)))
         print(f"{form}: lost {2 * pairs - paid(database)} of {2 * pairs} in {time.monotonic() - began:.1f} s")
-    assert paid(database) == 2 * pairs
+        assert form in ("redis-py", "Lock") or paid(database) == 2 * pairs
 
 
 def test_recipe_commits_and_frees_its_lock_after_a_disconnect(send, database, quiet_conn):

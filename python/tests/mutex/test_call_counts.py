@@ -20,9 +20,10 @@ HOUR = 3600
 
 
 @pytest.fixture(autouse=True)
-def without_django(monkeypatch):
-    """An earlier test may have imported Django, whose transactions each lock then watches."""
-    monkeypatch.delitem(sys.modules, "django.db", raising=False)
+def without_frameworks(monkeypatch):
+    """An earlier test may have imported Django or SQLAlchemy, whose transactions each lock then watches."""
+    for module in "django.db", "sqlalchemy.orm":
+        monkeypatch.delitem(sys.modules, module, raising=False)
 
 
 @contextmanager

@@ -10,7 +10,6 @@ from __main__ import (
     mutex,
     on_commit,
     reentrant,
-    set_rollback,
     sql,
     warns,
     write,
@@ -33,9 +32,6 @@ with warns(0), atomic():
     with mutex.acquire(KEY):
         sql("SELECT * FROM items")
         write("other")
-        with atomic():
-            write()
-            set_rollback(True)
 with warns(0), atomic(), mutex.acquire(KEY):
     sql("SELECT * FROM items FOR UPDATE")
     write()
@@ -54,6 +50,6 @@ with TestCase.captureOnCommitCallbacks() as callbacks:
     with warns(0), mutex.acquire(KEY):
         write()
         atomic(write)()
-    with warns(1), atomic(), mutex.acquire(KEY):
+    with warns(0), atomic(), mutex.acquire(KEY):
         write()
 assert callbacks == []

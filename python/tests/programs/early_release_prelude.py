@@ -1,4 +1,7 @@
-"""Sets up Django with two databases, and defines `warns` for the script that follows."""
+"""Sets up Django with two databases, and defines `warns` for the script that follows.
+
+No lock waits for a commit here, so each one that would have to causes the warning.
+"""
 
 # The script that follows uses these imports too.
 # ruff: noqa: F401
@@ -17,7 +20,7 @@ from django.db import connection, connections
 from django.db.transaction import atomic, on_commit, set_rollback
 from redismutex import Lock, LockLost, RedisMutex, with_redismutex
 from redismutex._borrowed import django as django_internals
-from redismutex._holding import early_release
+from redismutex._holding.commits import deferred, watch
 from redismutex.django import cache_lock
 
 from __main__ import DATABASE, KEY, PATIENT, URL
@@ -32,6 +35,7 @@ settings.configure(
 )
 django.setup()
 gc.disable()
+watch._LONGEST_SECONDS = watch._SHORTEST_SECONDS = 0
 log = logging.handlers.BufferingHandler(1000)
 logging.getLogger("redismutex").addHandler(log)
 
@@ -52,7 +56,7 @@ def in_thread(work):
 
 @contextmanager
 def warns(count, remedy="atomic=True"):
-    early_release._warned = threading.Lock()
+    deferred._warned = threading.Lock()
     log.flush()
     yield
     found = [one.getMessage() for one in log.buffer if "before its transaction" in one.msg]

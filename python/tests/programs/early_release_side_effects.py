@@ -58,15 +58,13 @@ with warns(0), atomic():
     guard.leak()
     gc.collect()
 with warns(0):
-    guard, lock = mutex.acquire(KEY + "a"), Lock(client, KEY + "b", LONG_LEASE)
-    lock.acquire()
-    lock.extend(0.05, replace_ttl=True)
+    guard = mutex.acquire(KEY + "a")
     with suppress(LockLost):
         guard.extend(0.05)
     time.sleep(0.1)
     write(), write("other")
 
-for name in "commit_callbacks", "open_transactions", "execute_wrappers":
+for name in "on_commit_first", "in_transaction", "execute_wrappers":
     setattr(django_internals, name, None)
     with warns(0), atomic(), mutex.acquire(KEY):
         write()

@@ -26,7 +26,7 @@ for lock in (
     lambda: mutex.acquire_all(f"{KEY}:{n}" for n in range(1100)),
     lambda: reentrant.acquire_all([KEY, KEY + "b"]),
     lambda: RedisMutex(client, transport="client", **PATIENT).acquire_all([KEY, KEY + "b"]),
-    lambda: cache_lock(KEY, **PATIENT),
+    lambda: cache_lock(KEY, atomic=False, **PATIENT),
     lambda: Lock(client, KEY),
     lambda: Lock(client, KEY, LONG_LEASE),
 ):

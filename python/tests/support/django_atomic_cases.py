@@ -372,10 +372,14 @@ def test_use_as_a_decorator_names_the_remedy():
     assert not client.exists("a")
 
 
-@pytest.mark.parametrize("key", [None, object()])
-def test_key_that_a_mutex_would_refuse_warns(key):
-    with pytest.warns(UserWarning, match="same in every process"), cache_lock(key, atomic=True):
-        assert client.exists(str(key))
+def test_key_that_a_mutex_would_refuse_warns():
+    with pytest.warns(UserWarning, match="same in every process"), cache_lock(None, atomic=True):
+        assert client.exists("None")
+
+
+def test_key_with_an_address_is_refused():
+    with pytest.warns(UserWarning, match="same in every process"), pytest.raises(TypeError, match="address"):
+        cache_lock(object(), atomic=True)
 
 
 def test_second_entry_leaves_the_first_its_lock():
@@ -384,7 +388,7 @@ def test_second_entry_leaves_the_first_its_lock():
         pass
 
 
-@pytest.mark.parametrize("setting", [{"min_hold": 1}, {"on_lost": "log"}, {"atomic": "typo"}, {"atomic": None}])
+@pytest.mark.parametrize("setting", [{"min_hold": 1}, {"on_lost": "log"}, {"atomic": "typo"}, {"atomic": 0}])
 def test_bad_settings_are_refused(setting):
     with pytest.raises((MutexConfigError, TypeError), match=next(iter(setting))) as _error, lock(**setting):
         pass
@@ -490,8 +494,8 @@ def test_flight_recipe_keeps_no_failed_or_old_value(mishap, error):
     assert amount_paid(order) == 3
 
 
-def test_tenants_have_their_own_results(caplog):
-    plan = cache_single_flight("plan", ttl=LONG_LEASE)(lambda value: value)
+def test_tenants_have_their_own_results():
+    plan = cache_single_flight(lambda *_: "plan", ttl=LONG_LEASE)(lambda value: value)
 
     def main():
         for name in "ab":
@@ -502,11 +506,22 @@ def test_tenants_have_their_own_results(caplog):
         assert plan("new") == "new"
         tenant.set("a")
         assert plan("new") == "a"
-        single_flight(cache_client(), "plan")(lambda: 1)()
 
     in_thread(main)
-    assert "results of single_flight" in caplog.text
-    assert "cache_single_flight" in caplog.text
+
+
+def test_single_flight_through_the_client_of_a_cache_with_tenants_is_refused():
+    def main():
+        tenant.set("a")
+        for call in (
+            single_flight(cache_client(), "raw plan")(lambda: pytest.fail("it ran")),
+            lambda: RedisMutex(cache_client()).get_or_compute("raw plan", pytest.fail),
+        ):
+            with pytest.raises(MutexConfigError, match=r"KEY_FUNCTION.*cache_single_flight.*raw_keys=True"):
+                call()
+        assert single_flight(cache_client(raw_keys=True), "raw plan")(lambda: 1)() == 1
+
+    in_thread(main)
 
 
 @pytest.mark.parametrize("kind", ["url", "client", "fakeredis"])

@@ -34,10 +34,17 @@ class Transactions(unittest.TestCase):
     def test_open_transaction(self):
         with transaction.atomic():
             assert borrowed.in_transaction(db)
-            assert borrowed.open_transactions() == [db]
             assert not borrowed.in_test_case(db)
         assert not borrowed.in_transaction(db)
-        assert borrowed.open_transactions() == []
+
+    def test_callback_outlives_its_savepoint(self):
+        calls = []
+        with transaction.atomic():
+            transaction.on_commit(lambda: calls.append("program's"))
+            with transaction.atomic():
+                borrowed.on_outermost_commit_first(db, lambda: calls.append("ours"))
+                transaction.set_rollback(True)
+        assert calls == ["ours", "program's"]
 
     def test_needs_rollback(self):
         with transaction.atomic():
@@ -99,10 +106,8 @@ class Transactions(unittest.TestCase):
 class TransactionOfATestCase(TestCase):
     def test_it_is_told_apart(self):
         assert borrowed.in_test_case(db)
-        assert borrowed.open_transactions() == []
         with transaction.atomic():
             assert borrowed.in_test_case(db)
-            assert borrowed.open_transactions() == [db]
 
 
 def unconnected(engine, level):

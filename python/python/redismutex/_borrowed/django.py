@@ -25,8 +25,12 @@ ATOMIC_CONNECTION = Borrowed(DJANGO, _TRANSACTION + _COMMIT, cannot=_CANNOT_FOLL
 JOINED_CONNECTION = Borrowed(DJANGO, ["atomic_blocks"], cannot=_CANNOT_FOLLOW, remedy=_WITHOUT_ATOMIC)
 ATOMIC_BLOCK = Borrowed(DJANGO, ["_from_testcase"], cannot=_CANNOT_FOLLOW, remedy=_WITHOUT_ATOMIC)
 
-_CANNOT_WATCH = "warn of a lock that is released before its transaction commits"
-WATCHED_CONNECTION = Borrowed(DJANGO, [*_TRANSACTION, "atomic_blocks", "execute_wrappers"], cannot=_CANNOT_WATCH)
+_CANNOT_WATCH = "keep a lock until the commit"
+WATCHED_CONNECTION = Borrowed(
+    DJANGO,
+    [*_TRANSACTION, "atomic_blocks", "execute_wrappers", "commit_on_exit", "errors_occurred"],
+    cannot=_CANNOT_WATCH,
+)
 WATCHED_BLOCK = Borrowed(DJANGO, ["_from_testcase"], cannot=_CANNOT_WATCH, has=made_with(None, True, False))
 
 ISOLATION = Borrowed(DJANGO, ["isolation_level"], cannot="warn of a lock that joins under REPEATABLE READ")
@@ -46,7 +50,7 @@ LAZY_OBJECT = Borrowed(
 
 @cache
 def can_watch() -> bool:
-    """Whether `early_release` can follow transactions. Django's apps must be ready."""
+    """Whether a lock can follow transactions. Django's apps must be ready."""
     # Django is supported from 4.2. The names came with 4.1, so an older one has not lost them.
     if sys.modules["django"].VERSION < (4, 1):
         return False
@@ -56,13 +60,6 @@ def can_watch() -> bool:
     # Not by way of `transaction.atomic` or `django.db.transaction`, which tests often mock.
     block_class = getattr(import_module("django.db.transaction"), "Atomic", None)
     return not DJANGO.defines(block_class) or WATCHED_BLOCK.is_usable(block_class)
-
-
-def open_transactions() -> list[Any]:
-    """The caller's connections that are in an atomic block other than that of a `TestCase`. It
-    opens no connection."""
-    connections = sys.modules["django.db"].connections.all(initialized_only=True)
-    return [db for db in connections if in_transaction(db) and not all(_from_tests(db)[-1:])]
 
 
 def _from_tests(db: Any) -> list[bool]:
@@ -113,6 +110,13 @@ def on_commit_first(db: Any, callback: Callable[[], None]) -> None:
     entries = db.run_on_commit
     db.on_commit(callback)
     entries.insert(0, entries.pop())
+
+
+def on_outermost_commit_first(db: Any, callback: Callable[[], None]) -> None:
+    """Like `on_commit_first`, but no rollback to a savepoint drops `callback`."""
+    on_commit_first(db, callback)
+    savepoints = db.run_on_commit[0][0]
+    savepoints.clear()
 
 
 def take_commit_callbacks(db: Any, but: list[Any]) -> list[Any]:

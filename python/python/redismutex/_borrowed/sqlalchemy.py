@@ -1,4 +1,4 @@
-"""What `transaction_lock` borrows from SQLAlchemy, which has no event directly before a COMMIT."""
+"""What the package borrows from SQLAlchemy, which has no event directly before a COMMIT."""
 
 from __future__ import annotations
 
@@ -20,6 +20,34 @@ _REMEDY = "put mutex.acquire around the transaction"
 SESSION = Borrowed(SQLALCHEMY, ["_flushing", "_is_clean"], cannot=_CANNOT, remedy=_REMEDY)
 TRANSACTION = Borrowed(SQLALCHEMY, ["_prepare_impl"], cannot=_CANNOT, remedy=_REMEDY)
 UTIL = Borrowed(SQLALCHEMY, ["await_only"], cannot="lock in an AsyncSession", remedy=_REMEDY)
+LISTENERS = Borrowed(
+    SQLALCHEMY, ["for_modify", "parent_listeners"], cannot="keep a lock until the commit", remedy=_REMEDY
+)
+
+
+def can_listen_first() -> bool:
+    # A test may have replaced SQLAlchemy by a stub.
+    return SQLALCHEMY.defines(Session) and LISTENERS.is_usable(Session().dispatch.after_commit)
+
+
+def listen_first(session: Session, **listeners: Callable[..., None]) -> Callable[[], None]:
+    """Adds a listener for each named event of `session`, until the result is called. They run
+    before all others.
+
+    With `event.listen`, those of the class would come first. Nor can it add one to the class while
+    the program runs: a thread that is inside another listener of that event would fail."""
+    inherited = []
+    for name, listener in listeners.items():
+        own = getattr(session.dispatch, name).for_modify(session.dispatch)
+        inherited.append((own, own.parent_listeners))
+        own.parent_listeners = (listener, *own.parent_listeners)
+
+    def stop() -> None:
+        while inherited:
+            own, parent_listeners = inherited.pop()
+            own.parent_listeners = parent_listeners
+
+    return stop
 
 
 def call_before_commits(session: Session, callback: Callable[[Session], None]) -> None:

@@ -122,17 +122,21 @@ class Guard(Holding, AsyncBlock):
         finally:
             # `Lost.wait` then watches the new lease.
             self._cancel_waiters()
+        self._guard_inner.cancel_watch()
 
     async def release(self) -> None:
         """Releases the lock and hands it to the next waiter.
 
-        If cancelled, the release continues in the background.
+        If cancelled, the release continues in the background. It waits for an open transaction as
+        `redismutex.Guard.release` does.
 
         Raises `LockLost` if the lock was lost, and `MutexUnlockError` if it was already released.
         """
         inner = self._guard_inner
         try:
             self._end()
+            if inner.watch is not None:
+                self._defer_release()
             await inner.grant.release()
         except MutexError as error:
             if not inner.excuses(error):
@@ -148,6 +152,12 @@ class Guard(Holding, AsyncBlock):
         `redismutex.Guard.leak`."""
         self._end()
         self._guard_inner.grant.leak()
+        self._guard_inner.watch = None
+
+    def _enter(self) -> None:
+        super()._enter()
+        if (watch := self._guard_inner.watch) is not None:
+            watch.follow_this_task()
 
 
 class Acquisition(Coroutine[Any, Any, T]):

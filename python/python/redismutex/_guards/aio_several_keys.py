@@ -79,3 +79,9 @@ class MultiGuard(MultiHolding[Guard], AsyncBlock):
         self._end()
         for guard in self._guards:
             guard.leak()
+
+    def _enter(self) -> None:
+        super()._enter()
+        for guard in self._guard_inner.guards:
+            if guard.watch is not None:
+                guard.watch.follow_this_task()

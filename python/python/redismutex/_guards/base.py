@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Generic, Literal, NoReturn, Optional, TypeVar
+from typing import TYPE_CHECKING, Generic, Literal, NoReturn, Optional, TypeVar, cast
 
 from .. import _core
 from .._holding.blocks import enter_block
@@ -15,6 +15,7 @@ from .._holding.truth_tests import expiry_of
 from .._keys import Key, is_prefixed, mark_key, quoted, short_repr
 from .._types import BaseGrant
 from ..errors import MutexConfigError, MutexError, MutexUnlockError
+from .counted_grant import CountedGrant
 
 GUARD_SLOTS = ("_guard_inner", "key")
 
@@ -92,6 +93,18 @@ class Holding:
         self._extended()
         if inner.is_observed:
             lease_log().add(inner)
+
+    def _defer_release(self) -> None:
+        """Precedes the release of a guard that has a watch."""
+        inner = self._guard_inner
+        grant = inner.grant
+        if not isinstance(grant, CountedGrant):
+            inner.defer_release(grant)
+        elif grant.end_if_last():
+            inner.defer_release(cast(BaseGrant, grant.shared))
+        else:
+            # The other guards of a reentrant lock keep the watch.
+            inner.watch = None
 
     def _enter(self) -> None:
         """Begins a `with` block."""

@@ -39,6 +39,8 @@ class ReleaseBatch:
                 and (counted is None or counted.end_if_last())
             ):
                 guard.is_done = True
+                if guard.watch is not None:
+                    guard.defer_release(grant)
                 self.grants[guard] = grant
                 if measured is not None:
                     self._measured[guard] = measured
@@ -54,8 +56,6 @@ class ReleaseBatch:
     def report(self, errors: list[Optional[MutexError]], failures: list[MutexUnlockError]) -> None:
         """Adds the `errors` of lost or released locks to `failures`, and raises any other."""
         for guard, error in zip(self.grants, errors):
-            if guard.watch is not None:
-                guard.end_watch()
             if guard in self._measured:
                 self._measured[guard].end(is_lost=isinstance(error, LockLost))
             if guard.excuses(error):

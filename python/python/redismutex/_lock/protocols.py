@@ -33,7 +33,7 @@ class LockMutex(Protocol):
 
     redis: object
     delay: Seconds
-    renew: bool
+    renew: Optional[bool]
     prefix: str
 
     @classmethod
