@@ -88,8 +88,8 @@ def test_task_that_outlives_its_view_shares_nothing_until_it_follows_the_warning
     script = f"""
 KEY = {key!r}
 logging.basicConfig(stream=sys.stdout)
-stored = cache_single_flight(KEY, ttl=LONG_LEASE)(echo)
-for flight in (stored, single_flight(cache_client("shards"), KEY, ttl=LONG_LEASE)(echo)):
+stored = cache_single_flight(lambda *_: KEY, ttl=LONG_LEASE)(echo)
+for flight in (stored, single_flight(cache_client("shards"), lambda *_: KEY, ttl=LONG_LEASE)(echo)):
     assert [left_running("a", partial(flight, value), {has_middleware}) for value in (1, 2)] == [1, 2]
     left_running("a", flight.invalidate, {has_middleware})
 
@@ -125,7 +125,7 @@ for _ in range(2):
 def test_flight_with_two_tenants_reads_no_result_and_invalidates_both(project, key):
     script = f"""
 for using in ("default", "shards"):
-    decorator = cache_single_flight({key!r} + using, using=using, ttl=LONG_LEASE)
+    decorator = cache_single_flight(lambda *_: {key!r} + using, using=using, ttl=LONG_LEASE)
 
     def results(value):
         return [enter(tenant) or decorator(lambda: value)() for tenant in "abc"]
@@ -139,6 +139,35 @@ for using in ("default", "shards"):
     project.script(LIMITS + TENANTS + script)
 
 
+@pytest.mark.parametrize("store", ["connection", "threading.local()"])
+@pytest.mark.parametrize("set_tenant", ["sync_to_async(enter)", "in_task"])
+def test_jobs_that_share_the_thread_of_their_tenant_store_no_result(project, key, store, set_tenant):
+    script = f"""
+logging.basicConfig(stream=sys.stdout)
+store = {store}
+decorator = cache_single_flight(lambda *_: {key!r}, ttl=LONG_LEASE)
+
+async def in_task(tenant):
+    enter(tenant)
+
+async def job(tenant):
+    await {set_tenant}(tenant)
+    await sync_to_async(lambda: None)()
+    return await decorator(echo)(tenant)
+
+async def main():
+    # The jobs inherit the connection that this creates.
+    make_key("")
+    return await asyncio.gather(job("a"), job("b"))
+
+assert asyncio.run(main()) == ["a", "b"]
+enter("b")
+assert decorator(lambda: "view of b")() == "view of b"
+"""
+    [line] = project.script(LIMITS + TENANTS + script).splitlines()
+    assert "keep the tenant in a context variable" in line
+
+
 def test_flight_that_shares_nothing_keeps_its_options_and_needs_no_server(own_server, tmp_path, key):
     script = f"""
 class Serializer:
@@ -149,7 +178,7 @@ async def fail():
     raise KeyError("own")
 
 for mode in ("raise", "compute"):
-    decorator = cache_single_flight({key!r}, serializer=Serializer, ttl=len, on_unavailable=mode)
+    decorator = cache_single_flight(lambda *_: {key!r}, serializer=Serializer, ttl=len, on_unavailable=mode)
     print(with_two_tenants(partial(decorator(echo), mode)))
     try:
         with_two_tenants(decorator(fail))
@@ -171,7 +200,7 @@ def failing_key(key, *_):
 
 settings.CACHES["default"]["KEY_FUNCTION"] = failing_key
 try:
-    asyncio.run(after(partial(sync_to_async(enter), "a"), cache_single_flight({key!r})(echo))())
+    asyncio.run(after(partial(sync_to_async(enter), "a"), cache_single_flight(lambda *_: {key!r})(echo))())
 except LookupError as error:
     print(error)
 """
@@ -180,7 +209,7 @@ except LookupError as error:
 
 def test_task_that_the_shared_thread_waits_for_shares_nothing(project, key):
     script = f"""
-stored = cache_single_flight({key!r}, ttl=LONG_LEASE)(echo)
+stored = cache_single_flight(lambda *_: {key!r}, ttl=LONG_LEASE)(echo)
 
 def job(tenant, loop):
     enter(tenant)
@@ -283,7 +312,7 @@ settings.configure(CACHES={{"default": {{
     "KEY_FUNCTION": lambda key, *_: f"{{getattr(local, 'tenant', 'public')}}:{{key}}",
 }}}})
 
-@cache_single_flight({key!r}, ttl={LONG_LEASE})
+@cache_single_flight(lambda *_: {key!r}, ttl={LONG_LEASE})
 async def stored(value):
     return value
 

@@ -8,6 +8,8 @@ So the rule compares keys:
    really have no tenant, while the server's thread still has that of another. If that drops all
    of them, the caller has no tenant.
 3. If different keys are left, or the caller's sync thread is out of reach, the tenant is in doubt.
+4. So it is for a single flight outside a request, if a thread has a tenant and the event loop has
+   other tasks. Any of them may have set that tenant since the caller set its own.
 
 |               | without doubt   | in doubt, with one warning                     |
 |---------------|-----------------|------------------------------------------------|
@@ -20,6 +22,7 @@ So the rule compares keys:
 
 from __future__ import annotations
 
+import asyncio
 from enum import Enum, IntEnum, auto
 from functools import cache
 from typing import Callable, NamedTuple, Optional, Union
@@ -65,6 +68,10 @@ class Doubt(Enum):
         "gets that of the request's thread, or else of the event loop's: set the tenant in one place, in a request "
         "by sync middleware, and clear it after each job"
     )
+    SHARED_BY_TASKS = (
+        "outside a request, the tenant is kept on a thread that several tasks share, so it may be another task's, "
+        "and a single flight shares nothing: keep the tenant in a context variable"
+    )
 
 
 class Candidates(NamedTuple):
@@ -89,6 +96,7 @@ async def find_candidates(make: Callable[[], Keys], shares_result: bool) -> Cand
     asgiref_internals.reveal_inherited_locals()
     # These two come before any `await`, during which another task may change the thread's tenant.
     outcomes = {Place.LOOP_THREAD: asgiref_internals.call_without_loop(attempt), Place.TASK: attempt()}
+    has_other_tasks = shares_result and len(asyncio.all_tasks()) > 1
     thread, outcome = await _threads.call_in_sync_thread(attempt)
     if outcome is not None:
         outcomes[_PLACES[thread]] = outcome
@@ -104,6 +112,8 @@ async def find_candidates(make: Callable[[], Keys], shares_result: bool) -> Cand
         doubt = Doubt.OUT_OF_REACH
     elif len(keys) > 1:
         doubt = Doubt.TWO_TENANTS
+    elif has_other_tasks and thread is not SyncThread.OWN and await _has_thread_a_tenant(outcomes, attempt):
+        doubt = Doubt.SHARED_BY_TASKS
     if doubt is not None:
         _warn_once(doubt)
     return Candidates(keys, doubt)
@@ -138,6 +148,13 @@ async def _keys_with_tenant(outcomes: dict[Place, Outcome], attempt: Callable[[]
             raise outcome
     assert isinstance(without_tenant, list), "the loop's thread made keys, and they were dropped"
     return [without_tenant]
+
+
+async def _has_thread_a_tenant(outcomes: dict[Place, Outcome], attempt: Callable[[], Outcome]) -> bool:
+    """Step 4 of the rule. A new thread sees the tenant of a context variable, but not that of a
+    thread or of its database connection."""
+    in_new_thread = await _threads.call_in_new_thread(attempt)
+    return any(isinstance(outcome, list) and outcome != in_new_thread for outcome in outcomes.values())
 
 
 @cache
