@@ -7,6 +7,7 @@ import heapq
 import itertools
 import queue
 import threading
+from collections import deque
 from functools import partial
 from math import inf
 from typing import Any, Callable, Optional
@@ -25,6 +26,10 @@ _DRAIN_TIMEOUT_SECONDS = 1.0
 _IDLE_SECONDS = 1.0
 # The timer heap is compacted when its outdated entries outnumber the live jobs by this many.
 _MAX_CANCELLED = 64
+# Most locks end long before their first renewal. So the timer thread is not woken for each job that
+# is far ahead, but collects those of this many seconds together.
+_COLLECT_SECONDS = 0.2
+_FAR_AHEAD_SECONDS = 5 * _COLLECT_SECONDS
 
 
 class Job:
@@ -54,6 +59,9 @@ class Scheduler:
         # Carries jobs and their due times to the timer thread. Its `put` is safe in a finalizer.
         self._new: queue.SimpleQueue[tuple[float, Job]] = new_queue()
         self._started = False
+        self._far_ahead: deque[tuple[float, Job]] = deque()
+        # A job that enters `_far_ahead` before this time has a collection to come.
+        self._collects_after = 0.0
         # The unfinished jobs. Each change of the set is atomic, so a finalizer needs no lock.
         self._live: set[Job] = set()
         # The queue of due jobs for each server thread. Finalizers never take `_due_lock`.
@@ -65,7 +73,10 @@ class Scheduler:
         identifies the server that `work` blocks on; `None` if it never blocks."""
         job = Job(work, server, self)
         self._live.add(job)
-        self.reschedule(job, delay)
+        if delay < _FAR_AHEAD_SECONDS:
+            self.reschedule(job, delay)
+        else:
+            self._plan_later(job, delay)
         if not self._started:
             # `start` raises during interpreter shutdown; the lease is then left to expire.
             with contextlib.suppress(RuntimeError):
@@ -74,6 +85,20 @@ class Scheduler:
                 # starts. A second timer thread is harmless.
                 self._started = True
         return job
+
+    def _plan_later(self, job: Job, delay: float) -> None:
+        self._far_ahead.append((now() + delay, job))
+        # The clock is read again, because this thread may have stalled before the line above ended.
+        if (added := now()) >= self._collects_after:
+            self._new.put((added + 2 * _COLLECT_SECONDS, Job(self._collect, None, self)))
+            self._collects_after = added + _COLLECT_SECONDS
+
+    def _collect(self) -> None:
+        with contextlib.suppress(IndexError):
+            while True:
+                due, job = self._far_ahead.popleft()
+                if job.work is not None:
+                    self._new.put((due, job))
 
     def reschedule(self, job: Job, delay: float) -> None:
         if job.work is not None:
