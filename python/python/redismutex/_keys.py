@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Union
+from typing import TYPE_CHECKING, Any, Optional, Union
 
 from ._interpreter import once_per_interpreter
 from ._warn import warn_caller
@@ -88,13 +89,31 @@ def _is_collection(key: object) -> bool:
     return type(key).__str__ is object.__str__ or bool(getattr(key, "ndim", 0))
 
 
-def warn_if_collection(key: object) -> None:
-    """It is no error, because other processes may lock the text of the same collection."""
+def check_collection(key: object) -> None:
+    """Refuses a list, which nearly always means several keys. Another collection, above all a tuple,
+    may well be a compound key."""
+    if isinstance(key, list) and _is_collection(key):
+        raise TypeError(
+            f"a list is not a key, because its items would stay unlocked. {_SEVERAL_KEYS}; if one key is meant, "
+            "pass str(key)"
+        )
     if _is_collection(key):
         warn_caller(
             f"this {type(key).__name__} is locked as one key, its text, and its items stay unlocked. "
             f"{_SEVERAL_KEYS}; if one key is meant, pass str(key)"
         )
+
+
+def address_problem(name: Name) -> Optional[str]:
+    """The message for a name with the default `repr` of an object, as `f"order:{order}"` may have."""
+    text = as_bytes(name)
+    address = re.search(rb" at 0x[0-9a-fA-F]{6}", text) if b" at 0x" in text else None
+    if address is None or b"<" not in text[: address.start()] or b">" not in text[address.end() :]:
+        return None
+    return (
+        f"the key {quoted(name)} contains a memory address, so other processes lock another key: use one "
+        "that is the same in every process, such as the object's id in the database"
+    )
 
 
 def key_list(keys: Iterable[KeyLike], user: str, single: str) -> list[KeyLike]:

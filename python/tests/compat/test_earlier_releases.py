@@ -119,8 +119,7 @@ def test_functions_in_the_place_of_set_get_and_delete_are_the_store(conn, key, m
     assert store == {}
 
 
-@pytest.mark.parametrize("key", [uuid.uuid4(), 7.5, Decimal("7.50"), PurePosixPath("/a/b"), ("user", 7), ["a"]])
-@pytest.mark.filterwarnings("ignore:this list is locked as one key")
+@pytest.mark.parametrize("key", [uuid.uuid4(), 7.5, Decimal("7.50"), PurePosixPath("/a/b"), ("user", 7)])
 async def test_object_is_locked_by_its_str(mutex, server, conn, key):
     with mutex.acquire_lock(key):
         assert (mutex.key, conn.get(str(key))) == (key, mutex.value.encode())

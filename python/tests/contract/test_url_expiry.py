@@ -60,12 +60,11 @@ def test_shortest_value_of_a_quorum_counts():
 
 
 @pytest.mark.parametrize("make", [RedisMutex, with_redismutex])
-def test_block_time_is_checked_against_each_url(server, make):
-    # The first call of each pair leaves its settings in the cache of validated ones.
-    for block_time, accepted, refused in (10, "&expiry=15", ""), (5, "", "&expiry=2"):
-        make(server.url + accepted, block_time=block_time)
-        with pytest.raises(MutexConfigError, match="greater than block_time"):
-            make(server.url + refused, block_time=block_time)
+def test_block_time_is_checked_only_against_an_expiry_in_code(server, make):
+    url = f"{server.url}&expiry=2"
+    make(url, block_time=5)
+    with pytest.raises(MutexConfigError, match="greater than block_time"):
+        make(url, block_time=5, expiry=2)
 
 
 @pytest.mark.parametrize("value", ["", "0", "1ms", "-1", "nan", "soon", "15x", "9999d"])

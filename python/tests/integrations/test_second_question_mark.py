@@ -1,19 +1,19 @@
-"""A URL with `?` in place of `&` still works, and logs once that it drops a setting."""
+"""A URL with `?` in place of `&` would drop a setting, so it is refused."""
 
 import pytest
 
 from support.processes import run_script
 
 PROGRAM = """
-import logging, sys
 import redis
-from redismutex import RedisMutex
+from redismutex import MutexConfigError, RedisMutex
 
-logging.basicConfig(stream=sys.stdout)
 url, key = {url!r}, {key!r}
 {setup}
-work()
-work()
+try:
+    work()
+except MutexConfigError as error:
+    print(error)
 """
 MUTEX = "work = lambda: RedisMutex({}).acquire(key).release()"
 CELERY = """
@@ -37,6 +37,8 @@ work = with_cache_lock(key)(lambda: None)
 SETUPS = {
     "url": MUTEX.format("url"),
     "client": MUTEX.format("redis.from_url(url)"),
+    "client transport": MUTEX.format("redis.from_url(url), transport='client'"),
+    "quorum": MUTEX.format("[redis.from_url(url)] * 3"),
     "Celery": CELERY,
     "LOCK_SERVER": DJANGO.format("locmem.LocMemCache", "LOCK_SERVER"),
     "LOCATION": DJANGO.format("redis.RedisCache", "LOCATION"),
@@ -44,11 +46,11 @@ SETUPS = {
 
 
 @pytest.mark.parametrize("way", SETUPS)
-def test_second_question_mark_is_logged_once_without_values(server, key, way):
+def test_second_question_mark_is_refused_without_values(server, key, way):
     url = f"{server.url}&client_name=private?acknowledged_by=1"
     done = run_script(PROGRAM.format(url=url, key=key, setup=SETUPS[way]))
     assert done.returncode == 0, done.stderr
     (line,) = done.stdout.splitlines()
-    assert line.startswith("WARNING:redismutex:the server URL has a second ?")
+    assert "has a second ?" in line
     assert "write &" in line
-    assert "private" not in line
+    assert "private" not in line + done.stderr

@@ -75,7 +75,7 @@ def test_what_was_not_set_contradicts_nothing(conn: redis.StrictRedis, key: str)
     for settings in ({"expiry": 3}, {"block_time": 0.2}, {"block_time": None, "expiry": 1}):
         with RedisMutex(conn, **settings).acquire_lock(key, **PATIENT):  # type: ignore[arg-type]
             pass
-    for settings in ({"expiry": 3, "block_time": 5}, {"delay": 6}, {"block_time": 8}):
+    for settings in ({"expiry": 3, "block_time": 5}, {"delay": 6}):
         with pytest.raises(ValueError, match="should be"):
             RedisMutex(conn, **settings)  # type: ignore[arg-type]
 

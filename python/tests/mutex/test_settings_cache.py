@@ -7,7 +7,7 @@ import pytest
 from redismutex import MutexConfigError, RedisMutex
 
 PARAMETERS = dict(list(inspect.signature(RedisMutex).parameters.items())[1:])
-SWITCHES = [name for name, it in PARAMETERS.items() if isinstance(it.default, bool)]
+SWITCHES = [name for name, it in PARAMETERS.items() if isinstance(it.default, bool) or name == "renew"]
 # Two valid values of one type. A parameter that is not listed gets two numbers.
 VALUES = {
     **dict.fromkeys(SWITCHES, (False, True)),

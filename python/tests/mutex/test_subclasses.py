@@ -19,8 +19,8 @@ def test_assignment_before_the_constructor_is_overwritten(server, base):
     assert (Early().expiry, Early().prefix) == (60, "")
 
 
-@pytest.mark.parametrize("own", [30, property(lambda _: 30), property(lambda _: 30, lambda *_: None)])
-def test_only_the_passed_expiry_counts(conn, key, own):
+@pytest.mark.parametrize("own", [property(lambda _: 30), property(lambda _: 30, lambda *_: None)])
+def test_only_the_passed_expiry_counts_beside_a_property(conn, key, own):
     kind = type("Own", (RedisMutex,), {"expiry": own})
     with kind(conn, expiry=600).acquire(key):
         assert conn.ttl(key) > 30
@@ -28,14 +28,40 @@ def test_only_the_passed_expiry_counts(conn, key, own):
         assert conn.ttl(key) <= 7
 
 
-def test_other_shadowed_settings_are_only_logged(conn, key, caplog):
+class Shop(RedisMutex):
+    prefix, expiry, label = "shop:", 600, None
+
+
+def test_class_attribute_is_the_default_of_its_setting(conn, key, caplog):
+    mutex = Shop(conn)
+    assert (mutex.prefix, Shop.prefix, mutex.expiry, mutex.label) == ("shop:", "shop:", 600, "")
+    with mutex.acquire(key):
+        assert conn.ttl(f"shop:{key}") > 30
+    assert "shadows" not in caplog.text
+
+
+async def test_class_attribute_of_a_mixin_applies_in_asyncio(server, conn, key):
+    kind = type("Own", (type("Mixin", (), {"prefix": "shop:"}), aio.RedisMutex), {})
+    async with kind(server.url).acquire(key):
+        assert conn.exists(f"shop:{key}")
+
+
+def test_argument_and_assignment_override_a_class_attribute(server, conn, key):
+    passed, assigned = Shop(server.url, prefix="own:"), Shop(server.url)
+    assigned.prefix = "own:"
+    for mutex in passed, assigned, pickle.loads(pickle.dumps(assigned)):
+        with mutex.acquire(key):
+            assert mutex.prefix == "own:" and conn.exists(f"own:{key}")
+
+
+def test_attribute_that_cannot_be_the_setting_is_only_logged(conn, key, caplog):
     class Own(RedisMutex):
-        prefix, limit = "own:", 2
+        prefix, delay, limit = property(lambda _: "own:"), "none", 2
 
     for _ in range(2):
-        with Own(conn, prefix="passed:", expiry=600).acquire(key) as guard:
+        with Own(conn, expiry=600).acquire(key) as guard:
             assert conn.get(key) == guard.value.encode()
-    assert caplog.text.count("Own.prefix") == caplog.text.count("Own.limit") == 1
+    assert [caplog.text.count(f"Own.{name}") for name in ("prefix", "delay", "limit")] == [1, 1, 1]
 
 
 class WithState(RedisMutex):

@@ -11,6 +11,7 @@ from . import reasons
 from .address_remap import RemapCallback, remap_of
 from .login import LoginEncoding
 from .patches import qualified_name
+from .pools import pool_class
 from .startup_nodes import StartupNodes
 
 FAMILIES = ("redis", "redis.asyncio", "valkey", "valkey.asyncio")
@@ -75,7 +76,7 @@ def from_cluster(client: Any) -> Union[Endpoint, str]:
 def from_sentinels(pool: Any, neutral: set[str]) -> Optional[Union[Endpoint, str]]:
     """The pool's Sentinels, the reason why they are unsupported, or `None` for a pool without
     Sentinels. `neutral`: the settings to ignore."""
-    if qualified_name(type(pool)) not in _SENTINEL_POOLS:
+    if qualified_name(pool_class(pool)) not in _SENTINEL_POOLS:
         return None
     manager = pool.sentinel_manager
     redis_py.SENTINEL.is_usable(type(manager))
