@@ -8,8 +8,10 @@ import contextvars
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
+from unittest import mock
 
 import pytest
+import redis
 from sqlalchemy import JSON, Column, ForeignKey, Integer, create_engine, event, literal, select, text, update
 from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.mutable import MutableDict
@@ -40,7 +42,7 @@ from support.sqlalchemy_sessions import (  # noqa: F401 (fixtures)
     session,
     sync_session,
 )
-from support.waiting import LONG_LEASE, PATIENT, done, eventually_async
+from support.waiting import LONG_LEASE, PATIENT, done, eventually, eventually_async
 
 
 @pytest.fixture
@@ -214,6 +216,33 @@ def test_next_call_of_a_pool_does_not_get_the_key(session, mutex, key):
     with ThreadPoolExecutor(1) as pool:
         pool.submit(endpoint).result()
         assert pool.submit(mutex.try_acquire, key).result() is None
+
+
+@blocking_only
+def test_mocked_client_releases_at_once(session, key):
+    client = mock.MagicMock(spec=redis.Redis)
+    for lock in RedisMutex(client).acquire(key), Lock(client, key, LONG_LEASE):
+        client.delete.reset_mock()
+        with lock:
+            session.execute(INCREMENT)
+        assert client.delete.called
+
+
+@blocking_only
+@pytest.mark.usefixtures("patient")
+@pytest.mark.parametrize("setup", ["quorum", "no scripts"])
+def test_lock_waits_and_may_be_taken_again_on_other_servers(session, own_server, setup, key):
+    servers = [own_server() for _ in range(3 if setup == "quorum" else 1)]
+    clients = [server.client() for server in servers]
+    if setup == "no scripts":
+        clients[0].execute_command("ACL", "SETUSER", "default", "-@scripting")
+    mutex = RedisMutex([server.url for server in servers], **PATIENT)
+    for _ in range(2):
+        with mutex.acquire(key, blocking=False):
+            session.execute(INCREMENT)
+        assert sum(client.exists(key) for client in clients) > len(clients) / 2
+    session.commit()
+    eventually(lambda: not any(client.exists(key) for client in clients))
 
 
 @blocking_only

@@ -98,7 +98,9 @@ class Holding:
         """Precedes the release of a guard that has a watch."""
         inner = self._guard_inner
         grant = inner.grant
-        if not isinstance(grant, CountedGrant):
+        if inner.watch is None or inner.watch.has_seen_nothing():
+            inner.watch = None
+        elif not isinstance(grant, CountedGrant):
             inner.defer_release(grant)
         elif grant.end_if_last():
             inner.defer_release(cast(BaseGrant, grant.shared))

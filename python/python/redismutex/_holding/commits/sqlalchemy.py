@@ -58,6 +58,7 @@ class _Use:
 class SessionLog:
     """The sessions that are used under the locks of one thread or task."""
 
+    # Each lock makes one, so it has no constructor.
     uses: Optional[weakref.WeakKeyDictionary[Session, _Use]] = None
     #: Set if further locks of this flow share the log.
     flow: Optional[ControlFlow] = None
