@@ -258,12 +258,13 @@ def test_one_acquisition_protects_one_block(mutex: RedisMutex, conn: redis.Stric
             pytest.fail("it was entered after the release")
 
 
-def test_an_acquisition_that_nobody_keeps_ends_with_its_thread(
+def test_an_acquisition_that_nobody_keeps_expires_after_its_thread(
     mutex: RedisMutex, conn: redis.StrictRedis, key: str
 ) -> None:
     def acquire() -> None:
-        mutex.acquire_lock(key)
+        mutex.acquire_lock(key, expiry=2)
 
+    mutex.renew = True
     thread = threading.Thread(target=acquire)
     thread.start()
     thread.join()

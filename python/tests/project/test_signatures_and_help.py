@@ -23,7 +23,7 @@ from support.servers import Server
 from support.waiting import PATIENT
 
 SETTINGS = {
-    "blocking": True, "block_time": 5, "delay": 0.5, "expiry": 7, "renew": False, "max_hold": None,
+    "blocking": True, "block_time": 5, "delay": 0.5, "expiry": 7, "renew": None, "max_hold": None,
     "transport": "auto", "prefix": "", "label": "", "on_lost": "raise",
     "longest_lease": None, "after_restart": None, "acknowledged_by": None, "after_failover": None,
     "reentrant": False, "wait_for_release": True,
