@@ -292,7 +292,7 @@ impl GuardianLoop {
             }
             // The supervisor reports the end of the lease too, in case this process was stopped.
             Request::Lost if self.lease_end.left().is_zero() => {
-                self.handle_loss(LossCause::NotRenewed)
+                self.handle_loss(LossCause::NotRenewed);
             }
             Request::Lost => self.handle_loss(LossCause::TakenAway),
             Request::Argument(_)
