@@ -113,8 +113,10 @@ impl Case<'_> {
     }
 
     fn holding(&self, options: &[&str], last: &str) -> Running {
-        let holder = start(self.job(options, last));
-        assert!(becomes_true(|| self.dir.path().join("up").exists()));
+        let mut holder = start(self.job(options, last));
+        let has_begun = || self.dir.path().join("up").exists();
+        assert!(becomes_true(|| has_begun() || holder.0.try_wait().unwrap().is_some()));
+        assert!(has_begun(), "{:?} {:?}: {:?}", self.subcommand, self.ending, holder.end());
         let all = self.topology.servers.len();
         assert!(
             self.ending == Ending::MaxHold

@@ -97,7 +97,7 @@ fn a_server_that_stands_still_ends_every_command() {
         &["doctor"],
         &["run", "k", "true"],
         &["run", "--nonblock", "k", "true"],
-        &["once", "--every", "1h", "k", "true"],
+        &["once", "--every", "2s", "k", "true"],
         &["hold", "--pid", &std::process::id().to_string(), "--nonblock", "k"],
         &["release", "k", "--value", "token"],
     ];
