@@ -13,13 +13,15 @@ from support.accounts import balance, create_account, engine_url
 from support.documents import example
 from support.locks import queued
 from support.recipe_site import ASYNC_CHECKPOINT, UVICORN, outcome, replaced, serve
-from support.waiting import PATIENT, eventually
+from support.waiting import LONG_LEASE, PATIENT, eventually
 
 pytestmark = pytest.mark.usefixtures("no_dropped_guard")
 
 INCREMENTS = int(os.environ.get("REDISMUTEX_TEST_INCREMENTS", "0"))
 PATH, KEY = "/accounts/1/deposit", "account:1"
 PLAIN_LOCKS = {"redis-py": "client.lock", "async with": "mutex.acquire"}
+# The test holds a commit back for longer than half a second.
+PATIENT_COMMITS = f"from redismutex._holding.commits import watch\nwatch._LONGEST_SECONDS = {LONG_LEASE}\n"
 
 
 def recipe(database, form="transaction_lock"):
@@ -38,16 +40,17 @@ def stopping_after(statement, text):
     return replaced(text, statement, f"{statement}; {ASYNC_CHECKPOINT}")
 
 
-@pytest.mark.parametrize(("form", "expected"), [("async with", 1), ("transaction_lock", 2)])
-def test_request_between_the_endpoint_and_its_commit(form, expected, database, quiet_server, tmp_path):
-    with serve(stopping_after("yield session", recipe(database, form)), quiet_server, tmp_path) as site:
+@pytest.mark.parametrize("form", ["async with", "transaction_lock"])
+def test_request_between_the_endpoint_and_its_commit(form, database, quiet_server, tmp_path):
+    text = PATIENT_COMMITS + stopping_after("yield session", recipe(database, form))
+    with serve(text, quiet_server, tmp_path) as site:
         clients = [site.begin(PATH), site.send(PATH)]
         # The first has not committed, and the second has either read the row or waits for the lock.
         eventually(lambda: site.conn.exists("arrived") or queued(site.conn, KEY))
         site.resume()
         site.resume()
         assert [outcome(client) for client in clients] == [200, 200]
-    assert balance(database) == expected
+    assert balance(database) == 2
 
 
 def test_loss_exception_and_disconnect(database, quiet_server, tmp_path):
