@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from ..._settings import Options
 
-# The server counts a lease from when the request arrives, so a key may outlast `until` by this much.
+# The server counts a lease from the request's arrival, so a key may outlast `until` by this much.
 _LATENCY_SECONDS = 0.25
 
 #: Turns an awaitable into its result, as SQLAlchemy can in the listeners of an `AsyncSession`.

@@ -136,7 +136,7 @@ class _Transaction(Transaction):
     def _after_end(self, session: Session, transaction: SessionTransaction) -> None:
         if transaction.parent is None:
             self._stop_listening()
-            # A COMMIT without an answer may still succeed, so after a failed commit the keys expire.
+            # A COMMIT without an answer may still succeed, so the keys are then left to expire.
             if not self._is_committing:
                 self.end(is_committed=False, wait=_wait_of(session))
 
