@@ -27,7 +27,7 @@ def checkpoint():
         raise ValueError("the work failed")
     return order
 """
-#: The call that has a recipe's settings. A mutex whose URL comes from the environment keeps its own.
+#: The call with the settings of a recipe, unless its URL comes from the environment.
 LOCK_ARGUMENTS = re.compile(r'(^mutex = \S*RedisMutex\(".*?|cache_lock\(.*?)(?:, block_time=5)?\)', re.MULTILINE)
 ASYNC_CHECKPOINT = "await asyncio.to_thread(checkpoint)"
 UVICORN = f"uvicorn recipe:app --fd {{fd}} --timeout-keep-alive {PATIENCE}"
