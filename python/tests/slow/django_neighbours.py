@@ -124,12 +124,11 @@ def test_async_and_sync_views_of_a_tenant_exclude_each_other(start: Callable[...
     assert site.lost("unlocked", tenants=("a", "b")) > 0
 
 
-def test_advice_for_a_second_database_loses_nothing(start: Callable[..., Site]) -> None:
+def test_second_database_loses_nothing_whether_or_not_the_lock_names_it(start: Callable[..., Site]) -> None:
     site = start("databases")
     assert site.lost("locked?database=shop") == 0
+    assert site.lost("locked") == 0
     assert "was released" not in site.log.read_text()
-    assert site.lost("locked") > 0
-    assert 'atomic="shop"' in site.log.read_text()
 
 
 @pytest.mark.parametrize("package", ["cachalot", "cacheops"])
