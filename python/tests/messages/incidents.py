@@ -218,9 +218,11 @@ def down_at_release(scene: Scene) -> None:
     """Redis goes down just before the release. All the work has run under its lock, which will expire."""
     server = scene.server()
     explicit = scene.python().begin('guard = mutex.acquire("stock:42"); work(); guard.release()').working()
-    holders = [explicit, *hold_both(scene)]
+    block, command = hold_both(scene)
     server.kill()
-    for holder in holders:
+    for holder in (explicit, block):
+        holder.logs("could not renew")
+    for holder in (explicit, block, command):
         holder.finish()
 
 
@@ -382,7 +384,7 @@ def renew_in_url(scene: Scene) -> None:
 
 @incident
 def dropped_guard(scene: Scene) -> None:
-    """The code does not keep what holds its lock, which is released at once. The work runs without it."""
+    """The code does not keep what holds its lock, which is left to expire. The work has one lease."""
     scene.server()
     scene.python().begin('if mutex.try_acquire("invoice:7"): work()').working().finish()
     scene.python().begin('RedisMutex(URL).acquire_lock("stock:42"); work()').working().finish()
