@@ -221,7 +221,7 @@ def down_at_release(scene: Scene) -> None:
     block, command = hold_both(scene)
     server.kill()
     for holder in (explicit, block):
-        holder.logs("could not renew")
+        holder.skips("could not renew")
     for holder in (explicit, block, command):
         holder.finish()
 

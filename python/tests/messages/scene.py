@@ -123,6 +123,11 @@ class Client:
         self._lines_read += self._unread().index(line) + 1
         self.transcript.append(line)
 
+    def skips(self, pattern: str) -> None:
+        """Like `logs`, but also leaves out that line, whose cause differs from run to run."""
+        self.logs(pattern)
+        self.transcript.pop()
+
     def _unread(self) -> list[str]:
         return self.output().split("\n")[self._lines_read : -1]
 
