@@ -38,9 +38,7 @@ class KeyRequest(Generic[G, R]):
         self._mutex = mutex
         self.share = share
         self.waits: bool = waits
-        self.settings: NativeSettings = settings
-        if not waits:
-            self.settings["block_time"] = 0.0
+        self.settings: NativeSettings = settings if waits else {**settings, "block_time": 0.0}
         #: The name in Redis of each key as it was passed.
         self.names: dict[Any, bytes] = {}
         # The `Guard.key` of each name.
