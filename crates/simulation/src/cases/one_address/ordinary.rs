@@ -12,6 +12,7 @@ use crate::time::{Nanos, SECOND, ms};
 use crate::world::World;
 use crate::world::splits::Split;
 use std::ops::Range;
+use std::time::Duration;
 
 /// For how long the clients go on. Silent replicas are dropped meanwhile.
 const LENGTH: Nanos = 75 * SECOND;
@@ -62,6 +63,13 @@ const EVENTS: &[Event] = &[
     Event { stop: 1..6, ..event("both are silent for 5 s", 2, &[(0, |it| mute(it, &[1, 2], 5))]) },
 ];
 
+/// The name of each crash, and for how long the lock has been held by then.
+const CRASHES: [(&str, Duration); 3] = [
+    ("a crash while a replica is missing", ms(14_000)),
+    ("such a crash before the first renewal", ms(1_000)),
+    ("such a crash after the first renewal", ms(3_000)),
+];
+
 /// Plays each event, and returns its name and its outcome.
 pub fn play_ordinary_events(
     mutant: Option<&'static Mutant>,
@@ -69,8 +77,10 @@ pub fn play_ordinary_events(
     let events = EVENTS.iter().map(move |event| {
         (event.name, play(plan(event.replicas, mutant), |workers| goes_on(workers, event)))
     });
-    let crash = move || ("a crash while a replica is missing", play(plan(2, mutant), crashes));
-    events.chain(std::iter::once_with(crash))
+    let crashes = CRASHES.iter().map(move |&(name, after)| {
+        (name, play(plan(2, mutant), |workers| crashes(workers, after)))
+    });
+    events.chain(crashes)
 }
 
 fn lose_dns(world: &mut World) {
@@ -126,11 +136,11 @@ async fn goes_on(workers: [Worker; 3], event: &Event) {
 
 /// The primary dies and tells nobody, so that a question may find its successor before a request
 /// has found it dead.
-async fn crashes(workers: [Worker; 3]) {
+async fn crashes(workers: [Worker; 3], after: Duration) {
     let [holder, other, _] = &workers;
     let held = holder.acquires_for(LEASE, "holder", LEASE).await;
     holder.with(|world| world.servers[2].follows = None);
-    pause(&holder.env, LEASE * 2).await;
+    pause(&holder.env, after).await;
     holder.with(|world| {
         world.wires_of(holder.env.process).into_iter().for_each(|wire| world.lose_all(wire));
         world.server_mut().down_until = Nanos::MAX;
