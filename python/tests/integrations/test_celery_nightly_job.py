@@ -17,7 +17,7 @@ BEATS = 2
 # Celery's own retries of a message end within a second.
 OUTAGE_SECONDS = 3
 # The night comes when the test writes the file `night`, and the task records its runs and its ends.
-ADDITIONS = '''
+ADDITIONS = """
 import pathlib, celery.schedules, celery.signals
 
 def record(event):
@@ -41,7 +41,7 @@ def connect(sender, **_):
 app.conf.beat_schedule["export"]["schedule"] = Night(3600)
 app.conf.beat_max_loop_interval = 0.1
 celery.signals.task_success.connect(lambda sender, **_: record(sender.name), weak=False)
-'''
+"""
 
 
 def nightly_job(port):
