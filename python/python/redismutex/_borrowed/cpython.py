@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import queue
 import sys
+from importlib import import_module
 from types import FrameType, SimpleNamespace
 from typing import Any, Callable
 
@@ -45,6 +46,17 @@ CHILD_HOOKS = Borrowed(
 #: The function of `asyncio.events` that returns the running loop or `None`. Each lock calls it, and
 #: the public `get_running_loop` raises without a loop, which is slow.
 GET_RUNNING_LOOP = "_get_running_loop"
+
+
+def is_main_interpreter() -> bool:
+    """True also if Python does not tell."""
+    try:
+        if sys.version_info >= (3, 12):
+            return bool(import_module("_thread")._is_main_interpreter())
+        interpreters = import_module("_xxsubinterpreters")
+        return bool(interpreters.get_current() == interpreters.get_main())
+    except (ImportError, AttributeError):
+        return True
 
 
 def running_loop() -> object:
