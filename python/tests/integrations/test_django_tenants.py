@@ -93,6 +93,10 @@ for flight in (stored, single_flight(cache_client("shards"), lambda *_: KEY, ttl
     assert [left_running("a", partial(flight, value), {has_middleware}) for value in (1, 2)] == [1, 2]
     left_running("a", flight.invalidate, {has_middleware})
 
+# It keeps its values in a context variable.
+from asgiref.local import Local
+store = Local()
+
 def follow_remedy(tenant, value):
     async def job():
         enter(tenant)

@@ -60,8 +60,8 @@ class Doubt(Enum):
     OUT_OF_REACH = (
         "this task has outlived its request, or the sync code that started it still has asgiref's thread, so the "
         "cache's keys may lack the tenant, and a single flight shares nothing: await the task in the view, or "
-        "start it with contextvars.Context().run(asyncio.create_task, job()) and set the tenant in job(). "
-        "If this is a view, run uvicorn with uvloop or --reset-contextvars"
+        "start it with contextvars.Context().run(asyncio.create_task, job()) and let job() set the tenant in a "
+        "context variable. If this is a view, run uvicorn with uvloop or --reset-contextvars"
     )
     TWO_TENANTS = (
         "async code sees two tenants, or one that cache.aget lacks, so a single flight shares nothing, and a lock "
