@@ -3,9 +3,8 @@
 import celery
 import pytest
 
-from redismutex import aio, with_redismutex
+from redismutex import decorators, with_redismutex
 from redismutex.celery import MutexTask, _TaskDelivery
-from redismutex.guard import Guard
 from support.waiting import PATIENT, done, eventually, eventually_async
 
 
@@ -17,15 +16,17 @@ async def async_job():
     pass
 
 
-@pytest.mark.parametrize(("function", "guard_class"), [(job, Guard), (async_job, aio.Guard)])
-async def test_interrupted_decorator_releases(server, conn, key, monkeypatch, function, guard_class):
+@pytest.mark.parametrize("function", [job, async_job])
+async def test_interrupted_decorator_releases(server, conn, key, monkeypatch, function):
     kept = []
 
-    def interrupt(guard):
-        kept.append(guard)
-        raise TimeoutError
+    class Interrupting(type):
+        def __instancecheck__(cls, guard):
+            kept.append(guard)
+            raise TimeoutError
 
-    monkeypatch.setattr(guard_class, "__bool__", interrupt, raising=False)
+    # The decorator's last step before its block asks whether the guard is a `Done`.
+    monkeypatch.setattr(decorators, "Done", Interrupting("Done", (), {}))
     with pytest.raises(TimeoutError):
         await done(with_redismutex(server.url, key, **PATIENT)(function)())
     assert kept[0]._guard_inner.is_done

@@ -31,6 +31,7 @@ from redismutex import Lock, RedisMutex, aio, with_redismutex
 from redismutex._holding import commits
 from redismutex.sqlalchemy import transaction_lock
 from support.accounts import Account, balance, engine_url
+from support.host import ROOT
 from support.sqlalchemy_sessions import (  # noqa: F401 (fixtures)
     INCREMENT,
     account,
@@ -231,7 +232,9 @@ def test_mocked_client_releases_at_once(session, key):
 @blocking_only
 @pytest.mark.usefixtures("patient")
 @pytest.mark.parametrize("setup", ["quorum", "no scripts"])
-def test_lock_waits_and_may_be_taken_again_on_other_servers(session, own_server, setup, key):
+def test_lock_waits_and_may_be_taken_again_on_other_servers(session, own_server, setup, key, monkeypatch):
+    # Without scripts, a release needs its DELIFEQ.
+    monkeypatch.setenv("REDISMUTEX_SERVER", str(ROOT / "target/servers/valkey-9.1/bin/valkey-server"))
     servers = [own_server() for _ in range(3 if setup == "quorum" else 1)]
     clients = [server.client() for server in servers]
     if setup == "no scripts":
