@@ -245,7 +245,10 @@ def test_lock_waits_and_may_be_taken_again_on_other_servers(session, own_server,
             session.execute(INCREMENT)
         assert sum(client.exists(key) for client in clients) > len(clients) / 2
     session.commit()
-    eventually(lambda: not any(client.exists(key) for client in clients))
+    # A majority decides an adoption. The slowest voter may miss it, and then its key expires.
+    eventually(lambda: sum(client.exists(key) for client in clients) < len(clients) / 2)
+    with RedisMutex([server.url for server in servers], **PATIENT).acquire(key, blocking=False):
+        pass
 
 
 @blocking_only
