@@ -6,7 +6,7 @@
 #
 # A prefix such as leader-outbox marks the key of a leader, whose hold and whose standbys' waits
 # have no end. Give each leader a prefix of its own: leader/a and leader/b would count as one.
-# apscheduler and redbeat are the prefixes of those schedulers' default keys.
+# apscheduler and redbeat are the prefixes of those schedulers' usual keys.
 groups:
   - name: redismutex
     rules:

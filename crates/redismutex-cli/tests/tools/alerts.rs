@@ -116,7 +116,7 @@ fn cases_of_leaders() -> Vec<Case> {
     ]
 }
 
-/// The leaders' keys in the manual, the help and the API's examples, and the default keys of the
+/// The leaders' keys in the manual, the help and the API's examples, and the usual keys of the
 /// schedulers.
 fn documented_leader_keys() -> BTreeSet<String> {
     // Each file, and what stands right before a key in it.
@@ -132,7 +132,7 @@ fn documented_leader_keys() -> BTreeSet<String> {
         ("crates/redismutex-tower/examples/service.rs", ".lead(\""),
         ("python/examples/fastapi_leader.py", "PERIOD_SECONDS = \""),
         ("python/examples/gunicorn_leader.py", "PERIOD_SECONDS = \""),
-        ("python/python/redismutex/apscheduler.py", "key: str = \""),
+        ("python/python/redismutex/apscheduler.py", "key=\""),
         ("python/python/redismutex/mutex.py", ".lead(\""),
     ];
     let mut keys = BTreeSet::new();
