@@ -168,7 +168,9 @@ def holds(acquire):
             left.append(conn.pttl(name))
     return call
 
-calls = {way: holds(acquire) for way, acquire in ways(url + "&longest_lease=5").items() if way != "once"}
+# A renewed lease does not age.
+unrenewed = ways(url + "&longest_lease=5", renew=False)
+calls = {way: holds(acquire) for way, acquire in unrenewed.items() if way != "once"}
 waiters = grant_unnoticed(calls)
 block_hub_until(lambda: all(conn.pttl(key + way) < 2500 for way in calls))
 join(waiters)
