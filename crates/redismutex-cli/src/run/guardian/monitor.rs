@@ -148,7 +148,7 @@ fn variable(pair: &OsString) -> (OsString, Option<OsString>) {
 enum LossCause {
     /// `lease_end` has come.
     NotRenewed,
-    /// The lease lasts for a while, but nobody renews it any more.
+    /// The lease still runs, but the supervisor that renewed the lock has died.
     SupervisorDied,
     /// Another client may hold the lock already, so no deadline can prevent an overlap.
     TakenAway,

@@ -31,9 +31,9 @@ impl BootInstant {
 /// The last moment at which the command may run under a lease that is not renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Deadline {
-    /// How long it follows the instant of [`Request::Start`] or [`Request::Lease`].
+    /// How long the deadline follows the instant of [`Request::Start`] or [`Request::Lease`].
     pub(crate) grace: Duration,
-    /// What the command gets then: SIGKILL, or a signal that has it kill its own work.
+    /// The signal at the deadline: SIGKILL, or one at which the command kills its own work.
     pub(crate) signal: i32,
 }
 

@@ -41,7 +41,7 @@ pub(crate) const ANSWER_AWAITED_FOR: Duration = Duration::from_secs(1);
 const ASKED_FOR: Duration = Duration::from_secs(300);
 const NO_ANSWER: &str = "it got no answer in time";
 
-/// What becomes of a reply, as in the table above.
+/// Whether a reply counts, as in the table above.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Counts,
@@ -89,7 +89,7 @@ struct Cut {
     until: Instant,
 }
 
-/// What a client knows of one server process.
+/// A client's readings of one server process, and its questions about that server.
 #[derive(Default)]
 pub(crate) struct PrimaryState {
     /// The newest reading, and when it was sent. `None` if the server shows no replication id.
@@ -181,7 +181,7 @@ impl PrimaryState {
         is_whole && sent < read + SHORTEST_READING + (MAX_LIVE_LAG - reading.replicas.lag)
     }
 
-    /// What becomes of the reply to a request that was sent at `sent`.
+    /// The standing of the reply to a request that was sent at `sent`.
     pub(crate) fn standing(&self, sent: Instant) -> Standing {
         if self.last.is_none() {
             return Standing::Counts;

@@ -19,7 +19,7 @@ const LENGTH: Nanos = 75 * SECOND;
 /// Longer than a scene.
 const FOR_GOOD: Nanos = 100 * SECOND;
 
-/// What happens, and after how many seconds.
+/// The seconds since the event began, and the change to the world at that time.
 type Step = (u64, fn(&mut World));
 
 struct Event {
