@@ -28,8 +28,12 @@ const NOBODY: &str = "redismutex: nobody";
 
 impl Dialect {
     /// The script that takes a lock during a failover pause, if not the usual one of this dialect.
-    pub(crate) fn script_in_pause(self) -> Option<Script> {
-        (self == Self::LockOnly).then_some(Script::SkipPause)
+    pub(crate) fn script_in_pause(self, request: &Request) -> Option<Script> {
+        match self {
+            Self::LockOnly if request.is_for_share() => Some(Script::SkipPauseShare),
+            Self::LockOnly if !request.is_adoption() => Some(Script::SkipPause),
+            _ => None,
+        }
     }
 
     /// The dialect to try after this one was refused.

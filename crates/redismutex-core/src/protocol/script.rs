@@ -68,8 +68,8 @@ scripts! {
         /// As `AcquireFlight`, but does nothing if the result is above the bytes reserved for it.
         AcquireSmallFlight: flight::ACQUIRE_SMALL,
     }
-    // These grant nothing, except `SkipPause`, `LockOnly` and `ShareOnly`. The last two cannot read
-    // the failover pause, so the engine checks their grants instead.
+    // These grant nothing, except the two that skip the pause, `LockOnly` and `ShareOnly`. The last
+    // two cannot read the failover pause, so the engine checks their grants instead.
     without_gate {
         /// Lengthens a lease.
         Renew: mutex::RENEW,
@@ -81,6 +81,8 @@ scripts! {
         ShareOnly: share::SHARE_ONLY,
         /// Takes a free lock in spite of the failover pause.
         SkipPause: mutex::SKIP_PAUSE,
+        /// Takes or adopts a share in spite of the failover pause.
+        SkipPauseShare: share::SKIP_PAUSE,
         /// Begins the run that is due, unless that run has already begun.
         OnceBegin: once::BEGIN,
         /// Records the result of a run.

@@ -3,7 +3,9 @@
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::{AfterFailover, Error};
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, RENEWED_LEASE, Sentinels, Server, eventually, next_renewal};
+use redismutex_testkit::{
+    Cluster, LONG_LEASE, RENEWED_LEASE, Sentinels, Server, eventually, next_renewal,
+};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -49,6 +51,67 @@ fn skips_only_its_own_pause(builder: Builder, [key, other]: [&str; 2], forget: i
         assert!(waited.is_err(), "{waited:?}");
     });
     assert!(is_paused(key) && is_paused(other));
+}
+
+/// `forget` makes the server of `key` begin a pause that outlasts the test.
+fn grants_every_share(builder: Builder, key: &str, forget: impl FnOnce()) {
+    let careful = builder.clone().connect().unwrap().with_limit(3);
+    let writer = builder.after_failover(AfterFailover::GrantAtOnce).expiry(LONG_LEASE);
+    let writer = writer.connect().unwrap();
+    let semaphore = writer.clone().with_limit(3);
+    let reader = writer.clone().shared();
+    for mutex in [&careful, &writer] {
+        mutex.acquire(key).unwrap().release().unwrap();
+    }
+    forget();
+    let is_paused =
+        || careful.try_acquire(key).is_err_and(|error| error.to_string().contains("paused for"));
+    eventually(is_paused);
+    let is_busy = |mutex: &RedisMutex| mutex.try_acquire(key).unwrap().is_none();
+
+    let exclusive = writer.acquire(key).unwrap();
+    assert!(is_busy(&semaphore) && is_busy(&reader));
+    exclusive.release().unwrap();
+
+    let take = |mutex: &RedisMutex| mutex.try_acquire(key).unwrap().expect("the share fits");
+    let [first, second, third] = [(); 3].map(|()| take(&semaphore));
+    assert!(first.fence() < second.fence() && second.fence() < third.fence());
+    assert!(is_busy(&semaphore) && is_busy(&writer));
+    let adopted = semaphore.adopt(key, third.value()).unwrap();
+    assert!(is_busy(&semaphore));
+    let waited = thread::scope(|scope| {
+        let waiter = scope.spawn(|| semaphore.acquire(key));
+        first.release().unwrap();
+        waiter.join().unwrap().unwrap()
+    });
+    for guard in [second, adopted, waited] {
+        guard.release().unwrap();
+    }
+
+    let readers = [(); 4].map(|()| take(&reader));
+    assert!(is_busy(&writer));
+    for guard in readers {
+        guard.release().unwrap();
+    }
+    assert!(!is_busy(&writer) && is_paused());
+}
+
+#[test]
+fn shares_on_a_restarted_server() {
+    let server = Server::start();
+    grants_every_share(crate::builder(server.url()), "key", || server.restart_empty());
+}
+
+#[test]
+fn shares_in_a_cluster() {
+    let cluster = Cluster::builder().replicas(1).start();
+    let old = &cluster.servers()[0];
+    let key = cluster.key_at(old);
+    grants_every_share(crate::builder(cluster.url()), &key, || {
+        cluster.wait_until_linked(&cluster.shard(old), &key);
+        old.kill9();
+        cluster.failover(old, Failover::Takeover);
+    });
 }
 
 #[test]

@@ -21,6 +21,7 @@ pub(crate) static RELEASE: LuaFile = LuaFile::new(include_str!("release.lua"));
 pub(crate) static RENEW: LuaFile = LuaFile::new(include_str!("renew.lua"));
 pub(crate) static RESTORE: LuaFile = LuaFile::new(include_str!("restore.lua"));
 pub(crate) static SHARE_ONLY: LuaFile = LuaFile::new(include_str!("share_only.lua"));
+pub(crate) static SKIP_PAUSE: LuaFile = LuaFile::new(include_str!("skip_pause.lua"));
 
 /// The beginning of a share's owner token, and of the lock key's value for several shares.
 const TOKEN_PREFIX: &str = "~share:";
