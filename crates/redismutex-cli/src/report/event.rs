@@ -207,8 +207,8 @@ impl Event<'_> {
             Self::NotReleased { message } => {
                 let outcome = if is_hold { "" } else { "the command has ended, and " };
                 Some(format!(
-                    "{NOT_RELEASED_PREFIX}: {outcome}{locks} will expire without a release: \
-                     {message}"
+                    "{NOT_RELEASED_PREFIX}: {outcome}{locks} will expire unless a release still \
+                     arrives: {message}"
                 ))
             }
             Self::StillRecording => Some(format!(

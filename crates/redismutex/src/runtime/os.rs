@@ -145,6 +145,10 @@ impl Env for OsEnv {
         ConnectAttempt::new(connector, self.0.target.clone(), opening, read_by, attach)
     }
 
+    fn fetches_logins(&self) -> bool {
+        self.0.target.access().credentials.as_ref().is_some_and(|fetcher| fetcher.is_costly())
+    }
+
     fn step(dial: &ConnectAttempt) -> String {
         dial.step()
     }
@@ -237,15 +241,13 @@ impl Env for OsEnv {
     }
 
     fn replica_at(&self, address: &str) -> Self {
-        let access = match &self.0.target {
-            DialTarget::Node(..) => return self.at(address),
-            DialTarget::Server(primary) => &primary.access,
-            DialTarget::Sentinel(sentinels) => &sentinels.access,
-        };
+        if matches!(self.0.target, DialTarget::Node(..)) {
+            return self.at(address);
+        }
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
         let endpoint =
             Endpoint::Tcp(HostPort { host: host.into(), port: port.parse().unwrap_or(0) });
-        let access = AccessConfig { accepts_replica: true, ..access.clone() };
+        let access = AccessConfig { accepts_replica: true, ..self.0.target.access().clone() };
         self.with_target(DialTarget::Server(Arc::new(ServerAddress { endpoint, access })))
     }
 

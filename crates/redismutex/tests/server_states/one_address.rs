@@ -9,6 +9,8 @@ use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{
     Admin, LONG_LEASE, PATIENCE, RENEWED_LEASE, Server, eventually, random_key,
 };
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -208,6 +210,33 @@ fn only_silent_replica_stops_locks_while_new_connections_fail(kind: Kind) {
     assert_stopped(take_free_lock(&mutex), "no new connection confirms");
     bench.proxy.heal();
     mutex.acquire("key").unwrap().release().unwrap();
+}
+
+#[test]
+fn question_fetches_no_login_until_the_last_one_is_refused() {
+    let (bench, [replica]) = with_replicas(Kind::Blocking);
+    let fetches = Arc::new(AtomicUsize::new(0));
+    let counted = fetches.clone();
+    let ask = move || {
+        let number = counted.fetch_add(1, Ordering::SeqCst);
+        Ok((Some("app".into()), Some(format!("token-{number}"))))
+    };
+    bench.admin.acl_setuser("app", &["on", ">token-0", "~*", "&*", "+@all"]);
+    let builder = crate::builder(bench.server.url()).expiry(LONG_LEASE).credentials(ask);
+    let mutex = builder.connect().unwrap();
+    let fetches_after_question = || {
+        let connections = || bench.admin.info("stats", "total_connections_received");
+        sleep(CONFIRMATION);
+        let before = connections();
+        mutex.acquire("key").unwrap().release().unwrap();
+        assert_ne!(connections(), before, "no question was asked");
+        fetches.load(Ordering::SeqCst)
+    };
+    let _silence = replica.pause();
+    await_silence(&bench.admin, 1);
+    assert_eq!(fetches_after_question(), 1);
+    bench.admin.acl_setuser("app", &["resetpass", ">token-1"]);
+    assert_eq!(fetches_after_question(), 2);
 }
 
 /// Moves the address while the former primary runs on, and its connections stay open. Returns the

@@ -2,7 +2,7 @@
 
 pub(crate) mod attempt;
 
-use super::config::{Endpoint, HostPort, Login, ServerAddress};
+use super::config::{AccessConfig, Endpoint, HostPort, Login, ServerAddress};
 use super::connection::Connection;
 use super::connector::handshake::{self, Handshake, HandshakeLevel};
 use super::connector::identity::ExpectedServer;
@@ -36,6 +36,15 @@ pub(crate) enum DialTarget {
     Server(Arc<ServerAddress>),
     Node(Arc<ServerAddress>, Arc<ClusterMembers>),
     Sentinel(Arc<SentinelClient>),
+}
+
+impl DialTarget {
+    pub(crate) fn access(&self) -> &AccessConfig {
+        match self {
+            Self::Server(address) | Self::Node(address, _) => &address.access,
+            Self::Sentinel(sentinels) => &sentinels.access,
+        }
+    }
 }
 
 impl fmt::Display for DialTarget {
@@ -78,20 +87,13 @@ async fn open(connector: &Connector, target: &DialTarget, options: &ConnectOptio
     let mut peer = Destination { address: &address, login: address.access.login.clone(), identity };
     let opened = match &address.access.credentials {
         Some(fetcher) => {
-            let mut refused = None;
+            let mut logins = fetcher.logins(connector, options);
             loop {
-                let fetched = fetcher.login(connector, &address, refused.as_ref()).await?;
-                peer.login = fetched.login.clone();
+                peer.login = logins.next(&address).await?;
                 let opened = open_named(connector, &peer, options).await;
-                if !opened.as_ref().is_err_and(Fault::is_refused_login) {
+                if !opened.as_ref().is_err_and(Fault::is_refused_login) || !logins.on_refused() {
                     break opened;
                 }
-                fetcher.on_refused(&fetched);
-                // A shared login may only be stale, so its refusal is reported after another fetch.
-                if refused.is_some() || !fetched.is_shared() {
-                    break opened;
-                }
-                refused = Some(fetched);
             }
         }
         None => open_named(connector, &peer, options).await,

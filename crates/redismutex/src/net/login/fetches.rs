@@ -1,69 +1,88 @@
 //! Decides when a connection reuses a login, waits for a fetch, or starts one. It does no I/O.
+//!
+//! Nobody can tell a hung fetch from a slow one. A second fetch is the only cure for a hang, but it
+//! harms a slow source: the calls may share a CPU, or replace each other's tokens. So the time that
+//! the last answer has taken decides, and each fetch without an answer delays the next one further.
 
 use crate::net::config::Login;
 use redismutex_core::Instant;
-use redismutex_core::engine::Lane;
 use std::time::Duration;
 
 /// For how long new connections reuse the outcome of a fetch.
 const REUSED_FOR: Duration = Duration::from_secs(1);
-/// For how long a connection relies on another's fetch before it starts its own. That is short,
-/// because one hung call must not cost a lease.
-const JOINED_FOR: Duration = Duration::from_millis(800);
-/// The same if the connection and the fetch are both for callers, who can wait for a slow source.
-const JOINED_AMONG_CALLERS_FOR: Duration = Duration::from_secs(5);
+/// The shortest time for which a fetch is relied on. One hung call must not cost a lease.
+const MIN_RELIANCE: Duration = Duration::from_millis(800);
+/// The longest interval between fetches, so that a source is found within 30 s of healing.
+const MAX_INTERVAL: Duration = Duration::from_secs(25);
 /// For how long a source counts as overdue after its time limit, unless a fetch ends.
 const OVERDUE_FOR: Duration = Duration::from_secs(3);
-/// The interval between fetches is at least the length of the source's hang, divided by this. So
-/// threads grow slowly, and a source that heals is found even if its hung calls never return.
-const HANG_DIVISOR: u32 = 10;
-const MAX_INTERVAL_IN_HANG: Duration = Duration::from_secs(30);
-const MAX_THREADS: usize = 64;
+/// With so many fetches unanswered, even a connection that shares none waits for the interval.
+const MAX_BURST: u64 = 64;
+/// How many logins one attempt to connect may try.
+const MAX_LOGINS: u8 = 3;
 
 /// Fetches are numbered from 1, in the order of their start.
 pub(super) type FetchNumber = u64;
 
-/// The running fetches of one mutex, and the newest outcomes.
+/// What a connection is for, which decides what it may reuse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It reuses a recent answer, or a recent error that was the second in a row.
+    Calls,
+    /// It reuses no error, because a holder must reach a restarted server within 3 s.
+    Leases,
+    /// It reads a server's state, perhaps every few seconds, so it reuses an answer of any age.
+    Visit,
+    /// It reuses nothing, because its source is cheap, as a file is.
+    Unshared,
+}
+
+/// The fetches of one mutex. Only the newest outcomes matter, so a hung call is never waited for
+/// again once a later one has ended.
 #[derive(Default)]
 pub(super) struct Fetches {
     last_number: FetchNumber,
-    /// In the order of their start.
-    running: Vec<Running>,
-    answer: Option<Outcome<Login>>,
-    error: Option<Outcome<String>>,
+    last_begun: Instant,
+    answer: Option<Answer>,
+    error: Option<SourceError>,
     timed_out_at: Option<Instant>,
 }
 
-struct Running {
+struct Answer {
     number: FetchNumber,
-    lane: Lane,
-    begun: Instant,
-}
-
-struct Outcome<T> {
-    number: FetchNumber,
-    value: T,
+    login: Login,
     at: Instant,
-    is_reusable: bool,
+    took: Duration,
+    is_refused: bool,
 }
 
-/// The wait of one connection for its login.
+struct SourceError {
+    number: FetchNumber,
+    why: String,
+    at: Instant,
+    is_repeated: bool,
+}
+
+/// The wait of one attempt to connect for its logins.
 pub(super) struct Wait {
-    lane: Lane,
+    purpose: Purpose,
     since: Instant,
     limit: Duration,
-    /// `limit` counts from the start of the first fetch that was joined.
-    deadline: Instant,
-    first_unshared: FetchNumber,
-    oldest_accepted: FetchNumber,
-    /// The first fetch that was joined or started. Its error, or a newer one, ends the wait.
-    joined: Option<FetchNumber>,
-    /// When to look for another fetch. `None` means at the next step.
-    leaves_at: Option<Instant>,
+    /// Whether another wait had just timed out when this one began.
+    pub(super) is_overdue: bool,
+    /// The first fetch that has begun after the attempt.
+    first_own: FetchNumber,
+    /// The oldest fetch whose answer ends the wait.
+    oldest_answer: FetchNumber,
+    /// The oldest fetch whose error ends the wait.
+    oldest_error: FetchNumber,
+    /// The fetch whose login was handed out last.
+    tried: FetchNumber,
+    logins: u8,
 }
 
 pub(super) enum Step {
-    Done(Result<(FetchNumber, Login), Failure>),
+    Done(Result<Login, Failure>),
     /// The caller must run this fetch, and report its end.
     Start(FetchNumber),
     /// The end of any fetch ends this wait too.
@@ -72,132 +91,61 @@ pub(super) enum Step {
 
 pub(super) enum Failure {
     OfSource(String),
-    TimedOut,
-}
-
-impl Running {
-    fn joined_until(&self, lane: Lane) -> Instant {
-        let is_among_callers = lane == Lane::Callers && self.lane == Lane::Callers;
-        self.begun + if is_among_callers { JOINED_AMONG_CALLERS_FOR } else { JOINED_FOR }
-    }
-}
-
-impl<T> Outcome<T> {
-    fn is_reused_by(&self, wait: &Wait) -> bool {
-        self.is_reusable && self.number >= wait.oldest_accepted && wait.since < self.at + REUSED_FOR
-    }
-}
-
-fn number_of<T>(outcome: Option<&Outcome<T>>) -> FetchNumber {
-    outcome.map_or(0, |it| it.number)
-}
-
-impl Wait {
-    pub(super) fn first_unshared(&self) -> FetchNumber {
-        self.first_unshared
-    }
-
-    pub(super) fn accept_only_from(&mut self, number: FetchNumber) {
-        self.oldest_accepted = self.oldest_accepted.max(number);
-    }
-
-    fn join(&mut self, fetch: &Running) {
-        self.joined.get_or_insert(fetch.number);
-        self.deadline = self.deadline.min(fetch.begun + self.limit);
-        self.leaves_at = Some(fetch.joined_until(self.lane));
-    }
-
-    fn has_joined_up_to(&self, number: FetchNumber) -> bool {
-        self.joined.is_some_and(|joined| joined <= number)
-    }
+    TimedOut(Duration),
 }
 
 impl Fetches {
-    pub(super) fn wait(&self, lane: Lane, is_shared: bool, limit: Duration, now: Instant) -> Wait {
+    /// Begins a wait of at least `limit`.
+    pub(super) fn wait(&self, purpose: Purpose, limit: Duration, now: Instant) -> Wait {
+        let next = self.last_number + 1;
+        let oldest_answer = match (purpose, &self.answer) {
+            (Purpose::Unshared, _) => next,
+            (_, Some(answer)) if answer.is_reusable(purpose, now) => answer.number,
+            _ => self.last_answer() + 1,
+        };
+        let is_joining = purpose != Purpose::Unshared && now < self.next_due(limit);
+        let reuses_error = purpose == Purpose::Calls && self.has_recent_errors(now);
+        let oldest_error = if is_joining || reuses_error { self.last_number } else { next };
         Wait {
-            lane,
+            purpose,
             since: now,
             limit,
-            deadline: now + limit,
-            first_unshared: self.last_number + 1,
-            // An unshared wait accepts nothing before it has started its fetch.
-            oldest_accepted: if is_shared { 0 } else { FetchNumber::MAX },
-            joined: None,
-            leaves_at: None,
+            is_overdue: self.timed_out_at.is_some_and(|at| now < at + OVERDUE_FOR),
+            first_own: next,
+            oldest_answer,
+            oldest_error,
+            tried: 0,
+            logins: 0,
         }
-    }
-
-    pub(super) fn is_overdue(&self, now: Instant) -> bool {
-        self.timed_out_at.is_some_and(|at| now < at + OVERDUE_FOR)
     }
 
     pub(super) fn step(&mut self, wait: &mut Wait, now: Instant) -> Step {
-        if let Some(outcome) = self.outcome_for(wait) {
-            return Step::Done(outcome);
-        }
-        if now >= wait.deadline {
-            self.timed_out_at = Some(now);
-            return Step::Done(Err(Failure::TimedOut));
-        }
-        wait.leaves_at.take_if(|at| *at <= now);
-        if wait.leaves_at.is_none() {
-            if let Some(fetch) = self.joinable(wait, now) {
-                wait.join(fetch);
-            } else if let Some(due) = self.next_due().filter(|due| now < *due) {
-                wait.leaves_at = Some(due);
-            } else if self.running.len() < MAX_THREADS {
-                return Step::Start(self.start(wait, now));
-            }
-        }
-        Step::WaitUntil(wait.leaves_at.map_or(wait.deadline, |at| at.min(wait.deadline)))
-    }
-
-    fn outcome_for(&self, wait: &Wait) -> Option<Result<(FetchNumber, Login), Failure>> {
         if let Some(answer) = &self.answer
-            && (wait.has_joined_up_to(answer.number) || answer.is_reused_by(wait))
+            && answer.number >= wait.oldest_answer
         {
-            return Some(Ok((answer.number, answer.value.clone())));
+            wait.tried = answer.number;
+            wait.logins += 1;
+            return Step::Done(Ok(answer.login.clone()));
         }
-        let error = self.error.as_ref()?;
-        // The late error of an older fetch says nothing about a newer one.
-        let is_newest = error.number == self.last_number;
-        // A holder must reach a restarted server within 3 s, so it asks at each try.
-        let is_reused = is_newest && wait.lane == Lane::Callers && error.is_reused_by(wait);
-        (wait.has_joined_up_to(error.number) || is_reused)
-            .then(|| Err(Failure::OfSource(error.value.clone())))
-    }
-
-    /// The running fetches that are newer than every outcome. Older ones are left from a hang that
-    /// is over.
-    fn unanswered(&self) -> &[Running] {
-        let last_ended = number_of(self.answer.as_ref()).max(number_of(self.error.as_ref()));
-        &self.running[self.running.partition_point(|it| it.number <= last_ended)..]
-    }
-
-    fn joinable(&self, wait: &Wait, now: Instant) -> Option<&Running> {
-        let is_joinable =
-            |it: &&Running| it.number >= wait.oldest_accepted && now < it.joined_until(wait.lane);
-        self.unanswered().iter().rfind(is_joinable)
-    }
-
-    /// The earliest start of another fetch, while the source has not answered.
-    fn next_due(&self) -> Option<Instant> {
-        let (oldest, newest) = (self.unanswered().first()?, self.unanswered().last()?);
-        let hang = oldest.begun.until(newest.begun);
-        Some(newest.begun + (hang / HANG_DIVISOR).min(MAX_INTERVAL_IN_HANG))
-    }
-
-    fn start(&mut self, wait: &mut Wait, now: Instant) -> FetchNumber {
+        if let Some(error) = &self.error
+            && error.number >= wait.oldest_error
+        {
+            return Step::Done(Err(Failure::OfSource(error.why.clone())));
+        }
+        let limit = wait.limit.max(self.reliance(wait.limit));
+        let deadline = wait.since + limit;
+        if now >= deadline {
+            self.timed_out_at = Some(now);
+            return Step::Done(Err(Failure::TimedOut(limit)));
+        }
+        let due = self.next_due(wait.limit);
+        let needs_own = self.last_number < wait.oldest_answer && self.unanswered() < MAX_BURST;
+        if now < due && !needs_own {
+            return Step::WaitUntil(due.min(deadline));
+        }
         self.last_number += 1;
-        let number = self.last_number;
-        let fetch = Running { number, lane: wait.lane, begun: now };
-        wait.join(&fetch);
-        // Only a new attempt starts another fetch. Those of one attempt would pile up at a slow
-        // source, where each token may replace the one that is on its way.
-        wait.leaves_at = Some(wait.deadline);
-        wait.oldest_accepted = wait.oldest_accepted.min(number);
-        self.running.push(fetch);
-        number
+        self.last_begun = now;
+        Step::Start(self.last_number)
     }
 
     /// Keeps `outcome`, however late it is, unless a newer fetch has had one of its kind.
@@ -205,34 +153,85 @@ impl Fetches {
         &mut self,
         number: FetchNumber,
         outcome: Result<Login, String>,
+        begun: Instant,
         at: Instant,
     ) {
-        self.running.retain(|it| it.number != number);
-        let last_answer = number_of(self.answer.as_ref());
-        let last_error = number_of(self.error.as_ref());
         match outcome {
-            Ok(value) if number > last_answer => {
-                self.answer = Some(Outcome { number, value, at, is_reusable: true });
+            Ok(login) if number > self.last_answer() => {
+                let took = begun.until(at);
+                self.answer = Some(Answer { number, login, at, took, is_refused: false });
                 self.timed_out_at = None;
             }
-            Err(value) if number > last_error => {
-                // A call that does not wait connects twice, and so survives a single error.
-                let is_reusable = last_error > last_answer;
-                self.error = Some(Outcome { number, value, at, is_reusable });
+            Err(why) if number > self.last_error() => {
+                let is_repeated = self.last_error() > self.last_answer();
+                self.error = Some(SourceError { number, why, at, is_repeated });
                 self.timed_out_at = None;
             }
             Ok(_) | Err(_) => {}
         }
     }
 
-    pub(super) fn on_refused(&mut self, number: FetchNumber) {
+    /// Records that the server has refused the last login of `wait`. Returns whether the wait goes
+    /// on for a newer one, because that login may only have been stale.
+    pub(super) fn on_refused(&mut self, wait: &mut Wait, now: Instant) -> bool {
         if let Some(answer) = &mut self.answer
-            && answer.number == number
+            && answer.number == wait.tried
         {
-            answer.is_reusable = false;
+            answer.is_refused = true;
         }
+        let is_older_than_attempt = wait.tried < wait.first_own;
+        let may_be_replaced = wait.tried < self.last_number && wait.purpose != Purpose::Unshared;
+        wait.since = now;
+        wait.oldest_answer = wait.tried + 1;
+        wait.oldest_error = self.last_ended() + 1;
+        (is_older_than_attempt || may_be_replaced) && wait.logins < MAX_LOGINS
+    }
+
+    /// How many fetches have begun after the newest one that has ended.
+    pub(super) fn unanswered(&self) -> u64 {
+        self.last_number - self.last_ended()
+    }
+
+    /// For how long a running fetch is relied on. A source that has never answered gets `limit`.
+    fn reliance(&self, limit: Duration) -> Duration {
+        let of_answer = |answer: &Answer| (answer.took * 2).clamp(MIN_RELIANCE, MAX_INTERVAL);
+        self.answer.as_ref().map_or(limit, of_answer)
+    }
+
+    /// The earliest start of another fetch.
+    fn next_due(&self, limit: Duration) -> Instant {
+        let unanswered = u32::try_from(self.unanswered()).unwrap_or(u32::MAX);
+        self.last_begun + self.reliance(limit).saturating_mul(unanswered).min(MAX_INTERVAL)
+    }
+
+    /// Whether the newest fetch has just failed, and was not the first to do so. A call that does
+    /// not wait connects twice, and so survives a single error.
+    fn has_recent_errors(&self, now: Instant) -> bool {
+        self.error.as_ref().is_some_and(|error| {
+            error.is_repeated && error.number == self.last_number && now < error.at + REUSED_FOR
+        })
+    }
+
+    fn last_answer(&self) -> FetchNumber {
+        self.answer.as_ref().map_or(0, |answer| answer.number)
+    }
+
+    fn last_error(&self) -> FetchNumber {
+        self.error.as_ref().map_or(0, |error| error.number)
+    }
+
+    fn last_ended(&self) -> FetchNumber {
+        self.last_answer().max(self.last_error())
     }
 }
 
+impl Answer {
+    fn is_reusable(&self, purpose: Purpose, now: Instant) -> bool {
+        !self.is_refused && (purpose == Purpose::Visit || now < self.at + REUSED_FOR)
+    }
+}
+
+#[cfg(test)]
+mod sources;
 #[cfg(test)]
 mod tests;

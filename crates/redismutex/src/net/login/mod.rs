@@ -6,14 +6,14 @@ mod source;
 pub use self::source::LoginSource;
 pub(crate) use self::source::{REMEDY_FOR_TOKEN, with_login_hint};
 
-use self::fetches::{Failure, FetchNumber, Fetches, Step, Wait};
+use self::fetches::{Failure, FetchNumber, Fetches, Purpose, Step, Wait};
 use super::config::{Credentials, Login, ServerAddress};
 use super::connector::{Connector, helper_thread, unreachable, without_panic};
 use crate::sys::clock;
 use crate::sys::limits::{names_limit, with_remedy};
 use crate::sys::sleep::Sleep;
 use redismutex_core::Instant;
-use redismutex_core::engine::DialStage;
+use redismutex_core::engine::{ConnectOptions, DialStage, Lane};
 use redismutex_core::protocol::Fault;
 use redismutex_core::sync::{Mutex, lock, may_wake, replace_waker};
 use redismutex_core::text::{rounded, with_hint};
@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 const IF_SLOW: &str = "if their source is only slow, raise reply_timeout";
+const IF_HUNG: &str = "give their source a timeout, or raise reply_timeout if it is only slow";
 
 /// The callback of one built mutex, and its calls. A forked child builds a mutex of its own, and so
 /// never waits for a thread of its parent.
@@ -36,24 +37,9 @@ pub(crate) struct LoginFetcher {
 #[derive(Default)]
 struct State {
     fetches: Fetches,
-    /// By the id of each [`Waiter`].
+    /// By the id of each [`Logins`].
     wakers: BTreeMap<u64, Option<Waker>>,
     next_waiter: u64,
-}
-
-/// A login, and the fetch that has returned it.
-pub(crate) struct FetchedLogin {
-    pub(crate) login: Login,
-    number: FetchNumber,
-    /// The first fetch that began after this login was asked for.
-    first_unshared: FetchNumber,
-}
-
-impl FetchedLogin {
-    /// Whether the login may be older than a call of the callback for this connection would be.
-    pub(crate) fn is_shared(&self) -> bool {
-        self.number < self.first_unshared
-    }
 }
 
 impl LoginFetcher {
@@ -61,32 +47,84 @@ impl LoginFetcher {
         Arc::new(Self { ask, source, state: Mutex::default() })
     }
 
-    /// The login for a connection to `address`. If it is to replace a `refused` one, it comes from
-    /// a fetch that began after that was asked for.
-    pub(crate) async fn login(
-        self: &Arc<Self>,
-        connector: &Connector,
-        address: &ServerAddress,
-        refused: Option<&FetchedLogin>,
-    ) -> Result<FetchedLogin, Fault> {
-        let now = clock::now();
-        let (mut wait, waiter) = self.begin_wait(connector, now);
-        if let Some(refused) = refused {
-            wait.accept_only_from(refused.first_unshared);
+    /// Whether a fetch may be slow or fail, so that an open connection is worth more than a new one.
+    pub(crate) fn is_costly(&self) -> bool {
+        self.source.is_shared()
+    }
+
+    /// The logins for one attempt to connect.
+    pub(crate) fn logins<'a>(
+        self: &'a Arc<Self>,
+        connector: &'a Connector,
+        options: &ConnectOptions,
+    ) -> Logins<'a> {
+        let purpose = match options.lane {
+            _ if !self.is_costly() => Purpose::Unshared,
+            _ if options.is_visit => Purpose::Visit,
+            Lane::Callers => Purpose::Calls,
+            Lane::Background => Purpose::Leases,
+        };
+        let limit = connector.limits().system_step();
+        let mut state = lock(&self.state);
+        state.next_waiter += 1;
+        let wait = state.fetches.wait(purpose, limit, clock::now());
+        Logins { fetcher: self, connector, id: state.next_waiter, wait }
+    }
+
+    fn start(self: &Arc<Self>, number: FetchNumber, begun: Instant) {
+        let this = self.clone();
+        let fetch = move || {
+            let outcome = without_panic(|| (this.ask)());
+            this.finish(number, outcome.map(|(user, password)| Login { user, password }), begun);
+        };
+        if let Err(error) = helper_thread().spawn(fetch) {
+            let why = format!("no thread for them: {}", with_remedy(&error));
+            self.finish(number, Err(why), begun);
         }
-        // Optional work has waited for an overdue source once, and does not wait for it again.
-        let is_overdue = lock(&self.state).fetches.is_overdue(now);
-        let stage = if is_overdue { DialStage::Opening } else { DialStage::FetchingLogin };
-        connector.set_stage(stage, &with_hint("the credentials took too long", IF_SLOW));
-        let outcome = poll_fn(|cx| waiter.poll(&mut wait, connector, cx)).await;
-        if !matches!(outcome, Err(Failure::TimedOut)) {
+    }
+
+    fn finish(&self, number: FetchNumber, outcome: Result<Login, String>, begun: Instant) {
+        may_wake();
+        let now = clock::now();
+        let mut state = lock(&self.state);
+        state.fetches.on_ended(number, outcome, begun, now);
+        let wakers = std::mem::take(&mut state.wakers);
+        drop(state);
+        wakers.into_values().flatten().for_each(Waker::wake);
+    }
+
+    /// Adds the likely cause and its remedy to the fact that a wait `took` too long.
+    fn explain_delay(&self, took: &str) -> (String, &'static str) {
+        match lock(&self.state).fetches.unanswered() {
+            0 | 1 => (format!("the credentials took {took}"), IF_SLOW),
+            hung => {
+                (format!("the credentials took {took}: {hung} calls of their source hang"), IF_HUNG)
+            }
+        }
+    }
+}
+
+/// The logins that one attempt to connect may try. It removes its waker on drop, because a hung
+/// source would never do that.
+pub(crate) struct Logins<'a> {
+    fetcher: &'a Arc<LoginFetcher>,
+    connector: &'a Connector,
+    id: u64,
+    wait: Wait,
+}
+
+impl Logins<'_> {
+    /// Waits for the next login at `address`.
+    pub(crate) async fn next(&mut self, address: &ServerAddress) -> Result<Login, Fault> {
+        let Self { fetcher, connector, .. } = *self;
+        let outcome = poll_fn(|cx| self.poll(cx)).await;
+        if !matches!(outcome, Err(Failure::TimedOut(_))) {
             connector.answered(clock::now());
         }
         match outcome {
-            Ok((number, login)) => {
+            Ok(login) => {
                 connector.set_step("");
-                let first_unshared = wait.first_unshared();
-                Ok(FetchedLogin { login: login.or_user_of(address), number, first_unshared })
+                Ok(login.or_user_of(address))
             }
             Err(Failure::OfSource(why)) => {
                 let fault =
@@ -94,82 +132,50 @@ impl LoginFetcher {
                 Err(if names_limit(&why) { fault.of_host_limit() } else { fault })
             }
             // Optional work may run, but the server was not asked, so it does not count as down.
-            Err(Failure::TimedOut) => {
-                let limit = connector.limits().system_step();
-                let why = format!("the credentials took longer than {}", rounded(limit));
-                Err(unreachable(address, why).with_hint(IF_SLOW).without_outage())
+            Err(Failure::TimedOut(limit)) => {
+                let (why, hint) = fetcher.explain_delay(&format!("longer than {}", rounded(limit)));
+                Err(unreachable(address, why).with_hint(hint).without_outage())
             }
         }
     }
 
-    /// Keeps further connections from reusing a login that a server has refused.
-    pub(crate) fn on_refused(&self, refused: &FetchedLogin) {
-        lock(&self.state).fetches.on_refused(refused.number);
+    /// Records that the server has refused the last login. Returns whether another is worth a try.
+    pub(crate) fn on_refused(&mut self) -> bool {
+        lock(&self.fetcher.state).fetches.on_refused(&mut self.wait, clock::now())
     }
 
-    fn begin_wait(self: &Arc<Self>, connector: &Connector, now: Instant) -> (Wait, Waiter<'_>) {
-        let limit = connector.limits().system_step();
-        let mut state = lock(&self.state);
-        state.next_waiter += 1;
-        let wait = state.fetches.wait(connector.lane, self.source.is_shared(), limit, now);
-        (wait, Waiter { fetcher: self, id: state.next_waiter })
-    }
-
-    fn start(self: &Arc<Self>, number: FetchNumber) {
-        let this = self.clone();
-        let fetch = move || {
-            let outcome = without_panic(|| (this.ask)());
-            this.finish(number, outcome.map(|(user, password)| Login { user, password }));
-        };
-        if let Err(error) = helper_thread().spawn(fetch) {
-            self.finish(number, Err(format!("no thread for them: {}", with_remedy(&error))));
-        }
-    }
-
-    fn finish(&self, number: FetchNumber, outcome: Result<Login, String>) {
-        may_wake();
-        let now = clock::now();
-        let mut state = lock(&self.state);
-        state.fetches.on_ended(number, outcome, now);
-        let wakers = std::mem::take(&mut state.wakers);
-        drop(state);
-        wakers.into_values().flatten().for_each(Waker::wake);
-    }
-}
-
-/// Removes its waker on drop, because a hung source would never do that.
-struct Waiter<'a> {
-    fetcher: &'a Arc<LoginFetcher>,
-    id: u64,
-}
-
-impl Waiter<'_> {
-    fn poll(
-        &self,
-        wait: &mut Wait,
-        connector: &Connector,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<(FetchNumber, Login), Failure>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Login, Failure>> {
         loop {
             let now = clock::now();
             let mut state = lock(&self.fetcher.state);
-            let step = state.fetches.step(wait, now);
+            let step = state.fetches.step(&mut self.wait, now);
             let former = replace_waker(state.wakers.entry(self.id).or_default(), cx.waker());
             drop(state);
             drop(former);
             match step {
                 Step::Done(outcome) => return Poll::Ready(outcome),
-                Step::Start(number) => self.fetcher.start(number),
-                // The reactor polls this task, and keeps the deadline after the `Sleep` is dropped.
+                Step::Start(number) => self.fetcher.start(number, now),
                 Step::WaitUntil(when) => {
-                    ready!(pin!(Sleep::new(when, connector.timer.clone())).poll(cx));
+                    self.show_progress();
+                    // The reactor polls this task, and keeps the deadline after the `Sleep` is
+                    // dropped.
+                    ready!(pin!(Sleep::new(when, self.connector.timer.clone())).poll(cx));
                 }
             }
         }
     }
+
+    /// Tells the callers what the attempt waits for, in case they time out first.
+    fn show_progress(&self) {
+        // Optional work has waited for an overdue source once, and does not wait for it again.
+        let stage =
+            if self.wait.is_overdue { DialStage::Opening } else { DialStage::FetchingLogin };
+        let (why, hint) = self.fetcher.explain_delay("too long");
+        self.connector.set_stage(stage, &with_hint(&why, hint));
+    }
 }
 
-impl Drop for Waiter<'_> {
+impl Drop for Logins<'_> {
     fn drop(&mut self) {
         let waker = lock(&self.fetcher.state).wakers.remove(&self.id);
         drop(waker);
