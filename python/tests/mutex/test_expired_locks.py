@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import gc
+import itertools
+import sys
 import time
 
 import pytest
@@ -133,3 +135,48 @@ def test_expired_reentrant_locks_are_bounded_and_the_outer_block_reports_its_los
 
     with pytest.raises(LockLost):
         nested()
+
+
+def lines_run(work):
+    """A measure of cost that does not depend on the machine's load."""
+    count = 0
+
+    def trace(*_):
+        nonlocal count
+        count += 1
+        return trace
+
+    former = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        work()
+    finally:
+        sys.settrace(former)
+    return count
+
+
+@pytest.mark.parametrize("kind", ["keys", "shares of one key", "reentrant", "contexts"])
+def test_cost_of_a_call_does_not_grow_with_the_valid_locks(conn, key, kind):
+    mutex = redismutex.RedisMutex(
+        conn, reentrant=kind == "reentrant", shared=kind == "shares of one key", **PATIENT
+    )
+    numbers = itertools.count()
+    rival = redismutex.RedisMutex(conn, **PATIENT).acquire(f"{key}:busy")
+
+    def leave_one():
+        mutex.acquire_lock(key if kind == "shares of one key" else f"{key}:{next(numbers)}")
+
+    def work():
+        for _ in range(20):
+            contextvars.Context().run(leave_one) if kind == "contexts" else leave_one()
+            mutex.acquire_lock(f"{key}:last")
+            mutex.release_lock()
+            with pytest.raises(redismutex.MutexLockError):
+                mutex.acquire_lock(f"{key}:busy", blocking=False)
+
+    work()
+    beside_few = lines_run(work)
+    for _ in range(400):
+        leave_one()
+    assert lines_run(work) < 1.5 * beside_few
+    rival.release()

@@ -26,11 +26,11 @@ class DroppedLocks:
     def add(self, flow: object, position: int, kept: list[int]) -> None:
         """Counts the lock at `position`. `kept` are the positions of the other locks of `flow`, in
         ascending order. The counts between two of those become one."""
-        floors = [BOTTOM, *kept]
         merged: Counter[int] = Counter()
         reference = weakref.ref(flow)
         for place, count in [*self._counts.get(reference, {}).items(), (position, 1)]:
-            merged[floors[bisect_right(floors, place) - 1]] += count
+            beneath = bisect_right(kept, place)
+            merged[kept[beneath - 1] if beneath else BOTTOM] += count
         self._counts = {other: counts for other, counts in self._counts.items() if other() is not None}
         self._counts[reference] = merged
 
