@@ -137,3 +137,29 @@ async def test_finalizer_of_a_provider_may_use_a_lock(sentinel, server, key):
             if seen:
                 break
     assert seen == [True]
+
+
+@pytest.mark.parametrize("place", ["client", "URL", "keyword", "blocking keyword"])
+async def test_few_connections_stay_if_each_call_has_a_new_timeout(
+    quiet_server: Server, key: str, place: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(event_loop, "_IDLE_SECONDS", 0.01)
+    admin = quiet_server.client()
+    before = len(admin.client_list())
+    blocking = quiet_server.client()
+    closed = []
+    for seconds in range(60, 110):
+        if place == "client":
+            async with redis.asyncio.Redis(
+                host="127.0.0.1", port=quiet_server.port, socket_timeout=seconds
+            ) as client:
+                await lock_once(client, key)
+            closed.append(client)
+        elif place == "URL":
+            await lock_once(quiet_server.url_with(socket_timeout=seconds), key)
+        elif place == "keyword":
+            await lock_once(quiet_server.url, key, reply_timeout=seconds)
+        else:
+            RedisMutex(blocking, reply_timeout=seconds, **PATIENT).acquire(key).release()
+    gc.collect()
+    await eventually_async(lambda: len(admin.client_list()) <= before + 16)
