@@ -15,7 +15,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from slow.tokens.clients import CLIENTS, STALE_CLIENT
+from slow.tokens.clients import AZURE_CLUSTER, CLIENTS, PRIVATE_AUTHORITY, STALE_CLIENT
 from slow.tokens.clouds import CLOUDS
 from slow.tokens.scene import Row, play
 from slow.tokens.service import EXPIRIES
@@ -35,6 +35,9 @@ def rows():
         yield Row(expiry, "cluster", client)
     for recipe, client in itertools.product(CLOUDS, ["blocking", "asyncio", "gevent"]):
         yield Row(CLOUDS[recipe].expiry, "one server", client, recipe)
+    for client in ["blocking", "asyncio", "--password-command"]:
+        yield Row(CLOUDS["Azure"].expiry, AZURE_CLUSTER, client)
+    yield Row(CLOUDS[PRIVATE_AUTHORITY].expiry, "one server", "--password-command", PRIVATE_AUTHORITY)
 
 
 def enter_namespace():

@@ -41,14 +41,17 @@ def play(row, sdks):
     tokens = CLOUDS[row.recipe].tokens if row.recipe else plain_tokens
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        service = stack.enter_context(Service(folder, EXPIRIES[row.expiry], row.topology == "cluster", tokens))
+        hosts = "DNS:localhost" if row.topology == clients.AZURE_CLUSTER else "DNS:localhost,IP:127.0.0.1"
+        is_cluster = row.topology != "one server"
+        service = stack.enter_context(Service(folder, EXPIRIES[row.expiry], is_cluster, tokens, hosts))
         # Nothing is inherited that could lead an SDK to a real account.
         environment = {
             "PATH": os.environ["PATH"],
             "HOME": str(folder),
             "PYTHONPATH": os.pathsep.join(map(os.path.abspath, os.environ["PYTHONPATH"].split(os.pathsep))),
-            "SSL_CERT_FILE": str(folder / "ca.pem"),
         }
+        if row.recipe != clients.PRIVATE_AUTHORITY:
+            environment["SSL_CERT_FILE"] = str(folder / "ca.pem")
         if row.recipe:
             environment |= stack.enter_context(stub_environment(service))
             environment["PYTHONPATH"] += os.pathsep + str(sdks)
@@ -104,7 +107,7 @@ class Scene:
     def start_clients(self):
         folder = self.service.folder
         with (folder / "output").open("a") as output:
-            for command in clients.commands(self.row.client, self.service, self.row.recipe):
+            for command in clients.commands(self.row, self.service):
                 streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
                 process = subprocess.Popen(command, cwd=folder, env=self.environment, **streams)
                 self.processes.append(process)

@@ -80,8 +80,8 @@ class Service:
     """Keeps the current login in the files `token` and `login` of `folder`. `tokens` returns all
     that may be issued in a period."""
 
-    def __init__(self, folder, expiry, is_cluster, tokens):
-        certify(folder)
+    def __init__(self, folder, expiry, is_cluster, tokens, certified_hosts):
+        certify(folder, certified_hosts)
         self.folder = folder
         self.expiry = expiry
         self.is_cluster = is_cluster
