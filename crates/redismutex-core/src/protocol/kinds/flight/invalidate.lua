@@ -15,5 +15,9 @@ local deleted = try('DEL', result)
 if type(deleted) == 'table' then return deleted end
 if type(holder) == 'string' and string.find(holder, '^~flight:') then
   call('SET', result, '!' .. holder, 'PX', ARGV[1])
+elseif deleted == 0 then
+  -- WAIT covers only the writes of its connection, and a replica may lack an earlier DEL.
+  call('SET', result, '!', 'PX', ARGV[1])
+  call('DEL', result)
 end
 return 1

@@ -62,7 +62,11 @@ local tries_in_period = 0
 if has_begun and last_due == due then
   tries_in_period = tonumber(last_tries)
   -- If this token has already begun the run, this is a retry after a lost reply.
-  if runner == token and not only_reads then return answer('run') end
+  if runner == token and not only_reads then
+    --#include replace_run.lua
+    replace_run(last_key, record)
+    return answer('run')
+  end
   local has_succeeded = has_finished and exit_code == '0'
   if has_succeeded or tries_in_period >= max_tries then return answer('done') end
   if has_finished then

@@ -31,8 +31,12 @@ local function restore()
 end
 
 if not due or string.sub(record, start, start + length - 1) ~= ARGV[1] then return ARGV[3] and restore() or 0 end
+--#include replace_run.lua
 -- If the end is already recorded, this is a retry after a lost reply.
-if finished ~= '0' then return 1 end
+if finished ~= '0' then
+  replace_run(KEYS[2], record)
+  return 1
+end
 local code, rest = ARGV[2], string.sub(record, start)
 if code == '' then
   -- Undo the attempt. Remove the token too, so that a repeated request cannot undo another one.
@@ -41,9 +45,5 @@ else
   finished = now_ms()
 end
 local head = table.concat({ due, started, finished, tries, code, length }, ' ')
--- A server at maxmemory accepts SET only from a script that has already written.
-local left = redis.call('PTTL', KEYS[2])
-if left > 0 then redis.call('PEXPIRE', KEYS[2], string.format('%.0f', left)) end
-if left == -1 then redis.call('DEL', KEYS[2]) end
-redis.call('SET', KEYS[2], head .. ' ' .. rest, 'KEEPTTL')
+replace_run(KEYS[2], head .. ' ' .. rest)
 return 1

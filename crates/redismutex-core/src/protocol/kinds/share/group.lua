@@ -171,7 +171,12 @@ end
 -- Keeps the grant record for `record_ttl` ms, for a holder that renews `lease` ms. `save` keeps it
 -- for longer if another holder has a longer lease.
 local function keep_record(group, record_ttl, lease)
-  call('PEXPIRE', grant, record_ttl)
+  if call('PEXPIRE', grant, record_ttl) == 0 then
+    -- A renewal must write, because WAIT covers only the writes of its own connection.
+    local key = group.is_group and shares or lock
+    local left = call('PTTL', key)
+    if left > 0 then call('PEXPIRE', key, text(left)) end
+  end
   group.covered_end, group.retention = group.now + lease + 1, record_ttl - lease
 end
 
