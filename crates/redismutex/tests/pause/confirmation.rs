@@ -5,6 +5,8 @@ use redismutex::{AfterFailover, Error};
 use redismutex_testkit::{
     LONG_LEASE, PATIENCE, PauseGuard, Proxy, Sentinels, Server, eventually, server,
 };
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -86,6 +88,24 @@ fn replicas_alone_or_a_sentinel_alone_confirm_the_primary() {
             });
         }
     });
+}
+
+/// Sentinel lists a backup as a replica with port 0, until SENTINEL RESET.
+#[test]
+fn replicas_confirm_the_primary_after_a_backup() {
+    let sentinels = start(Sentinels::builder());
+    let mut backup = TcpStream::connect(sentinels.primary().address()).unwrap();
+    backup.write_all(b"SYNC\r\n").unwrap();
+    let sentinel = sentinels.sentinels()[0].admin();
+    // Before Redis 7, this is refused, and the Sentinel needs up to 10 s.
+    sentinel.cmd(&["SENTINEL", "DEBUG", "INFO-PERIOD", "100"]);
+    eventually(|| sentinel.info("sentinel", "master0").unwrap().contains("slaves=3"));
+    drop(backup);
+    let mutex = connect(&sentinels).with_block_time(CONFIRMATION * 3);
+    mutex.acquire("key").unwrap().release().unwrap();
+    let _stopped: Vec<_> = sentinels.sentinels().iter().map(Server::pause).collect();
+    thread::sleep(CONFIRMATION);
+    mutex.acquire("key").unwrap().release().unwrap();
 }
 
 #[test]

@@ -41,7 +41,7 @@ impl ListedReplicas {
     pub fn parse(info: &str) -> Option<Self> {
         let history = history_number(info_field(info, "master_replid:")?)?;
         let mut listed = Self { history, ..Self::default() };
-        for lag in ReplicaLine::all_in(info).filter_map(lag_if_listed) {
+        for lag in ReplicaLine::of_replicas_in(info).filter_map(lag_if_listed) {
             if lag <= MAX_LIVE_LAG {
                 listed.live += 1;
                 listed.lag = listed.lag.max(lag);
@@ -61,13 +61,8 @@ impl ListedReplicas {
 }
 
 fn lag_if_listed(line: ReplicaLine<'_>) -> Option<Duration> {
-    let is_listed = line.field("state").is_some()
-        && line.field("offset").is_some()
-        && line.field("port").is_some_and(|port| port != "0");
-    if !is_listed {
-        return None;
-    }
-    line.field("lag")?.parse().ok().map(Duration::from_secs)
+    let is_listed = line.field("state").is_some() && line.field("offset").is_some();
+    if is_listed { line.lag() } else { None }
 }
 
 /// The cut record under the server's present replication id: see `read_replicas.lua`.

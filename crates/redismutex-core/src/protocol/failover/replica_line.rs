@@ -1,17 +1,37 @@
 //! The lines in which a primary's INFO describes its replicas.
 
+use std::time::Duration;
+
+/// Whether a connection that is listed as a replica with this `port` is one.
+///
+/// A backup such as `redis-cli --rdb` announces no port, and is listed with port 0. Nothing can
+/// reach or promote it. `read_replicas.lua` makes the same test on the server.
+pub fn is_replica_port(port: &str) -> bool {
+    port != "0"
+}
+
 /// The fields of one line such as `slave0:ip=10.0.0.2,port=6379,state=online,offset=9,lag=0`.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaLine<'a>(&'a str);
 
 impl<'a> ReplicaLine<'a> {
-    /// The line of each connected replica in the text of INFO.
+    /// Each such line in the text of INFO, including those of backups.
     pub fn all_in(info: &'a str) -> impl Iterator<Item = Self> {
         info.lines().filter_map(|line| {
             let (_, fields) = line.strip_prefix("slave")?.split_once(':')?;
             // A replica's own fields, such as `slave_priority`, begin with the same word.
             fields.starts_with("ip=").then_some(Self(fields))
         })
+    }
+
+    /// The lines of [`all_in`](Self::all_in) that have [a replica's port](is_replica_port).
+    pub fn of_replicas_in(info: &'a str) -> impl Iterator<Item = Self> {
+        Self::all_in(info).filter(|line| line.field("port").is_some_and(is_replica_port))
+    }
+
+    /// The line's `lag`.
+    pub(crate) fn lag(self) -> Option<Duration> {
+        self.field("lag")?.parse().ok().map(Duration::from_secs)
     }
 
     /// The value of the field `name`.

@@ -86,7 +86,8 @@ impl Fault {
     }
 
     /// One fault for several `causes`, whose facts follow `summary`. It has each piece of their
-    /// advice once, and keeps a rejected certificate or a limit of the host that any of them has.
+    /// advice once. It keeps a rejected certificate, a limit of the host, an auth failure or a
+    /// missing acknowledgement that any of them has.
     pub fn joined<'a>(
         kind: FaultKind,
         summary: &str,
@@ -126,6 +127,8 @@ impl Fault {
         }
         self.details.has_rejected_certificate |= other.details.has_rejected_certificate;
         self.details.has_host_limit |= other.details.has_host_limit;
+        self.details.has_auth_failure |= other.includes_auth_failure();
+        self.details.lacks_acknowledgement |= other.details.lacks_acknowledgement;
         self
     }
 
