@@ -4,7 +4,9 @@ use crate::TryUntilAnswered;
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::{Error, Once};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{PATIENCE, Proxy, RENEWED_LEASE, Server, eventually};
+use redismutex_testkit::server::Flavor;
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, RENEWED_LEASE, Server, eventually};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -132,4 +134,126 @@ fn acquire_goes_on_when_the_primary_is_demoted_before_wait() {
     proxy.turn_to(new.address());
     proxy.let_go();
     acquiring.join().unwrap().unwrap();
+}
+
+/// Since Redis 7.2, WAIT covers only the writes of its own connection.
+#[test]
+fn invalidation_of_a_deleted_result_waits_for_the_replica_too() {
+    if Flavor::Valkey91.find_or_say("invalidation of a deleted result").is_none() {
+        return;
+    }
+    let start = || Server::builder().flavor(Flavor::Valkey91);
+    let primary = start().start();
+    let replica = start().replica_of(&primary);
+    let connect = || builder(&primary).longest_lease(LEASE / 6).block_time(LEASE / 6).connect();
+    let clients = [(); 2].map(|()| connect().unwrap());
+    // The first request of a connection follows a check that writes.
+    eventually(|| clients.iter().all(|client| client.invalidate("other").is_ok()));
+    eventually(|| clients[0].get_or_compute("key", LONG_LEASE, || "old").is_ok());
+    replica.wait_until_caught_up(&primary);
+    let _paused = replica.pause();
+    for client in &clients {
+        let error = client.invalidate("key").unwrap_err();
+        assert!(matches!(error, Error::Unavailable { .. }), "{error}");
+    }
+}
+
+/// A repeat on a new connection that wrote nothing would pass WAIT without any replica having the
+/// record.
+#[test]
+fn repeated_start_and_end_of_a_run_write() {
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    let last_call = Arc::new(Mutex::new(Vec::new()));
+    let recorded = last_call.clone();
+    let record = move |words: &[Vec<u8>]| {
+        if words.iter().any(|word| word.ends_with(b":last")) {
+            *recorded.lock().unwrap() = words.to_vec();
+        }
+        false
+    };
+    proxy.rule(Rule::when(Matcher::test(record)).then(Action::DropRequest));
+    let admin = server.admin();
+    let assert_repeat_writes = || {
+        let changes = || admin.info("persistence", "rdb_changes_since_last_save");
+        let record = || admin.get("redismutex:{key}:last").unwrap();
+        let (changes_before, record_before) = (changes(), record());
+        let words = last_call.lock().unwrap().clone();
+        assert!(!admin.cmd(&words).is_error());
+        assert_ne!(changes(), changes_before);
+        assert_eq!(record(), record_before);
+        assert!(admin.pttl("redismutex:{key}:last") > 0);
+    };
+    let mutex = RedisMutex::builder(proxy.url()).expiry(LONG_LEASE).connect().unwrap();
+    let period = Duration::from_secs(9 * 365 * 24 * 3600);
+    let Once::Run(turn) = mutex.once("key", period).unwrap() else { panic!("it has not run yet") };
+    assert_repeat_writes();
+    turn.finish(0).unwrap();
+    assert_repeat_writes();
+}
+
+/// The lease is long enough already, and the grant record, which a renewal writes, is evicted.
+#[test]
+fn renewal_of_a_share_always_writes() {
+    let server = Server::start();
+    let admin = server.admin();
+    let changes = || admin.info("persistence", "rdb_changes_since_last_save");
+    let proxy = Proxy::start(server.address());
+    let renewal = Arc::new(Mutex::new(Vec::new()));
+    let recorded = renewal.clone();
+    let record = move |words: &[Vec<u8>]| {
+        *recorded.lock().unwrap() = words.to_vec();
+        false
+    };
+    proxy.rule(Rule::when(Matcher::test(record)).then(Action::DropRequest));
+    let readers = RedisMutex::builder(proxy.url()).expiry(LONG_LEASE).connect().unwrap().shared();
+    let mut guards = Vec::new();
+    for holders in 1..=2 {
+        guards.push(readers.acquire("key").unwrap());
+        guards.last_mut().unwrap().extend(LONG_LEASE * 2).unwrap();
+        // Without its last arguments an extension is a renewal, here for one second.
+        let mut words = renewal.lock().unwrap().clone();
+        let token_at = words.iter().position(|word| word.starts_with(b"~share:")).unwrap();
+        words.truncate(token_at + 3);
+        words[token_at + 1] = b"1000".to_vec();
+        assert_eq!(admin.cmd(&["DEL", "redismutex:{key}:grant"]).int(), Some(1));
+        let before = changes();
+        assert_eq!(admin.cmd(&words).int(), Some(1));
+        assert_ne!(changes(), before, "{holders} holders");
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn call_that_ends_before_its_wait_names_the_replicas() {
+        let primary = Server::start();
+        let replica = Server::replica_of(&primary);
+        let url = primary.bare_url() + "?acknowledged_by=1&reply_timeout=300ms";
+        let builder = RedisMutex::builder(url).expiry(LONG_LEASE).longest_lease(LEASE / 6);
+        let mutex = builder.connect().unwrap();
+        eventually(|| mutex.try_acquire("other").is_ok());
+        let _paused = replica.pause();
+        let error = mutex.try_acquire("key").unwrap_err();
+        assert!(error.to_string().contains("replicas that acknowledged_by asks for"), "{error}");
+    }
+
+    /// Once the round trip is known, the last renewals of a lease get less time than WAIT takes.
+    #[test]
+    fn each_loss_names_the_stalled_replica() {
+        let lease = Duration::from_millis(1500);
+        let primary = Server::start();
+        let replica = Server::replica_of(&primary);
+        let mutex = builder(&primary).expiry(lease).longest_lease(lease).connect().unwrap();
+        for key in ["first", "second"] {
+            let guard = mutex.acquire(key).unwrap();
+            // A renewal measures the round trip.
+            thread::sleep(lease / 2);
+            let _paused = replica.pause();
+            assert!(guard.lost_within(PATIENCE));
+            let loss = guard.lease().loss().unwrap();
+            assert!(loss.to_string().contains("0 of the 1 replicas"), "{key}: {loss}");
+        }
+    }
 }
