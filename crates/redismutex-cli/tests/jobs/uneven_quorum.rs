@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::support::call;
+use crate::support::{Logged, call, program_at};
 use redismutex_testkit::Server;
 
 const REFUSAL: &str = "refuses the login";
@@ -32,8 +32,44 @@ fn commands_work_and_warn_once_if_one_voter_has_another_password() {
     call(&urls, &["pause"]).stdout_has("no pause");
 
     servers[1].kill9();
-    let ended = call(&urls, &["run", "job", "true"]).code(70);
+    let ended = call(&urls, &["run", "--wait-for-server", "0", "job", "true"]).code(69);
     assert!(!ended.stderr.contains(REFUSAL), "the error says it: {}", ended.stderr);
+    call(&urls, &["wait", "job"]).code(69);
+    call(&urls, &["pause"]).code(70).stderr_has("NOAUTH");
+}
+
+#[test]
+fn only_refusals_that_rule_out_a_majority_end_a_leader() {
+    let servers = [(); 3].map(|()| Server::start());
+    let urls = servers.each_ref().map(|it| it.url() + "&after_restart=grant_at_once").join(" ");
+    servers[0].admin().config_set("requirepass", "another");
+    servers[1].kill9();
+    let command = ["lead", "job", "-c", "echo has started >&2; exec sleep 600"];
+    let mut leader = Logged::start(program_at(&urls, &command));
+    leader.says("retrying");
+    servers[..2].iter().for_each(|voter| leader.says(&voter.address().to_string()));
+    servers[1].restart();
+    leader.says("has started\n");
+    leader.terminate();
+
+    servers[1].admin().config_set("requirepass", "another");
+    call(&urls, &command).code(70);
+}
+
+#[test]
+fn leader_outlasts_a_voter_that_returns_with_a_wrong_setting() {
+    let servers =
+        [Server::builder().arg("databases", "1").start(), Server::start(), Server::start()];
+    let url = |it: &Server| format!("redis://{}/1?after_restart=grant_at_once", it.address());
+    let urls = servers.each_ref().map(url).join(" ");
+    servers[0].kill9();
+    let command = ["lead", "--expiry", "3s", "job", "-c", "echo has started >&2; exec sleep 600"];
+    let mut leader = Logged::start(program_at(&urls, &command));
+    leader.says("has started\n");
+    servers[0].restart();
+    servers[1].kill9();
+    leader.says("retrying: 1 of 3 servers can be reached");
+    leader.terminate();
 }
 
 #[test]

@@ -40,16 +40,12 @@ fn connect_needs_a_majority_that_accepts_the_login() {
         mutex.acquire(key.to_string()).unwrap().release().unwrap();
     }
 
-    let denied: [&[&String]; 9] = [
+    let denied: [&[&String]; 5] = [
         &[&ok, &refuses],
         &[&ok, &refuses, &also_refuses],
         &[&ok, &refuses, &slowly_refuses],
         &[&down, &refuses, &also_refuses],
         &[&hung, &refuses, &also_refuses],
-        &[&down, &ok, &refuses],
-        &[&down, &ok, &slowly_refuses],
-        &[&down, &hung, &refuses],
-        &[&down, &ok, &also_ok, &refuses, &also_refuses],
     ];
     for urls in denied {
         let began = Instant::now();
@@ -57,17 +53,33 @@ fn connect_needs_a_majority_that_accepts_the_login() {
         assert!(matches!(error, Error::Denied { .. }), "{urls:?}: {error}");
         assert!(began.elapsed() < PATIENCE, "{urls:?}: a vote that decides nothing was awaited");
     }
+
+    // The voter that is down may return.
+    let unavailable: [&[&String]; 3] = [
+        &[&down, &ok, &refuses],
+        &[&down, &ok, &slowly_refuses],
+        &[&down, &ok, &also_ok, &refuses, &also_refuses],
+    ];
+    for urls in unavailable {
+        let error = quorum(urls).connect().unwrap_err();
+        assert!(matches!(error, Error::Unavailable { .. }), "{urls:?}: {error}");
+        let names = |text: &str| error.to_string().contains(text);
+        assert!(names(&servers[2].address().to_string()) && names("NOAUTH"), "{error}");
+    }
 }
 
 mod timed {
     use super::*;
 
     #[test]
-    fn refused_login_outranks_the_silence_of_the_deciding_voter() {
+    fn error_names_the_refusing_voter_and_the_silent_one() {
         let servers = [Server::start(), Server::start(), refusing()];
         let urls = servers.each_ref().map(|it| it.bare_url() + "?reply_timeout=1s");
         let _paused = servers[0].pause();
         let error = quorum(&urls.each_ref()).connect().unwrap_err();
-        assert!(matches!(error, Error::Denied { .. }), "{error}");
+        assert!(matches!(error, Error::Unavailable { .. }), "{error}");
+        for voter in [&servers[0], &servers[2]] {
+            assert!(error.to_string().contains(&voter.address().to_string()), "{error}");
+        }
     }
 }

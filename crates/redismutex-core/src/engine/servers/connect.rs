@@ -13,8 +13,21 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-pub(super) async fn connect<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), Fault> {
-    connect_to_majority(env, routes).await?;
+/// How a voter counts that refuses a setting other than the login, such as the database.
+#[derive(Clone, Copy)]
+pub(super) enum ConnectMode {
+    /// Its fault is the error, so that a mistake in one URL shows when the program starts.
+    First,
+    /// It only has no vote, so that it cannot end a program that is running.
+    Later,
+}
+
+pub(super) async fn connect<E: Env>(
+    env: &E,
+    routes: &[Route<E>],
+    mode: ConnectMode,
+) -> Result<(), Fault> {
+    connect_to_majority(env, routes, mode).await?;
     let mut connected: Vec<_> = Vec::new();
     for voter in routes {
         let open = |node: &Arc<Node<E>>| Some((node.clone(), node.current(Lane::Callers)?));
@@ -29,34 +42,30 @@ pub(super) async fn connect<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), 
     Ok(())
 }
 
-/// A refused login costs only one vote, but is the error whenever no majority connects. Any other
-/// permanent fault is an error at once.
-async fn connect_to_majority<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), Fault> {
+/// A voter that refuses costs only its vote, so its fault is the error only if such faults alone
+/// rule out a majority. [`ConnectMode::First`] is stricter.
+async fn connect_to_majority<E: Env>(
+    env: &E,
+    routes: &[Route<E>],
+    mode: ConnectMode,
+) -> Result<(), Fault> {
     let mut attempts: Vec<_> = routes.iter().map(|voter| Box::pin(voter.connect())).collect();
     let voters = routes.len();
     let majority = quorum::majority(voters);
     let mut connected = 0;
-    let mut outages = Vec::new();
-    let mut refused_login = None;
+    let mut faults = Vec::new();
     let mut sleep = None;
     poll_fn(|cx| {
-        let mut wrong_setting = None;
         attempts.retain_mut(|attempt| {
             let Poll::Ready(outcome) = attempt.as_mut().poll(cx) else { return true };
             match outcome {
                 Ok(()) => connected += 1,
-                Err(fault) if fault.may_pass() => outages.push(fault),
-                Err(fault) if fault.is_auth_failure() => refused_login = Some(fault),
-                Err(fault) => wrong_setting = Some(fault),
+                Err(fault) => faults.push(fault),
             }
             false
         });
-        if let Some(fault) = wrong_setting {
-            return Poll::Ready(Err(fault));
-        }
-        let may_have_majority = connected + attempts.len() >= majority;
-        if !may_have_majority && let Some(fault) = refused_login.take() {
-            return Poll::Ready(Err(fault));
+        if let Some(fault) = decisive_refusal(&faults, voters, mode) {
+            return Poll::Ready(Err(fault.clone()));
         }
         match (connected >= majority, attempts.is_empty()) {
             (true, true) => Poll::Ready(Ok(())),
@@ -65,19 +74,36 @@ async fn connect_to_majority<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(),
                 let sleep = sleep.get_or_insert_with(|| env.sleep_until(until));
                 Pin::new(sleep).poll(cx).map(Ok)
             }
-            (false, true) => {
-                Poll::Ready(Err(unreachable(connected, voters, std::mem::take(&mut outages))))
-            }
+            (false, true) => Poll::Ready(Err(unreachable(connected, voters, &faults))),
             (false, false) => Poll::Pending,
         }
     })
     .await
 }
 
-fn unreachable(reached: usize, voters: usize, mut faults: Vec<Fault>) -> Fault {
-    if voters == 1 {
-        return faults.swap_remove(0);
+/// The permanent fault that ends the attempt, whatever the other voters do.
+fn decisive_refusal(faults: &[Fault], voters: usize, mode: ConnectMode) -> Option<&Fault> {
+    let mut refusals = faults.iter().filter(|fault| !fault.may_pass());
+    if quorum::is_wrong_for_quorum(refusals.clone().count(), voters) {
+        return refusals.next_back();
     }
+    match mode {
+        ConnectMode::First => refusals.find(|fault| !fault.is_auth_failure()),
+        ConnectMode::Later => None,
+    }
+}
+
+/// The fault that names every voter that has failed. It has the class and the code of an outage,
+/// unless wrong settings alone rule out a majority.
+fn unreachable(reached: usize, voters: usize, faults: &[Fault]) -> Fault {
+    if voters == 1 {
+        return faults[0].clone();
+    }
+    let wrong = faults.iter().filter(|fault| fault.is_wrong_setting()).count();
+    let is_wrong = quorum::is_wrong_for_quorum(wrong, voters);
+    // Permanent faults are too few to decide, or `decisive_refusal` would have returned one.
+    let decides = |fault: &&Fault| fault.may_pass() && fault.is_wrong_setting() == is_wrong;
+    let deciding = faults.iter().find(decides).unwrap_or(&faults[0]);
     let summary = quorum::too_few(reached, voters, "can be reached");
-    faults[0].clone().reworded(summary).with_causes(quorum::in_order(faults.iter()))
+    deciding.clone().reworded(summary).with_causes(quorum::in_order(faults.iter()))
 }
