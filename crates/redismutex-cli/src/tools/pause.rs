@@ -8,7 +8,7 @@ use super::survey::facts::Facts;
 use super::survey::readiness::{Readiness, at_server, readiness};
 use super::survey::{Node, Survey, can_stop};
 use crate::args::PauseArgs;
-use crate::exit::{BUSY, Failure, fault_of, print_error, without_hint};
+use crate::exit::{BUSY, Failure, OTHER, fault_of, print_error, without_hint};
 use crate::report::pause::{JUST_STARTED, SHORTER_WAIT, SKIPPED};
 use crate::server::{connect, is_pause_skipped, summaries};
 use crate::text::{clean, span};
@@ -174,6 +174,10 @@ fn read(args: &PauseArgs) -> Result<Report, Failure> {
                 return Ok(Report::of(survey, primaries, is_pause_skipped(&args.server)));
             }
             Err(failure) if should_retry(&failure) => {}
+            // A voter that refuses the login has the same exit code with and without a majority.
+            Err(failure) if failure.fault.as_ref().is_some_and(Fault::includes_auth_failure) => {
+                return Err(Failure { code: OTHER, ..failure });
+            }
             Err(failure) => return Err(failure),
         }
         std::thread::sleep(SENTINEL_POLL_INTERVAL);
@@ -238,6 +242,10 @@ fn proved(report: &Report) -> Outcome {
         }
         false if report.has_young_server() => {
             "no proof can end the wait for a server that has just started; hint: wait"
+        }
+        false if !report.answers.iter().any(|it| it.primary.fails_over()) => {
+            "no proof can end this pause, because a proof needs Sentinel, a cluster or \
+             acknowledged_by; hint: wait until it is over"
         }
         false => {
             "no proof can end this pause, because Redis has no record of a former primary to \

@@ -162,6 +162,25 @@ fn length_is_set_on_every_voter_and_begins_no_pause() {
     output.code(69).stdout_has("\nno pause on any of 2 servers; 1 more could not be read");
 }
 
+/// The first failover leaves the record of a former primary, which a proof would need.
+#[test]
+fn prove_is_refused_at_a_second_planned_failover_behind_one_address() {
+    let first = Server::start();
+    let second = Server::replica_of(&first);
+    let url_of = |server: &Server| format!("{}&longest_lease={ENDLESS}", server.url());
+    first.failover_to(&second);
+    assert!(!grants(&url_of(&second), "key"));
+    succeeds(&url_of(&second), &["pause", "--end", "--yes"]);
+    first.wait_until_caught_up(&second);
+    second.failover_to(&first);
+
+    let url = url_of(&first);
+    assert!(!grants(&url, "key"));
+    call(&url, &["pause", "--prove"]).code(1).stderr_has("needs Sentinel, a cluster or");
+    assert_eq!(statuses(&url)[0]["provable"], false);
+    assert!(!grants(&url, "key"));
+}
+
 #[test]
 fn prove_lets_an_idle_cluster_restart_its_former_primary() {
     let cluster = Cluster::builder().replicas(1).start();

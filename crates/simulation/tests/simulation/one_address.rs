@@ -2,7 +2,7 @@
 
 use redismutex_simulation::{
     Caller, Clients, FaultMix, Gap, Links, Name, Partition, Plan, Replicas, Tally, mutant,
-    play_ordinary_events, run, wrong_steps,
+    play_ordinary_events, play_proof_behind_address, run, wrong_steps,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -115,4 +115,11 @@ fn pause_without_the_time_for_the_move_grants_twice() {
     };
     let verdict = cell.play(mutant("pause does not outlast the move of an address")).verdict;
     assert!(verdict.as_ref().is_some_and(|it| it.starts_with("P15")), "{verdict:?}");
+}
+
+/// The holder's renewals and questions have another phase in each run.
+#[test]
+fn proof_does_not_shorten_the_pause_of_an_earlier_failover() {
+    let verdict = |seconds| play_proof_behind_address(Duration::from_secs(seconds)).verdict;
+    assert_eq!((0..5).filter_map(verdict).collect::<Vec<_>>(), [""; 0]);
 }

@@ -248,7 +248,7 @@ impl<E: Env> Primary<E> {
             is_pending: (pauses && !is_recorded) || is_presumed,
             pauses_if_checked: !report.left.is_zero(),
             waits_for_replicas: pauses && report.is_unconfirmed(),
-            is_provable: pauses && ProvableFailover::of(self.home()?, &report).is_some(),
+            is_provable: pauses && self.provable_failover(&report)?.is_some(),
             cause: if pauses && !is_recorded_wait { lineage.cause } else { None },
             length,
             setter: setter.map(|(name, _)| name),
@@ -333,10 +333,19 @@ impl<E: Env> Primary<E> {
             return Ok(());
         }
         let report = self.check_era(longest).await?;
-        if let Some(failover) = ProvableFailover::of(self.home()?, &report) {
+        if let Some(failover) = self.provable_failover(&report)? {
             prove(self.node.clone(), failover, self.after(PROOF_TIMEOUT)).await;
         }
         Ok(())
+    }
+
+    /// The failover in `report`, if a proof may end its pause. Behind one address none may: the
+    /// proof brings back the previous pause without the time that it had for the address's move.
+    fn provable_failover(&self, report: &EraReport) -> Result<Option<ProvableFailover>, Fault> {
+        if !self.fails_over() {
+            return Ok(None);
+        }
+        Ok(ProvableFailover::of(self.home()?, report))
     }
 
     /// Ends the pause of the server and of its slots, even if no client has noticed it yet.

@@ -1,12 +1,15 @@
 //! A primary behind one address, whose clients have a plain URL and leases of 7 s.
 //!
 //! `table.rs` replaces the primary and leaves it running, in every combination of a few
-//! circumstances. `ordinary.rs` has the events that must stop no lock.
+//! circumstances. `ordinary.rs` has the events that must stop no lock. `proof.rs` shows why no
+//! proof may end a pause here.
 
 mod ordinary;
+mod proof;
 mod table;
 
 pub use ordinary::play_ordinary_events;
+pub use proof::play_proof_behind_address;
 pub use table::{Caller, Clients, Links, Name, Partition, Replicas};
 
 use crate::cases::scenes::quiet_plan;
