@@ -219,6 +219,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "stored.run and not facts.has_predecessor",
     ),
     script(
+        "new id turns a pristine record into a pause",
+        Slots,
+        "protocol/failover/decide.lua",
+        "decide_in_same_history(facts, lineage, record) end",
+        "decide_in_same_history(facts, lineage, carried_over(record, facts.longest, facts.now)) end",
+    ),
+    script(
         "proof has no byte count of the former primary",
         Failovers,
         "protocol/failover/lineage.lua",

@@ -78,6 +78,7 @@ fn server_that_may_have_forgotten_grants_takes_the_right_steps() {
         "proof ends the own pause of a slot",
         "primary that was a replica counts as never replaced",
         "restarted primary counts as the same process",
+        "new id turns a pristine record into a pause",
         "proof has no byte count of the former primary",
         "proof does not end the pause",
         "slot grants at once under an id that its client missed",

@@ -28,6 +28,7 @@ pub(super) fn play_all(mutant: Option<&'static Mutant>) -> Vec<(&'static str, Ou
     let two_lengths = Plan { without: Some(Condition::LongestLease), ..cluster() };
     let late_write = Plan { without: Some(Condition::PromotedFirst), ..sentinel() };
     let long = Plan { fleet: Fleet { has_long_leases: true, ..Fleet::default() }, ..sentinel() };
+    let young_cluster = Plan { starts_young: true, ..cluster() };
     vec![
         ("a planned failover costs a pause", play(sentinel(), loses_nothing)),
         ("a planned failover of a shard costs a pause", play(cluster(), loses_nothing)),
@@ -41,6 +42,7 @@ pub(super) fn play_all(mutant: Option<&'static Mutant>) -> Vec<(&'static str, Ou
         ("a restart counts as a first replica", play(sentinel(), |it| returns(it, restart))),
         ("a reply counts for longer than the pause", play(long, outlasts_the_pause)),
         ("a slot pauses for less than its shard", play(two_lengths, loses_a_slot_record)),
+        ("a new id makes a moved slot pause", play(young_cluster, moves_after_a_new_id)),
     ]
 }
 
@@ -202,6 +204,29 @@ async fn moves_a_paused_slot(actors: [Worker; 3]) {
     }
     rival.reconnects();
     competes(actors, held).await;
+}
+
+/// A node that has never paused gets a new replication id. Then its slot moves to a node whose
+/// clock is so far behind that the start of the slot's record looks recent.
+async fn moves_after_a_new_id(actors: [Worker; 3]) {
+    let [_, rival, _] = &actors;
+    rival.with(|world| {
+        world.aim_at_owner();
+        let clock = world.server().clock;
+        let target = &mut world.servers[(world.primary + 1) % world.plan.peers];
+        target.clock = clock;
+        target.clock.start -= 9 * SECOND;
+        target.set_started(0);
+    });
+    pause(&rival.env, LONGEST * 3).await;
+    rival.uses_the_lock().await;
+    // The client reads the node again, instead of passing the former id on to the slot.
+    pause(&rival.env, ms(200)).await;
+    rival.with(World::free_backlog);
+    rival.uses_the_lock().await;
+    rival.with(|world| world.migrate(world.keys[0].slot()));
+    rival.uses_the_lock().await;
+    competes(actors, None).await;
 }
 
 /// Fails over, without a loss, to a replica whose clock is ahead by `lead`.

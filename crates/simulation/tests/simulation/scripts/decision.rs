@@ -166,6 +166,7 @@ fn rows() -> Vec<(u32, State, i64, &'static str)> {
         (5, service().record(THIS, 10, PRISTINE).followed(""), 10, UNCONFIRMED),
         (6, single().record(THIS, 10, PRISTINE).knew(UNRELATED), 0, BEGUN),
         (7, service().record(PREVIOUS, 90, BEGUN).key(LINEAGE, lineage(PREVIOUS)), 90, BEGUN),
+        (7, single().record(PREVIOUS, 90, PRISTINE).key(LINEAGE, lineage(PREVIOUS)), 90, PRISTINE),
         (8, State::slot(5, BEGUN), 5, BEGUN),
         (9, State::slot(50, BEGUN).promoted().record(PREVIOUS, 20, BEGUN), 20, BEGUN),
         (9, State::slot(5, BEGUN).promoted().record(PREVIOUS, 20, BEGUN), 5, BEGUN),

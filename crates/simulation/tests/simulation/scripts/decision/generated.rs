@@ -10,8 +10,12 @@ fn state_count() -> u64 {
     std::env::var("STATES").map_or(20_000, |count| count.parse().unwrap())
 }
 
+/// The released script with the one intended change: in row 7, a pristine pause stays pristine.
 fn released_source() -> String {
-    MORE_INFO.to_owned() + &released_script("check_era.lua", true)
+    const RELEASED_ROW_7: &str = "carried_over(record, facts.longest, facts.now)";
+    let released = released_script("check_era.lua", true);
+    assert_eq!(released.matches(RELEASED_ROW_7).count(), 1);
+    MORE_INFO.to_owned() + &released.replace(RELEASED_ROW_7, "record")
 }
 
 fn generate(rng: &mut Rng) -> State {
