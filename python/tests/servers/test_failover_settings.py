@@ -121,6 +121,27 @@ async def test_after_failover_grant_at_once_skips_only_its_own_pause(
         careful.acquire(key, block_time=0)
 
 
+@pytest.mark.parametrize("settings", [{"after_failover": "grant_at_once"}, {"transport": "client"}])
+def test_mutex_that_skips_the_pause_gets_every_permit(
+    own_server: Callable[..., Server], key: str, settings: dict[str, Any]
+) -> None:
+    server = own_server()
+    careful = RedisMutex(server.url, expiry=LONG_LEASE, block_time=1)
+    careful.acquire(key, block_time=PATIENCE).release()
+    server.kill()
+    server.start()
+    with pytest.raises(MutexUnavailableError):
+        careful.acquire(key)
+    with server.client() as client:
+        hasty = RedisMutex(client, **settings, **PATIENT)
+        with hasty.acquire(key):
+            assert hasty.try_acquire(key, limit=3) is None
+        with hasty.acquire(key, limit=3), hasty.acquire(key, limit=3), hasty.acquire(key, limit=3):
+            assert hasty.try_acquire(key, limit=3) is None
+    with pytest.raises(MutexUnavailableError):
+        careful.acquire(key, block_time=0)
+
+
 def test_grant_at_once_is_refused_with_acknowledged_by(server: Server, key: str) -> None:
     with pytest.raises(MutexConfigError, match=r"after_failover.*acknowledged_by.*remove"):
         RedisMutex(server.url, after_failover="grant_at_once", acknowledged_by=1).acquire(key)
