@@ -17,7 +17,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         Calm,
         "protocol/kinds/flight/invalidate.lua",
         "try('DEL', result)",
-        "0",
+        "1",
     )
     .in_flights(),
     script(

@@ -335,8 +335,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "own record is refused after the server has resumed",
         Failovers,
         "protocol/failover/restore.lua",
-        "if holder == token then\n  if call('PTTL'",
-        "if holder == token and is_paused then\n  if call('PTTL'",
+        "\nif holder == token then\n",
+        "\nif holder == token and is_paused then\n",
     ),
     script(
         "early pause needs no replicas",
