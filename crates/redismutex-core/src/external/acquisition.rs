@@ -64,7 +64,7 @@ pub struct Acquisition {
     /// The value of `expires_at` before the request in flight was sent.
     previous_expires_at: Option<Instant>,
     granted: Option<Grant>,
-    /// Whether a reply was lost. With a connection pool, its request may still run at any time.
+    /// Whether a reply may be lost. With a connection pool, its request may still run at any time.
     is_in_doubt: bool,
     /// For a downgrade, the end of the write lock's `min_hold`.
     pub(super) kept_until: Instant,
@@ -235,10 +235,13 @@ impl Acquisition {
         let Some(sent_at) = self.sent_at.take() else { return };
         let parsed = reply.clone().and_then(|value| AcquireReply::parse(&value));
         self.is_in_doubt |= parsed.as_ref().is_err_and(Fault::may_have_run);
+        // The driver's client may have run the request, lost the reply, and then failed to log in
+        // for a retry of its own.
+        self.is_in_doubt |= parsed.as_ref().is_err_and(Fault::is_auth_failure);
         self.was_turned_away &= parsed.as_ref().is_err_and(Fault::turns_request_away);
         // A denial without a code comes from `ClientRequest`, which has then sent nothing.
         let is_unsent = |fault: &Fault| fault.kind == FaultKind::Denied && fault.code.is_empty();
-        if parsed.as_ref().is_err_and(|fault| fault.is_auth_failure() || is_unsent(fault)) {
+        if parsed.as_ref().is_err_and(is_unsent) {
             // The request was not executed, so it left nothing to release.
             self.expires_at = self.previous_expires_at;
         }

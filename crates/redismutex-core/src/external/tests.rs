@@ -52,15 +52,25 @@ fn grant_that_reaches_nobody_is_given_back_and_not_renewed() {
     assert!(matches!(grant.renew().step(START), Ok(Step::Done(None))));
 }
 
+/// The client may have repeated a request that has run.
 #[test]
-fn refused_login_leaves_nothing_to_clean_up() {
+fn refused_login_is_no_proof_that_nothing_was_granted() {
     for refusal in ["WRONGPASS invalid username-password pair", "NOAUTH Authentication required."] {
         let mut acquisition = acquisition(&Settings::default());
         assert!(matches!(acquisition.step(START, true), Ok(Step::Ask(_))));
         acquisition.answered(START, Err(Fault::of_server(refusal)));
         assert!(matches!(acquisition.step(START, true), Err(Error::Fault { .. })));
-        assert!(acquisition.cleanup(START).is_none());
+        assert!(acquisition.cleanup(START).unwrap().is_in_doubt());
     }
+}
+
+#[test]
+fn refused_login_is_no_proof_that_a_lease_was_not_shortened() {
+    let grant = grant();
+    let mut extension = grant.extend(SECOND).unwrap();
+    assert!(matches!(extension.step(START), Ok(Step::Ask(_))));
+    extension.answered(START, Err(Fault::of_server("WRONGPASS invalid username-password pair")));
+    assert!(grant.remaining(START) <= SECOND, "{:?}", grant.remaining(START));
 }
 
 #[test]
