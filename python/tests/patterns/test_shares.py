@@ -302,7 +302,9 @@ def test_decorator_takes_a_share(make, conn, transport, key, caplog):
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        *(({"limit": bad}, "limit must be a non-negative integer") for bad in (-1, True, 2.0, "2", 2**32)),
+        *(({"limit": bad}, "limit must be a non-negative integer") for bad in (-1, True, 2.0, "2")),
+        ({"limit": 2**32}, "limit must be at most 4294967295"),
+        ({"limit": 2, "permits": 2**32}, "permits must be at most 4294967295"),
         *(({"limit": 5, "permits": bad}, "permits must be a non-negative") for bad in (-1, True, 1.5, None)),
         ({"limit": 0}, "limit is 0"),
         ({"limit": 5, "permits": 0}, "permits is 0"),

@@ -55,9 +55,14 @@ def optional_lease(name: str, value: Any) -> Optional[float]:
     return None if value is None else seconds(name, value, is_lease=True)
 
 
+_GREATEST_COUNT = 2**32 - 1
+
+
 def count(name: str, value: Any) -> int:
-    if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < 2**32:
+    if not isinstance(value, int) or isinstance(value, bool) or value < 0:
         raise MutexConfigError(f"{name} must be a non-negative integer, not {value!r}")
+    if value > _GREATEST_COUNT:
+        raise MutexConfigError(f"{name} must be at most {_GREATEST_COUNT}")
     return value
 
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 const MAX_PASSWORD_BYTES: usize = 16 * 1024;
 const TOO_LONG: &str = "the password is longer than 16 KiB, and the server closes the connection \
-                        at it (check the password file, or the login in the URL)";
+                        at it; hint: check where the password comes from";
 
 /// Takes a login that has worked. Some services accept long tokens, and their outages stay outages.
 pub(crate) fn on_accepted(connector: &Connector, login: &Login) {

@@ -3,6 +3,7 @@
 use crate::net::config::AccessConfig;
 use redismutex_core::protocol::Fault;
 
+const REMEDY_FOR_URL: &str = "check the login in the URL: USER:PASSWORD@ or :PASSWORD@";
 /// What to use instead of a URL, which cannot carry a token.
 pub(crate) const REMEDY_FOR_TOKEN: &str = "to log in by token, pass a client with a \
                                            credential_provider in Python, set credentials in Rust, \
@@ -31,7 +32,12 @@ impl LoginSource {
 
 /// Makes the hint of a refused login name its source.
 pub(crate) fn with_login_hint(fault: Fault, access: &AccessConfig) -> Fault {
-    let Some(fetcher) = &access.credentials else { return fault.with_hint(REMEDY_FOR_TOKEN) };
+    let Some(fetcher) = &access.credentials else {
+        return match access.url_login_hint {
+            Some(remedy) => fault.with_remedy_of_login(remedy),
+            None => fault.with_remedy_of_login(&format!("{REMEDY_FOR_URL}; {REMEDY_FOR_TOKEN}")),
+        };
+    };
     let remedy = match fetcher.source {
         LoginSource::Callback => {
             "check the user and the token that the credential provider or the credentials callback \

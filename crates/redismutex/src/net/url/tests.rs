@@ -193,6 +193,35 @@ fn refused_url_is_named_with_the_remedy() {
 }
 
 #[test]
+fn comment_or_line_break_is_to_be_removed() {
+    for (url, advice) in [
+        ("redis://:secret@h/1 # locks", "remove the comment"),
+        ("redis://:secret@h/1\t#locks", "remove the comment"),
+        ("redis://:secret@h # ask ops@example.com", "remove the comment"),
+        ("redis://h?password=secret #", "remove the comment"),
+        ("redis://h?db=1 # or 2?", "remove the comment"),
+        ("\"redis://:secret@h/1\" # locks", "remove the comment"),
+        ("redis://:secret@a redis://:secret@b # two", "remove the comment"),
+        ("redis://:secret@h #redis://old", "remove the comment"),
+        ("redis://:secret\n@h/1", "line break or another control character: remove"),
+        ("redis://h?password=secret\r\n&db=1", "line break or another control character: remove"),
+    ] {
+        assert_eq!(split_urls(url), [url]);
+        let why = refused(url);
+        assert!(why.contains(advice), "{url}: {why}");
+        assert!(!why.contains('%') && !why.contains("secret"), "{url}: {why}");
+    }
+    assert!(refused("redis://:se #cret@h").contains("%23"));
+}
+
+#[test]
+fn number_that_is_too_great_gets_its_bound() {
+    for url in ["redis://h/4294967296", "redis://h?acknowledged_by=4294967296"] {
+        assert!(refused(url).contains("4294967295"), "{url}");
+    }
+}
+
+#[test]
 fn parameters_of_other_clients_are_taken() {
     for words in [
         "health_check_interval=30&socket_timeout=5&decode_responses=True&max_connections=10",
