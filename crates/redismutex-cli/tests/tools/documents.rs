@@ -300,6 +300,17 @@ fn command_of_the_leader_in_a_container_is_that_of_the_unit() {
     Reader::new().run(&command).code(0);
 }
 
+#[test]
+fn shell_reads_the_whole_url_of_an_environment_file() {
+    for (name, text) in units().iter().filter(|(name, _)| name.ends_with(".service")) {
+        let line = text.lines().find(|line| line.starts_with("# REDISMUTEX_URL=")).unwrap();
+        let script = format!("{}\necho \"$REDISMUTEX_URL\"", line.trim_start_matches("# "));
+        let output = Command::new("sh").args(["-c", &script]).output().unwrap();
+        let url = CommandOutput::from(output).code(0).stdout;
+        assert!(url.starts_with("redis://") && url.contains('&'), "{name}: {url}");
+    }
+}
+
 /// systemd stops units in the reverse order of `After=`, and a cleanup still needs its lock.
 #[test]
 fn services_stop_before_a_server_on_their_host() {
