@@ -1,12 +1,19 @@
-"""An outage is logged once, even if the server words its error differently for each lock."""
+"""An outage is logged once, however the server words its errors, and its end only when it ends."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 
+import pytest
+import redis.asyncio
+
 import redismutex
+from redismutex import aio
+from redismutex._mutex import inner
+from redismutex._runtime import wait_log
 from support.clusters import NODE_OPTIONS, cluster_command, form_cluster, is_ready
-from support.waiting import eventually
+from support.waiting import done, end_other_tasks, eventually
 
 LOCKS = 30
 
@@ -32,6 +39,26 @@ def test_redirects_of_many_slots_are_one_outage(own_server, caplog):
     redirects = [line for line in ours(caplog) if "MOVED" in line]
     assert redirects
     assert sum("could not renew" in line for line in redirects) <= 1
+
+
+@pytest.mark.timed
+@pytest.mark.parametrize("runtime", ["blocking", "asyncio"])
+async def test_wait_for_several_keys_that_times_out_is_no_recovery(
+    own_server, caplog, monkeypatch, transport, runtime
+):
+    monkeypatch.setattr(wait_log, "_POLL_SECONDS", 0.05)
+    monkeypatch.setattr(inner, "LONG_BLOCK_SECONDS", 0)
+    server = own_server()
+    server.kill()
+    library, kind = (redis, redismutex.RedisMutex) if runtime == "blocking" else (redis.asyncio, aio.RedisMutex)
+    # The native transport first tries all keys at once, and logs nothing meanwhile.
+    block_time = 3 if transport == "native" else 0.5
+    mutex = kind(library.from_url(server.url, retry=None), transport=transport, block_time=block_time)
+    with pytest.raises(redismutex.MutexUnavailableError):
+        await done(mutex.acquire_all(["a", "b", "c"]))
+    await asyncio.sleep(0.2)
+    await end_other_tasks()
+    assert not [line for line in caplog.messages if "available again" in line]
 
 
 def ours(caplog):

@@ -7,12 +7,14 @@ import logging
 import pickle
 import subprocess
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 import redis
 
-from redismutex import MutexPausedError, aio, with_redismutex
+from redismutex import Lock, MutexPausedError, RedisMutex, aio, with_redismutex
 from support.documents import example
 from support.locks import pause
 from support.waiting import LONG_LEASE, PATIENCE, PATIENT, eventually
@@ -50,6 +52,37 @@ async def test_asyncio_warns_while_it_waits(own_server: Any, caplog: Any) -> Non
         assert not waiter.done()
         await asyncio.sleep(0.02)
     waiter.cancel()
+
+
+@pytest.mark.parametrize("thread", ["main", "other"])
+@pytest.mark.parametrize("call", ["acquire", "acquire_all", "Lock"])
+def test_blocking_call_warns_while_it_waits(own_server: Any, call: str, thread: str) -> None:
+    class Warned(Exception):
+        pass
+
+    class EndsTheWait(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            if "paused for" in record.getMessage():
+                raise Warned
+
+    server = own_server()
+    mutex = RedisMutex(server.url, **PATIENT)
+    lock = Lock(server.url, "a", LONG_LEASE, blocking_timeout=PATIENCE)
+    wait = {"acquire": lambda: mutex.acquire("a"), "acquire_all": lambda: mutex.acquire_all(["a", "b"])}
+    with lock if call == "Lock" else mutex.acquire("a"):
+        pass
+    server.kill()
+    server.start()
+    waits = wait.get(call, lock.acquire)
+    handler = EndsTheWait()
+    logging.getLogger("redismutex").addHandler(handler)
+    began = time.monotonic()
+    try:
+        with pytest.raises(Warned), ThreadPoolExecutor(1) as pool:
+            waits() if thread == "main" else pool.submit(waits).result()
+    finally:
+        logging.getLogger("redismutex").removeHandler(handler)
+    assert time.monotonic() - began < PATIENCE / 2
 
 
 def test_eager_celery_task_retries_when_the_pause_ends(own_server: Any) -> None:
