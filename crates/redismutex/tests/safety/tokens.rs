@@ -1,11 +1,12 @@
 //! The connections of a mutex share a fetch of their token, and its time is not the server's.
 
-use crate::support::ms;
+use crate::support::{acquire_requests, await_renewal, ms};
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::unstable::{self, LoginSource, allows_running};
-use redismutex_testkit::{PATIENCE, Server, eventually};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use redismutex_testkit::proxy::{Action, Rule};
+use redismutex_testkit::{PATIENCE, Proxy, Server, eventually};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
@@ -103,6 +104,87 @@ fn url_points_to_a_client_with_a_provider() {
 
 mod timed {
     use super::*;
+
+    /// Waits until a mutex no longer reuses its last login.
+    fn outlast_reuse() {
+        thread::sleep(ms(1100));
+    }
+
+    #[test]
+    fn slow_source_that_replaces_its_token_costs_no_lease() {
+        let server = server_with("first");
+        let admin = Mutex::new(server.admin());
+        let calls = AtomicUsize::new(0);
+        let builder = RedisMutex::builder(server.bare_url()).credentials(move || {
+            let token = format!("token-{}", calls.fetch_add(1, Ordering::SeqCst));
+            admin.lock().unwrap().acl_setuser("app", &["resetpass", &format!(">{token}")]);
+            thread::sleep(ms(1500));
+            Ok((Some("app".into()), Some(token)))
+        });
+        let guard = builder.expiry(ms(7000)).connect().unwrap().acquire("k").unwrap();
+        outlast_reuse();
+        server.admin().cmd(&["CLIENT", "KILL", "USER", "app"]);
+        await_renewal(|| guard.remaining());
+        guard.release().unwrap();
+    }
+
+    #[test]
+    fn holder_that_has_reconnected_needs_no_second_token() {
+        let server = server_with("token");
+        let is_sealed = Arc::new(AtomicBool::new(false));
+        let asked = is_sealed.clone();
+        let ask = move |_| match asked.load(Ordering::SeqCst) {
+            true => Err("sealed".into()),
+            false => Ok("token"),
+        };
+        let (builder, _) = asking(RedisMutex::builder(server.url()), ask);
+        let mut guard = builder.expiry(ms(3000)).connect().unwrap().acquire("k").unwrap();
+        server.admin().cmd(&["CLIENT", "KILL", "USER", "app"]);
+        await_renewal(|| guard.remaining());
+        is_sealed.store(true, Ordering::SeqCst);
+        outlast_reuse();
+        guard.extend(ms(3000)).unwrap();
+        guard.release().unwrap();
+    }
+
+    #[test]
+    fn loss_after_an_expired_token_names_the_refusal() {
+        let lose = |voters: usize, expiry: u64| {
+            let servers: Vec<_> = (0..voters).map(|_| server_with("token")).collect();
+            let (builder, _) = asking(quorum(&servers), |_| Ok("token"));
+            let guard = builder.expiry(ms(expiry)).connect().unwrap().acquire("k").unwrap();
+            for server in &servers {
+                server.admin().acl_setuser("app", &["resetpass", ">next"]);
+                server.admin().cmd(&["CLIENT", "KILL", "USER", "app"]);
+            }
+            eventually(|| !guard.is_valid());
+            let loss = guard.lease().describe_loss().unwrap();
+            assert!(loss.contains("WRONGPASS"), "{loss}");
+        };
+        thread::scope(|scope| {
+            for (voters, expiry) in [(1, 2000), (1, 2300), (1, 2600), (3, 2000), (3, 2500)] {
+                scope.spawn(move || lose(voters, expiry));
+            }
+        });
+    }
+
+    #[test]
+    fn lock_of_a_lost_reply_is_released_soon_after_the_login_works_again() {
+        let server = server_with("token");
+        let proxy = Proxy::start(server.address());
+        let (builder, _) = asking(RedisMutex::builder(proxy.url()), |_| Ok("token"));
+        let mutex = builder.expiry(ms(60_000)).block_time(ms(0)).connect().unwrap();
+        mutex.acquire("warm").unwrap().release().unwrap();
+        let admin = server.admin();
+        admin.acl_setuser("app", &["resetpass", ">next"]);
+        proxy.rule(Rule::when(acquire_requests()).first(1).then(Action::CloseAfterForward));
+        mutex.acquire("k").unwrap_err();
+        thread::sleep(ms(5500));
+        let holder = RedisMutex::builder(server.url()).block_time(ms(0)).connect().unwrap();
+        holder.acquire("k").unwrap_err();
+        admin.acl_setuser("app", &[">token"]);
+        holder.with_block_time(ms(2500)).acquire("k").unwrap().release().unwrap();
+    }
 
     #[test]
     fn connections_share_a_fetch_only_within_one_built_mutex() {
