@@ -362,6 +362,20 @@ mod timed {
         service.remove("slow");
     }
 
+    /// The first fetch runs before the mutex exists, which must know its time all the same.
+    #[test]
+    fn slow_command_never_runs_beside_itself() {
+        let service = Service::new();
+        let fetch = "mkdir $D/busy || touch $D/overlap; sleep 1.5; rmdir $D/busy; cat $D/token";
+        let mut holder = Logged::start(service.program(fetch, &format!("run --expiry 9 $K {JOB}")));
+        service.pid_in("job");
+        service.reconnect_until(|| service.bench.file("busy").exists());
+        await_renewal(&service.admin, &service.bench.key);
+        service.touch("go");
+        holder.end().code(0);
+        assert!(!service.bench.file("overlap").exists());
+    }
+
     #[test]
     fn signal_to_the_process_group_ends_no_fetch() {
         let service = Service::new();

@@ -81,7 +81,7 @@ fn refused_login_names_its_source() {
     for (source, words) in [
         (LoginSource::Callback, "provider"),
         (LoginSource::File, "--password-file"),
-        (LoginSource::Command, "--password-command"),
+        (LoginSource::Command { took_ahead: ms(0) }, "--password-command"),
     ] {
         let (builder, calls) = asking(RedisMutex::builder(server.url()), |_| Ok("s3cret"));
         let error = unstable::with_login_source(builder, source).connect().unwrap_err().to_string();

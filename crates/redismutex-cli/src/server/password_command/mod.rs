@@ -14,16 +14,20 @@ use redismutex::blocking::Builder;
 use redismutex::unstable::{LoginSource, with_login_source};
 use redismutex_core::sync::{Mutex, lock};
 use std::ffi::OsStr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The outcome of [`fetch_ahead`], until a connection takes it.
 static AHEAD: Mutex<Option<Result<Login, String>>> = Mutex::new(None);
+/// How long that has taken, by which a mutex tells a slow command from one that hangs.
+static TOOK_AHEAD: Mutex<Duration> = Mutex::new(Duration::ZERO);
 
 /// Runs the command for the next connection, which could not wait as long for it. A failure is kept
 /// too, so that each subcommand treats it like that of any later fetch.
 pub(super) fn fetch_ahead(line: &OsStr) {
     if lock(&AHEAD).is_none() {
+        let began = Instant::now();
         let outcome = login(line);
+        *lock(&TOOK_AHEAD) = began.elapsed();
         *lock(&AHEAD) = Some(outcome);
     }
 }
@@ -43,7 +47,8 @@ pub(super) fn from_command(builder: Builder, line: &OsStr) -> Builder {
         let Login { username, password } = ahead.unwrap_or_else(|| login(&line))?;
         Ok((username, Some(password)))
     });
-    with_login_source(builder, LoginSource::Command)
+    let took_ahead = *lock(&TOOK_AHEAD);
+    with_login_source(builder, LoginSource::Command { took_ahead })
 }
 
 fn login(line: &OsStr) -> Result<Login, String> {

@@ -64,14 +64,16 @@ impl LoginFetcher {
             Lane::Callers => Purpose::Calls,
             Lane::Background => Purpose::Leases,
         };
-        let limit = connector.limits().system_step();
+        // Unlike a reply, a login may be awaited for longer by a holder too: hung calls are repeated.
+        let limit = connector.link.limits().for_connecting().system_step();
         let mut state = lock(&self.state);
         state.next_waiter += 1;
         let wait = state.fetches.wait(purpose, limit, clock::now());
         Logins { fetcher: self, connector, id: state.next_waiter, wait }
     }
 
-    fn start(self: &Arc<Self>, number: FetchNumber, begun: Instant) {
+    fn start(self: &Arc<Self>, number: FetchNumber, now: Instant) {
+        let begun = if number == 1 { now.earlier(self.source.head_start()) } else { now };
         let this = self.clone();
         let fetch = move || {
             let outcome = without_panic(|| (this.ask)());
@@ -97,9 +99,12 @@ impl LoginFetcher {
     fn explain_delay(&self, took: &str) -> (String, &'static str) {
         match lock(&self.state).fetches.unanswered() {
             0 | 1 => (format!("the credentials took {took}"), IF_SLOW),
-            hung => {
-                (format!("the credentials took {took}: {hung} calls of their source hang"), IF_HUNG)
-            }
+            hung => (
+                format!(
+                    "the credentials took {took}: {hung} calls of their source hang or are slow"
+                ),
+                IF_HUNG,
+            ),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::net::config::AccessConfig;
 use redismutex_core::protocol::Fault;
+use std::time::Duration;
 
 const REMEDY_FOR_URL: &str = "check the login in the URL: USER:PASSWORD@ or :PASSWORD@";
 /// What to use instead of a URL, which cannot carry a token.
@@ -19,14 +20,25 @@ pub enum LoginSource {
     /// `--password-file`, which is read for each connection.
     File,
     /// `--password-command`.
-    Command,
+    Command {
+        /// How long its first answer has taken, which the command line fetches ahead.
+        took_ahead: Duration,
+    },
     /// The user and the password of a Python client, which never change.
     Fixed,
 }
 
 impl LoginSource {
     pub(super) fn is_shared(self) -> bool {
-        matches!(self, Self::Callback | Self::Command)
+        matches!(self, Self::Callback | Self::Command { .. })
+    }
+
+    /// For how long the source had worked on its first answer before the mutex asked for it.
+    pub(super) fn head_start(self) -> Duration {
+        match self {
+            Self::Command { took_ahead } => took_ahead,
+            Self::Callback | Self::File | Self::Fixed => Duration::ZERO,
+        }
     }
 }
 
@@ -44,7 +56,9 @@ pub(crate) fn with_login_hint(fault: Fault, access: &AccessConfig) -> Fault {
              returns"
         }
         LoginSource::File => "check the password file of --password-file, and the user in the URL",
-        LoginSource::Command => "check what --password-command prints, and the user in the URL",
+        LoginSource::Command { .. } => {
+            "check what --password-command prints, and the user in the URL"
+        }
         LoginSource::Fixed => return fault,
     };
     fault.with_remedy_of_login(remedy)
