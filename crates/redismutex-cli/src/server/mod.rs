@@ -14,7 +14,7 @@ use crate::args::ServerArgs;
 use crate::exit::Failure;
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
-use redismutex::unstable::{Pem, UrlSummary};
+use redismutex::unstable::{Pem, PublicUrl, UrlSummary};
 use redismutex_core::{AfterFailover, Deployment};
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -64,12 +64,10 @@ pub(crate) fn summaries(args: &ServerArgs) -> Result<Vec<UrlSummary>, Failure> {
     Ok(ServerUrls::of(args)?.summaries)
 }
 
-/// Each parameter of the URLs that is a number without a unit, with its name.
-pub(crate) fn bare_numbers(args: &ServerArgs) -> Result<Vec<(String, u64)>, Failure> {
+/// The URL of each voter with all its parameters, but without its logins.
+pub(crate) fn public_urls(args: &ServerArgs) -> Result<Vec<PublicUrl>, Failure> {
     let urls = ServerUrls::of(args)?.urls;
-    let queries = urls.iter().filter_map(|url| url.split('#').next()?.split_once('?'));
-    let pairs = queries.flat_map(|(_, query)| query.split('&')).filter_map(|it| it.split_once('='));
-    Ok(pairs.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect())
+    urls.iter().map(|url| PublicUrl::parse(url).map_err(Failure::usage)).collect()
 }
 
 /// The failover settings in the URLs. In a quorum, the first URL that has a setting decides.

@@ -7,6 +7,8 @@ use std::thread;
 /// The rules for the keys that record the failover pause, without which `doctor` exits with 1.
 pub(crate) const ERA_RULE: &str = "~redismutex:{0}:era";
 pub(crate) const LINEAGE_RULE: &str = "~redismutex:{0}:lineage";
+/// The rule for the companions of the keys `app:*` that have a hash tag.
+pub(crate) const TAGS_RULE: &str = "~redismutex:{*}:app:*";
 /// The rule for the key that remembers a primary's silent replicas.
 pub(crate) const CUT_RULE: &str = "~redismutex:{0}:cut";
 

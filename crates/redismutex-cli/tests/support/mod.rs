@@ -7,6 +7,7 @@
 
 mod acl;
 mod bench;
+mod doctor;
 mod manual;
 mod output;
 mod process;
@@ -18,6 +19,6 @@ mod time;
 
 #[allow(unused_imports, reason = "each test binary uses its own part")]
 pub(crate) use self::{
-    acl::*, bench::*, manual::*, output::*, process::*, program::*, server::*, shell::*,
+    acl::*, bench::*, doctor::*, manual::*, output::*, process::*, program::*, server::*, shell::*,
     terminal::*, time::*,
 };

@@ -112,6 +112,6 @@ pub(crate) fn plant_foreign_era(server: &Server, key: &str) {
 pub(crate) fn doctor_without_a_trace(url: &str, servers: &[Server]) -> CommandOutput {
     let before = keyspace(servers);
     let output = call(url, &["doctor"]);
-    assert_eq!((output.code, keyspace(servers)), (0, before), "{output:?}");
+    assert!(output.code <= 1 && keyspace(servers) == before, "{output:?}");
     output
 }

@@ -167,7 +167,7 @@ fn user_without_the_cut_record_gets_locks_and_is_told_the_rule() {
     let url = without_cut(&primary);
     replicas.iter().for_each(|replica| _ = without_cut(replica));
     call(&url, TRY).code(0);
-    let doctor = call(&url, &["doctor", "app:*"]).code(0);
+    let doctor = call(&url, &["doctor", "app:*"]).code(1);
     assert_eq!(acl_advice(&doctor, "app").concat(), [CUT_RULE]);
     assert!(row(&doctor, "cut").contains("a new process can miss the stop"), "{doctor:?}");
     for parameter in ["acknowledged_by=0", "after_restart=grant_at_once"] {

@@ -1,6 +1,8 @@
 //! `doctor`, on servers and as users that have something wrong with them.
 
-use crate::support::{ERA_RULE, Terminal, acl_advice, call, json, level, url_of};
+use crate::support::{
+    ERA_RULE, TAGS_RULE, Terminal, acl_advice, call, json, level, offered_url, url_of,
+};
 use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server};
 
 #[test]
@@ -26,21 +28,20 @@ fn all_is_well_and_nothing_is_left_behind() {
     assert!(lines.lines().all(|line| json(line).is_object()), "{lines}");
     assert_eq!(lines.lines().count(), output.stdout.lines().count());
     let first: serde_json::Value = serde_json::from_str(lines.lines().next().unwrap()).unwrap();
-    assert_eq!((&first["check"], &first["level"]), (&"server".into(), &"ok".into()));
+    assert_eq!((&first["check"], &first["level"]), (&"persistence".into(), &"warning".into()));
 }
 
 #[test]
-fn eviction_under_a_memory_limit_needs_a_remedy() {
+fn eviction_needs_a_remedy() {
     let server = Server::start();
     server.admin().config_set("maxmemory-policy", "allkeys-lru");
-    let output = call(&server.url(), &["doctor"]);
-    assert_eq!((output.code, &*level(&output, "eviction")), (0, "warning"), "{output:?}");
+    call(&server.url(), &["doctor"]).code(1).stdout_has("without a memory limit");
     server.admin().config_set("maxmemory", "100mb");
     let output = call(&server.url(), &["doctor"]);
     assert_eq!((output.code, &*level(&output, "eviction")), (1, "remedy"), "{output:?}");
     assert!(output.stdout.contains("maxmemory-policy noeviction"), "{output:?}");
     Terminal::call(&server.url(), &["doctor"])
-        .shows("\nLocks cannot be relied on. 1 error to remedy: eviction.");
+        .shows("\nLocks work, but two holders are possible. 1 error to remedy: eviction.");
 }
 
 #[test]
@@ -148,7 +149,7 @@ fn a_user_who_cannot_lock_is_told_the_remedy() {
     let output = call(&url_of(&server, "tenant", &rules), &["doctor", "app:*"]);
     assert_eq!(
         (output.code, &*level(&output, "scripting")),
-        (0, "warning"),
+        (1, "warning"),
         "no queue: {output:?}"
     );
     assert_eq!(server.admin().keys_matching("*doctor*"), [""; 0]);
@@ -157,11 +158,11 @@ fn a_user_who_cannot_lock_is_told_the_remedy() {
 #[test]
 fn doctor_says_whether_once_will_fail() {
     let server = Server::start();
-    let rules = ["~app:*", ERA_RULE, "+@all", "-@dangerous"];
-    for (more, expected) in [(&[][..], "warning"), (&["~redismutex:{app:*"], "ok")] {
+    let rules = ["~app:*", TAGS_RULE, ERA_RULE, "+@all", "-@dangerous", "+info"];
+    for (more, code, expected) in [(&[][..], 1, "warning"), (&["~redismutex:{app:*"], 0, "ok")] {
         let url = url_of(&server, "app", &[&rules, more].concat());
         let output = call(&url, &["doctor", "app:*"]);
-        assert_eq!((output.code, &*level(&output, "once")), (0, expected), "{output:?}");
+        assert_eq!((output.code, &*level(&output, "once")), (code, expected), "{output:?}");
         let advice = acl_advice(&output, "app").concat();
         assert_eq!(advice.contains(&"~redismutex:{app:*"), more.is_empty());
         let ran = call(&url, &["once", "--every", "1d", "app:1", "true"]);
@@ -175,7 +176,7 @@ fn doctor_warns_when_the_acl_denies_a_check() {
     let server = Server::start();
     let rules = ["~*", "&*", "+@all", "-info", "-config", "-scan"];
     let output = call(&url_of(&server, "modest", &rules), &["doctor"]);
-    assert_eq!(output.code, 0, "{output:?}");
+    assert_eq!((output.code, &*level(&output, "unplanned")), (1, "remedy"), "{output:?}");
     for check in ["look", "eviction", "replication", "persistence"] {
         assert_eq!(level(&output, check), "warning", "{check}: {output:?}");
     }
@@ -185,7 +186,7 @@ fn doctor_warns_when_the_acl_denies_a_check() {
 #[test]
 fn doctor_tries_a_key_that_this_user_may_use() {
     let server = Server::start();
-    let rules = ["~app:*", "~redismutex:{app:*", ERA_RULE, "&*", "+@all"];
+    let rules = ["~app:*", "~redismutex:{app:*", TAGS_RULE, ERA_RULE, "&*", "+@all"];
     let output = call(&url_of(&server, "app", &rules), &["doctor"]);
     assert_eq!((output.code, &*level(&output, "acquire")), (0, "ok"), "{output:?}");
     // One that may not read its own ACL has to say which keys are its own.
@@ -200,11 +201,11 @@ fn doctor_tries_a_key_that_this_user_may_use() {
 #[test]
 fn doctor_asks_for_replicas_that_a_primary_has_to_reach() {
     let sentinels = Sentinels::builder().replicas(2).start();
-    let output = call(&sentinels.url(), &["doctor"]);
-    assert_eq!(level(&output, "replication"), "warning", "{output:?}");
-    assert!(output.stdout.contains("min-replicas-to-write 1"), "{output:?}");
-    sentinels.primary().admin().config_set("min-replicas-to-write", "1");
-    let output = call(&sentinels.url(), &["doctor"]);
+    let url = sentinels.url() + "&expiry=15&longest_lease=27";
+    let output = call(&url, &["doctor"]).code(1).stdout_has("min-replicas-to-write 1");
+    assert_eq!(level(&output, "replication"), "remedy", "{output:?}");
+    sentinels.servers().iter().for_each(|it| it.admin().config_set("min-replicas-to-write", "1"));
+    let output = call(&url, &["doctor"]);
     assert_eq!(level(&output, "replication"), "ok", "{output:?}");
 }
 
@@ -240,7 +241,7 @@ fn doctor_looks_at_every_server_that_votes() {
     );
     // All are on this host.
     assert_eq!(level(&output, "quorum"), "warning", "{output:?}");
-    servers[1].kill9();
+    servers[2].kill9();
     let output = call(&urls, &["doctor"]);
     assert!(output.code == 0 && output.stdout.contains("does not answer"), "{output:?}");
 }
@@ -256,22 +257,23 @@ fn cluster_that_stops_with_one_shard_gets_a_warning() {
 }
 
 #[test]
-fn proxy_that_closes_at_unknown_commands_needs_no_remedy() {
+fn proxy_that_closes_at_unknown_commands_grants_locks_but_hides_restarts() {
     let server = Server::start();
     let Some(proxy) = RealProxy::twemproxy(&server) else { return };
     let output = call(&proxy.url(), &["doctor"]);
-    assert_eq!((output.code, &*level(&output, "release")), (0, "ok"), "{output:?}");
-    assert_eq!(level(&output, "unplanned"), "warning", "{output:?}");
+    assert_eq!((output.code, &*level(&output, "release")), (1, "ok"), "{output:?}");
+    assert!(output.stderr.contains("Locks work, but two holders are possible"), "{output:?}");
+    assert_eq!(level(&output, "unplanned"), "remedy", "{output:?}");
     assert!(output.stdout.contains("goes unnoticed"), "{output:?}");
 }
 
 #[test]
-fn writable_replica_gets_a_warning() {
+fn writable_replica_needs_a_remedy() {
     let server = Server::start();
     assert_eq!(level(&call(&server.url(), &["doctor"]), "read-only"), "ok");
     server.admin().config_set("replica-read-only", "no");
     let output = call(&server.url(), &["doctor"]);
-    assert_eq!(level(&output, "read-only"), "warning");
+    assert_eq!(level(&output, "read-only"), "remedy");
     assert!(output.stdout.contains("CONFIG SET replica-read-only yes"), "{output:?}");
 }
 
@@ -279,23 +281,24 @@ fn writable_replica_gets_a_warning() {
 fn commands_that_scripts_may_not_use_are_named() {
     let server = Server::start();
     assert_eq!(level(&call(&server.url(), &["doctor"]), "commands"), "ok");
-    for command in ["INFO", "TIME", "PUBSUB", "EVALSHA"] {
+    for (command, expected) in
+        [("INFO", "remedy"), ("TIME", "remedy"), ("PUBSUB", "warning"), ("EVALSHA", "warning")]
+    {
         let server = Server::builder().without(command).start();
         let output = call(&server.url(), &["doctor"]);
         let found: Vec<_> =
             output.stdout.lines().filter(|it| it.contains(" does not work: ")).collect();
         assert!(found.len() == 1 && found[0].contains(command), "{command}: {output:?}");
-        assert_eq!(level(&output, "commands"), "warning");
+        assert_eq!(level(&output, "commands"), expected);
     }
 }
 
 #[test]
-fn recommended_url_of_a_unix_socket_works() {
+fn offered_url_of_a_unix_socket_works() {
     let server = Server::start();
-    let output = call(&server.unix_url(), &["doctor"]);
-    let url =
-        output.stdout.split_whitespace().find(|word| word.contains("longest_lease=")).unwrap();
-    assert_eq!(call(url, &["ls"]).code, 0, "{url}");
+    let separator = if server.unix_url().contains('?') { '&' } else { '?' };
+    let url = offered_url(&format!("{}{separator}after_restart=local", server.unix_url())).unwrap();
+    assert_eq!(call(&url, &["ls"]).code, 0, "{url}");
 }
 
 #[test]
@@ -303,7 +306,7 @@ fn longest_lease_alone_sets_the_pause_of_a_cache() {
     let server = Server::start();
     let output = call(&format!("{}&longest_lease=4", server.url()), &["doctor"]);
     let output =
-        output.stdout_has("pause new locks for 4.0s; ").stdout_has("new locks wait for 4.0s\n");
+        output.stdout_has("pause new locks for 4.0s - ").stdout_has("new locks wait for 4.0s\n");
     assert!(!output.stdout.contains("or longer"), "{output:?}");
     call(&server.url(), &["doctor"]).stdout_has("or for the longest expiry or timeout");
 }
@@ -312,9 +315,10 @@ fn longest_lease_alone_sets_the_pause_of_a_cache() {
 fn server_that_refuses_config_gets_the_names_of_its_settings() {
     let managed = Server::builder().without("CONFIG").arg("maxmemory", "100mb");
     let managed = managed.arg("maxmemory-policy", "allkeys-lru").start();
-    let _replicas = [(); 2].map(|()| Server::builder().replica_of(&managed));
+    let replicas = [(); 2].map(|()| Server::replica_of(&managed));
+    replicas.iter().for_each(|replica| replica.admin().acl_setuser("default", &["-config"]));
     let sentinel = redismutex_testkit::ManualSentinel::start(managed.address());
-    let output = call(&sentinel.url(), &["doctor"]).code(1);
+    let output = call(&(sentinel.url() + "&expiry=15&longest_lease=27"), &["doctor"]).code(1);
     assert!(!output.stdout.contains("CONFIG SET"), "{output:?}");
     for setting in [
         "maxmemory-policy to noeviction",
@@ -330,7 +334,7 @@ fn rule_for_hash_tags_is_printed_only_for_a_prefix_that_ends_in_a_separator() {
     let server = Server::start();
     let doctor = |pattern: &str| {
         let url = url_of(&server, "app", &[&format!("~{pattern}"), ERA_RULE, "&*", "+@all"]);
-        call(&url, &["doctor", pattern]).code(0)
+        call(&url, &["doctor", pattern]).code(1)
     };
     for prefix in ["app:", "tasks."] {
         let output = doctor(&format!("{prefix}*"));

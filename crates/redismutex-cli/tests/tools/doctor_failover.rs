@@ -1,21 +1,13 @@
 //! What `doctor` says about failovers, and that it leaves the servers as they are.
 
 use crate::support::{
-    CommandOutput, Logged, Terminal, call, doctor_without_a_trace, plant_foreign_era, program_at,
-    row, until,
+    CommandOutput, Logged, Terminal, call, checked, doctor_without_a_trace, offered_url,
+    plant_foreign_era, program_at, row, until,
 };
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Cluster, ManualSentinel, PATIENCE, Sentinels, Server, patient};
 use std::time::Duration;
-
-fn recommended(output: &CommandOutput) -> &str {
-    row(output, "url").split_whitespace().nth(2).unwrap()
-}
-
-fn recommended_for(url: &str) -> String {
-    recommended(&call(url, &["doctor"])).to_owned()
-}
 
 fn assert_verdict_is_bad(terminal: &Terminal) {
     let tallies = [" warning: ", " warnings: ", " to remedy: "];
@@ -23,99 +15,46 @@ fn assert_verdict_is_bad(terminal: &Terminal) {
     assert!(!terminal.shown().contains("Locks work"), "{}", terminal.shown());
 }
 
-/// Compares the recommended parameters with the row of production.md that has this `start`.
-fn assert_recommends_the_documented_url(output: &CommandOutput, start: &str) {
-    let page = include_str!("../../../../docs/operations/production.md");
-    let documented = page.lines().find(|line| line.starts_with(start)).unwrap();
-    let query = |text: &str| text.split_once('?')?.1.split([' ', '`']).next().map(str::to_owned);
-    assert_eq!(query(row(output, "url")), query(documented), "{output:?}");
-    assert!(row(output, "url").contains("their longest expiry"), "{output:?}");
-}
-
-#[test]
-fn doctor_recommends_the_settings_to_copy() {
-    let primary = Server::start();
-    assert_recommends_the_documented_url(
-        &call(&primary.bare_url(), &["doctor"]),
-        "| One server without",
-    );
-    let _replicas = [(); 2].map(|()| Server::replica_of(&primary));
-    assert_recommends_the_documented_url(&call(&primary.bare_url(), &["doctor"]), "| [A managed");
-    let sentinel = ManualSentinel::start(primary.address());
-    assert_recommends_the_documented_url(&call(&sentinel.bare_url(), &["doctor"]), "| [Sentinel]");
-
-    let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.bare_url());
-    let output = call(&own, &["doctor"]);
-    assert!(recommended(&output).ends_with(&own.replace('?', "?expiry=8&")), "{output:?}");
-    assert!(row(&output, "url").contains("for all clients of your keys"), "{output:?}");
-    let output = call(&(own + "&expiry=15"), &["doctor"]);
-    assert!(row(&output, "margin").contains("raise longest_lease to 27s"), "{output:?}");
-}
-
 #[test]
 fn doctor_follows_the_expiry_of_the_url() {
     let server = Server::start();
     let output = call(&(server.bare_url() + "?expiry=40"), &["doctor"]);
-    assert!(row(&output, "url").contains("?expiry=40&longest_lease=40&"), "{output:?}");
     assert!(output.stdout.contains("wait for 40s"), "{output:?}");
 }
 
 #[test]
-fn always_pause_is_recommended_with_its_price_unless_another_setting_decides() {
-    let server = Server::start();
-    for (query, is_recommended) in [
-        ("", true),
-        ("?acknowledged_by=0", true),
-        ("?acknowledged_by=1", false),
-        ("?acknowledged_by=1&after_restart=always_pause", true),
-        ("?after_restart=grant_at_once", false),
-        ("?after_failover=grant_at_once", false),
-    ] {
-        let output = call(&(server.bare_url() + query), &["doctor"]);
-        let has_setting = recommended(&output).ends_with("&after_restart=always_pause");
-        let has_price = row(&output, "url").contains("each start of Redis pauses new locks");
-        assert_eq!([has_setting, has_price], [is_recommended; 2], "{query}: {output:?}");
-    }
-}
-
-#[test]
-fn doctor_accepts_the_url_that_it_recommends() {
+fn doctor_accepts_the_url_that_it_offers() {
     let primary = Server::start();
-    let mut replicas = vec![Server::replica_of(&primary)];
+    let _replicas = [(); 3].map(|()| Server::replica_of(&primary));
     let sentinel = ManualSentinel::start(primary.address());
-    for needed in [1, 2, 2] {
-        replicas.push(Server::replica_of(&primary));
-        // A new replica may take a second to acknowledge its first write.
-        primary.admin().cmd(&["SET", "warm-up", ""]);
-        replicas.iter().for_each(|replica| replica.wait_until_caught_up(&primary));
-        for url in
-            [primary.bare_url(), sentinel.bare_url(), sentinel.bare_url() + "?acknowledged_by=1"]
-        {
-            let url = recommended_for(&url);
-            let output = call(&url, &["doctor"]);
-            assert!(
-                output.code == 0 && row(&output, "replication").starts_with("ok"),
-                "{output:?}"
-            );
-            assert!(
-                url.ends_with(&format!("?expiry=15&longest_lease=15&acknowledged_by={needed}")),
-                "{url}"
-            );
-            assert!(!output.stdout.contains("margin"), "{output:?}");
-        }
+    for (url, own, offered) in [
+        (primary.bare_url(), "?acknowledged_by=0", ""),
+        (primary.bare_url(), "?acknowledged_by=1", "?acknowledged_by=2"),
+        (
+            sentinel.bare_url(),
+            "?acknowledged_by=1&longest_lease=9",
+            "?longest_lease=9&acknowledged_by=2",
+        ),
+        (sentinel.bare_url(), "?expiry=50", "?expiry=50&longest_lease=62"),
+        (sentinel.bare_url(), "?longest_lease=15", "?expiry=15&longest_lease=27"),
+    ] {
+        let mended = offered_url(&format!("{url}{own}"));
+        assert_eq!(mended, Some(format!("{url}{offered}")));
+        assert_eq!(offered_url(&mended.unwrap()), None);
     }
 }
 
 /// The steps of a plain `SENTINEL FAILOVER`, which the holder's Sentinel never hears of.
 #[test]
-fn recommended_url_keeps_one_holder_while_the_replicas_move_one_by_one() {
+fn offered_url_keeps_one_holder_while_the_replicas_move_one_by_one() {
     const LEASE: Duration = Duration::from_secs(2);
     for count in [2, 3] {
         let old = Server::start();
         let replicas: Vec<_> = (0..count).map(|_| Server::replica_of(&old)).collect();
         let sentinels = [(); 2].map(|()| ManualSentinel::start(old.address()));
         let [holder, rival] = sentinels.each_ref().map(|sentinel| {
-            let url = recommended_for(&format!("{}?longest_lease=2", sentinel.bare_url()));
+            let url = format!("{}?longest_lease=2&acknowledged_by=1", sentinel.bare_url());
+            let url = offered_url(&url).unwrap_or(url);
             RedisMutex::builder(url).expiry(LEASE).block_time(PATIENCE).build().unwrap()
         });
         let (guard, new) = (holder.acquire("key").unwrap(), &replicas[0]);
@@ -138,10 +77,6 @@ fn doctor_leaves_no_key_in_a_cluster_or_a_quorum() {
     let cluster = Cluster::start();
     let output = doctor_without_a_trace(&cluster.bare_url(), cluster.servers());
     assert!(row(&output, "acquire").starts_with("ok"), "{output:?}");
-    assert!(
-        recommended(&output).ends_with("?expiry=15&longest_lease=15&after_restart=always_pause"),
-        "{output:?}"
-    );
     let servers = [(); 3].map(|()| Server::start());
     let output =
         doctor_without_a_trace(&servers.each_ref().map(Server::bare_url).join(" "), &servers);
@@ -158,17 +93,11 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     assert!(row(&output, "partition").starts_with("ok"), "{output:?}");
     assert!(row(&output, "unplanned").contains("1m 00s"), "{output:?}");
     assert!(row(&output, "unplanned").contains("--set-length"), "{output:?}");
-    let recommended = row(&output, "url").split_whitespace().nth(2).unwrap();
-    // With one replica there is no `acknowledged_by`, so the pause needs its margin.
-    assert!(
-        recommended.ends_with("?expiry=15&longest_lease=27&after_restart=always_pause"),
-        "{output:?}"
-    );
     // Only a `longest_lease` in the URL cuts the default expiry.
     assert!(!output.stdout.contains("margin"), "{output:?}");
     let cut = call(&format!("{url}?longest_lease=27"), &["doctor"]);
-    assert!(row(&cut, "margin").starts_with("warning"), "{cut:?}");
-    let advised = call(recommended, &["doctor"]);
+    assert!(row(&cut, "margin").starts_with("remedy"), "{cut:?}");
+    let advised = call(&offered_url(&format!("{url}?longest_lease=27")).unwrap(), &["doctor"]);
     assert!(row(&advised, "unplanned").contains("27s"));
     assert!(!advised.stdout.contains("margin"), "{advised:?}");
 
@@ -176,9 +105,9 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     primary.admin().acl_setuser("app", &["on", ">secret", "~*", "&*", "+@all"]);
     primary.admin().config_set("repl-backlog-ttl", "30");
     let output = call(&url.replace("://", "://app:secret@"), &["doctor"]);
-    assert!(row(&output, "planned").contains("needs INFO and TIME"), "{output:?}");
+    let output = output.stdout_has("needs INFO and TIME");
     assert!(
-        output.stdout.contains("repl-backlog-ttl (30)") && !output.stdout.contains("secret"),
+        output.stdout.contains("repl-backlog-ttl is 30") && !output.stdout.contains("secret"),
         "{output:?}"
     );
 
@@ -188,36 +117,16 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
 }
 
 #[test]
-fn doctor_advises_acknowledged_by_behind_one_address() {
-    let primary = Server::start();
-    let _replica = Server::replica_of(&primary);
-    let sentinel = ManualSentinel::start(primary.address());
-    let advises = |url: &str| {
-        let output = call(url, &["doctor"]);
-        row(&output, "replication").contains("set acknowledged_by=1")
-    };
-    assert!(advises(&primary.bare_url()));
-    assert!(!advises(&format!("{}?after_failover=grant_at_once", primary.bare_url())));
-    assert!(!advises(&sentinel.bare_url()));
-    // A replaced primary that keeps a replica passes this check.
-    primary.admin().config_set("min-replicas-to-write", "1");
-    assert!(advises(&primary.bare_url()));
-}
-
-#[test]
 fn doctor_advises_min_replicas_only_with_a_spare_replica_and_without_grant_at_once() {
     let primary = Server::start();
     let _first = Server::replica_of(&primary);
     let sentinel = ManualSentinel::start(primary.address());
-    let at_once = format!("{}?after_failover=grant_at_once", primary.bare_url());
-    let advises = |url: &str| {
-        let output = call(url, &["doctor"]);
-        assert!(row(&output, "replication").starts_with("warning"), "{output:?}");
-        output.stdout.contains("min-replicas-to-write")
-    };
-    assert_eq!((advises(&sentinel.bare_url()), advises(&at_once)), (false, false));
+    let short_pause = sentinel.bare_url() + "?expiry=15&longest_lease=27";
+    let at_once = short_pause.clone() + "&after_failover=grant_at_once";
+    let advises = |url: &str| call(url, &["doctor"]).stdout.contains("min-replicas-to-write");
+    assert_eq!((advises(&short_pause), advises(&at_once)), (false, false));
     let _second = Server::replica_of(&primary);
-    assert_eq!((advises(&sentinel.bare_url()), advises(&at_once)), (true, false));
+    assert_eq!((advises(&short_pause), advises(&at_once)), (true, false));
 }
 
 #[test]
@@ -238,7 +147,7 @@ fn doctor_says_that_a_pause_without_replicas_has_not_begun() {
     assert_ne!(call(&url, &["run", "-n", "key", "true"]).code, 0);
     let output = call(&url, &["doctor"]);
     let pause = row(&output, "pause");
-    assert!(pause.starts_with("warning") && output.code == 1, "{output:?}");
+    assert!(pause.starts_with("remedy") && output.code == 1, "{output:?}");
     assert!(pause.contains("15s begins at the next acquire that finds enough"), "{output:?}");
 }
 
@@ -282,21 +191,17 @@ fn doctor_warns_of_a_priority_that_sentinel_ranks_behind_a_replaced_primary() {
     let primary = Server::start();
     let replica = Server::replica_of(&primary);
     let sentinel = ManualSentinel::start(primary.address());
-    for (server, name) in
-        [(&replica, replica.address().to_string()), (&primary, "the primary".into())]
-    {
+    for server in [&replica, &primary] {
         for (priority, warns) in [("0", true), ("200", true), ("50", false), ("100", false)] {
             server.admin().config_set("replica-priority", priority);
             let output = call(&sentinel.bare_url(), &["doctor"]);
-            assert_eq!((output.code, output.stdout.contains("priority")), (0, warns), "{output:?}");
-            if warns {
-                let row = row(&output, "priority");
-                assert!(
-                    row.starts_with("warning")
-                        && row.contains(&format!("is {priority} at {name},")),
-                    "{row}"
-                );
-            }
+            assert_eq!(output.code, i32::from(warns), "{output:?}");
+            let rows = checked(&sentinel.bare_url());
+            let found = rows.iter().find(|row| row["check"] == "priority");
+            assert_eq!(
+                found.map(|row| &row["server"]),
+                warns.then(|| server.address().to_string().into()).as_ref()
+            );
         }
     }
     replica.admin().config_set("replica-priority", "0");
@@ -326,7 +231,7 @@ fn doctor_warns_of_each_server_of_a_quorum_that_grants_no_lock() {
     for (fault, at) in faults.into_iter().zip([0, 2, 0]) {
         let (servers, urls) = quorum();
         fault(&servers[at]);
-        let output = doctor_without_a_trace(&urls, &servers);
+        let output = doctor_without_a_trace(&urls, &servers).code(0);
         assert!(warns_of(&output, &servers[at], "fails the test lock"), "{output:?}");
         assert!(!warns_of(&output, &servers[1], "fails the test lock"), "{output:?}");
         output.stdout_has("2 of 3 nodes accept new locks");
@@ -350,7 +255,7 @@ fn doctor_names_the_pause_that_restarted_servers_of_a_quorum_will_make() {
     servers[1].admin().cmd(&["SAVE"]);
     servers[1].restart();
     let output = doctor_without_a_trace(&urls, &servers);
-    assert!(row(&output, "pause").starts_with("warning"), "{output:?}");
+    assert!(row(&output, "pause").starts_with("remedy"), "{output:?}");
     output.stdout_has("1 of 3 nodes accept new locks");
 
     servers[..2].iter().for_each(Server::restart_empty);
@@ -446,16 +351,13 @@ fn doctor_fails_a_quorum_of_clusters_only_if_most_have_a_dead_shard() {
 #[test]
 fn advice_is_the_same_while_a_replica_is_down() {
     let sentinels = Sentinels::builder().replicas(2).start();
-    let urls = [sentinels.bare_url(), sentinels.bare_url() + "?acknowledged_by=1"];
-    let advice_for = |url: &String| row(&call(url, &["doctor"]), "url").to_owned();
-    let advice = || urls.each_ref().map(advice_for);
-    let words =
-        |rows: [String; 2]| rows.map(|it| it.split_whitespace().collect::<Vec<_>>().join(" "));
-    let before = words(advice());
+    let urls = ["", "&longest_lease=27", "&acknowledged_by=1"].map(|it| sentinels.url() + it);
+    let advice = || urls.each_ref().map(|url| (call(url, &["doctor"]).code, offered_url(url)));
+    let before = advice();
     sentinels.replicas()[0].kill9();
     let admin = sentinels.primary().admin();
     until("one is left", || admin.info("replication", "connected_slaves").as_deref() == Some("1"));
-    assert_eq!(words(advice()), before);
+    assert_eq!(advice(), before);
 }
 
 #[test]

@@ -1,15 +1,14 @@
 //! `doctor` applies the manual's requirements to every server, and prints cures that work.
 
-use crate::support::{Terminal, call, json, level, until, url_of};
+use crate::support::{Terminal, call, checked, level, until, url_of};
 use redismutex_testkit::{Cluster, ManualSentinel, Sentinels, Server, patient};
 use serde_json::Value;
 
 const PRODUCTION: &str = "&expiry=15&longest_lease=15&after_restart=always_pause";
 
-/// The rows that report `requirement` as broken. None of them may change the exit code.
+/// The rows that report `requirement` as broken.
 fn broken(url: &str, requirement: &str) -> Vec<Value> {
-    let output = call(url, &["doctor", "--json"]).code(0);
-    output.stdout.lines().map(json).filter(|row| row["requirement"] == requirement).collect()
+    checked(url).into_iter().filter(|row| row["requirement"] == requirement).collect()
 }
 
 #[track_caller]
@@ -60,9 +59,13 @@ fn url_of_the_user_is_judged_for_its_margin() {
 fn each_url_of_a_quorum_is_judged_and_its_limits_are_no_warnings() {
     let servers = [(); 3].map(|()| Server::start());
     let urls = servers.each_ref().map(Server::url).join("&after_restart=local ") + PRODUCTION;
-    assert_eq!(broken(&urls, "protection").len(), 2);
+    let [local] = &broken(&urls, "protection")[..] else { panic!("{:?}", checked(&urls)) };
+    let is_named = |server: &Server| {
+        local["text"].to_string().starts_with(&format!("\"{}", server.bare_url()))
+    };
+    assert!(is_named(&servers[0]) && local["text"].to_string().contains(&servers[1].bare_url()));
     servers[0].admin().config_set("requirepass", "another");
-    let output = call(&urls, &["doctor"]).code(0).stdout_has("NOAUTH");
+    let output = call(&urls, &["doctor"]).code(1).stdout_has("NOAUTH");
     assert_eq!(["channels", "shares", "once"].map(|it| level(&output, it)), ["ok"; 3]);
 }
 
@@ -79,7 +82,7 @@ fn healthy_server_takes_three_lines_of_a_terminal() {
     assert!(shown.contains("3 could not be made"), "{shown}");
     let mut all = Terminal::call(&url, &["doctor", "--all"]);
     all.shows("\nok ");
-    all.ends_with_line(0, "Locks work. 1 warning: read-only.");
+    all.ends_with_line(0, "Locks work. 3 warnings: fsync, read-only.");
 }
 
 #[test]
@@ -87,7 +90,7 @@ fn commands_to_paste_have_no_login_and_say_so_once() {
     let server = Server::builder().arg("maxmemory-policy", "allkeys-lru").start();
     let mut terminal = Terminal::call(&url_of(&server, "app", &["~*", "&*", "+@all"]), &["doctor"]);
     terminal.shows("could not be made");
-    terminal.ends(0);
+    terminal.ends(1);
     let shown = terminal.shown();
     assert_eq!(shown.matches("--user NAME --askpass or --cacert FILE").count(), 1, "{shown}");
 }
@@ -114,7 +117,7 @@ fn url_to_paste_has_no_login_and_says_so() {
     let server = Server::start();
     let url = url_of(&server, "app", &["~*", "&*", "+@all"]) + "&after_restart=local";
     let terminal = Terminal::call(&url, &["doctor"]);
-    terminal.shows("Add your login and TLS parameters to that URL.");
+    terminal.shows("Add your login to that URL");
     assert!(terminal.shown().contains("export REDISMUTEX_URL='redis://127.0.0.1:"));
 }
 

@@ -20,7 +20,7 @@ fn doctor(url: &str) -> CommandOutput {
 
 #[track_caller]
 fn assert_warns(said: &CommandOutput, check: &str) {
-    assert!(level(said, check) == "warning" && row(said, check).contains(RISK), "{said:?}");
+    assert!(level(said, check) == "remedy" && row(said, check).contains(RISK), "{said:?}");
 }
 
 #[track_caller]
@@ -43,16 +43,16 @@ fn with_info(server: &Server, info: &'static str) -> Proxy {
 fn only_a_url_that_skips_or_shortens_the_wait_gets_a_warning() {
     let server = Server::start();
     let sentinel = ManualSentinel::start(server.address());
-    assert_warns(&doctor(&(server.url() + "&after_restart=grant_at_once")).code(0), "settings");
+    assert_warns(&doctor(&(server.url() + "&after_restart=grant_at_once")).code(1), "settings");
     for url in [server.url(), sentinel.url()] {
         for query in ["", "&longest_lease=15", "&longest_lease=15&acknowledged_by=0"] {
-            let said = doctor(&format!("{url}{query}")).code(0);
-            assert!(!said.stdout.contains("warning  settings"), "{said:?}");
+            let said = doctor(&format!("{url}{query}"));
+            assert!(!said.stdout.contains(" settings "), "{said:?}");
         }
         for query in ["&after_restart=local", "&after_failover=grant_at_once"] {
-            let said = doctor(&format!("{url}{query}")).code(0);
+            let said = doctor(&format!("{url}{query}")).code(1);
             assert_warns(&said, "settings");
-            assert_eq!([level(&said, "url"), level(&said, "unplanned")], ["ok"; 2], "{said:?}");
+            assert_eq!(level(&said, "unplanned"), "ok", "{said:?}");
         }
     }
 }
@@ -103,11 +103,10 @@ fn each_renamed_command_of_a_fallback_gets_a_warning() {
 #[test]
 fn each_denied_key_of_a_fallback_gets_a_warning() {
     let server = Server::start();
-    for (allowed, refused, code) in
-        [("~redismutex:{app:*", "redismutex:{0}:era", 1), (ERA_RULE, "own keys", 0)]
+    for (allowed, refused) in [("~redismutex:{app:*", "redismutex:{0}:era"), (ERA_RULE, "own keys")]
     {
         let url = url_of(&server, "app", &["~app:*", allowed, LINEAGE_RULE, "&*", "+@all"]);
-        assert_falls_back(&doctor(&(url + PRODUCTION)).code(code), refused);
+        assert_falls_back(&doctor(&(url + PRODUCTION)).code(1), refused);
     }
 }
 
@@ -118,7 +117,7 @@ fn fallback_at_one_shard_or_voter_names_it() {
     let quorum = voters.each_ref().map(Server::url).join(" ");
     for (url, server) in [(cluster.url(), &cluster.servers()[2]), (quorum, &voters[2])] {
         server.admin().acl_setuser("default", &["-zremrangebyscore"]);
-        assert_falls_back(&doctor(&url).code(0), &server.address().to_string());
+        assert_falls_back(&doctor(&url).code(1), &server.address().to_string());
     }
 }
 
@@ -165,12 +164,10 @@ fn unsafe_settings_of_the_servers_name_the_risk() {
         primary.admin().config_set(name, value);
     }
     let said = doctor(&(sentinel.url() + PRODUCTION));
-    for check in ["eviction", "replication", "read-only", "priority", "margin"] {
+    for check in ["eviction", "planned", "read-only", "priority", "margin"] {
         assert_warns(&said, check);
     }
-    let backlog = said.stdout.lines().find(|line| line.contains("repl-backlog-ttl (1)"));
-    assert!(backlog.unwrap().contains(RISK), "{said:?}");
-    assert_warns(&doctor(&(primary.url() + PRODUCTION)), "replication");
+    assert_warns(&doctor(&(primary.url() + "&acknowledged_by=0")), "replication");
 }
 
 #[test]

@@ -14,7 +14,8 @@ use std::{fs, thread};
 const ONLY_PING: &[&str] = &["+ping"];
 
 /// Words in the source that name a command, and why no rule has to allow them.
-const NEED_NO_RULE: [(&str, &str); 12] = [
+const NEED_NO_RULE: [(&str, &str); 13] = [
+    ("acl", "only `doctor` sends it, to the Sentinels"),
     ("auth", "no ACL can deny it"),
     ("hello", "no ACL can deny it"),
     ("role", "it is sent only if HELLO fails"),

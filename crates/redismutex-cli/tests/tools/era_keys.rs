@@ -79,7 +79,7 @@ fn doctor_finds_an_era_record_that_is_only_readable_and_leaves_it_alone() {
 fn grant_at_once_needs_no_era_record() {
     let server = Server::start();
     let url = user_without(&server, &[ERA_RULE, LINEAGE_RULE]) + "&after_restart=grant_at_once";
-    let doctor = call(&url, &["doctor", "app:*"]).code(0);
+    let doctor = call(&url, &["doctor", "app:*"]).code(1).stderr_has("remedy: settings.");
     assert!(!doctor.stdout.contains("record the pause"), "{doctor:?}");
     // Each handshake reads the record all the same, which would fill ACL LOG.
     assert_eq!(advice(&doctor), [ERA_RULE, LINEAGE_RULE]);

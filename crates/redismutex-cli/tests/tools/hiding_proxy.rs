@@ -18,7 +18,7 @@ fn doctor_warns_of_a_single_server_and_of_voters() {
     let urls = proxies.each_ref().map(|proxy| proxy.url());
     for url in [&urls[0], &urls.join(" ")] {
         let said = call(url, &["doctor"]).stdout_has("master_replid");
-        assert_eq!(level(&said, "unplanned"), "warning");
+        assert_eq!(level(&said, "unplanned"), "remedy");
     }
 }
 

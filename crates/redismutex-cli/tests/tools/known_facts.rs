@@ -88,15 +88,6 @@ fn time_of_a_long_run_may_include_an_outage() {
 }
 
 #[test]
-fn recommended_url_promises_no_shorter_pause_than_the_stored_one() {
-    let server = Server::start();
-    let advice = || row(&call(&server.url(), &["doctor"]), "url").to_owned();
-    assert!(!advice().contains("--set-length"));
-    call(&server.url(), &["pause", "--set-length", "50", "--yes"]).code(0);
-    assert!(advice().contains("the stored 50s until"), "{}", advice());
-}
-
-#[test]
 fn few_records_are_not_blamed_for_a_full_server() {
     let server = Server::start();
     held(&server, "k", "worker").release().unwrap();
@@ -142,7 +133,6 @@ fn url_that_skips_a_pause_is_not_told_to_wait() {
     let skipping = server.url() + "&after_failover=grant_at_once";
     let said = call(&skipping, &["doctor"]).stdout_has("this URL skips the pause").stdout;
     assert!(!said.contains("and wait"), "{said}");
-    assert!(!said.contains("we recommend"), "{said}");
     call(&server.url(), &["pause"])
         .stdout_has("a longer lease can lengthen it")
         .stdout_has("or a failover");
@@ -155,12 +145,11 @@ fn url_that_skips_a_pause_is_not_told_to_wait() {
 #[test]
 fn doctor_promises_no_pause_to_a_user_without_info() {
     let server = Server::start();
-    let promise = "each start of Redis pauses";
-    assert!(row(&call(&server.url(), &["doctor"]), "url").contains(promise));
+    let promise = "new locks wait";
+    assert!(row(&call(&server.url(), &["doctor"]), "unplanned").contains(promise));
     server.admin().cmd(&["ACL", "SETUSER", "default", "-info"]);
     let said = call(&server.url(), &["doctor"]);
-    assert!(!row(&said, "url").contains(promise), "{said:?}");
-    assert!(row(&said, "url").contains("mend the warning"), "{said:?}");
+    assert!(!said.stdout.contains(promise), "{said:?}");
     Terminal::call(&server.url(), &["doctor"]).shows("Locks work, but two holders are possible");
 }
 

@@ -1,6 +1,6 @@
 //! What errors and `doctor` advise at a service that lacks WAIT, replicas or a part of INFO.
 
-use crate::support::{call, json, level, row, url_of};
+use crate::support::{call, level, offered_url, row, url_of};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Proxy, Server};
 
@@ -41,15 +41,10 @@ fn service_that_cannot_acknowledge_is_offered_a_url_that_works() {
         assert!(error.contains(REMOVAL) && error.contains(COST), "{error}");
 
         let said = call(&url, &["doctor"]);
-        assert_eq!([level(&said, "replication"), level(&said, "url")], ["remedy", "warning"]);
+        assert_eq!(level(&said, "replication"), "remedy");
         assert!(row(&said, "replication").contains(COST), "{said:?}");
-        assert!(row(&said, "url").contains("two holders"), "{said:?}");
-        let offered = row(&said, "url").split_whitespace().nth(2).unwrap();
-        assert!(offered.ends_with("?expiry=1&longest_lease=1&after_restart=always_pause"));
-
-        let rows = call(&url, &["doctor", "--json"]).stdout;
-        let cured = rows.lines().map(json).find(|it| it["check"] == "replication").unwrap();
-        assert_eq!(cured["cure"][0], format!("export REDISMUTEX_URL='{offered}'"));
+        let offered = offered_url(&url).unwrap();
+        assert!(offered.ends_with("&expiry=1&longest_lease=1&after_restart=always_pause"));
     }
 }
 
@@ -60,7 +55,7 @@ fn service_without_wait_is_not_told_to_add_acknowledged_by() {
     let proxy = without_wait(&server);
     let said = call(&proxy.url(), &["doctor"]);
     assert!(!said.stdout.contains("acknowledged_by="), "{said:?}");
-    assert!(row(&said, "replication").contains("two holders"), "{said:?}");
+    assert!(row(&said, "replication").contains("does not offer WAIT"), "{said:?}");
 }
 
 #[test]
@@ -72,8 +67,7 @@ fn user_without_wait_is_told_to_allow_it() {
     assert!(error.contains("+wait") && !error.contains(REMOVAL), "{error}");
     let said = call(&url, &["doctor"]).stdout_has("+wait");
     assert!(!said.stdout.contains(REMOVAL), "{said:?}");
-    assert!(row(&said, "url").contains("&acknowledged_by=1"), "{said:?}");
-    assert_eq!(level(&said, "url"), "warning");
+    assert_eq!((said.code, offered_url(&url)), (1, None));
 }
 
 #[test]
@@ -85,15 +79,12 @@ fn too_few_replicas_keep_the_url() {
     assert!(error.contains(&condition) && error.contains(COST), "{error}");
     let said = call(&url, &["doctor"]);
     assert!(row(&said, "replication").contains(&condition), "{said:?}");
-    assert!(row(&said, "url").contains("&acknowledged_by=1"), "{said:?}");
-    assert_eq!(level(&said, "url"), "warning");
-    let rows = call(&url, &["doctor", "--json"]).stdout;
-    assert!(!rows.contains("export REDISMUTEX_URL"), "{rows}");
+    assert_eq!((said.code, offered_url(&url)), (1, None));
 
     let _replica = Server::replica_of(&server);
     let said = call(&url.replace("acknowledged_by=1", "acknowledged_by=2"), &["doctor"]);
     assert!(!said.stdout.contains(REMOVAL), "{said:?}");
-    assert_eq!(level(&said, "url"), "warning");
+    assert_eq!(level(&said, "replication"), "remedy");
 }
 
 #[test]

@@ -14,7 +14,8 @@ fn every_command_says_so(url: &str, forget: impl FnOnce()) {
     mutex.acquire("free").unwrap().release().unwrap();
     forget();
     until_paused(&mutex, "free");
-    for args in [&["ls"][..], &["ls", "*"], &["inspect", "free"], &["doctor"]] {
+    call(url, &["doctor"]).code(1).stdout_has("paused for");
+    for args in [&["ls"][..], &["ls", "*"], &["inspect", "free"]] {
         let output = call(url, args);
         assert!(output.code == 0 && output.stdout.contains("paused for"), "{args:?}: {output:?}");
     }
@@ -60,7 +61,7 @@ fn restart_with_data_pauses_for_the_stored_length() {
     server.restart();
     // No client has begun the pause, so it is still to come.
     call(&url, &["pause"]).code(1).stdout_has("the next acquire meets a pause of up to");
-    call(&url, &["doctor"]).code(0).stdout_has("paused for");
+    call(&url, &["doctor"]).code(1).stdout_has("paused for");
     let exporter = Exporter::start(&format!("{url}&longest_lease=10m"));
     becomes(&exporter, 0, "the server is young");
     call(&url, &["run", "-n", "-E", "75", "job", "true"]).code(69).stderr_has("paused for");

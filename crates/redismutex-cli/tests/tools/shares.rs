@@ -65,6 +65,7 @@ fn doctor_names_the_rules_that_shares_need() {
     let rules = [
         "~app:*",
         "~redismutex:{app:*",
+        crate::support::TAGS_RULE,
         ERA_RULE,
         "&redismutex:*",
         "+@all",

@@ -41,15 +41,11 @@ fn doctor_wraps_between_words_and_gives_an_ok_one_line() {
         let terminal = Terminal::with_columns(&bench.program(&["doctor", "--all"]), columns);
         terminal.shows("\nLocks work");
         let shown = terminal.shown();
-        // A command stays in one piece, so that it can be pasted.
-        let fits =
-            |line: &str| line.chars().count() <= 80 || line.contains("export REDISMUTEX_URL");
-        assert!(shown.lines().all(fits), "{shown}");
+        assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
         assert!(shown.contains(&bench.server.bare_url()), "{shown}");
         for (line, next) in shown.lines().zip(shown.lines().skip(1)) {
-            let has_url = line.split_whitespace().nth(1) == Some("url");
             let is_wrapped = next.starts_with(' ');
-            assert!(!line.starts_with("ok ") || has_url || !is_wrapped, "{shown}");
+            assert!(!line.starts_with("ok ") || !is_wrapped, "{shown}");
         }
     }
 }

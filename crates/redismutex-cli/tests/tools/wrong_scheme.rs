@@ -26,7 +26,7 @@ fn one_node_of_several_shards_fails_doctor_and_the_tools_warn() {
     let voters = [Server::start(), Server::start()];
     let quorum = format!("{} {} {url}", voters[0].url(), voters[1].url());
     let said = call(&quorum, &["doctor"]).code(1).stdout_has("only one shard");
-    assert!(!said.stdout.contains("for all clients of your keys"), "{said:?}");
+    assert!(!said.stdout.contains("after_restart"), "{said:?}");
 
     let log = tempfile::NamedTempFile::new().unwrap();
     let mut exporter = program_at(&url, &["exporter", "--listen", "127.0.0.1:0"]);
@@ -64,20 +64,18 @@ fn plain_url_at_a_cluster_of_one_shard_works_and_doctor_recommends_the_other_sch
     let quorum = format!("{} {} {}", node.url(), others[0].url(), others[1].url());
     let without_map = url_of(&node, "a", &["~*", "&*", "+@all", "-cluster"]);
     for url in [node.url(), without_map, quorum] {
-        let said = call(&url, &["doctor"]).code(0);
+        let said = call(&url, &["doctor"]).code(1);
         let warning = row(&said, "fallback");
-        assert!(warning.starts_with("warning") && warning.contains("two holders"), "{said:?}");
+        assert!(warning.starts_with("remedy") && warning.contains("two holders"), "{said:?}");
         assert!(warning.contains(&format!("write {REMEDY}")), "{said:?}");
-        let advised = row(&said, "url").split_whitespace().nth(2).unwrap();
-        assert!(advised.starts_with(REMEDY), "{said:?}");
-        let again = call(advised, &["doctor"]).code(0);
+        let again = call(&url.replacen("redis://", REMEDY, 1), &["doctor"]);
         assert!(!again.stdout.contains("two holders"), "{again:?}");
     }
 }
 
 /// As on a sharded service behind one address.
 #[test]
-fn plain_url_stays_recommended_behind_a_proxy_that_refuses_several_slots() {
+fn other_scheme_is_not_advised_behind_a_proxy_that_refuses_several_slots() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     let spans_slots = Matcher::test(|args| {
@@ -86,8 +84,7 @@ fn plain_url_stays_recommended_behind_a_proxy_that_refuses_several_slots() {
     });
     let refusal = Action::Refuse("CROSSSLOT Keys in request don't hash to the same slot");
     proxy.rule(Rule::when(spans_slots).then(refusal));
-    let said = call(&proxy.url(), &["doctor"]).code(0);
+    let said = call(&proxy.url(), &["doctor"]).code(1);
     assert!(row(&said, "fallback").contains("two holders"), "{said:?}");
     assert!(!said.stdout.contains(&format!("write {REMEDY}")), "{said:?}");
-    assert!(row(&said, "url").contains(&proxy.bare_url()), "{said:?}");
 }

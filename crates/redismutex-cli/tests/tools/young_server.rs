@@ -37,7 +37,7 @@ fn every_tool_shows_the_wait(urls: &[String], servers: &[Server], state: &str) {
     let always_pauses = url.contains("always_pause");
     let doctor = doctor_without_a_trace(url, servers);
     let levels = ["pause", "acquire"].map(|check| level(&doctor, check));
-    assert_eq!(levels, ["warning", "ok"], "{doctor:?}");
+    assert_eq!(levels, ["remedy", "ok"], "{doctor:?}");
     assert!(!always_pauses || level(&doctor, "uptime") == "ok", "{doctor:?}");
     for said in [&doctor, &call(url, &["pause"])] {
         assert_eq!(said.stdout.contains(VARIABLE), !always_pauses, "{said:?}");
@@ -118,7 +118,7 @@ fn wait_that_a_client_has_recorded_is_not_shown_as_a_pause() {
     job.says(CAUSE);
     assert!(primary.admin().exists("redismutex:{0}:era"));
     for (args, code) in
-        [(&["doctor"][..], 0), (&["pause"], 1), (&["ls"], 0), (&["inspect", "k"], 0)]
+        [(&["doctor"][..], 1), (&["pause"], 1), (&["ls"], 0), (&["inspect", "k"], 0)]
     {
         let said = call(&url, args).code(code).stdout_has(CAUSE);
         assert!(!format!("{said:?}").contains("--end"), "{said:?}");
@@ -158,7 +158,7 @@ fn wait_lasts_a_minute_without_longest_lease_whatever_is_stored() {
     });
     let said = call(&url, &["pause"]).code(1);
     said.stdout_has("until the server has run for 1m 00s").stdout_has("length  1.0s, set by");
-    call(&url, &["doctor"]).code(0).stdout_has("after a restart, new locks wait for 1m 00s");
+    call(&url, &["doctor"]).code(1).stdout_has("after a restart, new locks wait for 1m 00s");
 
     // The minute that such a client stores is its own, and no other client's.
     server.restart_empty();
@@ -173,11 +173,11 @@ fn doctor_warns_of_an_uptime_that_stands_still_or_is_missing() {
     for (info, words) in [
         ("run_id:1\r\nuptime_in_seconds:0\r\n", "stands still at 0 s"),
         (SET_BACK, "clock was set back"),
-        ("run_id:1\r\n", "always_pause has no effect"),
+        ("run_id:1\r\n", "no new client waits"),
     ] {
         let proxy = with_info(&server, info);
         let said = call(&always_pausing(&proxy.url()), &["doctor"]).stdout_has(words);
-        assert_eq!(level(&said, "uptime"), "warning");
+        assert_ne!(level(&said, "uptime"), "ok");
     }
 }
 

@@ -247,7 +247,10 @@ impl Env for OsEnv {
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
         let endpoint =
             Endpoint::Tcp(HostPort { host: host.into(), port: port.parse().unwrap_or(0) });
-        let access = AccessConfig { accepts_replica: true, ..self.0.target.access().clone() };
+        // Without batches the handshake asks no more than INFO of a server that may be a stranger.
+        let batch = Some(false);
+        let access =
+            AccessConfig { accepts_replica: true, batch, ..self.0.target.access().clone() };
         self.with_target(DialTarget::Server(Arc::new(ServerAddress { endpoint, access })))
     }
 

@@ -22,8 +22,8 @@ pub fn sentinels(mutex: &RedisMutex, voter: usize) -> Vec<String> {
     sentinels.iter().flat_map(|it| it.hosts()).map(|host| host.to_string()).collect()
 }
 
-/// Asks one of [`sentinels`] for `SENTINEL MYID`, `MASTER`, `REPLICAS` and `SENTINELS`, and returns
-/// the list of its replies. A command that it refuses has [`Value::Nil`].
+/// Asks one of [`sentinels`] for `SENTINEL MYID`, `MASTER`, `REPLICAS`, `SENTINELS` and `ACL
+/// WHOAMI`, and returns the list of its replies. A command that it refuses has [`Value::Nil`].
 ///
 /// # Errors
 /// The Sentinel does not answer, refuses the login, or does not know the service.

@@ -1,87 +1,173 @@
-//! One server of a survey, with what the checks derive from its facts and its place.
+//! All that the checks may read, and what they derive from the facts of one server.
 
-use super::finding::{Finding, merged};
-use super::url::{has_sentinels, is_cluster, skips_pause};
+use super::finding::Finding;
+use super::probes::acl::{Lack, Missing};
+use super::probes::{PrimaryProbe, Probe};
+use super::user::AclUser;
 use crate::exit::Failure;
-use crate::tools::survey::facts::{Facts, Fields, address_in};
-use crate::tools::survey::{Node, Role, Survey};
-use redismutex::unstable::UrlSummary;
+use crate::report::pause::Pause;
+use crate::tools::survey::facts::{Facts, Fields, SentinelView, address_in};
+use crate::tools::survey::{Node, Role, Survey, has_sentinels, is_cluster};
 use redismutex::unstable::pause::PauseStatus;
+use redismutex::unstable::{PublicUrl, UrlSummary};
+use redismutex_core::Deployment;
 use redismutex_core::engine::handshake::evicts_when_full;
 use redismutex_core::protocol::Fault;
+use redismutex_core::protocol::failover::reading::ListedReplicas;
+use std::time::Duration;
+
+/// The remedy that other checks give, so that the ACL rules appear once.
+pub(super) const SEE_RULES: &str = "apply the rules of the check acl";
 
 #[derive(Clone, Copy)]
-pub(super) struct Host<'a> {
+pub(super) struct Evidence<'a> {
     pub(super) survey: &'a Survey,
+    /// In the order of the survey's nodes.
+    pub(super) probes: &'a [Option<Probe>],
+    pub(super) user: &'a AclUser,
+    /// The URL of each voter, as the user has written it.
+    pub(super) urls: &'a [PublicUrl],
+    /// Why the ACL refuses the test lock, if no rule can be printed for that.
+    pub(super) acl_obstacle: Option<&'static str>,
+    /// The pause as the inspection of a lock shows it.
+    pub(super) inspected_pause: Option<Pause>,
+    pub(super) test_lock: TestLock,
+}
+
+/// What has become of the test lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TestLock {
+    Untried,
+    Refused,
+    /// It was granted without the full scripts.
+    FellBack,
+    Granted,
+}
+
+impl<'a> Evidence<'a> {
+    pub(super) fn hosts(self) -> impl Iterator<Item = Host<'a>> + Clone {
+        (0..self.survey.nodes.len()).map(move |at| Host { evidence: self, at })
+    }
+
+    pub(super) fn primaries(self) -> impl Iterator<Item = Host<'a>> + Clone {
+        self.hosts().filter(|host| host.is(Role::Primary))
+    }
+
+    pub(super) fn is_quorum(self) -> bool {
+        self.survey.urls.len() > 1
+    }
+
+    /// Whether the check `acl` has something to say of a primary.
+    pub(super) fn lacks_rules(self) -> bool {
+        let is_nothing = |lack: &Lack| *lack == Lack::Rules(Missing::default());
+        self.primaries().filter_map(Host::lack).any(|lack| !is_nothing(lack))
+    }
+
+    /// The remedy for a failure that the ACL may have caused. `None` if no rule is missing.
+    pub(super) fn acl_remedy(self) -> Option<&'static str> {
+        self.acl_obstacle.or(self.lacks_rules().then_some(SEE_RULES))
+    }
+}
+
+/// What keeps a primary that has been replaced from granting locks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protection {
+    /// So many replicas must have each lease.
+    Acknowledgement(u32),
+    /// The URL has `grant_at_once`.
+    Waived,
+    /// The Sentinels or the cluster.
+    Supervisors,
+    /// Behind one address, clients watch the replicas.
+    Watch,
+    /// `acknowledged_by=0` has turned that watch off.
+    WatchTurnedOff,
+    /// The voters of a quorum have no such watch.
+    UnwatchedVoter,
+    /// INFO does not show what the watch needs.
+    HiddenReplicas,
+}
+
+/// One server of the survey.
+#[derive(Clone, Copy)]
+pub(super) struct Host<'a> {
+    pub(super) evidence: Evidence<'a>,
     /// The index in [`Survey::nodes`].
     pub(super) at: usize,
 }
 
-pub(super) fn hosts(survey: &Survey) -> impl Iterator<Item = Host<'_>> + Clone {
-    (0..survey.nodes.len()).map(move |at| Host { survey, at })
-}
-
-pub(super) fn primaries(survey: &Survey) -> impl Iterator<Item = Host<'_>> + Clone {
-    hosts(survey).filter(|host| host.is(Role::Primary))
-}
-
-/// The findings of `check` at `hosts`. Those that are equal on all are reported once.
-pub(super) fn at_each<'a, F: IntoIterator<Item = Finding>>(
-    hosts: impl Iterator<Item = Host<'a>>,
-    check: impl Fn(Host<'a>) -> F,
-) -> Vec<Finding> {
-    let found = |host: Host<'a>| check(host).into_iter().map(|it| it.at(&host.place())).collect();
-    merged(hosts.map(|host| (host.name(), found(host))))
-}
-
-/// The warning for a check that could not run because `command` failed.
-pub(super) fn unchecked(check: &'static str, command: &str, failure: &Failure) -> Finding {
+/// The finding for a check that could not run because `command` failed.
+pub(super) fn unchecked(command: &str, failure: &Failure) -> Finding {
     // The library's advice for NOPERM is about locks, and does not apply here.
     match failure.fault.as_ref().is_some_and(Fault::is_acl_denial) {
-        true => Finding::unchecked(check, format!("this user may not run {command}")),
-        false => Finding::unchecked(check, &failure.message),
+        true => Finding::unchecked(format!("this user may not run {command}")),
+        false => Finding::unchecked(&failure.message),
     }
+}
+
+/// How many of `replicas` form a majority of the servers together with their primary.
+pub(super) fn majority_of(replicas: u32) -> u32 {
+    replicas.div_ceil(2)
 }
 
 impl<'a> Host<'a> {
     pub(super) fn node(self) -> &'a Node {
-        &self.survey.nodes[self.at]
+        &self.evidence.survey.nodes[self.at]
     }
 
     pub(super) fn is(self, role: Role) -> bool {
         self.node().role == role
     }
 
-    pub(super) fn is_data_server(self) -> bool {
-        self.is(Role::Primary) || self.is(Role::Replica)
+    /// Whether this is a primary that has answered.
+    pub(super) fn is_read_primary(self) -> bool {
+        self.is(Role::Primary) && self.facts().is_some()
+    }
+
+    /// Whether this is a primary or a replica that has answered.
+    pub(super) fn is_read_server(self) -> bool {
+        (self.is(Role::Primary) || self.is(Role::Replica)) && self.facts().is_some()
     }
 
     pub(super) fn url(self) -> &'a UrlSummary {
-        &self.survey.urls[self.node().voter]
+        &self.evidence.survey.urls[self.node().voter]
     }
 
-    /// `None` also if a replica's address leads to another server, as it can behind NAT.
+    pub(super) fn settings(self) -> &'a Deployment {
+        &self.url().deployment
+    }
+
+    pub(super) fn has_sentinels(self) -> bool {
+        has_sentinels(self.url())
+    }
+
+    pub(super) fn is_cluster(self) -> bool {
+        is_cluster(self.url())
+    }
+
     pub(super) fn facts(self) -> Option<&'a Facts> {
-        let facts = self.node().facts.as_ref().ok()?;
-        let is_foreign = self.is(Role::Replica)
-            && facts.field("master_link_status") != Some("down")
-            && (facts.field("master_replid").zip(self.primary().field("master_replid")))
-                .is_some_and(|(own, primarys)| own != primarys);
-        (!is_foreign).then_some(facts)
+        self.node().facts.as_ref().ok()
+    }
+
+    pub(super) fn failure(self) -> Option<&'a Failure> {
+        self.node().facts.as_ref().err()
     }
 
     pub(super) fn field(self, name: &str) -> Option<&'a str> {
         self.facts()?.field(name)
     }
 
-    /// The warning for `check` if the server is silent, or refuses the INFO that has `field`.
-    pub(super) fn without_info(self, check: &'static str, field: &str) -> Option<Finding> {
-        let failure = match &self.node().facts {
-            Ok(facts) if facts.field(field).is_some() => None,
-            Ok(facts) => facts.info_refusal.as_ref(),
-            Err(failure) => Some(failure),
-        };
-        Some(unchecked(check, "INFO", failure?))
+    pub(super) fn probe(self) -> Option<&'a PrimaryProbe> {
+        self.evidence.probes[self.at].as_ref()?.primary.as_ref()
+    }
+
+    /// Whether this primary refuses something that the scripts need to obey a pause.
+    pub(super) fn falls_back(self) -> bool {
+        self.probe().is_some_and(|it| !it.refusals.is_empty())
+    }
+
+    pub(super) fn lack(self) -> Option<&'a Lack> {
+        self.evidence.probes[self.at].as_ref()?.lack.as_ref()
     }
 
     /// The value of a setting. INFO shows some of them to a user that may not run CONFIG.
@@ -104,18 +190,28 @@ impl<'a> Host<'a> {
         }
     }
 
+    pub(super) fn sentinel(self) -> Option<&'a SentinelView> {
+        self.facts()?.sentinel.as_ref()
+    }
+
     /// A Sentinel's reply to SENTINEL MASTER.
     pub(super) fn service(self) -> Option<&'a Fields> {
-        self.facts()?.sentinel.as_ref()?.service.as_ref()
+        self.sentinel()?.service.as_ref()
     }
 
     pub(super) fn pause(self) -> Option<&'a PauseStatus> {
         self.node().as_primary()?.pause.as_ref().ok()
     }
 
+    /// The least length of a pause at this primary.
+    pub(super) fn pause_length(self) -> Option<Duration> {
+        let stored = self.pause().and_then(|it| it.length).unwrap_or_default();
+        Some(stored.max(self.probe()?.declared))
+    }
+
     /// The name before a finding.
     pub(super) fn name(self) -> String {
-        match self.is(Role::Primary) && !is_cluster(self.url()) {
+        match self.is(Role::Primary) && self.evidence.is_quorum() && !self.is_cluster() {
             true => self.url().address.clone(),
             false => self.place(),
         }
@@ -124,25 +220,26 @@ impl<'a> Host<'a> {
     /// The `host:port` or the socket. It is a URL for a primary that no Sentinel has described.
     pub(super) fn place(self) -> String {
         let address = &self.node().address;
-        if self.is(Role::Primary) && has_sentinels(self.url()) {
+        if self.is(Role::Primary) && self.has_sentinels() {
             let named = self.peers(Role::Sentinel).find_map(|it| address_in(it.service()?));
             return named.unwrap_or_else(|| address.clone());
         }
         let rest = address.split_once("://").map_or(&**address, |it| it.1);
-        let end = if rest.starts_with('/') { '?' } else { '/' };
-        rest.split(end).next().unwrap_or(rest).into()
+        let before_database =
+            if rest.starts_with('/') { rest.rsplit_once("?db=") } else { rest.split_once('/') };
+        before_database.map_or(rest, |it| it.0).into()
     }
 
-    /// The fields of the node's own line in CLUSTER NODES.
-    pub(super) fn in_cluster(self) -> Option<Vec<&'a str>> {
-        let lines = self.facts()?.cluster_nodes.as_ref()?.lines();
-        let mut nodes = lines.map(|line| line.split(' ').collect::<Vec<_>>());
-        nodes.find(|fields| fields.get(2).is_some_and(|flags| flags.contains("myself")))
+    /// The id in the node's own line of CLUSTER NODES.
+    pub(super) fn cluster_id(self) -> Option<&'a str> {
+        let mut lines = self.facts()?.cluster_nodes.as_ref()?.lines();
+        let is_own = |line: &&str| line.split(' ').nth(2).is_some_and(|it| it.contains("myself"));
+        lines.find(is_own)?.split(' ').next()
     }
 
     /// The servers of the same URL that have `role`.
     pub(super) fn peers(self, role: Role) -> impl Iterator<Item = Self> + Clone {
-        hosts(self.survey).filter(move |it| it.is(role) && it.node().voter == self.node().voter)
+        self.evidence.hosts().filter(move |it| it.is(role) && it.node().voter == self.node().voter)
     }
 
     /// The primary of a replica, or else the server itself.
@@ -151,37 +248,33 @@ impl<'a> Host<'a> {
     }
 
     pub(super) fn replicas(self) -> impl Iterator<Item = Self> + Clone {
-        hosts(self.survey).filter(move |it| it.node().primary == Some(self.at))
+        self.evidence.hosts().filter(move |it| it.node().primary == Some(self.at))
     }
 
+    /// How many replicas follow the primary.
     pub(super) fn connected(self) -> Option<u32> {
-        self.primary().field("connected_slaves")?.parse().ok()
+        self.primary().facts()?.replica_count()
     }
 
-    pub(super) fn listed_by_sentinels(self) -> Option<u32> {
-        self.peers(Role::Sentinel).filter_map(|it| it.setting("num-slaves")?.parse().ok()).max()
-    }
-
-    /// How many replicas the primary has, with those that are down if the Sentinels or the cluster
-    /// know of them. Otherwise the advice would change during an incident.
+    /// How many replicas the Sentinels or the cluster list for the primary.
     pub(super) fn listed(self) -> u32 {
+        let by_sentinels =
+            self.peers(Role::Sentinel).filter_map(|it| it.sentinel()?.replica_count());
         let in_cluster = self.primary().facts().map(|it| it.replicas_in_cluster().len());
-        let in_cluster = in_cluster.and_then(|count| count.try_into().ok());
-        self.connected().max(self.listed_by_sentinels()).max(in_cluster).unwrap_or(0)
+        by_sentinels.chain(in_cluster.and_then(|count| count.try_into().ok())).max().unwrap_or(0)
     }
 
-    /// The listed replicas that do not follow this primary, by name if that is known.
-    pub(super) fn missing_replicas(self) -> String {
-        let connected = self.facts().map(Facts::connected_replicas).unwrap_or_default();
-        let is_missing = |it: &Self| {
-            !connected.contains(&it.place()) && it.field("master_link_status") != Some("up")
-        };
-        let names: Vec<_> = self.replicas().filter(is_missing).map(Self::place).collect();
-        if names.is_empty() { "the missing replicas".into() } else { names.join(", ") }
+    /// How many replicas the primary has, with those that are known to be down. Otherwise the
+    /// verdict would become milder during an incident.
+    pub(super) fn replica_count(self) -> u32 {
+        let is_supervised = self.has_sentinels() || self.is_cluster();
+        let has_had_one =
+            !is_supervised && self.primary().facts().is_some_and(Facts::has_had_replica);
+        self.connected().unwrap_or(0).max(self.listed()).max(has_had_one.into())
     }
 
     pub(super) fn acknowledged_by(self) -> u32 {
-        self.url().deployment.acknowledged_by.unwrap_or(0)
+        self.settings().acknowledged_by.unwrap_or(0)
     }
 
     /// Why `acknowledged_by` cannot work at this primary, whatever its ACL and its replicas.
@@ -200,17 +293,40 @@ impl<'a> Host<'a> {
         }
     }
 
+    pub(super) fn has_futile_acknowledgement(self) -> bool {
+        self.acknowledged_by() > 0 && self.cannot_acknowledge().is_some()
+    }
+
+    pub(super) fn protection(self) -> Protection {
+        let watched = self.facts().and_then(|it| ListedReplicas::parse(&it.info));
+        let can_watch = watched.is_some_and(|it| Some(it.live + it.silent) >= self.connected());
+        match self.settings().acknowledged_by {
+            Some(replicas @ 1..) => Protection::Acknowledgement(replicas),
+            _ if self.skips_pause() => Protection::Waived,
+            _ if self.has_sentinels() || self.is_cluster() => Protection::Supervisors,
+            _ if self.evidence.is_quorum() => Protection::UnwatchedVoter,
+            _ if !can_watch => Protection::HiddenReplicas,
+            Some(0) => Protection::WatchTurnedOff,
+            None => Protection::Watch,
+        }
+    }
+
+    /// Whether locks stop unless the Sentinels or the replicas confirm the primary.
+    pub(super) fn needs_confirmation(self) -> bool {
+        self.has_sentinels() && self.protection() == Protection::Supervisors
+    }
+
     /// Whether the libraries warn that this server evicts keys.
     pub(super) fn may_evict(self) -> bool {
         self.facts().is_some_and(|it| evicts_when_full(&it.info))
     }
 
     pub(super) fn skips_pause(self) -> bool {
-        skips_pause(&self.url().deployment)
+        self.settings().grants_at_once()
     }
 
     /// Whether the URL tells clients that a replica may replace the primary.
     pub(super) fn fails_over(self) -> bool {
-        has_sentinels(self.url()) || is_cluster(self.url()) || self.acknowledged_by() > 0
+        self.has_sentinels() || self.is_cluster() || self.acknowledged_by() > 0
     }
 }

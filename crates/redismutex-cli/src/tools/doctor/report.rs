@@ -1,7 +1,7 @@
-//! Prints the findings of `doctor`: as JSON, for a pipe, or for a terminal.
+//! Prints the rows of `doctor`, the worst first: as JSON, for a pipe, or for a terminal.
 
 use super::cure::Cure;
-use super::finding::{Finding, Kind, Severity};
+use super::finding::{Kind, Level, Row, distinct};
 use super::verdict;
 use crate::args::DoctorArgs;
 use crate::exit::{BUSY, Failure, print_error};
@@ -16,112 +16,163 @@ use terminal_size::{Width, terminal_size_of};
 
 /// Findings are truncated, because they may quote INFO or CONFIG values of any length.
 const MAX_FINDING_BYTES: usize = 1024;
+const IF_STUCK: &str = " If one is stuck, `redismutex ls` shows who holds it.";
 
-/// The summary that a terminal shows beside the rows.
-#[derive(Default)]
-pub(super) struct Summary {
-    /// How many checks could not be made, and have no row that says so.
-    pub(super) unread: usize,
-    /// Why no lock is granted.
-    pub(super) obstacle: Option<String>,
+/// A row, with the advice that is printed for it.
+struct Entry<'a> {
+    row: &'a Row,
+    hint: Option<String>,
+    cures: Vec<&'a Cure>,
 }
 
-/// Prints the findings, and returns the exit code.
+/// Prints the rows, and returns the exit code. `objection` gives the hint that takes the place of a
+/// row's advice.
 pub(super) fn print(
     args: &DoctorArgs,
-    findings: &[Finding],
-    summary: &Summary,
+    rows: &[Row],
+    objection: impl Fn(&Row) -> Option<String>,
 ) -> Result<u8, Failure> {
-    let needs_remedy = findings.iter().any(|finding| finding.level == Severity::Remedy);
+    let mut rows: Vec<_> = rows.iter().collect();
+    rows.sort_by_key(|row| Reverse(row.kind()));
+    let entries = entries(&rows, objection);
+    let needs_remedy = verdict::worst(&rows).level() == Level::Remedy;
     let mut out = Stdout::new();
     if args.json {
-        findings.iter().try_for_each(|finding| json(finding).write(&mut out))?;
+        entries.iter().try_for_each(|entry| entry.json().write(&mut out))?;
     } else if let Some(width) = terminal_width() {
-        write_for_terminal(&mut out, findings, summary, args.all, width)?;
+        write_for_terminal(&mut out, &entries, args.all, width)?;
     } else {
-        // One line for each finding and no other, because scripts filter and count them.
-        let rows: Vec<_> = findings.iter().map(|it| row(it, text_with_note(it))).collect();
-        wrapped_table(&mut out, &rows, usize::MAX)?;
+        // One line for each row and no other, because scripts filter and count them.
+        let cells = |it: &Entry<'_>| vec![it.level().into(), it.row.title().into(), it.line()];
+        wrapped_table(&mut out, &entries.iter().map(cells).collect::<Vec<_>>(), usize::MAX)?;
         if needs_remedy {
             // The level `remedy` alone does not say that the row is an error.
-            print_error(&verdict::of(findings));
+            print_error(&verdict::of(&rows));
         }
     }
     Ok(if needs_remedy { BUSY } else { 0 })
 }
 
-fn json(finding: &Finding) -> JsonRecord {
-    JsonRecord::Checked {
-        check: finding.check,
-        level: finding.level_name(),
-        text: text_with_note(finding),
-        kind: finding.kind.map(Kind::name),
-        requirement: finding.requirement,
-        server: finding.servers.first().filter(|_| finding.servers.len() == 1).cloned(),
-        cure: finding.cures.iter().flat_map(|it| it.commands.clone()).collect(),
+/// A cure that mends several rows stands only in the first.
+fn entries<'a>(rows: &[&'a Row], objection: impl Fn(&Row) -> Option<String>) -> Vec<Entry<'a>> {
+    let mut printed = Vec::new();
+    let entry = |row: &&'a Row| {
+        if let Some(objection) = objection(row) {
+            return Entry { row, hint: Some(objection), cures: Vec::new() };
+        }
+        let cures: Vec<_> = row.cures.iter().filter(|it| !printed.contains(it)).collect();
+        printed.extend(&cures);
+        Entry { row, hint: row.finding.hint.clone(), cures }
+    };
+    rows.iter().map(entry).collect()
+}
+
+impl Entry<'_> {
+    fn level(&self) -> &'static str {
+        self.row.kind().level().name()
+    }
+
+    fn commands(&self) -> impl Iterator<Item = &String> {
+        self.cures.iter().flat_map(|cure| &cure.commands)
+    }
+
+    fn subject(&self) -> String {
+        self.row.subject.as_ref().map(|it| format!("{}: ", shown(it))).unwrap_or_default()
+    }
+
+    /// The text with its subject and its hint.
+    fn sentence(&self) -> String {
+        let hint =
+            self.hint.as_ref().map(|it| format!("; hint: {}", shown(it))).unwrap_or_default();
+        format!("{}{}{hint}", self.subject(), shown(&self.row.finding.text))
+    }
+
+    /// The sentence, for a reader who does not see the commands. A URL or a rule is never cut.
+    fn sentence_with_cure(&self) -> String {
+        match self.cures.iter().find_map(|cure| cure.statement.as_ref()) {
+            Some(statement) => format!("{}: {}", self.sentence(), printable(statement, usize::MAX)),
+            None => self.sentence(),
+        }
+    }
+
+    fn note(&self) -> Option<String> {
+        let notes = &self.row.finding.notes;
+        (!notes.is_empty()).then(|| shown(&notes.join("; ")))
+    }
+
+    fn line(&self) -> String {
+        match self.note() {
+            // The space keeps a URL at the end of the text in a word of its own.
+            Some(note) => format!("{} - {note}", self.sentence_with_cure()),
+            None => self.sentence_with_cure(),
+        }
+    }
+
+    fn json(&self) -> JsonRecord {
+        let Row { check, requirement, servers, .. } = self.row;
+        JsonRecord::Checked {
+            check,
+            level: self.level(),
+            text: self.line(),
+            kind: self.row.kind().name(),
+            requirement: *requirement,
+            server: if let [only] = &servers[..] { Some(only.clone()) } else { None },
+            cure: self.commands().cloned().collect(),
+        }
     }
 }
 
 fn write_for_terminal(
     out: &mut dyn Write,
-    findings: &[Finding],
-    summary: &Summary,
+    entries: &[Entry<'_>],
     shows_all: bool,
     width: usize,
 ) -> io::Result<()> {
     let paragraph = |out: &mut dyn Write, text: String| wrapped_table(out, &[vec![text]], width);
-    let is_problem = |it: &Finding| it.kind > Some(Kind::Unchecked) || it.level == Severity::Remedy;
-    let mut rows: Vec<_> = findings.iter().filter(|it| shows_all || is_problem(it)).collect();
-    let verdict = verdict::counting(findings, &rows);
-    if !shows_all {
-        rows.sort_by_key(|it| Reverse((it.level == Severity::Remedy, it.kind)));
-    }
-    let cause = summary.obstacle.as_ref().map(|it| format!(": {}", shown(it))).unwrap_or_default();
-    paragraph(out, format!("{}{cause}.", verdict::state(findings)))?;
-    let gap = if rows.is_empty() { "" } else { "\n" };
+    let is_shown = |kind: Kind| shows_all || kind.is_problem() || kind == Kind::RemainingRisk;
+    let shown: Vec<_> = entries.iter().filter(|it| is_shown(it.row.kind())).collect();
+    let rows: Vec<_> = shown.iter().map(|it| it.row).collect();
+    let worst = verdict::worst(&rows);
+    let if_stuck = if matches!(worst, Kind::Blocks(_)) { "" } else { IF_STUCK };
+    paragraph(out, format!("{}.{if_stuck}", verdict::state(worst)))?;
+    let gap = if shown.is_empty() { "" } else { "\n" };
     write!(out, "{gap}")?;
-    let title_width = rows.iter().map(|it| it.title().len()).max().unwrap_or_default();
+    write_table(out, &shown, width)?;
+    let note = |it: &&Entry<'_>| {
+        Some(format!("Note on {}: {}{}.", it.row.title(), it.subject(), it.note()?))
+    };
+    for note in distinct(shown.iter().filter_map(note)) {
+        writeln!(out)?;
+        paragraph(out, note)?;
+    }
+    write!(out, "{gap}")?;
+    let passed = entries.iter().filter(|it| it.row.kind().level() == Level::Ok).count();
+    let unchecked = entries.iter().filter(|it| it.row.kind() == Kind::Unchecked).count();
+    let rest = if shows_all { "" } else { " --all shows them." };
+    paragraph(out, format!("{passed} checks passed, and {unchecked} could not be made.{rest}"))?;
+    paragraph(out, verdict::of(&rows))
+}
+
+fn write_table(out: &mut dyn Write, entries: &[&Entry<'_>], width: usize) -> io::Result<()> {
+    let title_width = entries.iter().map(|it| it.row.title().len()).max().unwrap_or_default();
     let mut caveats = HashSet::new();
-    for finding in &rows {
-        let level = format!("{:7}", finding.level_name());
-        let title = format!("{:title_width$}", finding.title());
-        wrapped_table(out, &[vec![level, title, shown(&finding.sentence())]], width)?;
+    for entry in entries {
+        let level = format!("{:7}", entry.level());
+        let title = format!("{:title_width$}", entry.row.title());
+        let has_commands = entry.commands().next().is_some();
+        let text = if has_commands { entry.sentence() } else { entry.sentence_with_cure() };
+        wrapped_table(out, &[vec![level, title, text]], width)?;
         // A command is not wrapped, so that it can be pasted.
-        for command in finding.cures.iter().flat_map(|it| &it.commands) {
+        for command in entry.commands() {
             writeln!(out, "         {command}")?;
         }
-        if let Some(caveat) = finding.cures.iter().find_map(Cure::caveat)
+        if let Some(caveat) = entry.cures.iter().find_map(|cure| cure.caveat())
             && caveats.insert(caveat)
         {
             writeln!(out, "         {caveat}")?;
         }
     }
-    for finding in &rows {
-        if let Some(note) = &finding.note {
-            writeln!(out)?;
-            paragraph(out, format!("Note on {}: {}.", finding.title(), shown(note)))?;
-        }
-    }
-    write!(out, "{gap}")?;
-    let passed = findings.iter().filter(|it| it.level == Severity::Ok).count();
-    let unchecked =
-        summary.unread + findings.iter().filter(|it| it.kind == Some(Kind::Unchecked)).count();
-    let rest = if shows_all { "" } else { " --all shows them." };
-    paragraph(out, format!("{passed} checks passed, and {unchecked} could not be made.{rest}"))?;
-    paragraph(out, verdict)
-}
-
-fn row(finding: &Finding, text: String) -> Vec<String> {
-    vec![finding.level_name().into(), finding.title().into(), text]
-}
-
-fn text_with_note(finding: &Finding) -> String {
-    let text = shown(&finding.sentence());
-    match &finding.note {
-        // The space keeps a URL at the end of the text in a word of its own.
-        Some(note) => format!("{text} - {}", shown(note)),
-        None => text,
-    }
+    Ok(())
 }
 
 fn shown(text: &str) -> String {

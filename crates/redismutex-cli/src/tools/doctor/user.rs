@@ -1,9 +1,7 @@
 //! The ACL user that `doctor` runs as, and the keys of its test lock.
 
-use super::string_of;
 use crate::identity;
-use crate::text::escaped;
-use crate::tools::survey::can_stop;
+use crate::tools::survey::{can_stop, text_of};
 use redismutex::Value;
 use redismutex::blocking::Server;
 use redismutex::unstable::UrlSummary;
@@ -34,10 +32,6 @@ pub(super) struct AclUser {
     pub(super) tagged: Option<TaggedKeys>,
     /// Whether the user's clients keep the cut record.
     pub(super) needs_cut: bool,
-    /// Whether the check `acl` has printed rules.
-    pub(super) lacks_rules: bool,
-    /// Why the ACL refuses the test lock, if no rule can be printed for that.
-    pub(super) obstacle: Option<&'static str>,
 }
 
 /// The user's keys that have a hash tag. Their companion keys begin with the tag, not the prefix.
@@ -52,7 +46,7 @@ impl TaggedKeys {
     /// prefix `g`, it would match the `:grant` key of every user's locks.
     pub(super) fn rule(&self) -> Option<String> {
         let ends_in_separator = self.prefix.ends_with(|it: char| it.is_ascii_punctuation());
-        ends_in_separator.then(|| format!("~redismutex:{{*}}:{}*", self.prefix))
+        ends_in_separator.then(|| key_rule(&format!("redismutex:{{*}}:{}", self.prefix)))
     }
 }
 
@@ -63,7 +57,7 @@ impl AclUser {
         urls: &[UrlSummary],
         prefix: Option<&[u8]>,
     ) -> Result<Self, String> {
-        let name = server.and_then(|it| string_of(&it.command(&["ACL", "WHOAMI"]).ok()?));
+        let name = server.and_then(|it| text_of(&it.command(&["ACL", "WHOAMI"]).ok()?));
         let name = name.or_else(|| urls.first()?.user.clone()).unwrap_or_else(|| "default".into());
         let prefix = prefix.map(<[u8]>::to_vec).or_else(|| own_prefix(server?, &name));
         let is_guess = prefix.is_none();
@@ -84,22 +78,20 @@ impl AclUser {
         Ok(Self {
             name,
             is_guess,
-            keys: format!("~{}*", String::from_utf8_lossy(&prefix)),
-            companions: format!("~{companions}*"),
+            keys: key_rule(&String::from_utf8_lossy(&prefix)),
+            companions: key_rule(companions),
             tagged: (!is_guess && !is_covered).then_some(tagged),
             key,
             grant,
             last,
             needs_cut: can_stop(urls),
-            lacks_rules: false,
-            obstacle: None,
         })
     }
+}
 
-    /// The command that gives `rules` to this user.
-    pub(super) fn setuser(&self, rules: &[String]) -> String {
-        escaped(&format!("ACL SETUSER {} {}", self.name, rules.join(" ")))
-    }
+/// The rule for the keys that begin with `prefix`. No rule may have a space, so `?` stands for it.
+fn key_rule(prefix: &str) -> String {
+    format!("~{}*", prefix.replace(' ', "?"))
 }
 
 /// A key prefix that the user's ACL allows. `None` if the ACL is unreadable or has none.
@@ -107,13 +99,11 @@ fn own_prefix(server: &Server, name: &str) -> Option<Vec<u8>> {
     let Ok(Value::List(fields)) = server.command(&["ACL", "GETUSER", name]) else {
         return None;
     };
-    let at = fields.iter().position(|field| string_of(field).as_deref() == Some("keys"))?;
+    let at = fields.iter().position(|field| text_of(field).as_deref() == Some("keys"))?;
     // The patterns are one string since Redis 7, and a list in older versions.
     let patterns = match fields.get(at + 1)? {
-        Value::List(patterns) => {
-            patterns.iter().filter_map(string_of).collect::<Vec<_>>().join(" ")
-        }
-        other => string_of(other)?,
+        Value::List(patterns) => patterns.iter().filter_map(text_of).collect::<Vec<_>>().join(" "),
+        other => text_of(other)?,
     };
     let patterns = patterns.split(' ').map(|pattern| pattern.trim_start_matches('~').as_bytes());
     let prefixes: Vec<&[u8]> = patterns.filter_map(prefix_of).collect();

@@ -1,33 +1,25 @@
 //! Asks the servers behind the URLs, all in parallel, and keeps their answers as plain data.
 
 pub(crate) mod facts;
+mod plan;
 pub(crate) mod readiness;
 mod sentinel;
 mod visit;
 
-use crate::exit::Failure;
+pub(crate) use facts::text_of;
+pub(crate) use plan::{Depth, can_stop, has_sentinels, is_cluster};
+
+use crate::exit::{Failure, UNAVAILABLE};
 use facts::{Facts, PrimaryFacts};
+use plan::Preparation;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::pause::Primary;
-use redismutex::unstable::{TopologyKind, UrlSummary, peers};
+use redismutex::unstable::{UrlSummary, peers};
+use redismutex_core::Deployment;
 use redismutex_core::protocol::Fault;
-use redismutex_core::{AfterFailover, AfterRestart, Deployment};
 use std::collections::BTreeSet;
 use std::thread;
-
-/// How much a survey asks. Each depth includes the ones before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Depth {
-    /// Reads the facts that [`readiness`](readiness::readiness) judges. Waits for replicas only
-    /// if their `lag` shows that they have missed a report.
-    Glance,
-    /// Also waits for the replicas that `acknowledged_by` needs to catch up.
-    Replication,
-    /// Also waits for every voter, and reads the pause of each slot of a cluster.
-    Slots,
-    /// The settings and the clock, and the replicas, Sentinels and seeds too.
-    Everything,
-}
+use visit::Listed;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
@@ -50,9 +42,12 @@ pub(crate) struct Node {
     pub(crate) address: String,
     /// For a replica, the index of its primary in [`Survey::nodes`].
     pub(crate) primary: Option<usize>,
+    /// Whether this replica has become a second primary.
+    pub(crate) is_promoted: bool,
     /// The settings of its own URL. A client does not merge those of a quorum.
     pub(crate) settings: Deployment,
-    /// The error is that the server cannot be reached, refuses the login, or fell silent.
+    /// The error is that the server cannot be reached, refuses the login, fell silent, or is not
+    /// the replica that was listed.
     pub(crate) facts: Result<Facts, Failure>,
 }
 
@@ -132,10 +127,9 @@ impl Survey {
         let mut visited = surveyor.named_servers();
         if depth == Depth::Everything {
             let replicas = listed_replicas(&visited);
-            let voters: Vec<_> = visited.iter().map(|(node, _)| node.voter).collect();
-            let visit = |(at, address): (usize, String)| {
-                surveyor.peer(Role::Replica, voters[at], address, Some(at))
-            };
+            let primaries: Vec<_> = visited.iter().map(|(node, _)| node).collect();
+            let visit =
+                |(at, address): (usize, String)| surveyor.replica(at, primaries[at], address);
             let replicas = in_parallel(replicas, visit);
             visited.extend(replicas);
             visited.sort_by_key(|(node, _)| node.role);
@@ -157,19 +151,8 @@ impl Survey {
     }
 }
 
-/// Whether clients with `urls` stop at a primary that is cut off, and so need its cut record.
-pub(crate) fn can_stop(urls: &[UrlSummary]) -> bool {
-    let [UrlSummary { kind, deployment, .. }] = urls else { return false };
-    !matches!(kind, TopologyKind::Sentinel | TopologyKind::Cluster)
-        && deployment.acknowledged_by.is_none()
-        && deployment.after_restart != Some(AfterRestart::GrantAtOnce)
-        && deployment.after_failover != Some(AfterFailover::GrantAtOnce)
-}
-
 /// A node, and the result of the probe there.
 type Visited<P> = (Node, Option<P>);
-
-type Preparation<'a> = &'a (dyn Fn(&Primary) -> Result<(), redismutex::Error> + Sync);
 
 struct Surveyor<'a, P> {
     mutex: &'a RedisMutex,
@@ -194,15 +177,19 @@ impl<P: Send> Surveyor<'_, P> {
         let connected = skips_voters.then(|| self.mutex.servers_by_voter().ok()).flatten();
         let is_skipped =
             |voter| connected.as_ref().is_some_and(|it| it.get(voter).is_none_or(Vec::is_empty));
-        let visit = |(role, voter, address)| match role {
+        let visit = |(role, voter, address): (Role, usize, String)| match role {
             Role::Primary if is_skipped(voter) => {
-                vec![self.unreachable(
-                    voter,
-                    Failure::new(crate::exit::UNAVAILABLE, "it is not connected"),
-                )]
+                vec![self.unreachable(voter, Failure::new(UNAVAILABLE, "it is not connected"))]
             }
             Role::Primary => self.primaries(voter),
-            _ => vec![self.peer(role, voter, address, None)],
+            Role::Sentinel => {
+                let facts = sentinel::ask(self.mutex, voter, &address);
+                vec![(self.node(role, voter, address, facts), None)]
+            }
+            Role::Seed | Role::Replica => {
+                let facts = visit::seed(&peers::server_at(self.mutex, voter, &address));
+                vec![(self.node(role, voter, address, facts), None)]
+            }
         };
         in_parallel(targets, visit).into_iter().flatten().collect()
     }
@@ -225,20 +212,19 @@ impl<P: Send> Surveyor<'_, P> {
         (self.node(Role::Primary, voter, self.urls[voter].address.clone(), Err(failure)), None)
     }
 
-    fn peer(
-        &self,
-        role: Role,
-        voter: usize,
-        address: String,
-        primary: Option<usize>,
-    ) -> Visited<P> {
-        if role == Role::Sentinel {
-            let facts = sentinel::ask(self.mutex, voter, &address);
-            return (self.node(role, voter, address, facts), None);
-        }
-        let server = peers::server_at(self.mutex, voter, &address);
-        let node = Node { primary, ..self.node(role, voter, address, visit::peer(&server)) };
-        if role == Role::Seed { (node, None) } else { self.probed(node, &server, None) }
+    /// `at` is the index of `primary`.
+    fn replica(&self, at: usize, primary: &Node, address: String) -> Visited<P> {
+        let server = peers::server_at(self.mutex, primary.voter, &address);
+        let listed = visit::replica(&server, primary.facts.as_ref().ok());
+        let is_promoted = matches!(listed, Ok(Listed::Promoted));
+        let facts = listed.and_then(|listed| match listed {
+            Listed::Replica(facts) => Ok(*facts),
+            Listed::Promoted | Listed::Stranger => {
+                Err(Failure::new(UNAVAILABLE, "the server there does not follow this primary"))
+            }
+        });
+        let node = self.node(Role::Replica, primary.voter, address, facts);
+        self.probed(Node { primary: Some(at), is_promoted, ..node }, &server, None)
     }
 
     fn node(
@@ -248,7 +234,8 @@ impl<P: Send> Surveyor<'_, P> {
         address: String,
         facts: Result<Facts, Failure>,
     ) -> Node {
-        Node { role, voter, address, primary: None, settings: self.urls[voter].deployment, facts }
+        let settings = self.urls[voter].deployment;
+        Node { role, voter, address, primary: None, is_promoted: false, settings, facts }
     }
 
     fn probed(&self, node: Node, server: &Server, primary: Option<&Primary>) -> Visited<P> {
@@ -260,8 +247,7 @@ impl<P: Send> Surveyor<'_, P> {
 
 /// The `host:port` of each seed, if `url` is a cluster's.
 fn seeds(url: &UrlSummary) -> impl Iterator<Item = &str> {
-    let is_cluster = url.kind == TopologyKind::Cluster;
-    let hosts = if is_cluster { &url.hosts[..] } else { &[] };
+    let hosts = if is_cluster(url) { &url.hosts[..] } else { &[] };
     hosts.iter().map(String::as_str)
 }
 

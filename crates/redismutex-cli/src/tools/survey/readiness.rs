@@ -87,6 +87,11 @@ impl Obstacle {
         self.pause.is_none().then(|| self.sentence())
     }
 
+    /// How many of the causes do not end by themselves, as a pause does.
+    pub(crate) fn lasting_causes(&self) -> usize {
+        self.causes.iter().filter(|(_, cause)| cause.pause().is_none()).count()
+    }
+
     pub(crate) fn sentence(&self) -> String {
         format!("no lock can be granted: {self}")
     }
@@ -185,16 +190,17 @@ fn cause(node: &Node) -> Option<Cause> {
         return Some(Cause::Refusal(stop.message.clone()));
     }
     if let Err(failure) = &primary.write
-        && let Some(cause) = refusal(failure).or_else(|| is_full(facts).then_some(Cause::Full))
+        && let Some(cause) =
+            refusal_of_command(failure).or_else(|| is_full(facts).then_some(Cause::Full))
     {
         return Some(cause);
     }
     let needed = node.settings.acknowledged_by.unwrap_or(0);
-    if let Some(current) = primary.current_replicas.filter(|current| *current < needed) {
-        return Some(Cause::TooFewReplicas { current, needed });
-    }
     if let Some(failure) = primary.wait_refusal.as_ref().filter(|_| needed > 0) {
         return Some(Cause::Refusal(format!("acknowledged_by needs WAIT: {}", failure.message)));
+    }
+    if let Some(current) = primary.current_replicas.filter(|current| *current < needed) {
+        return Some(Cause::TooFewReplicas { current, needed });
     }
     if let Some(failure) = &primary.unconfirmed {
         return refusal(failure);
@@ -203,20 +209,25 @@ fn cause(node: &Node) -> Option<Cause> {
     match &primary.pause {
         Ok(_) if skips_pause => None,
         Ok(status) => pause(status),
-        Err(failure) => {
-            refusal(failure).or(primary.recorded_pause.filter(|_| !skips_pause).map(Cause::Pause))
-        }
+        Err(failure) => refusal_of_command(failure)
+            .or(primary.recorded_pause.filter(|_| !skips_pause).map(Cause::Pause)),
     }
 }
 
 /// The cause that `failure` shows for all clients. A denial shows none, because it is for one user.
-pub(crate) fn refusal(failure: &Failure) -> Option<Cause> {
+fn refusal(failure: &Failure) -> Option<Cause> {
     // ERR is also what a proxy says to a command that it does not know.
     let is_generic =
         failure.fault.as_ref().is_some_and(|it| it.has_generic_code() && !it.is_client_limit());
     // A limit such as that on open files is this process's own.
     let is_local = failure.fault.as_ref().is_some_and(Fault::is_host_limit);
     (failure.is_outage && !is_generic && !is_local).then(|| Cause::Refusal(failure.message.clone()))
+}
+
+/// A proxy may close the connection at a command that no lock needs.
+fn refusal_of_command(failure: &Failure) -> Option<Cause> {
+    let is_unanswered = |fault: &Fault| fault.may_have_run() && fault.code.is_empty();
+    if failure.fault.as_ref().is_some_and(is_unanswered) { None } else { refusal(failure) }
 }
 
 fn is_full(facts: &Facts) -> bool {

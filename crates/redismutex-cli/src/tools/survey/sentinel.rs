@@ -1,7 +1,6 @@
 //! Asks one Sentinel for a survey.
 
-use super::facts::{Facts, Fields, SentinelView};
-use super::visit::text_of;
+use super::facts::{Facts, Fields, SentinelView, text_of};
 use crate::exit::Failure;
 use redismutex::Value;
 use redismutex::blocking::RedisMutex;
@@ -10,7 +9,8 @@ use redismutex::unstable::peers::ask_sentinel;
 pub(super) fn ask(mutex: &RedisMutex, voter: usize, address: &str) -> Result<Facts, Failure> {
     let entries = |reply: &Value| Some(reply.list()?.iter().filter_map(fields).collect());
     let view = match ask_sentinel(mutex, voter, address)?.list() {
-        Some([id, service, replicas, peers]) => SentinelView {
+        Some([id, service, replicas, peers, user]) => SentinelView {
+            user: text_of(user),
             id: text_of(id),
             service: fields(service),
             replicas: entries(replicas),

@@ -1,18 +1,16 @@
 //! Asks one server for its facts, and writes nothing. The first silence ends the visit.
 
-use super::facts::{Clock, Facts, PrimaryFacts};
-use super::{Depth, Preparation, can_stop};
+use super::facts::{Clock, Facts, PrimaryFacts, online_replicas, text_of};
+use super::plan::{Depth, Preparation, can_stop};
 use crate::exit::{Failure, fault_of};
 use crate::tools::locks::current_pause;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::UrlSummary;
 use redismutex::unstable::pause::Primary;
 use redismutex::{Error, Value};
-use redismutex_core::protocol::failover::ReplicaLine;
 use redismutex_core::protocol::{Fault, FaultKind, era_of};
 use std::time::{Duration, Instant, SystemTime};
 
-const SECTIONS: [&str; 4] = ["server", "memory", "persistence", "replication"];
 const SETTINGS: [&str; 12] = [
     "maxmemory-policy",
     "appendonly",
@@ -31,8 +29,6 @@ const SETTINGS: [&str; 12] = [
 const EMPTY_WRITE: &str = "#!lua\nreturn";
 /// A replica reports its offset once a second.
 const CATCHES_UP_WITHIN: Duration = Duration::from_millis(1500);
-/// A greater `lag` in INFO means that a replica has missed a report.
-const USUAL_LAG_SECONDS: u64 = 1;
 const OFFSET_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The outer error ends the visit. The inner one is the refusal of one command.
@@ -47,16 +43,54 @@ fn answer<T>(reply: Result<T, Error>) -> Answer<T> {
     }
 }
 
-pub(super) fn text_of(reply: &Value) -> Option<String> {
-    Some(String::from_utf8_lossy(reply.bytes()?).into_owned())
-}
-
-/// Visits a replica or a seed.
-pub(super) fn peer(server: &Server) -> Result<Facts, Failure> {
+/// Visits a host in a cluster's URL.
+pub(super) fn seed(server: &Server) -> Result<Facts, Failure> {
     let mut visitor = Visitor::connect(server)?;
-    visitor.read_setup()?;
+    visitor.read_info(["server"])?;
     visitor.read_cluster(Depth::Everything)?;
     Ok(visitor.facts)
+}
+
+/// The server at an address that is listed for a replica.
+pub(super) enum Listed {
+    Replica(Box<Facts>),
+    /// It was that replica, and is a primary now.
+    Promoted,
+    /// A port mapping may lead to a server that is not ours.
+    Stranger,
+}
+
+/// Visits a replica of the server that has the facts `primary`. Any other server gets only the
+/// commands that show what it is.
+pub(super) fn replica(server: &Server, primary: Option<&Facts>) -> Result<Listed, Failure> {
+    let mut visitor = Visitor::connect(server)?;
+    visitor.read_info(["replication"])?;
+    let is_replica = match visitor.facts.field("role") {
+        Some(role) => role == "slave",
+        None => visitor.ask(&["HELLO"])?.is_ok_and(|reply| has_word(&reply, b"replica")),
+    };
+    let own = histories(&visitor.facts);
+    let primarys = primary.map(histories).unwrap_or_default();
+    let is_related = own.iter().any(|id| primarys.contains(id));
+    if !is_replica {
+        return Ok(if is_related { Listed::Promoted } else { Listed::Stranger });
+    }
+    if !is_related && !own.is_empty() && !primarys.is_empty() {
+        return Ok(Listed::Stranger);
+    }
+    visitor.read_setup()?;
+    visitor.read_cluster(Depth::Everything)?;
+    Ok(Listed::Replica(visitor.facts.into()))
+}
+
+/// The present and the previous replication id, as far as INFO shows them.
+fn histories(facts: &Facts) -> Vec<&str> {
+    let ids = ["master_replid", "master_replid2"].into_iter().filter_map(|it| facts.field(it));
+    ids.filter(|id| id.bytes().any(|digit| digit != b'0')).collect()
+}
+
+fn has_word(reply: &Value, word: &[u8]) -> bool {
+    reply.list().is_some_and(|fields| fields.iter().any(|it| it.bytes() == Some(word)))
 }
 
 pub(super) fn primary(
@@ -85,6 +119,10 @@ pub(super) fn primary(
     let has_sentinels = primary.fails_over() && !primary.is_in_cluster();
     if depth == Depth::Everything {
         visitor.read_setup()?;
+        visitor.read_info(["replication"])?;
+        if visitor.facts.field("repl_backlog_active") == Some("1") {
+            visitor.read_info(["commandstats"])?;
+        }
     } else {
         // `pause --end` says whether it may end a stop that only running clients remember.
         let may_end_stop = depth == Depth::Slots && can_stop(urls);
@@ -97,13 +135,15 @@ pub(super) fn primary(
         visitor.read_info(sections.into_iter().flatten())?;
     }
     let unconfirmed = answer(primary.confirm(&visitor.facts.info))?.err();
-    let current_replicas = if needed > 0 { visitor.current_replicas(needed, depth)? } else { None };
     // `doctor` may recommend `acknowledged_by` wherever there are replicas.
-    let may_need_wait = needed > 0
-        || depth == Depth::Everything && visitor.facts.number("connected_slaves") > Some(0);
-    // The user of `ls` or the exporter need not be able to lock.
-    let tries_wait = may_need_wait && depth >= Depth::Slots;
-    let wait_refusal = if tries_wait { visitor.ask(&["WAIT", "0", "1"])?.err() } else { None };
+    let wanted = match depth {
+        Depth::Everything => needed.max(visitor.facts.replica_count().unwrap_or(0)),
+        _ => needed,
+    };
+    let current_replicas = if wanted > 0 { visitor.current_replicas(wanted, depth)? } else { None };
+    // The user of `ls` or the exporter need not be able to lock. Kvrocks refuses `WAIT 0`.
+    let tries_wait = wanted > 0 && depth >= Depth::Slots;
+    let wait_refusal = if tries_wait { visitor.ask(&["WAIT", "1", "1"])?.err() } else { None };
     let young_for = primary.fallback_wait();
     let found = PrimaryFacts {
         pause,
@@ -141,9 +181,9 @@ impl<'a> Visitor<'a> {
         Ok(self.ask(words)?.ok().as_ref().and_then(text_of))
     }
 
-    /// Reads INFO, TIME and the settings.
+    /// Reads the rest of INFO, TIME and the settings.
     fn read_setup(&mut self) -> Result<(), Failure> {
-        self.read_info(SECTIONS.into_iter())?;
+        self.read_info(["server", "memory", "persistence"])?;
         let before = SystemTime::now();
         let time = self.ask(&["TIME"])?;
         let after = SystemTime::now();
@@ -151,8 +191,6 @@ impl<'a> Visitor<'a> {
         self.facts.clock = time.map(clock).transpose();
         // Redis 6 takes one name for each command.
         let replies = answer(self.server.commands(&SETTINGS.map(|name| ["CONFIG", "GET", name])))?;
-        let refusal = replies.iter().flatten().find_map(|it| fault_of(it.as_ref().err()?));
-        self.facts.denies_config = refusal.is_some_and(Fault::is_acl_denial);
         let value = |reply: Result<Value, Error>| text_of(reply.ok()?.list()?.get(1)?);
         let values = SETTINGS.into_iter().zip(replies.unwrap_or_default());
         self.facts.config =
@@ -160,7 +198,10 @@ impl<'a> Visitor<'a> {
         Ok(())
     }
 
-    fn read_info(&mut self, sections: impl Iterator<Item = &'static str>) -> Result<(), Failure> {
+    fn read_info(
+        &mut self,
+        sections: impl IntoIterator<Item = &'static str>,
+    ) -> Result<(), Failure> {
         for section in sections {
             match self.ask(&["INFO", section])? {
                 Ok(reply) => self.facts.info.extend(text_of(&reply).map(|text| text + "\r\n")),
@@ -173,7 +214,7 @@ impl<'a> Visitor<'a> {
     fn read_cluster(&mut self, depth: Depth) -> Result<(), Failure> {
         // Every user may run HELLO, so a single server gets no entry in its ACL log.
         let may_be_node = match self.ask(&["HELLO"])? {
-            Ok(Value::List(fields)) => fields.iter().any(|it| it.bytes() == Some(b"cluster")),
+            Ok(reply @ Value::List(_)) => has_word(&reply, b"cluster"),
             Err(failure) => !failure.is_outage,
             Ok(_) => true,
         };
@@ -215,15 +256,13 @@ impl<'a> Visitor<'a> {
         let mut info = self.facts.info.clone();
         let mut may_send_wait = depth >= Depth::Slots;
         loop {
-            let online =
-                ReplicaLine::all_in(&info).filter(|it| it.field("state") == Some("online"));
-            let offsets: Vec<u64> =
-                online.filter_map(|it| it.field("offset")?.parse().ok()).collect();
+            let offsets = online_replicas(&info).filter_map(|it| it.field("offset")?.parse().ok());
+            let offsets: Vec<u64> = offsets.collect();
             let count = |least| offsets.iter().map(|it| u32::from(*it >= least)).sum::<u32>();
-            if count(0) < needed || depth == Depth::Glance && reporting(&info) >= needed {
+            if depth == Depth::Glance && self.facts.reporting_replicas() >= needed {
                 return Ok(Some(count(0)));
             }
-            if count(target) >= needed || Instant::now() >= deadline {
+            if count(target) >= needed.min(count(0)) || Instant::now() >= deadline {
                 return Ok(Some(count(target)));
             }
             if std::mem::take(&mut may_send_wait) {
@@ -236,13 +275,6 @@ impl<'a> Visitor<'a> {
             info = text;
         }
     }
-}
-
-/// How many replicas in `info` are online and have missed no report.
-fn reporting(info: &str) -> u32 {
-    let online = ReplicaLine::all_in(info).filter(|it| it.field("state") == Some("online"));
-    let lags = online.map(|it| it.field("lag").and_then(|lag| lag.parse().ok()).unwrap_or(0));
-    lags.map(|lag: u64| u32::from(lag <= USUAL_LAG_SECONDS)).sum()
 }
 
 fn parse_time(reply: &Value) -> Option<SystemTime> {

@@ -35,11 +35,12 @@ impl SentinelClient {
             let primary = about_service("GET-MASTER-ADDR-BY-NAME");
             let id = sentinel.command(&["SENTINEL", "MYID"]);
             let others = ["MASTER", "REPLICAS", "SENTINELS"].map(about_service);
+            let user = sentinel.command(&["ACL", "WHOAMI"]);
             if sent(primary).await?.list().is_none() {
                 return Err(Fault::not_sent(format!("it knows no service {service:?}")));
             }
             let mut replies = Vec::new();
-            for reply in [id].into_iter().chain(others) {
+            for reply in [id].into_iter().chain(others).chain([user]) {
                 replies.push(optional(reply).await?.unwrap_or(Value::Nil));
             }
             Ok(Value::List(replies))

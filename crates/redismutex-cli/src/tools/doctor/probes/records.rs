@@ -1,13 +1,12 @@
 //! Checks whether the records of released locks take much of the server's memory.
 
-use super::finding::{Finding, Kind};
-use super::string_of;
+use crate::tools::doctor::finding::{Finding, Kind};
 use crate::tools::survey::facts::Facts;
+use crate::tools::survey::text_of;
 use redismutex::Value;
 use redismutex::blocking::Server;
 use redismutex_core::protocol::LockKeys;
 
-const CHECK: &str = "records";
 /// The keys that are sampled. One step of SCAN returns them in the order of their hashes.
 const SAMPLED_KEYS: &str = "1000";
 /// The memory of a grant record beyond its name and value, with its expiry.
@@ -25,8 +24,7 @@ pub(super) fn examine(server: &Server, facts: &Facts) -> Option<Finding> {
     let mut bytes = 0;
     if let Some(name) = records.first() {
         let keys = usize::try_from(server.command(&["DBSIZE"]).ok()?.int()?).ok()?;
-        let value =
-            string_of(&server.command(&[b"GET".as_slice(), *name]).ok()?).unwrap_or_default();
+        let value = text_of(&server.command(&[b"GET".as_slice(), *name]).ok()?).unwrap_or_default();
         count = keys * records.len() / sample.len();
         bytes = count * (name.len() + value.len() + OVERHEAD_BYTES);
     }
@@ -37,10 +35,11 @@ pub(super) fn examine(server: &Server, facts: &Facts) -> Option<Finding> {
     };
     let percent = bytes * 100 / whole;
     let text = format!("about {count} records of locks take {percent} % of {name}");
-    let remedy = "a full server rejects new locks; hint: lower fence_retention in all clients, \
-                  to 60s or to their longest_lease";
-    Some(match percent < WARNING_PERCENT {
-        true => Finding::ok(CHECK, text),
-        false => Finding::warning(Kind::Slows, CHECK, format!("{text}, and {remedy}")),
-    })
+    if percent < WARNING_PERCENT {
+        return Some(Finding::ok(text));
+    }
+    let finding = Finding::new(Kind::Slows, format!("{text}, and a full server rejects new locks"));
+    Some(
+        finding.with_hint("lower fence_retention in all clients, to 60s or to their longest_lease"),
+    )
 }

@@ -3,25 +3,15 @@
 //! The test lock cannot show them all: it ignores pauses, and only a waiter or a pause needs some
 //! of the commands. So each command and key is tried in a script of its own.
 
-use super::finding::{Finding, Kind, Severity};
-use super::host::{Host, at_each, primaries};
-use super::lock::SCRIPTING;
-use super::needs::{COMMANDS, KEY, Probe};
-use super::probes::Probes;
-use super::requirements::ACL;
-use super::settings::protects_new_client;
-use super::url::{is_cluster, skips_pause};
-use super::user::AclUser;
-use super::{failover, uptime};
 use crate::exit::fault_of;
 use crate::server::shard::{cluster_scheme, is_only_shard};
-use crate::tools::survey::Survey;
+use crate::tools::doctor::needs::{COMMANDS, KEY, Probe};
+use crate::tools::survey::is_cluster;
 use redismutex::blocking::Server;
 use redismutex::unstable::UrlSummary;
-use redismutex_core::protocol::failover::{ERA, INFO_MAY_BE_WITHHELD};
+use redismutex_core::protocol::failover::ERA;
 use redismutex_core::protocol::{Fault, LockKeys, era_of};
 
-const CHECK: &str = "fallback";
 /// The entries of [`COMMANDS`] with a key that the scripts of a mutex can do without.
 const DISPENSABLE: [&str; 3] = ["hget", "hdel", "hset"];
 const NOTHING: &[u8] = b"return 1";
@@ -30,105 +20,24 @@ const HAS_REPLID: &[u8] = b"local info = redis.pcall('INFO', 'replication') \
     return type(info) == 'string' and string.find(info, 'master_replid:%x') and 1 or 0";
 
 /// A command or a key that one server refuses.
-pub(super) struct Refusal {
-    what: String,
+pub(crate) struct Refusal {
+    pub(crate) what: String,
     /// `None` if the remedy is to allow it.
-    remedy: Option<String>,
-    includes_info: bool,
+    pub(crate) remedy: Option<String>,
+    pub(crate) includes_info: bool,
+    /// Whether the server grants this user no lock at all.
+    pub(crate) includes_set: bool,
 }
 
 impl Refusal {
-    fn of(what: impl Into<String>) -> Self {
-        Self { what: what.into(), remedy: None, includes_info: false }
+    pub(crate) fn of(what: impl Into<String>) -> Self {
+        Self { what: what.into(), remedy: None, includes_info: false, includes_set: false }
     }
-}
-
-/// Whether a client that has fallen back waits at a server that has just started.
-#[derive(Clone, Copy)]
-enum RestartWait {
-    Certain,
-    /// The uptime may be that of a service, and outlive its servers.
-    Doubtful,
-    Absent,
 }
 
 /// Tries the scripts with `key`, which belongs to `server` and does not exist.
 pub(super) fn refusals(server: &Server, url: &UrlSummary, key: &[u8]) -> Vec<Refusal> {
     LockKeys::of(key).map(|lock| Trial { server, url, key }.refusals(&lock)).unwrap_or_default()
-}
-
-/// Adds a warning for each refusal. `findings` are those of the earlier checks.
-pub(super) fn examine(
-    findings: &mut Vec<Finding>,
-    survey: &Survey,
-    probes: &Probes,
-    user: &AclUser,
-) {
-    let tried = primaries(survey).filter(|it| probes.of(*it).is_some_and(|it| !it.keys.is_empty()));
-    let mut warnings = at_each(tried, |host| {
-        let refusals = probes.of(host).into_iter().flat_map(|it| &it.refusals);
-        refusals.map(move |refusal| warning(refusal, user, restart_wait(host)))
-    });
-    let has_fallen_back = |it: &Finding| it.check == SCRIPTING && it.level != Severity::Ok;
-    if warnings.is_empty() && findings.iter().any(has_fallen_back) {
-        let refusal = Refusal::of("a script of the test lock");
-        warnings.push(warning(&refusal, user, RestartWait::Absent));
-    }
-    if warnings.is_empty() {
-        return;
-    }
-    for finding in findings.iter_mut() {
-        if [failover::UNPLANNED, SCRIPTING].contains(&finding.check)
-            && finding.level == Severity::Ok
-        {
-            *finding = finding.clone().with_note(
-                "but the server refuses something that the pause needs: see the row `fallback`",
-            );
-        }
-    }
-    if findings.iter().any(|it| it.check == "acquire" && it.level == Severity::Remedy) {
-        let note = "at present this user gets no lock at all: see the row `acquire`";
-        warnings = warnings.into_iter().map(|it| it.with_note(note)).collect();
-    }
-    findings.extend(warnings);
-}
-
-fn warning(refusal: &Refusal, user: &AclUser, wait: RestartWait) -> Finding {
-    let Refusal { what, remedy, includes_info } = refusal;
-    let remedy = remedy.as_deref().unwrap_or(match user.lacks_rules {
-        true => {
-            "allow what is refused, by the rules in the row `acl` or in the server's configuration"
-        }
-        false => "allow what is refused in the server's configuration",
-    });
-    let either = "a restart or a failover can give a lock two holders";
-    let risk = match wait {
-        RestartWait::Certain => {
-            "a failover can give a lock two holders. After a restart, this URL waits until the \
-             server's uptime exceeds its longest lease"
-        }
-        RestartWait::Doubtful => &format!("{either}. {}", uptime::DOUBT),
-        RestartWait::Absent => either,
-    };
-    let mut text = format!(
-        "the server refuses {what}. A client that meets this refusal obeys no pause, so {risk}; \
-         hint: {remedy}, and then restart the running clients, which otherwise stay unprotected"
-    );
-    if *includes_info {
-        text += &format!("; {INFO_MAY_BE_WITHHELD}");
-    }
-    Finding::warning(Kind::TwoHolders, CHECK, text).breaking(&ACL)
-}
-
-fn restart_wait(host: Host<'_>) -> RestartWait {
-    let shows_restarts = host
-        .facts()
-        .is_some_and(|it| it.number("uptime_in_seconds").is_some() && it.field("run_id").is_some());
-    match host.field("master_replid") {
-        _ if !shows_restarts || !protects_new_client(&host.url().deployment) => RestartWait::Absent,
-        Some(_) => RestartWait::Certain,
-        None => RestartWait::Doubtful,
-    }
 }
 
 /// The scripts that are tried at one server. They change nothing.
@@ -151,6 +60,7 @@ impl Trial<'_> {
         }
         let mut refused = Vec::new();
         let mut commands = self.refused_commands();
+        let includes_set = commands.contains(&"SET");
         let includes_info = self.hides_replication_id();
         commands.extend(includes_info.then_some("INFO or its master_replid"));
         if !commands.is_empty() {
@@ -163,14 +73,18 @@ impl Trial<'_> {
         let mut refusals = Vec::new();
         match self.refusal_of(NOTHING, &[&era], &[]) {
             Some(fault) if !fault.is_acl_denial() => refusals.push(self.several_slots()),
-            Some(_) if skips_pause(&self.url.deployment) => {}
+            Some(_) if self.url.deployment.grants_at_once() => {}
             // The slot is random, and equal findings of the shards are merged.
             Some(_) if is_cluster(self.url) => refused.push("the keys redismutex:*:era".into()),
             Some(_) => refused.push(format!("the key {}", String::from_utf8_lossy(&era))),
             None => {}
         }
         if !refused.is_empty() {
-            refusals.push(Refusal { includes_info, ..Refusal::of(refused.join(", and ")) });
+            refusals.push(Refusal {
+                includes_info,
+                includes_set,
+                ..Refusal::of(refused.join(", and "))
+            });
         }
         refusals
     }

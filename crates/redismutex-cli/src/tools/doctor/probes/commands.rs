@@ -1,11 +1,10 @@
 //! Tries the commands that the lock's scripts use. Some servers allow a command to clients and
 //! refuse it inside a script.
 
-use super::finding::{Finding, Kind};
+use crate::tools::doctor::finding::{Finding, Kind};
 use redismutex::Error;
 use redismutex::blocking::Server;
 
-const CHECK: &str = "commands";
 /// Reads the replication id, by which the lock's scripts recognise a restart or a failover. It is
 /// the only probe whose reply can be an empty string.
 const REPLID: &str =
@@ -45,7 +44,7 @@ const PROBES: [(&str, &[&str], Kind, &str); 4] = [
 pub(super) fn examine(server: &Server) -> Vec<Finding> {
     if let Err(error) = server.command(&["EVAL", "return 1", "0"]) {
         let text = format!("could not be tried, because EVAL fails: {}", reason(&error));
-        return vec![Finding::warning(Kind::Unchecked, CHECK, text)];
+        return vec![Finding::new(Kind::Unchecked, text)];
     }
     let mut findings = Vec::new();
     for (name, request, kind, consequence) in PROBES {
@@ -60,16 +59,16 @@ pub(super) fn examine(server: &Server) -> Vec<Finding> {
             }
             Err(error) => (Kind::Unchecked, format!("{name} could not be tried: {error}")),
         };
-        findings.push(Finding::warning(kind, CHECK, text));
+        findings.push(Finding::new(kind, text));
     }
     if findings.is_empty() {
-        findings.push(Finding::ok(CHECK, "EVALSHA works, and TIME, INFO and PUBSUB in scripts"));
+        findings.push(Finding::ok("EVALSHA works, and TIME, INFO and PUBSUB in scripts"));
     }
     findings
 }
 
 /// The error's text without the script's digest and without the library's advice on ACL rules.
-pub(super) fn reason(error: &Error) -> String {
+pub(crate) fn reason(error: &Error) -> String {
     let text = crate::exit::without_hint(error);
     // These are the server's words.
     text.split(" script: ").next().unwrap_or_default().to_owned()

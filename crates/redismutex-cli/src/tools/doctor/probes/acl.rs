@@ -1,44 +1,23 @@
 //! Finds the narrowest `ACL SETUSER` rules that a user lacks for every kind of lock.
 //!
 //! One round of them must suffice. A server checks the command before its keys and channels, so a
-//! denied command can hide whether those are allowed. Such rules get an `ACL SETUSER` of their own,
-//! because a server rejects the whole command if it adds a pattern after `~*` or `&*`.
+//! denied command can hide whether those are allowed.
 
-use super::cure::Cure;
-use super::finding::{Blocker, Finding, Kind, add_new, merged};
-use super::host::{Host, at_each, hosts, primaries};
-use super::needs::{COMMANDS, KEY, Probe, Sender};
-use super::probes::Probes;
-use super::requirements::ACL;
-use super::url::{has_sentinels, is_cluster};
-use super::user::{ASK_FOR_PATTERN, AclUser, TaggedKeys};
 use crate::exit::fault_of;
-use crate::tools::survey::{Role, Survey};
+use crate::tools::doctor::finding::distinct;
+use crate::tools::doctor::needs::{COMMANDS, KEY, Probe, Sender};
+use crate::tools::doctor::user::{ASK_FOR_PATTERN, AclUser};
+use crate::tools::survey::{has_sentinels, is_cluster};
 use redismutex::blocking::Server;
 use redismutex::unstable::UrlSummary;
 use redismutex::{Error, Value};
 use redismutex_core::protocol::failover::{CUT, ERA};
 use redismutex_core::protocol::{Fault, era_of};
 
-pub(super) const CHECK: &str = "acl";
-/// The remedy that other checks of `doctor` print, so that the ACL rules appear once.
-const SEE_RULES: &str = "apply the rules of the check acl";
 /// A connection to any other database than 0 fails at its SELECT.
-const DENIED_DATABASE: &str = "this user may not use database 0; hint: add it to the list in the \
+pub(crate) const DENIED_DATABASE: &str = "this user may not use database 0; hint: add it to the list in the \
                                user's rule db=, or name one from that list in the URL";
-const CHANNELS: &str = "&redismutex:*";
-/// The rules without which locks are only slower, or lack a feature.
-const DISPENSABLE: &[&str] = &[
-    CHANNELS,
-    "+publish",
-    "+subscribe",
-    "+spublish",
-    "+ssubscribe",
-    "+pubsub",
-    "+hget",
-    "+hdel",
-    "+hset",
-];
+pub(crate) const CHANNELS: &str = "&redismutex:*";
 /// The last part of the name of each key that records the failover pause. Without the first, there
 /// is no pause.
 const RECORDS: &[&str] = &["era", "lineage"];
@@ -74,19 +53,20 @@ struct KeyRule {
 }
 
 /// The rules that a user lacks at one server.
-#[derive(Default)]
-pub(super) struct Missing {
-    denied: Vec<String>,
-    hidden_keys: Vec<String>,
-    hidden_channels: Vec<String>,
+#[derive(Default, PartialEq, Eq)]
+pub(crate) struct Missing {
+    pub(crate) denied: Vec<String>,
+    pub(crate) hidden_keys: Vec<String>,
+    pub(crate) hidden_channels: Vec<String>,
     /// Commands that the server may not know.
-    newer_commands: Vec<String>,
+    pub(crate) newer_commands: Vec<String>,
     /// Whether the companions of keys with a hash tag are denied, or cannot be tried.
-    may_lack_tagged_keys: bool,
+    pub(crate) may_lack_tagged_keys: bool,
 }
 
 /// A permission that the ACL of one server denies.
-pub(super) enum Lack {
+#[derive(PartialEq, Eq)]
+pub(crate) enum Lack {
     Database,
     Rules(Missing),
 }
@@ -105,83 +85,14 @@ impl Lack {
             Err(_) => None,
         }
     }
-
-    fn findings(&self, host: Host<'_>, user: &AclUser) -> Vec<Finding> {
-        let Self::Rules(missing) = self else { return vec![warning(DENIED_DATABASE.into())] };
-        let mut findings = missing.findings(Some(host), user);
-        if !host.skips_pause() {
-            findings.extend(missing.without_records(host.url()));
-        }
-        if host.listed() > 1 && missing.denied.contains(&cut_rule().rule) {
-            let text = "this user may not record that the primary is cut off from its replicas, so \
-                        a new process can miss the stop, and a lock can have two holders";
-            findings.push(Finding::warning(Kind::TwoHolders, "cut", text).with_hint(SEE_RULES));
-        }
-        findings
-    }
-}
-
-fn warning(text: String) -> Finding {
-    Finding::warning(Kind::Slows, CHECK, text).breaking(&ACL)
-}
-
-/// Finds nothing if the user may do all that locks need at the primaries.
-pub(super) fn examine(survey: &Survey, probes: &Probes, user: &AclUser) -> Vec<Finding> {
-    let probed = primaries(survey).filter(|host| probes.lack(*host).is_some());
-    at_each(probed, |host| {
-        probes.lack(host).into_iter().flat_map(move |it| it.findings(host, user))
-    })
-}
-
-/// Adds the rules that replicas lack. Those that their primary lacks too have a row already.
-pub(super) fn add_replicas(
-    findings: &mut Vec<Finding>,
-    survey: &Survey,
-    probes: &Probes,
-    user: &AclUser,
-) {
-    for host in hosts(survey).filter(|it| it.is(Role::Replica) && it.facts().is_some()) {
-        let Some(lack) = probes.lack(host) else { continue };
-        for mut finding in lack.findings(host, user).into_iter().filter(|it| it.check == CHECK) {
-            let is_general = |it: &&mut Finding| it.reads_like(&finding);
-            if let Some(row) = findings.iter_mut().find(is_general) {
-                row.absorb(finding.at(&host.place()));
-                continue;
-            }
-            let is_needed = |rule: &String| !DISPENSABLE.contains(&rule.as_str());
-            if matches!(lack, Lack::Rules(it) if it.denied.iter().any(is_needed)) {
-                let risk = "after a failover to this replica, locks may fail, or get two holders";
-                finding.text = format!("{risk}, because {}", finding.text);
-                finding.kind = Some(Kind::TwoHolders);
-            }
-            findings.push(finding.of(&host.place()));
-        }
-    }
-}
-
-/// All rules, for a user whose ACL denies a command of the handshake, so that none can be tried.
-pub(super) fn without_connection(urls: &[UrlSummary], user: &AclUser) -> Vec<Finding> {
-    merged(
-        urls.iter().map(|url| (url.address.clone(), Missing::all(url, user).findings(None, user))),
-    )
-}
-
-/// The row for an ACL that denies the database to a new connection.
-pub(super) fn without_database(message: &str) -> Finding {
-    Finding::warning(Kind::Blocks(Blocker::Servers), CHECK, message).breaking(&ACL)
 }
 
 /// Why the ACL may refuse the test lock at `server`, if no rule can be printed for that.
-pub(super) fn obstacle(server: &Server, user: &AclUser) -> Option<&'static str> {
+pub(crate) fn obstacle(server: &Server, user: &AclUser) -> Option<&'static str> {
     if denies_database(server) {
         return Some(DENIED_DATABASE);
     }
     (user.is_guess && may_lack_own_keys(server, user)).then_some(ASK_FOR_PATTERN)
-}
-
-/// The remedy for a failure that the ACL may have caused. `None` if no rule is missing.
-pub(super) fn remedy(user: &AclUser) -> Option<String> {
-    user.obstacle.or(user.lacks_rules.then_some(SEE_RULES)).map(str::to_owned)
 }
 
 /// Whether the ACL keeps this user from the URL's database, as it can since Valkey 9.1. Only that
@@ -219,7 +130,7 @@ impl Missing {
                 Probe::Subscription(channel) => Access::by(&server.subscribe(channel)),
             };
             if access == Access::Hidden {
-                add_new(&mut missing.denied, [format!("+{}", command.name)]);
+                missing.denied.push(format!("+{}", command.name));
             } else if ["publish", "subscribe"].contains(&command.name) && channels != Access::Denied
             {
                 channels = access;
@@ -230,10 +141,11 @@ impl Missing {
             Access::Denied => missing.denied.push(CHANNELS.into()),
             Access::Hidden => missing.hidden_channels.push(CHANNELS.into()),
         }
-        Ok(missing)
+        Ok(Self { denied: distinct(missing.denied), ..missing })
     }
 
-    fn all(url: &UrlSummary, user: &AclUser) -> Self {
+    /// All rules, for a user whose ACL keeps them from being tried.
+    pub(crate) fn all(url: &UrlSummary, user: &AclUser) -> Self {
         let mut missing = Self {
             hidden_keys: key_rules(url, user).into_iter().map(|it| it.rule).collect(),
             hidden_channels: vec![CHANNELS.into()],
@@ -246,70 +158,21 @@ impl Missing {
                 _ => &mut missing.denied,
             };
             if sends(url, command.sender) || command.sender == Sender::Database {
-                add_new(rules, [format!("+{}", command.name)]);
+                rules.push(format!("+{}", command.name));
             }
         }
-        missing
+        Self { denied: distinct(missing.denied), ..missing }
     }
 
-    fn findings(&self, host: Option<Host<'_>>, user: &AclUser) -> Vec<Finding> {
-        let groups = [
-            (&self.denied, "locks need these rules on every server, also on replicas"),
-            (&self.hidden_keys, "its keys cannot be tried yet, so unless it has ~*, also"),
-            (&self.hidden_channels, "its channels cannot be tried yet, so unless it has &*, also"),
-            (&self.newer_commands, "unless the server is Redis 6, also"),
-        ];
-        let finding = |(rules, why): (&Vec<String>, &str)| {
-            let cure = host.map(|host| Cure::acl(host, user, rules));
-            warning(format!("{why}: {}", user.setuser(rules))).with_cures(cure)
-        };
-        let mut findings: Vec<_> =
-            groups.into_iter().filter(|(rules, _)| !rules.is_empty()).map(finding).collect();
-        if self.may_lack_tagged_keys {
-            findings.extend(user.tagged.as_ref().map(without_tagged_keys));
-        }
-        findings
+    pub(crate) fn lacks_cut(&self) -> bool {
+        self.denied.contains(&cut_rule().rule)
     }
 
-    /// Says what denied records of the failover pause cost. The test lock cannot show that,
-    /// because it leaves them alone.
-    fn without_records(&self, url: &UrlSummary) -> Option<Finding> {
-        const CHECK: &str = "era";
+    /// The last part of the name of the first record of the failover pause that is denied.
+    pub(crate) fn lacked_record(&self, url: &UrlSummary) -> Option<&'static str> {
         let first = record_rules(url).iter().position(|it| self.denied.contains(&it.rule))?;
-        let text = |consequence| format!("this user may not {consequence}; hint: {SEE_RULES}");
-        Some(match RECORDS.get(first) {
-            Some(&"era") => Finding::remedy(
-                Kind::TwoHolders,
-                CHECK,
-                text(
-                    "record the pause, so after a restart or a failover a lock may be granted \
-                     twice, to two holders at once",
-                ),
-            ),
-            _ => Finding::warning(
-                Kind::Slows,
-                CHECK,
-                text("record the origin of a pause, so `pause --prove` cannot end one early"),
-            ),
-        })
+        Some(CLUSTER_RECORDS[first])
     }
-}
-
-/// Says what the rule for hash tags is for and what else it allows, or why there is none.
-fn without_tagged_keys(tagged: &TaggedKeys) -> Finding {
-    let remedy = match tagged.rule() {
-        Some(rule) => format!(
-            "that rule is {rule} in the row `acl`. Leave it out if you have no such names, because \
-             it also matches others' keys that contain }}:{}",
-            tagged.prefix
-        ),
-        None => "if you have such keys, give a pattern whose prefix ends in a separator, as in \
-                 `redismutex doctor 'app:*'`, to see their rule"
-            .to_owned(),
-    };
-    let risk = "a lock whose name has braces (a hash tag), like the default key of a Celery task, \
-                needs a rule of its own, or it can have two holders after a restart or a failover";
-    Finding::warning(Kind::TwoHolders, "tags", format!("{risk}: {remedy}"))
 }
 
 /// Whether every client with this URL sends the commands of `sender`.

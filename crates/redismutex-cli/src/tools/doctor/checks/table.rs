@@ -1,0 +1,93 @@
+//! The form of a requirement, and of a check.
+
+use crate::tools::doctor::advice::with_settings;
+use crate::tools::doctor::finding::{Finding, Kind};
+use crate::tools::doctor::host::{Evidence, Host};
+
+/// A row of the checklist in docs/operations/production.md.
+pub(super) struct Requirement {
+    /// The field `requirement` in JSON, which must not change. For a setting, it is that name.
+    pub(super) name: &'static str,
+    /// For the manual, in Markdown.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only the test of the checklist reads it"))]
+    pub(super) wanted: &'static str,
+    pub(super) harm: &'static str,
+    pub(super) checks: &'static [Check],
+}
+
+pub(super) struct Check {
+    /// The name of its rows.
+    pub(super) row: &'static str,
+    pub(super) judge: Judge,
+}
+
+/// Selects the servers at which a check is made.
+type Applies = fn(Host<'_>) -> bool;
+
+pub(super) fn read_primaries(host: Host<'_>) -> bool {
+    host.is_read_primary()
+}
+
+pub(super) fn read_servers(host: Host<'_>) -> bool {
+    host.is_read_server()
+}
+
+pub(super) enum Judge {
+    EachServer(Applies, fn(Host<'_>) -> Option<Finding>),
+    /// The same with several findings at a server.
+    EachServerInFull(Applies, fn(Host<'_>) -> Vec<Finding>),
+    WholeSetUp(fn(Evidence<'_>) -> Option<Finding>),
+}
+
+impl Check {
+    pub(super) const fn each(
+        row: &'static str,
+        applies: Applies,
+        judge: fn(Host<'_>) -> Option<Finding>,
+    ) -> Self {
+        Self { row, judge: Judge::EachServer(applies, judge) }
+    }
+
+    pub(super) const fn in_full(
+        row: &'static str,
+        applies: Applies,
+        judge: fn(Host<'_>) -> Vec<Finding>,
+    ) -> Self {
+        Self { row, judge: Judge::EachServerInFull(applies, judge) }
+    }
+
+    pub(super) const fn whole(
+        row: &'static str,
+        judge: fn(Evidence<'_>) -> Option<Finding>,
+    ) -> Self {
+        Self { row, judge: Judge::WholeSetUp(judge) }
+    }
+}
+
+impl Requirement {
+    /// The finding that gives the `fact`, and then the harm.
+    pub(super) fn broken(&self, kind: Kind, fact: &str) -> Finding {
+        Finding::new(kind, format!("{fact}: {}", self.harm))
+    }
+
+    /// The finding for this setting at `host`, unless it has the `wanted` value.
+    pub(super) fn unless_set(
+        &self,
+        host: Host<'_>,
+        wanted: &'static str,
+        kind: Kind,
+    ) -> Option<Finding> {
+        let name = self.name;
+        let Some(value) = host.setting(name) else {
+            let why = format!("the server does not show {name}, which should be {wanted}");
+            return Some(Finding::unchecked(why));
+        };
+        let finding = self.broken(kind, &format!("{name} is {value}"));
+        (value != wanted).then(|| with_settings(finding, host, &[(name, wanted)]))
+    }
+
+    /// The value of this setting at `host`, as a number.
+    pub(super) fn number_at(&self, host: Host<'_>) -> Option<u64> {
+        host.setting(self.name)?.parse().ok()
+    }
+}
