@@ -17,11 +17,17 @@ use std::time::Duration;
 ///
 /// If something else keeps locks from being granted, such as a full server or too few replicas,
 /// standard error says "no lock can be granted" and names it. That does not change the exit code.
+/// The command does not probe whether the ACL lets this user take locks, so it can say "no pause"
+/// although every acquire is denied. `doctor` checks that.
 ///
 /// The cause is `failover`, `restart`, `flush`, `eviction`, or `acknowledged_by` for the first
 /// client with that setting. It is `unknown` if the server holds no record of the reason. A pause
 /// lasts until lost locks would have expired. Where one address leads to a replica that has been
 /// promoted, it lasts 10 seconds longer than the stored length.
+///
+/// At one address without `acknowledged_by`, a failover looks like a restart, so a note adds "or a
+/// failover". With that setting, Sentinel or a cluster, a primary that has replicas and restarts
+/// with its data can show the cause `failover`.
 ///
 /// The cause is `start` while new clients wait at a server that has just started. They wait until
 /// its uptime exceeds `longest_lease`, or else their own lease, and for 3 seconds if it is on their

@@ -407,7 +407,7 @@ fn describe(
         if status.is_provable && !status.is_young {
             writeln!(out, "  note    --prove needs a planned failover whose former primary runs")?;
         }
-        if status.cause == Some(PauseCause::Restart) && primary.pauses_for_leases() {
+        if status.cause == Some(PauseCause::Restart) && !primary.fails_over() {
             writeln!(out, "  note    or a failover, which looks like a restart to this URL")?;
         }
         let is_longer = status.left > status.length.unwrap_or(primary.declared());

@@ -1,6 +1,8 @@
 //! `pause` shows, proves, ends and sets the failover pause, on real servers.
 
-use crate::support::{CommandOutput, ENDLESS, call, keyspace, plant_foreign_era, told, until};
+use crate::support::{
+    CommandOutput, ENDLESS, call, keyspace, plant_foreign_era, told, until, until_paused,
+};
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::era_of;
 use redismutex_testkit::cluster::Failover;
@@ -96,6 +98,52 @@ fn no_pause_is_said_once_of_a_server_that_grants_and_never_of_a_paused_one() {
         assert_eq!(said.matches("no pause").count(), count, "{said}");
         assert!(said.contains("\n  length  not stored yet\n"), "{said}");
     }
+}
+
+#[test]
+fn pause_keeps_its_cause_when_a_replica_attaches() {
+    for cause in ["restart", "flush"] {
+        let server = Server::start();
+        let url = format!("{}&longest_lease=600&after_restart=always_pause", server.url());
+        let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).connect().unwrap();
+        mutex.acquire("key").unwrap().release().unwrap();
+        server.restart_empty();
+        until_paused(&mutex, "key");
+        if cause == "flush" {
+            server.admin().cmd(&["FLUSHALL"]);
+            until_paused(&mutex, "key");
+        }
+        let history = server.history();
+        let _replica = Server::replica_of(&server);
+        assert_ne!(server.history(), history);
+        // The first round previews the record of the new id, and the second reads it.
+        for _ in 0..2 {
+            for url in [&server.url(), &url] {
+                call(url, &["pause"]).code(1).stdout_has(&format!("  cause   {cause}\n"));
+            }
+            assert!(!grants(&server.url(), "key"));
+        }
+    }
+}
+
+#[test]
+fn failover_behind_one_address_is_not_called_a_restart_alone() {
+    let primary = Server::start();
+    let replica = Server::replica_of(&primary);
+    let mutex = RedisMutex::builder(primary.url()).expiry(LONG_LEASE).connect().unwrap();
+    mutex.acquire("key").unwrap().release().unwrap();
+    replica.wait_until_caught_up(&primary);
+    primary.kill9();
+    replica.promote();
+    let url = |settings| format!("{}{settings}", replica.url());
+    for settings in ["", "&longest_lease=600", "&longest_lease=600&after_restart=always_pause"] {
+        call(&url(settings), &["pause"])
+            .code(1)
+            .stdout_has("  cause   restart")
+            .stdout_has("  note    or a failover");
+    }
+    let said = call(&url("&acknowledged_by=1"), &["pause"]).code(1).stdout;
+    assert!(said.contains("  cause   failover") && !said.contains("or a failover"), "{said}");
 }
 
 #[test]

@@ -68,7 +68,8 @@ local function next_lineage(facts)
     lineage.former_run = nil
   end
   local is_same_primary = is_new_id and is_same_process and lineage.former_run ~= nil
-  if is_same_primary then lineage.former_run, cause = nil, nil end
+  -- The pause of the same primary goes on, and so keeps its cause.
+  if is_same_primary then lineage.former_run, cause = nil, stored.cause end
 
   lineage.ancestors = with_counts(lineage.ancestors or '', facts)
   lineage.history, lineage.run, lineage.cause = facts.history, facts.run, cause or lineage.cause
