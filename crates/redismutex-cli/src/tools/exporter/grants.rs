@@ -10,42 +10,50 @@ use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::unstable::UrlSummary;
 use redismutex::unstable::pause::Primary;
 use redismutex_core::protocol::Fault;
+use std::time::{Duration, Instant};
 
 /// A trial connection costs a login, which may run `--password-command`.
-const CHECKS_PER_TRIAL: u32 = 30;
+const TRIAL_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct GrantProbe {
     mutex: RedisMutex,
     urls: Vec<UrlSummary>,
     /// Builds the mutex of a trial, which shows whether a new client could connect.
     builder: Builder,
-    checks_until_trial: u32,
+    trial_interval: Duration,
+    next_trial: Instant,
 }
 
 impl GrantProbe {
     /// Shares the connections of `scanner`. Only the probe notices a replaced server that still
     /// serves reads, and the scan has to leave that too.
-    pub(super) fn new(args: &ServerArgs, scanner: &RedisMutex) -> Result<Self, Failure> {
+    pub(super) fn new(
+        args: &ServerArgs,
+        scanner: &RedisMutex,
+        delay: Duration,
+    ) -> Result<Self, Failure> {
+        let trial_interval = trial_interval(delay);
         Ok(Self {
             mutex: scanner.clone(),
             urls: summaries(args)?,
             builder: inspection_builder(args)?,
-            checks_until_trial: CHECKS_PER_TRIAL,
+            trial_interval,
+            next_trial: Instant::now() + trial_interval,
         })
     }
 
     pub(super) fn check(&mut self) -> Readiness {
         let mut survey = Survey::take(&self.mutex, &self.urls, Depth::Replication);
         let readiness = without_pending_pauses(survey.clone());
-        self.checks_until_trial = self.checks_until_trial.saturating_sub(1);
-        if self.checks_until_trial > 0 || matches!(readiness, Readiness::No(_)) {
+        let now = Instant::now();
+        if now < self.next_trial || matches!(readiness, Readiness::No(_)) {
             return readiness;
         }
         self.try_new_connections(&mut survey);
         let readiness = without_pending_pauses(survey);
         // A trial that has failed is repeated with each check.
         if !matches!(readiness, Readiness::No(_)) {
-            self.checks_until_trial = CHECKS_PER_TRIAL;
+            self.next_trial = now + self.trial_interval;
         }
         readiness
     }
@@ -70,6 +78,11 @@ impl GrantProbe {
     }
 }
 
+/// The time between two trials. A `--delay` below one second shortens it in proportion.
+fn trial_interval(delay: Duration) -> Duration {
+    TRIAL_INTERVAL.mul_f64(delay.as_secs_f64().min(1.0))
+}
+
 fn connect(mutex: &RedisMutex, voter: usize) -> Result<(), Error> {
     Primary::of_voter(mutex, voter, None)?.iter().try_for_each(|it| it.server().connect())
 }
@@ -77,4 +90,17 @@ fn connect(mutex: &RedisMutex, voter: usize) -> Result<(), Error> {
 /// A login that is refused or cannot be fetched is the exporter's own.
 fn concerns_all_clients(fault: &Fault) -> bool {
     fault.is_client_limit() || fault.is_silence()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_delay_does_not_lengthen_the_time_between_trials() {
+        for (delay_ms, seconds) in [(500, 15), (1_000, 30), (15_000, 30)] {
+            let interval = trial_interval(Duration::from_millis(delay_ms));
+            assert_eq!(interval, Duration::from_secs(seconds));
+        }
+    }
 }

@@ -35,7 +35,7 @@ pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
     let listener = TcpListener::bind(args.listen).map_err(cannot_listen)?;
     // `build` does not connect, so a server that is down is reported as `up 0`, not as an error.
     let mutex = inspection_builder(&args.server)?.build()?;
-    let grants = GrantProbe::new(&args.server, &mutex)?;
+    let grants = GrantProbe::new(&args.server, &mutex, args.delay)?;
     // A signal is the only way to end the exporter, so that is a success.
     for signal in [SIGINT, SIGTERM] {
         register_conditional_shutdown(signal, 0, Arc::new(AtomicBool::new(true)))?;
