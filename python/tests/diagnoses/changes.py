@@ -6,6 +6,8 @@ describe the repair, as in "start the replica", the change returns a function th
 
 from __future__ import annotations
 
+import socket
+
 from server_settings.rows import ALL_RULES
 from support import clusters
 from support.clusters import cluster_command
@@ -15,6 +17,8 @@ from support.waiting import wait_for
 
 #: In seconds. No scene lasts that long.
 FOREVER = 3600
+CACHE_BYTES = 8 << 20
+ENTRY_BYTES = 16 << 10
 
 
 def nothing(site, nodes):
@@ -111,6 +115,35 @@ def fail_to_save(site, nodes):
     node.admin().config_set("save", f"{FOREVER} 1")
     save("err")
     return repair
+
+
+def fill_cache(site, nodes):
+    """The server evicts entries of a cache to make room for each write."""
+    (node,) = nodes
+    admin = node.admin()
+    admin.config_set("maxmemory", CACHE_BYTES)
+    admin.config_set("maxmemory-policy", "volatile-lru")
+    entries = [f"cache:{number}" for number in range(CACHE_BYTES // ENTRY_BYTES)]
+    for entry in entries:
+        admin.set(entry, bytes(ENTRY_BYTES), ex=FOREVER)
+    assert admin.info("stats")["evicted_keys"]
+    return lambda: admin.delete(*entries)
+
+
+def start_backup(site, nodes):
+    """A backup asks for the data with SYNC, so the primary lists it among its replicas."""
+    (node,) = nodes
+    backup = site.stack.enter_context(socket.create_connection((node.host, node.port)))
+    backup.sendall(b"SYNC\r\n")
+    wait_for(lambda: node.admin().info("replication")["connected_slaves"] > len(site.replicas))
+
+
+def replicate_voter(site, nodes):
+    """The first voter of a quorum gets two replicas."""
+    site.primaries[0].admin().config_set("repl-diskless-sync-delay", 0)
+    site.add_replica()
+    site.add_replica()
+    wait_for(site.is_ready)
 
 
 def drop_slots(site, nodes):

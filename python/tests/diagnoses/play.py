@@ -9,12 +9,11 @@ import subprocess
 import time
 from pathlib import Path
 
-from diagnoses import changes
 from diagnoses.scenes import PLACES
 from diagnoses.tools import PROGRAM
 from support.nodes import USER
 from support.processes import run_program
-from support.waiting import PATIENCE, POLL_SECONDS
+from support.waiting import PATIENCE, POLL_SECONDS, wait_for
 
 #: The health check of the image allows `doctor` this many seconds.
 DOCTOR_LIMIT = 10
@@ -29,6 +28,18 @@ MAY_RESTART = "may be restarted now"
 #: More than any scene needs, in case cures undo each other.
 MOST_CURES = 8
 LONGEST_GAP_SECONDS = 5
+#: For how long an acquire is repeated after a cure. Every pause of a scene is longer.
+CURE_SECONDS = 5
+#: The level of each kind of row, from the mildest kind to the worst.
+LEVELS = {
+    None: "ok",
+    "inherent": "ok",
+    "unchecked": "warning",
+    "slows": "warning",
+    "loses_locks": "warning",
+    "two_holders": "remedy",
+    "blocks": "remedy",
+}
 
 
 def play(scene, program, factory):
@@ -45,6 +56,14 @@ def is_problem(row):
 
 def has_kind(problems, kind):
     return any(it.get("kind") == kind for it in problems)
+
+
+def severity(rows):
+    return max(list(LEVELS).index(it.get("kind")) for it in rows)
+
+
+def acknowledgements(urls):
+    return [re.findall(r"acknowledged_by=[1-9]", url) for url in urls]
 
 
 def subject(problem):
@@ -82,6 +101,10 @@ class Play:
         scene = self.scene
         self.site.end_pause()
         self.nodes = list(PLACES[scene.place](self.site))
+        if scene.loses_replicas:
+            scene.change(self.site, self.nodes)
+            self.check_losses()
+            return
         if scene.requirement:
             repair = scene.change(self.site, self.nodes)
             problems = self.check_doctor()
@@ -106,7 +129,7 @@ class Play:
         problems = self.problems()
         self.check_complete(problems)
         self.check_verdict(problems)
-        if self.scene.change is changes.hang:
+        if self.scene.is_timed:
             self.check_time()
         return problems
 
@@ -125,8 +148,34 @@ class Play:
         assert comes_true(is_reached), f"the scene is wrong: {self.refusal or 'locks work'}"
         self.transcript.append(f"acquire: {self.refusal or 'granted'}")
 
+    def rows(self):
+        """Runs `doctor`, whose levels and exit code must follow from the kinds."""
+        code, rows = self.tools.doctor()
+        levels = [LEVELS[it.get("kind")] for it in rows]
+        self.expect(levels == [it["level"] for it in rows], "graded: a level does not follow from its kind")
+        # Without a connection, it has an error and no rows.
+        is_right = code == int("remedy" in levels) if rows else code != 0
+        self.expect(is_right, f"graded: the exit code is {code} with the levels {sorted(set(levels))}")
+        return rows
+
+    def check_losses(self):
+        site = self.site
+        site.end_pause()
+        before = self.rows()
+        while site.replicas:
+            site.replicas.pop().kill()
+            wait_for(
+                lambda: site.primaries[0].admin().info("replication")["connected_slaves"] == len(site.replicas)
+            )
+            after = self.rows()
+            self.transcript += [f"{len(site.replicas)} left: {it}" for it in after if it.get("kind")]
+            self.expect(severity(after) >= severity(before), f"graded: milder with {len(site.replicas)} replicas")
+            if site.replicas and has_kind(before, "two_holders"):
+                self.expect(has_kind(after, "two_holders"), "graded: the risk of two holders has gone")
+            before = after
+
     def problems(self):
-        problems = list(filter(is_problem, self.tools.doctor_rows()))
+        problems = list(filter(is_problem, self.rows()))
         if problems != self.latest:
             self.transcript += [f"doctor: {it}" for it in problems] or ["doctor: no problem"]
         self.latest = problems
@@ -149,7 +198,7 @@ class Play:
         """A busy machine only adds time, so the fastest run counts."""
         for _ in range(TIMED_RUNS):
             began = time.monotonic()
-            self.tools.doctor_rows()
+            self.rows()
             seconds = time.monotonic() - began
             self.transcript.append(f"doctor: {seconds:.1f} s")
             if seconds < DOCTOR_LIMIT:
@@ -166,12 +215,20 @@ class Play:
         self.expect(blocks == bool(self.refusal), "agreeing: doctor's findings contradict the acquire")
         if self.refusal:
             self.expect(WORKS not in shown, "agreeing: doctor says that locks work")
-        elif all(it["level"] != "remedy" for it in problems):
+        else:
             self.expect(shown.startswith(WORKS), "agreeing: doctor does not begin by saying that locks work")
         if self.scene.is_unsafe:
             self.expect(f"{WORKS}." not in shown, "agreeing: doctor's verdict hides the risk")
         if self.scene.is_healthy:
-            self.expect(len(lines) <= HEALTHY_LINES, f"agreeing: doctor prints {len(lines)} lines")
+            self.check_brevity(lines)
+
+    def check_brevity(self, lines):
+        rows = [it for it in lines if it.startswith("ok ")]
+        self.expect(len(rows) == int(self.scene.has_remaining_risk), f"agreeing: doctor prints {len(rows)} rows")
+        if rows:
+            # A row is wrapped, and stands between empty lines.
+            lines = [it for it in lines if it and it not in rows and not it.startswith(" ")]
+        self.expect(len(lines) <= HEALTHY_LINES, f"agreeing: doctor prints {len(lines)} lines")
 
     def ask(self, *arguments):
         result = self.tools.run(*arguments)
@@ -207,22 +264,53 @@ class Play:
         self.expect(comes_true(agrees, TRIAL_SECONDS + PATIENCE), f"agreeing: the exporter has {gauges()}")
 
     def check_curable(self, problems, repair):
-        """Pastes one cure after the other, and then makes the scene's own repair. No problem may remain."""
+        """Pastes the cures, and then makes the scene's own repair. No problem may remain."""
+        if self.scene.withholds_cure:
+            self.expect(not self.has_cure(problems), "harmless: the cure is printed before the repair")
+        if not self.paste_cures(problems):
+            return
+        if repair:
+            repair()
+        elif not self.latest:
+            return
+        self.site.end_pause()
+        if self.scene.withholds_cure:
+            self.expect(comes_true(lambda: self.has_cure(self.problems())), "curable: the cure stays withheld")
+            self.paste_cures(self.latest)
+        self.expect(comes_true(lambda: not self.problems()), "curable: a problem has no cure")
+
+    def has_cure(self, problems):
+        return any(it["cure"] for it in problems if it.get("requirement") == self.scene.requirement)
+
+    def paste_cures(self, problems):
+        """Pastes one cure after the other. Returns whether all have worked."""
         for _ in range(MOST_CURES):
             problem = next((it for it in problems if it.get("cure")), None)
             if problem is None:
                 break
             was_unsafe = has_kind(problems, "two_holders")
-            if not (all(map(self.follow, problem["cure"])) and self.goes(problem)):
-                return
+            if not (self.paste(problem) and self.goes(problem)):
+                return False
             problems = self.latest
             self.expect(was_unsafe or not has_kind(problems, "two_holders"), "curable: a cure allows two holders")
-        if repair:
-            repair()
-        elif not problems:
-            return
-        self.site.end_pause()
-        self.expect(comes_true(lambda: not self.problems()), "curable: a problem has no cure")
+        return True
+
+    def paste(self, problem):
+        """Returns whether the cure is accepted, and a set-up that has granted locks still grants them."""
+        site = self.site
+        had_locks = not site.take_locks()
+        acknowledged = acknowledgements(site.client_urls)
+        if not all(map(self.follow, problem["cure"])):
+            return False
+        if not had_locks:
+            return True
+        if acknowledgements(site.client_urls) != acknowledged:
+            # The first acquire with a new `acknowledged_by` may begin one pause.
+            site.take_locks()
+            self.tools.run("pause", "--end", "--yes")
+        if comes_true(lambda: not site.take_locks(), CURE_SECONDS):
+            return True
+        return self.expect(False, f"harmless: the cure of {problem['check']} stops locks: {site.take_locks()}")
 
     def goes(self, problem):
         has_gone = comes_true(lambda: subject(problem) not in map(subject, self.problems()))

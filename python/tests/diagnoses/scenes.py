@@ -12,6 +12,10 @@ from diagnoses.sites import (
     LEASES,
     LEASES_WITH_MARGIN,
     Cluster,
+    PlainCluster,
+    PlainReplicated,
+    PlainSentinel,
+    PlainServer,
     Quorum,
     Replicated,
     Sentinel,
@@ -52,9 +56,17 @@ class Scene:
     also: Collection[str] = ()
     #: `doctor` must find no problem.
     is_healthy: bool = False
+    #: A terminal shows one row that is no problem, for the second holder that the defaults leave.
+    has_remaining_risk: bool = False
     has_locks: bool = True
     #: `doctor` must warn of two holders.
     is_unsafe: bool = False
+    #: The cure of `requirement` would stop locks, so `doctor` prints it only after the repair.
+    withholds_cure: bool = False
+    #: After the change, the replicas die one by one.
+    loses_replicas: bool = False
+    #: A server hangs, and `doctor` must still end within the time of the health check.
+    is_timed: bool = False
     #: A denial says nothing of other users, so the exporter may report that instead of an outage.
     restricts_exporter: bool = False
     #: The manual's limit: `ls` and the exporter do not send WAIT, which their user need not have.
@@ -68,8 +80,12 @@ class Scene:
         return f"{self.what}{where} | {self.site.__name__}"
 
 
-def healthy(site, what="healthy", place="", change=do.nothing):
-    return Scene(what, site, place, change, is_healthy=True)
+def healthy(site, what="healthy", place="", change=do.nothing, **more):
+    return Scene(what, site, place, change, is_healthy=True, **more)
+
+
+def losing_replicas(site, what="healthy", place="", change=do.nothing):
+    return Scene(f"replicas are lost after: {what}", site, place, change, loses_replicas=True)
 
 
 def survived(what, change, says, where, **more):
@@ -125,10 +141,17 @@ EVICTS = do.together(do.config("maxmemory", "1gb"), do.config("maxmemory-policy"
 FULL = do.config("maxmemory", 1, repair=0)
 MINORITY = f"{LEASES_WITH_MARGIN}&{ACKNOWLEDGED}"
 PLAIN_URL = do.urls(without_acknowledgement, repair=True)
+NO_WATCH = f"{LEASES}&acknowledged_by=0"
+NO_MIN_REPLICAS = do.config("min-replicas-to-write", 0)
 NO_OWN_KEYS = do.acl(f"resetkeys {LOCK_KEYS}")
+BOTH_COMMANDS = "SENTINEL MASTER or SENTINEL SENTINELS"
 
 HEALTHY = [
     *map(healthy, (Server, Quorum, Replicated, Sentinel, SentinelOfThree, Unacknowledged, Cluster, Shards)),
+    *map(healthy, (PlainServer, PlainSentinel, PlainCluster)),
+    healthy(PlainReplicated, says="with 2 replicas.*second holder.*acknowledged_by=1", has_remaining_risk=True),
+    healthy(Replicated, "a backup", "primary", do.start_backup),
+    healthy(Sentinel, "a backup", "primary", do.start_backup),
     healthy(Server, "leases alone", "", do.url(LEASES)),
     healthy(Sentinel, "the manual's ACL", "servers", MANUAL_ACL),
     healthy(Cluster, "the manual's ACL", "servers", MANUAL_ACL),
@@ -139,6 +162,8 @@ REQUIREMENTS = [
     *broken("maxmemory-policy", "eviction", EVICTS, "volatile-lru",
             [SERVER, VOTER, PRIMARY, REPLICA, CLUSTER_REPLICA, (Replicated, "replica")], is_unsafe=True),
     *setting("maxmemory-policy", "volatile-lru", [SERVER], is_unsafe=True),
+    *broken("maxmemory-policy", "a full cache", do.fill_cache, "nearly full", [SERVER], is_unsafe=True,
+            withholds_cure=True),
     *setting("appendonly", "no", [SERVER, VOTER, (Replicated, "primary")]),
     *setting("appendfsync", "everysec", [SERVER, VOTER]),
     *setting("no-appendfsync-on-rewrite", "yes", [SERVER, VOTER]),
@@ -146,11 +171,17 @@ REQUIREMENTS = [
     *setting("replica-priority", 200, [PRIMARY, REPLICA], is_unsafe=True),
     *setting("repl-backlog-ttl", 5, [PRIMARY, REPLICA], is_unsafe=True),
     *setting("min-replicas-to-write", 0, UNACKNOWLEDGED, is_unsafe=True),
+    *broken("min-replicas-to-write", "both replicas dead, and min-replicas-to-write 0",
+            do.together(NO_MIN_REPLICAS, do.at(PLACES["replicas"], do.kill)), "too few replicas",
+            [(Unacknowledged, "primary")], is_unsafe=True, withholds_cure=True, also={"listed-replicas"}),
     *setting("min-replicas-max-lag", 60, UNACKNOWLEDGED, is_unsafe=True),
     *setting("cluster-node-timeout", 15000, [CLUSTER_PRIMARY, CLUSTER_REPLICA]),
     *setting("cluster-require-full-coverage", "yes", [SHARD, CLUSTER_REPLICA]),
     *broken("down-after-milliseconds", "down-after-milliseconds 30000",
             do.sentinel_set("down-after-milliseconds", 30000), "30000", [ONE_SENTINEL, (Sentinel, "Sentinels")]),
+    *broken("down-after-milliseconds", "down-after-milliseconds 1000",
+            do.sentinel_set("down-after-milliseconds", 1000), "1000", [(PlainSentinel, "Sentinels")],
+            is_unsafe=True),
     *in_url("lease", f"expiry=4&longest_lease=15&{ACKNOWLEDGED}", [Sentinel, Cluster]),
     *in_url("protection", f"{LEASES}&after_restart=local", [Server, Quorum], is_unsafe=True),
     *in_url("protection", f"{LEASES}&after_failover=grant_at_once", [Server], is_unsafe=True),
@@ -158,17 +189,23 @@ REQUIREMENTS = [
             is_unsafe=True),
     *in_url("margin", f"{LEASES}&{ALWAYS_PAUSE}", [Unacknowledged], is_unsafe=True),
     *in_url("margin", f"longest_lease=27&{ALWAYS_PAUSE}", [Unacknowledged], is_unsafe=True),
-    *in_url("majority", f"{LEASES}&{ALWAYS_PAUSE}", [Replicated], is_unsafe=True),
+    *in_url("majority", NO_WATCH, [Replicated], is_unsafe=True),
+    *broken("majority", "a voter with replicas", do.replicate_voter, "acknowledged_by=0", [(Quorum, "")],
+            is_unsafe=True),
     *in_url("majority", MINORITY, [SentinelOfThree], is_unsafe=True),
     *broken("majority", f"{ACKNOWLEDGED}, and dead", do.together(do.url(MINORITY), do.kill),
             "", [(SentinelOfThree, "replica")], is_unsafe=True, also={"listed-replicas"}),
     *broken("spare-replica", "one replica", do.spare_replica, "replica", [(SentinelOfOne, "")]),
-    *broken("listed-replicas", "dead", do.kill, "", [REPLICA, CLUSTER_REPLICA]),
+    *broken("listed-replicas", "dead", do.kill, "", [REPLICA, CLUSTER_REPLICA, (PlainSentinel, "replicas")]),
     *broken("listed-replicas", "a new host", do.replace, "SENTINEL RESET", [(Unacknowledged, "replica")]),
     *broken("listed-sentinels", "a new host", do.replace, "SENTINEL RESET", [ONE_SENTINEL]),
     *broken("sentinels", "dead", do.kill, "", [(Sentinel, "two Sentinels")]),
     *broken("sentinels", "no SENTINEL MASTER", do.acl_with_repair("-sentinel|master", "default"), "",
             [ONE_SENTINEL, (Sentinel, "Sentinels")]),
+    *broken("sentinels", "no SENTINEL MASTER", do.acl("-sentinel|master", "default"), BOTH_COMMANDS,
+            [(PlainSentinel, "Sentinels")], is_unsafe=True),
+    *broken("sentinels", "no SENTINEL SENTINELS", do.acl("-sentinel|sentinels", "default"), BOTH_COMMANDS,
+            [(PlainSentinel, "Sentinels")], is_unsafe=True),
     *broken("acl", "no own keys", NO_OWN_KEYS, "era", [SERVER, REPLICA]),
     *broken("acl", "no scripts", do.acl("-@scripting"), "", [REPLICA]),
     *broken("acl", "no WAIT", do.acl("-wait"), "", [REPLICA]),
@@ -203,10 +240,10 @@ STATES = [
             do.together(do.restart_empty, do.at(lambda site: site.primaries[:1], do.kill)), "pause", [VOTER]),
     *outage("dead", do.kill, "", [SERVER, SHARD, MAJORITY, (Sentinel, "Sentinels")]),
     *survived("dead", do.kill, "", [VOTER, ONE_SENTINEL]),
-    *outage("hung", do.hang, "", [SERVER, SHARD]),
-    *survived("hung", do.hang, "", [VOTER, REPLICA, ONE_SENTINEL, CLUSTER_REPLICA]),
+    *outage("hung", do.hang, "", [SERVER, SHARD, (Replicated, "replicas")], is_timed=True),
+    *survived("hung", do.hang, "", [VOTER, REPLICA, ONE_SENTINEL, CLUSTER_REPLICA], is_timed=True),
     *outage("a plain URL, and hung", do.together(PLAIN_URL, do.hang), "cut off from 2 replicas.*pause --end",
-            [(Replicated, "replicas")]),
+            [(Replicated, "replicas")], is_timed=True),
     *survived("a plain URL, and hung", do.together(PLAIN_URL, do.hang), "", [(Replicated, "replica")]),
     *survived("a plain URL, and dead", do.together(PLAIN_URL, do.kill), "", [(Replicated, "replicas")]),
     *outage("another password", do.other_password, "", [MAJORITY]),
@@ -217,4 +254,12 @@ STATES = [
 ]
 # fmt: on
 
-SCENES = [*HEALTHY, *REQUIREMENTS, *STATES]
+LOSSES = [
+    *map(losing_replicas, (PlainReplicated, PlainSentinel, PlainCluster, Replicated)),
+    losing_replicas(Replicated, NO_WATCH, "", do.url(NO_WATCH)),
+    losing_replicas(SentinelOfThree, MINORITY, "", do.url(MINORITY)),
+    losing_replicas(Unacknowledged, "min-replicas-to-write 0", "servers", NO_MIN_REPLICAS),
+    losing_replicas(Quorum, "a voter with replicas", "", do.replicate_voter),
+]
+
+SCENES = [*HEALTHY, *LOSSES, *REQUIREMENTS, *STATES]

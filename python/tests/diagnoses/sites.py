@@ -39,7 +39,7 @@ class Server(deployments.Single):
 
     def set_parameters(self, parameters):
         """Sets `client_urls`. They have no password, because the command line takes none as an argument."""
-        self.client_urls = self.urls_for(USER, parameters)
+        self.client_urls = [url.rstrip("?") for url in self.urls_for(USER, parameters)]
 
     def urls_with_password(self):
         return [url.replace("@", f":{PASSWORD}@") for url in self.client_urls]
@@ -109,6 +109,22 @@ class Unacknowledged(Sentinel):
 
 class Cluster(Replicated, deployments.Cluster):
     """One shard with two replicas."""
+
+
+class PlainServer(Server):
+    parameters = ""
+
+
+class PlainReplicated(Replicated):
+    parameters = ""
+
+
+class PlainSentinel(Sentinel):
+    parameters = ""
+
+
+class PlainCluster(Cluster):
+    parameters = ""
 
 
 class Shards(Server, deployments.Cluster):

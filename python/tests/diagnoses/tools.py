@@ -32,10 +32,11 @@ class Tools:
     def run(self, name, *arguments):
         return run_program(self.command(name, *arguments), stdin=subprocess.DEVNULL)
 
-    def doctor_rows(self):
+    def doctor(self):
+        """Returns its exit code and its rows."""
         report = self.run("doctor", "--json", "app:*")
         rows = [json.loads(line) for line in report.stdout.splitlines()]
-        return [row for row in rows if row["event"] == "checked"]
+        return report.returncode, [row for row in rows if row["event"] == "checked"]
 
     def doctor_on_terminal(self):
         """Returns the lines that a person sees."""

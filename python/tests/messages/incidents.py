@@ -26,7 +26,7 @@ RUN = "run deploy -- sh job.sh"
 TRY = "run -n deploy -- sh job.sh"
 RUN_WITH_SHORT_LEASE = f"run --expiry {SHORT_LEASE} deploy -- sh job.sh"
 RENEWED_SHORT_LEASE = f"expiry={SHORT_LEASE}, renew=True"
-MAIN_LINES_OF_DOCTOR = "^(?!ok )|^ok +(unplanned|url) "
+MAIN_LINES_OF_DOCTOR = "^(?!ok )|^ok +unplanned "
 # Sentinel and Cluster then never declare a server dead, which would change the cause.
 HOUR_MS = "3600000"
 

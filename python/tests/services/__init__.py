@@ -16,10 +16,11 @@ A trial has these steps:
   promises only locks.
 - Eviction: `doctor` warns of a default policy that evicts. So does the log, if `INFO` shows the
   policy and the URL has no `grant_at_once`.
-- `doctor`: It demands no remedy, and the lines that the row names say `ok`. A hint to allow `INFO`
-  admits that a provider may not offer it.
-- Advice: The URL that `doctor` recommends grants a lock. Where `acknowledged_by` cannot work, the
-  error offers to remove it.
+- `doctor`: It sees no obstacle, and the lines that the row names say `ok`. If the row promises one
+  holder, it demands no remedy, except for the `grant_at_once` of the durable set. A hint to allow
+  `INFO` admits that a provider may not offer it.
+- Advice: Each URL that `doctor` prints as a cure grants a lock. Where `acknowledged_by` cannot work,
+  the error offers to remove it.
 - Crash: A holder is frozen. A replica that lacks its lock takes over, or the service comes back
   empty. Until the lease ends, no new client gets the lock. A row with best effort may give two
   holders, if the log and `doctor` have warned and `doctor` has promised no wait.

@@ -29,6 +29,8 @@ RIVAL_GAP_SECONDS = 0.5
 READING_SECONDS = 3
 #: For how long a new connection confirms the address.
 QUESTION_SECONDS = 5
+#: The pause of a URL without `longest_lease`.
+LONGEST_PAUSE_SECONDS = 60
 CUT_RECORD = "redismutex:{0}:cut"
 UNPROTECTED = "expiry=30&after_failover=grant_at_once"
 #: The words with which `doctor` promises a wait after each kind of crash.
@@ -80,6 +82,12 @@ def sped_up(query):
     return re.sub(r"(expiry|longest_lease)=([\d.]+)", lambda it: f"{it[1]}={float(it[2]) / SPEED_UP:g}", query)
 
 
+def advised_urls(findings):
+    """The scheme and the query of each URL in a cure."""
+    cures = " ".join(command for it in findings for command in it["cure"])
+    return re.findall(r"REDISMUTEX_URL='?([\w+]+)://[^?'\s]+\??([\w.=&]*)", cures)
+
+
 def words_of(finding):
     return " ".join(it for it in finding.values() if isinstance(it, str))
 
@@ -110,9 +118,9 @@ class Trial:
         return Tools(SimpleNamespace(primaries=self.site.nodes, client_urls=[url or self.url]))
 
     def doctor(self, url=None):
-        findings = self.tools(url).doctor_rows()
+        _, findings = self.tools(url).doctor()
         self.transcript.append(f"doctor with {url or self.url}")
-        notable = [it for it in findings if it["level"] != "ok" or it["check"] == "url"]
+        notable = [it for it in findings if it["level"] != "ok" or it.get("kind")]
         self.transcript += [f"  {it['level']} {it['check']} ({it.get('kind')}): {it['text']}" for it in notable]
         return findings
 
@@ -213,7 +221,10 @@ class Trial:
         problems = [it for it in self.findings if it["level"] != "ok"]
         for problem in problems:
             check, words = problem["check"], words_of(problem)
-            self.expect(problem["level"] != "remedy", f"doctor demands a remedy in `{check}`")
+            # The durable set relies on the provider's promise, which `doctor` cannot see.
+            is_durable_set = "grant_at_once" in self.row.query and problem.get("requirement") == "protection"
+            if self.row.promises_one_holder and not is_durable_set:
+                self.expect(problem["level"] != "remedy", f"doctor demands a remedy in `{check}`")
             self.expect(problem.get("kind") != "blocks", f"doctor sees an obstacle in `{check}`")
             self.expect(not (self.site.replicas and "none can take over" in words), "doctor misses the replica")
             if self.service.info_fields and re.search(r"allow (INFO|this user \+info|what is refused)", words):
@@ -225,9 +236,9 @@ class Trial:
             self.expect(all(it["check"] != "fallback" for it in problems), "doctor reports a fallback")
 
     def check_advice(self):
-        """A URL that `doctor` marks as ok grants a lock, whichever URL it was given."""
-        self.check_advised_url(self.findings)
-        self.check_advised_url(self.doctor(self.url_with("")), scale=sped_up)
+        """A URL that `doctor` prints as a cure grants a lock, whichever URL it was given."""
+        self.check_advised_urls(self.findings)
+        self.check_advised_urls(self.doctor(self.url_with("")))
         can_acknowledge = "WAIT" not in self.service.unknown_commands and shows(self.service, "role")
         if can_acknowledge and self.site.replicas:
             return
@@ -238,20 +249,21 @@ class Trial:
         self.expect(answer is not Answer.GRANTED, "a lock was granted that no replica has acknowledged")
         self.expect(re.search(r"(remove|without) acknowledged_by", error), "the error offers no working URL")
         findings = self.doctor(url)
+        self.expect(any(it.get("kind") == "blocks" for it in findings), "doctor misses that no lock is granted")
         if can_acknowledge:
             # Too few replicas look like a failover.
-            (advice,) = [it for it in findings if it["check"] == "url"]
-            self.expect(advice["level"] != "ok", "doctor marks a URL as ok that grants no lock")
-            self.expect("acknowledged_by=1" in advice["text"], "doctor drops acknowledged_by")
+            queries = [query for _, query in advised_urls(findings)]
+            self.expect(all("acknowledged_by=1" in it for it in queries), "doctor drops acknowledged_by")
         else:
-            self.check_advised_url(findings)
+            self.expect(advised_urls(findings), "doctor offers no URL without acknowledged_by")
+            self.check_advised_urls(findings)
 
-    def check_advised_url(self, findings, scale=str):
-        (advice,) = [it["text"] for it in findings if it["check"] == "url"]
-        scheme, query = re.search(r"([\w+]+)://\S+\?([\w.=&]+)", advice).groups()
-        with self.client(self.url_with(scale(query), scheme)) as client:
-            answer, error = client.call("acquire", "advised", 2 * self.lease)
-            self.expect(answer == Answer.GRANTED.name and not client.call("release"), f"{advice} fails: {error}")
+    def check_advised_urls(self, findings):
+        for scheme, query in advised_urls(findings):
+            url = self.url_with(query, scheme)
+            with self.client(url) as client:
+                answer, error = client.call("acquire", "advised", LONGEST_PAUSE_SECONDS + 2 * self.lease)
+                self.expect(answer == Answer.GRANTED.name and not client.call("release"), f"{url} fails: {error}")
 
     def check_crash(self, crash):
         if not self.gives_two_holders(crash):

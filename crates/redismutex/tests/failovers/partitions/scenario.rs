@@ -48,7 +48,7 @@ pub(super) enum Action {
 pub(super) struct Scenario {
     pub(super) topology: Topology,
     pub(super) timing: Timing,
-    /// Whether the clients have `doctor`'s URL instead of the plain one.
+    /// Whether the clients have the production page's URL instead of the plain one.
     pub(super) is_recommended: bool,
     pub(super) cut: Cut,
     pub(super) action: Option<Action>,
