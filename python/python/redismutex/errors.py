@@ -221,7 +221,7 @@ def _client_errors(name: str = "ConnectionError") -> list[Any]:
         found.extend(_client_subclasses(one))
     named = dict.fromkeys(one for one in found if one.__name__ == name)
     # A subclass may pose as its base, as RPyC's does for an error from another process.
-    return [one for one in named if not any(base in named for base in one.__mro__[1:])]
+    return [one for one in named if not any(base is not one and issubclass(one, base) for base in named)]
 
 
 def _client_subclasses(base: type[Exception]) -> list[type[Exception]]:

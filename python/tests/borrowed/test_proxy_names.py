@@ -9,7 +9,7 @@ import pytest
 
 from redismutex import MutexConfigError, RedisMutex
 from redismutex._borrowed import flask_redis, mock, wrapt
-from redismutex._redis_py import patches, proxies
+from redismutex._redis_py import proxies, wrappers
 from support.changed_library import message_of, renamed, warns_once
 
 PROXIES = [("Werkzeug", "werkzeug.local", "LocalProxy"), ("celery", "celery.local", "Proxy")]
@@ -57,7 +57,7 @@ def test_proxy_of_wrapt_shows_its_wrapper():
     tracer, proxy = traced(pytest.importorskip("wrapt"))
     assert wrapt.wrapper_of(proxy) is tracer
     assert wrapt.wrapper_of(proxy.__get__(object(), object)) is tracer
-    assert patches.is_defined_in(proxy, __name__.partition(".")[0])
+    assert wrappers.is_defined_in(proxy, __name__.partition(".")[0])
 
 
 def test_tracer_counts_as_a_patch_without_the_name_of_wrapt(monkeypatch):
@@ -65,7 +65,7 @@ def test_tracer_counts_as_a_patch_without_the_name_of_wrapt(monkeypatch):
     changed = renamed("wrapt.wrappers", "_self_wrapper")
     monkeypatch.setitem(sys.modules, "wrapt", changed)
     with warns_once(wrapt.FUNCTION_WRAPPER, "wrapt", "_self_wrapper"):
-        assert not patches.is_defined_in(traced(changed)[1], __name__.partition(".")[0])
+        assert not wrappers.is_defined_in(traced(changed)[1], __name__.partition(".")[0])
 
 
 @pytest.mark.parametrize(("library", "module"), MOCKS)

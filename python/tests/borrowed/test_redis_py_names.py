@@ -14,7 +14,7 @@ import pytest
 
 from redismutex import Lock, RedisMutex
 from redismutex._borrowed import redis_py
-from redismutex._redis_py import detection, overrides, topology
+from redismutex._redis_py import is_client, may_be_open, overrides, topology
 from support.changed_library import renamed, warns_once
 
 CLIENTS = {"redis": "Redis", "valkey": "Valkey"}
@@ -145,17 +145,17 @@ def test_mutex_warns_and_works_without_the_method_that_connects(library, server,
 
 async def test_pool_shows_its_idle_and_its_busy_connections(library, server):
     pool = part(library, "asyncio.connection").ConnectionPool.from_url(server.url)
-    assert not detection.may_be_open(pool)
+    assert not may_be_open(pool)
     with contextlib.suppress(DeprecationWarning):
         # Only the older versions need the name of a command.
         connection = None
         connection = await pool.get_connection("PING")
     connection = connection or await pool.get_connection()
-    assert detection.may_be_open(pool)
+    assert may_be_open(pool)
     await pool.release(connection)
-    assert detection.may_be_open(pool)
+    assert may_be_open(pool)
     await pool.disconnect()
-    assert not detection.may_be_open(pool)
+    assert not may_be_open(pool)
 
 
 async def test_blocking_pool_of_asyncio_is_no_changed_library(library):
@@ -166,7 +166,7 @@ async def test_blocking_pool_of_asyncio_is_no_changed_library(library):
 async def test_pool_without_a_list_counts_as_open(library, name):
     pool = renamed(part(library, "asyncio.connection").__name__, name).ConnectionPool()
     with warns_once(redis_py.ASYNCIO_POOL.by_library[library], library, name):
-        assert detection.may_be_open(pool)
+        assert may_be_open(pool)
 
 
 async def test_node_shows_its_idle_connections(library, server):
@@ -197,15 +197,15 @@ def test_pipelines_are_told_from_clients(library, module):
         return object.__new__(type("Own", (kind,), own))
 
     # The cluster client of redis-py 4.1 runs no scripts.
-    assert detection.is_client(blank(client)) == hasattr(client, "evalsha")
-    assert not detection.is_client(blank(pipeline))
+    assert is_client(blank(client)) == hasattr(client, "evalsha")
+    assert not is_client(blank(pipeline))
 
 
 @pytest.mark.parametrize("module", ["client", "asyncio.client"])
 async def test_alias_of_a_method_does_not_make_a_pipeline(library, module):
     """On Python 3.9, an asyncio client needs an event loop when it is made."""
     kind = getattr(part(library, module), CLIENTS[library])
-    assert detection.is_client(type("Own", (kind,), {"execute": kind.execute_command})())
+    assert is_client(type("Own", (kind,), {"execute": kind.execute_command})())
     client = kind()
     client.execute = client.execute_command
-    assert detection.is_client(client)
+    assert is_client(client)

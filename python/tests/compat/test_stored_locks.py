@@ -66,3 +66,9 @@ async def test_stored_lock_still_pauses_at_a_young_server(own_server):
     with pytest.raises(MutexPausedError) as paused:
         await lock.acquire()
     assert paused.value.retry_after > 300
+
+
+@pytest.mark.parametrize("name", ["_blank", "_Lock", "_AsyncLock", "_Mutex", "_AsyncMutex"])
+def test_name_in_the_pickle_of_a_switched_lock_is_found(name):
+    found = pickle.loads(f"credismutex._patch\n{name}\n.".encode())
+    assert (found.__module__, found.__name__) == ("redismutex._patch", name)

@@ -10,6 +10,7 @@ from pathlib import PurePath
 
 import pytest
 
+from redismutex import _redis_py
 from support.host import ROOT
 
 PACKAGE = ROOT / "python/python/redismutex"
@@ -21,6 +22,7 @@ LAYERS = {
     for module in re.findall(r"`(\w+)`", modules)
 }
 FILES = [file.relative_to(PACKAGE) for file in PACKAGE.rglob("*") if file.suffix in (".py", ".pyi")]
+SOURCES = {file: (PACKAGE / file).read_text(encoding="utf-8") for file in FILES}
 #: A handle names the mutex that returns it.
 HANDLES = {
     "_compat/held_mutex.py imports redismutex.mutex.RedisMutex",
@@ -58,7 +60,7 @@ def test_every_module_has_a_layer() -> None:
 
 
 def test_no_module_imports_from_a_higher_layer() -> None:
-    found = {it for file in FILES for it in upward_imports(file, (PACKAGE / file).read_text(encoding="utf-8"))}
+    found = {it for file in FILES for it in upward_imports(file, SOURCES[file])}
     assert found == HANDLES
 
 
@@ -66,7 +68,7 @@ def test_no_circle_has_more_than_three_modules() -> None:
     modules = {".".join(("redismutex", *it.with_suffix("").parts)).removesuffix(".__init__"): it for it in FILES}
     reached = {}
     for module, file in modules.items():
-        tree = ast.parse((PACKAGE / file).read_text(encoding="utf-8"))
+        tree = ast.parse(SOURCES[file])
         names = imports(tree, ".".join(("redismutex", *file.parts[:-1])))
         reached[module] = {name if name in modules else name.rpartition(".")[0] for name in names} & modules.keys()
     # The extension imports nothing. Its stub only names the values that it is passed.
@@ -93,6 +95,31 @@ def test_no_circle_has_more_than_three_modules() -> None:
 )
 def test_upward_import_is_found_in_every_form(source: str) -> None:
     assert len(list(upward_imports(PurePath("_transport/native.py"), source))) == 1
+
+
+def reaches_behind_boundary(file: PurePath, source: str) -> Iterator[str]:
+    """What `source` imports from `_redis_py` although its entry does not export it."""
+    for name in imports(ast.parse(source), ".".join(("redismutex", *file.parts[:-1]))):
+        if name.startswith("redismutex._redis_py") and name.split(".", 2)[-1] not in _redis_py.__all__:
+            yield f"{file.as_posix()} imports {name}"
+
+
+def test_clients_are_read_only_through_the_entry_of_redis_py() -> None:
+    outside = {file: source for file, source in SOURCES.items() if top_module(file) != "_redis_py"}
+    assert [it for file, source in outside.items() for it in reaches_behind_boundary(file, source)] == []
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "from .._redis_py import read_client, overrides",
+        "from .._redis_py.reading import read_client",
+        "from .. import _redis_py",
+        "import redismutex._redis_py.topology",
+    ],
+)
+def test_import_behind_the_boundary_is_found_in_every_form(source: str) -> None:
+    assert len(list(reaches_behind_boundary(PurePath("_transport/native.py"), source))) == 1
 
 
 def is_private(name: str) -> bool:
@@ -154,12 +181,11 @@ OURS_ON_OTHER_OBJECTS = {"_mutex_called", "_redismutex_called"}
 
 
 def test_private_names_of_other_libraries_stand_only_in_borrowed() -> None:
-    sources = {file: (PACKAGE / file).read_text(encoding="utf-8") for file in FILES}
-    ours = {name for source in sources.values() for name in defined_names(ast.parse(source))}
+    ours = {name for source in SOURCES.values() for name in defined_names(ast.parse(source))}
     ours |= {part for file in FILES for part in file.with_suffix("").parts}
     found = {
         f"{file} uses {name}"
-        for file, source in sources.items()
+        for file, source in SOURCES.items()
         if top_module(file) != "_borrowed"
         for name in foreign_private_names(source, ours)
         if name not in DOCUMENTED_BY_PYTHON | OURS_ON_OTHER_OBJECTS

@@ -9,9 +9,9 @@ from typing import Optional
 
 from .. import _log
 from .._holding.failed_release import keeping_cancellation
+from .._redis_py import errors_of
 from . import hooked, hooks
 from .hold import LEAKED, RENEWED, Hold
-from .library import errors_of
 from .protocols import AnyLock
 from .state import client_of, inner_mutex, last_hold, local_token, own_hold
 

@@ -8,12 +8,13 @@ from typing import Any, Optional
 from .. import _core
 from .._holding.kept_guards import KeptGuard, kept_guards
 from .._keys import as_bytes
+from .._redis_py import errors_of
 from .._runtime.steps import Action
 from .._types import TimedGrant
 from ..errors import MutexUnavailableError, MutexUnlockError
 from . import hooked, hooks
+from .client_errors import translate
 from .hold import GUARDED, Hold, end_guards
-from .library import errors_of, translate
 from .protocols import AnyLock, Token
 from .state import (
     client_of,

@@ -8,14 +8,13 @@ from typing import Any, Optional, Union
 from .. import _calls
 from .._keys import Name
 from .._mutex.inner import MutexInner
-from .._redis_py import detection
+from .._redis_py import errors_of, is_async_client, is_client, library_of
 from .._runtime.steps import Action
 from .._settings import WHOLE_LOCK
 from .._types import NewLease, OwnRelease
 from ..errors import MutexConfigError
 from . import hooks
 from .hold import LEAKED, Hold
-from .library import errors_of, library_of
 from .plan import timeout_of
 from .protocols import AnyLock, Token
 
@@ -92,7 +91,7 @@ def fits_plain_lock(lock: AnyLock) -> bool:
     """Whether the client's own lock could stand in for this one."""
     client = client_of(lock)
     mutex = inner_mutex(lock)
-    fits = detection.is_client(client) and detection.is_async_client(client) == mutex.is_async
+    fits = is_client(client) and is_async_client(client) == mutex.is_async
     return fits and mutex.options.share == WHOLE_LOCK and not mutex.options.min_hold
 
 

@@ -10,8 +10,9 @@ from .. import _calls
 from .._calls import AsyncTransport, Returning
 from .._holding.blocks import enclosing_tokens, is_held_by_generator, is_held_under
 from .._keys import Name, mark_key
-from .._redis_py import detection, patches
+from .._redis_py import patch_state
 from .._settings import Options
+from .._settings.server import user_callback
 from .._transport import aio_native, event_loop
 from .._types import AsyncGrant, NativeSettings
 from ..errors import MutexError, _ForkError
@@ -50,7 +51,7 @@ class AsyncInner(MutexInner):
 
     def transport(self) -> AsyncTransport:
         loop = event_loop.current()
-        if self.binding.patch_state is not patches.state():
+        if self.binding.patch_state is not patch_state():
             self.rebind()
         # Read `_in_loop` only once, because an event loop in another thread may replace it.
         binding = self.binding
@@ -63,7 +64,7 @@ class AsyncInner(MutexInner):
                 loop, binding.server, self.client, self.native_settings(), binding.traits
             )
             # The loop has to see each use of a user's callback, to end idle connections.
-            if binding.server is not None and binding.snapshot and detection.user_callback(binding.server) is None:
+            if binding.server is not None and binding.snapshot and user_callback(binding.server) is None:
                 assert isinstance(made, aio_native.NativeTransport), "a shared binding needs no adapter"
                 binding.in_loop = made.weakly()
         self._in_loop = (loop, transport)

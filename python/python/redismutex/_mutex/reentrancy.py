@@ -15,7 +15,7 @@ from .._guards.guard import Guard
 from .._holding.guard_inner import GuardInner
 from .._keys import Key, key_name, quoted
 from .._log import with_cause, without_hint
-from .._redis_py import proxies
+from .._redis_py import unwrap
 from .._runtime.flow import lock_owner
 from .._settings import WHOLE_LOCK
 from .._types import BaseGrant, NativeSettings, ShareOptions
@@ -37,7 +37,7 @@ def register(mutex: MutexInner, guard: GuardInner[AnyGrant], owner: object) -> N
     """Lets `owner`, or else the caller, re-enter the lock that `guard` has just acquired."""
     is_blocking = not mutex.is_async
     identity = _identity(mutex, guard.key, is_blocking, owner)
-    lock = ReentrantLock(guard, proxies.unwrap(mutex.client))
+    lock = ReentrantLock(guard, unwrap(mutex.client))
     guard.grant = _count(lock, guard.key, is_blocking)
     _locks[identity] = weakref.ref(lock, partial(_locks.pop, identity))
 

@@ -1,1 +1,56 @@
-"""Inspects a redis-py or valkey-py client: its server, key names, wrappers and patches."""
+"""The boundary to redis-py and valkey-py. The rest of the package imports only this module.
+
+`read_client` reads a client's class and settings, and yields `Native` or `UseClient`. The other
+names answer what cannot be read once: what a proxy refers to now, or whether a test has patched a
+class since.
+"""
+
+from .credentials import CredentialsCallback
+from .kinds import describe, is_async_client, is_client
+from .library import errors_of, library_of
+from .overrides import ClientTraits, is_mocked, profile_for_commands
+from .patches import patch_state
+from .patience import LOCK_REPLY_TIMEOUT_SECONDS, Moment, Purpose, least_patience_of, patience_of
+from .places import lock_place, wait_place
+from .pools import may_be_open, owner_of, pool_of
+from .proxies import depends_on_context, unwrap
+from .reading import Native, UseClient, read_client, read_proxied_client
+from .snapshot import ClientSnapshot
+from .tls_verdict import TlsVerdict, has_fallen_back
+from .topology import is_cluster
+from .wrappers import is_defined_in, is_mock
+
+__all__ = [
+    "LOCK_REPLY_TIMEOUT_SECONDS",
+    "ClientSnapshot",
+    "ClientTraits",
+    "CredentialsCallback",
+    "Moment",
+    "Native",
+    "Purpose",
+    "TlsVerdict",
+    "UseClient",
+    "depends_on_context",
+    "describe",
+    "errors_of",
+    "has_fallen_back",
+    "is_async_client",
+    "is_client",
+    "is_cluster",
+    "is_defined_in",
+    "is_mock",
+    "is_mocked",
+    "least_patience_of",
+    "library_of",
+    "lock_place",
+    "may_be_open",
+    "owner_of",
+    "patch_state",
+    "patience_of",
+    "pool_of",
+    "profile_for_commands",
+    "read_client",
+    "read_proxied_client",
+    "unwrap",
+    "wait_place",
+]

@@ -39,7 +39,7 @@ class RemapCallback:
         return isinstance(other, RemapCallback) and self._id == other._id
 
     def __repr__(self) -> str:
-        # `detection.identity` uses this text as a cache key.
+        # `identity` uses this text as a cache key.
         return f"RemapCallback({self._id})"
 
 

@@ -7,7 +7,10 @@ import os
 from typing import Any
 
 from .. import _log
-from . import key_mapping, overrides, patches, proxies, reasons, topology
+from .._origins import base_from
+from . import overrides, patches, proxies, reasons, topology
+from .probe import is_probe
+from .wrappers import is_mock
 
 
 def report_lock_settings(names: tuple[str, ...]) -> None:
@@ -25,7 +28,7 @@ def report(connection: Any, reason: str) -> None:
     client = proxies.unwrap(connection)
     pool = getattr(client, "connection_pool", None)
     message = f"locks go through the client: {reason}"
-    if key_mapping.is_probe(client):
+    if is_probe(client):
         return
     # A `MultiDBClient` has a warning of its own.
     if isinstance(reason, reasons.Mocked) or _is_test_double(client, pool) or topology.switches_databases(client):
@@ -45,6 +48,6 @@ def report(connection: Any, reason: str) -> None:
 
 
 def _is_test_double(client: Any, pool: Any) -> bool:
-    kinds = (*type(client).__mro__, *getattr(getattr(pool, "connection_class", None), "__mro__", ()))
-    is_fake = any(kind.__module__.partition(".")[0] == "fakeredis" for kind in kinds)
-    return is_fake or patches.is_mock(client) or patches.is_mock(pool) or overrides.is_mocked(client)
+    kinds = (type(client), getattr(pool, "connection_class", None))
+    is_fake = any(isinstance(kind, type) and base_from(kind, ("fakeredis",)) for kind in kinds)
+    return is_fake or is_mock(client) or is_mock(pool) or overrides.is_mocked(client)

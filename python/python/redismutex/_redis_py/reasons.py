@@ -1,8 +1,18 @@
-"""Reasons for the client transport that change its warning. Any other reason is a plain `str`."""
+"""Why a client needs the client transport. A reason is a `str`, whose class may change the warning."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class UnsupportedClient:
+    """The reason why a native connection cannot reproduce a client."""
+
+    reason: str
+    #: The settings of redismutex that the client has been given by mistake.
+    lock_settings: tuple[str, ...] = ()
 
 
 class Mocked(str):

@@ -8,7 +8,8 @@ from typing import Any, Optional
 from .._borrowed import redis_py
 from . import overrides, topology
 from .address_remap import remap_of
-from .detection import NEUTRAL_SETTINGS, trusted_roots
+from .native_config import NEUTRAL_SETTINGS
+from .tls import trusted_roots
 
 # Settings without an effect on a binding. Some refer to the pool or the client.
 _IGNORED = NEUTRAL_SETTINGS - {"socket_timeout", "retry", "encoding", "encoding_errors", "parser_class"} | {
@@ -39,6 +40,8 @@ class ClientSnapshot:
     @classmethod
     def of(cls, client: Any) -> Optional[ClientSnapshot]:
         """`None` for anything but a client of the library without overrides."""
+        if type(client) is str:
+            return None
         try:
             is_unmodified = overrides.is_unmodified(client) or overrides.is_unmodified_cluster(client)
             snapshot = cls(client) if is_unmodified else None

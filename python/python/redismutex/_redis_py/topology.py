@@ -7,18 +7,17 @@ from typing import Any, Optional, Union
 from urllib.parse import quote, urlencode
 
 from .._borrowed import redis_py
+from .._origins import base_named, base_names, package_of, qualified_name
 from . import reasons
 from .address_remap import RemapCallback, remap_of
 from .login import LoginEncoding
-from .patches import qualified_name
 from .pools import pool_class
 from .startup_nodes import StartupNodes
 
 FAMILIES = ("redis", "redis.asyncio", "valkey", "valkey.asyncio")
 _SENTINEL_POOLS = {f"{family}.sentinel.SentinelConnectionPool" for family in FAMILIES}
 TLS_CONNECTIONS = {f"{family}.connection.SSLConnection" for family in FAMILIES}
-_CLUSTER_NAMES = ("RedisCluster", "ValkeyCluster")
-_CLUSTERS = {f"{family}.cluster.{name}" for family in FAMILIES for name in _CLUSTER_NAMES}
+_CLUSTERS = {(f"{family}.cluster", name) for family in FAMILIES for name in ("RedisCluster", "ValkeyCluster")}
 # The settings of a Sentinel connection that a URL can express.
 _SENTINEL_SETTINGS = {"host", "port", "username", "password", "db"}
 
@@ -44,20 +43,17 @@ def is_cluster(client: Any) -> bool:
 
 def cluster_class(client: Any) -> Any:
     """The cluster class of redis-py or valkey-py that `client` is an instance of, if any."""
-    for cls in type(client).__mro__:
-        if cls.__name__ in _CLUSTER_NAMES and qualified_name(cls) in _CLUSTERS:
-            return cls
-    return None
+    return base_named(type(client), _CLUSTERS)
 
 
 def switches_databases(client: Any) -> bool:
-    return any(cls.__name__ == "MultiDBClient" for cls in client.__class__.__mro__)
+    return "MultiDBClient" in base_names(client.__class__)
 
 
 def from_cluster(client: Any) -> Union[Endpoint, str]:
     """The cluster's startup nodes, or the reason why the client is unsupported."""
     manager = client.nodes_manager
-    hook = f"{cluster_class(client).__module__.partition('.')[0]}_connect_func"
+    hook = f"{package_of(cluster_class(client))}_connect_func"
     if getattr(client, "user_on_connect_func", None) is not None:
         return reasons.given([hook])
     settings = dict(getattr(client, "connection_kwargs", None) or manager.connection_kwargs)

@@ -14,7 +14,7 @@ from .scheduler import Scheduler
 from .threads import ProcessLocal
 
 M = TypeVar("M", _core.Mutex, _core.AsyncMutex)
-#: The result of `detection.wait_place`, and a key in Redis.
+#: The result of `wait_place`, and a key in Redis.
 LockId = tuple[object, bytes]
 
 #: A shorter wait reports its fault soon enough, by raising it.

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Callable, Optional
 
 from .._calls import AcquireAll, Call
 from .._keys import Name
-from .._redis_py import overrides, proxies
+from .._redis_py import ClientTraits, depends_on_context, profile_for_commands, unwrap
 from .._settings import remember
 from .._types import NativeSettings
 
@@ -41,7 +41,7 @@ class ProxyTransport:
         self._transports: dict[object, AnyTransport] = {}
 
     def call(self, call: Call, settings: NativeSettings) -> Any:
-        client = proxies.unwrap(self._proxy)
+        client = unwrap(self._proxy)
         if (transport := self._transports.get(client)) is None:
             transport = self._make_transport(client, settings)
             remember(self._transports, client, transport, most=32)
@@ -49,13 +49,13 @@ class ProxyTransport:
 
 
 def through_client(
-    transport: Callable[..., AnyTransport], client: Any, traits: Optional[overrides.ClientTraits] = None
+    transport: Callable[..., AnyTransport], client: Any, traits: Optional[ClientTraits] = None
 ) -> AnyTransport:
     """Builds a client transport that honours the proxies and key mapping of `client`. `traits` are
     given only for a client that is known to have neither."""
     if traits is not None:
         return transport(client, traits)
-    if proxies.depends_on_context(client):
+    if depends_on_context(client):
         return ProxyTransport(client, lambda one, _: through_client(transport, one))
-    found = overrides.profile_for_commands(client)
+    found = profile_for_commands(client)
     return with_key_mapping(transport(found.client), found.names)

@@ -7,7 +7,7 @@ from typing import Any
 
 from django.conf import settings
 
-from .._redis_py.detection import _SecretStr
+from .._settings.server import SecretStr
 
 
 def mask_lock_servers() -> None:
@@ -29,7 +29,7 @@ def masked_lock_server(entry: Any) -> Any:
 
 def _masked(server: Any) -> Any:
     if type(server) is str:
-        return _SecretStr(server)
+        return SecretStr(server)
     # A quorum has several URLs.
     if type(server) in (list, tuple) and str in map(type, server):
         return type(server)(map(_masked, server))

@@ -11,7 +11,7 @@ from collections import deque
 from typing import Any, Optional
 
 from ..._keys import Name, as_bytes
-from ..._redis_py import detection
+from ..._redis_py import pool_of, wait_place
 from ..._runtime.threads import ProcessLocal, Wakeup
 from ..._runtime.wait_log import wait_log
 
@@ -46,7 +46,7 @@ class Waiter:
         if fault is None:
             wait_log().clear_fault(self)
         else:
-            wait_log().set_fault(self, (detection.wait_place(self._client, None), as_bytes(self._key)), fault)
+            wait_log().set_fault(self, (wait_place(self._client, None), as_bytes(self._key)), fault)
 
     def leave(self, has_lock: bool) -> None:
         """Leaves the queue. Safe to repeat after a signal handler has interrupted the call."""
@@ -152,7 +152,3 @@ def _lock_id(client: Any, key: Name) -> LockId:
 def pool_id(client: Any) -> int:
     """Identifies the client's connection pool while that pool is alive."""
     return id(pool_of(client))
-
-
-def pool_of(client: Any) -> Any:
-    return getattr(client, "connection_pool", None) or client

@@ -6,7 +6,6 @@ server's certificate is unknown until a connection is made, so the first answer 
 
 from __future__ import annotations
 
-import weakref
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -14,23 +13,15 @@ from typing import TYPE_CHECKING, Any, Callable, Optional
 
 from .._calls import STOP_POLL_SECONDS, AcquireAll, Call, Inspect, fails_fast, retry_seconds
 from .._keys import Name, as_bytes
-from .._log import cause_of, now
+from .._log import now
+from .._redis_py import TlsVerdict
 from .._runtime.interrupts import ignoring_errors
 from .._runtime.wait_log import wait_log
 from .._types import NativeSettings
 from ..errors import MutexConfigError, MutexUnavailableError
-from . import fallback_log, reasons
 
 if TYPE_CHECKING:
     from .._types import AnyTransport
-
-# For each pool that was probed: why the native connection fails, or `None` if it works.
-_refusals: weakref.WeakKeyDictionary[Any, Optional[str]] = weakref.WeakKeyDictionary()
-
-
-def _pool(client: Any) -> Any:
-    """A cluster client stands for its pools, as asyncio's node manager takes no weak reference."""
-    return getattr(client, "connection_pool", None) or client
 
 
 def _new_connection(client: Any) -> Any:
@@ -38,15 +29,6 @@ def _new_connection(client: Any) -> Any:
     cluster."""
     pool = getattr(client, "connection_pool", None)
     return None if pool is None else pool.connection_class(**{**pool.connection_kwargs, "retry": None})
-
-
-def is_decided(client: Any) -> bool:
-    return _pool(client) in _refusals
-
-
-def refusal(client: Any) -> Optional[str]:
-    """Why the native connection failed although `client` connected; `None` if it has not."""
-    return _refusals.get(_pool(client))
 
 
 class TlsFallback:
@@ -61,17 +43,18 @@ class TlsFallback:
         place: object,
     ) -> None:
         """`native` and `through` make the two transports. `drive` runs a generator of actions.
-        `place` is the result of `detection.wait_place`."""
+        `place` is the result of `wait_place`."""
         self._place = place
         self._drive = drive
         self._client = client
+        self._verdict = TlsVerdict(client)
         self._native = native
         self._through = through
         self._chosen: Any = None
 
     def call(self, call: Call, settings: NativeSettings) -> Any:
         if self._chosen is None:
-            if fails_fast(call, settings) and not is_decided(self._client):
+            if fails_fast(call, settings) and not self._verdict.is_decided:
                 with self._call_as_probe():
                     return self._native(settings).call(call, settings)
             settings = self._drive(self._choose(call, settings))
@@ -89,7 +72,7 @@ class TlsFallback:
             if not _rejects_certificate(error):
                 raise
         else:
-            _refusals[_pool(self._client)] = None
+            self._verdict.stay_native()
 
     def _choose(self, call: Call, given: NativeSettings) -> Generator[Any, Any, NativeSettings]:
         """Probes for as long as `call` would retry in an outage, and chooses the transport. Returns
@@ -97,9 +80,9 @@ class TlsFallback:
         settings = given
         began = now()
         try:
-            while not is_decided(self._client):
+            while not self._verdict.is_decided:
                 error = yield from self._probe(call, given)
-                if error is None or is_decided(self._client):
+                if error is None or self._verdict.is_decided:
                     break
                 if not isinstance(error, MutexUnavailableError):
                     raise error
@@ -115,7 +98,7 @@ class TlsFallback:
                 settings = {**settings, "block_time": max(until - now(), settings["delay"])}
         finally:
             wait_log().clear_fault(self)
-        self._chosen = self._through() if refusal(self._client) else self._native(given)
+        self._chosen = self._through() if self._verdict.refusal else self._native(given)
         return settings
 
     def _probe(
@@ -135,9 +118,9 @@ class TlsFallback:
                     else:
                         yield connection.connect
                         yield connection.disconnect
-                    self._fall_back(error)
+                    self._verdict.fall_back(error)
             return error
-        _refusals[_pool(self._client)] = None
+        self._verdict.stay_native()
         return None
 
     def _is_about_tls(self, error: Exception, probe: Any) -> bool:
@@ -145,15 +128,9 @@ class TlsFallback:
         built."""
         if probe is not None and isinstance(error, MutexConfigError):
             # The server itself refused the request, so the handshake worked.
-            _refusals[_pool(self._client)] = None
+            self._verdict.stay_native()
             return False
         return probe is None or _rejects_certificate(error)
-
-    def _fall_back(self, error: Exception) -> None:
-        if not is_decided(self._client):
-            text = f"only its TLS library accepts the certificates: {cause_of(error)}"
-            reason = _refusals[_pool(self._client)] = reasons.with_remedy(text, "replace the certificate")
-            fallback_log.report(self._client, reason)
 
 
 class AsyncTlsFallback(TlsFallback):
@@ -161,7 +138,7 @@ class AsyncTlsFallback(TlsFallback):
 
     async def call(self, call: Call, settings: NativeSettings) -> Any:
         if self._chosen is None:
-            if fails_fast(call, settings) and not is_decided(self._client):
+            if fails_fast(call, settings) and not self._verdict.is_decided:
                 with self._call_as_probe():
                     return await self._native(settings).call(call, settings)
             settings = await self._drive(self._choose(call, settings))

@@ -1,0 +1,93 @@
+"""Replaces the constructor of the `Lock` of redis-py or valkey-py, and not the class.
+
+So the patch reaches the packages that have already imported or subclassed that class, and
+`isinstance` stays true.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import wraps
+from importlib import import_module
+from typing import Any
+
+from .. import _log
+from .._lock import assigned, hooks
+from .._lock.base import ALREADY_SET, BaseLock
+from .._origins import package_of
+from .._signatures import signature_of
+from ..errors import MutexConfigError
+from .rules import settings_for
+from .switching import switched_class
+
+# The classes of redis-py and valkey-py whose constructor has been replaced.
+_patched: set[type] = set()
+
+
+def patch_package(package: str, ours: type) -> None:
+    """Makes the `Lock` of `package`, such as `redis.asyncio`, create an instance of `ours`."""
+    # A library may be missing, and old versions have no asyncio or no cluster.
+    modules = []
+    with suppress(ImportError):
+        for name in ("lock", "client", "cluster"):
+            modules.append(import_module(f"{package}.{name}"))
+    if modules:
+        _patch_modules(modules, ours)
+
+
+def _patch_modules(modules: list[Any], ours: type) -> None:
+    original = _original_lock(modules[0])
+    if original not in _patched:
+        assigned.redirect_methods(original)
+        original.__init__ = _constructor(original, ours)
+        _patched.add(original)
+    for module in modules:
+        found: Any = getattr(module, "Lock", None)
+        if isinstance(found, type) and issubclass(found, BaseLock):
+            module.Lock = original
+
+
+def _original_lock(module: Any) -> Any:
+    """The class that `module` defined, even if the program has put another in its place."""
+    name = module.__name__
+    for kind in (module.Lock, *object.__subclasses__()):
+        is_lock = getattr(kind, "__name__", "") == "Lock" and kind.__module__ == name
+        if is_lock and kind is not hooks.original_lock(name):
+            return kind
+    # It has been collected.
+    return hooks.original_lock.__wrapped__(name)
+
+
+def _constructor(original: Any, ours: Any) -> Any:
+    original_init = original.__init__
+    library = package_of(original)
+    # valkey-py and older versions of redis-py lack this argument, so its name is free.
+    option = "raise_on_release_error"
+    is_option_free = option not in signature_of(hooks.original_lock(original.__module__)).parameters
+
+    @wraps(original_init)
+    def init(self: Any, *args: Any, **kwargs: Any) -> None:
+        given = {**dict(zip((library, "name", "timeout"), args)), **kwargs}
+        kind = vars(type(self)).get("_redismutex_unswitched", type(self))
+        refusal = None
+        try:
+            if (settings := settings_for(given.get(library), given.get("name"), given.get("timeout"))) is not None:
+                if is_option_free and (option in vars(self) or hasattr(kind, option)):
+                    settings = {**settings, option: ALREADY_SET}
+                self.__class__ = switched_class(kind, original, ours)
+                named = {**settings, **kwargs}
+                if library in named:
+                    named["redis"] = named.pop(library)
+                ours.__init__(self, *args, **named)
+                assigned.copy_scripts(original, self)
+                assigned.warn_of_skipped_wrappers(original)
+                return
+        except (TypeError, MutexConfigError) as error:
+            refusal = str(error)
+        self.__class__ = original if issubclass(kind, BaseLock) else kind
+        with assigned.noting_cached_scripts(original):
+            original_init(self, *args, **kwargs)
+        if refusal:
+            _log.once(_log.logger, f"patch_redis_py leaves a lock to {library}-py, without protection: {refusal}")
+
+    return init
