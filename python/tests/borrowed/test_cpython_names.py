@@ -18,6 +18,7 @@ import pytest
 
 from redismutex import MutexConfigError, RedisMutex
 from redismutex._borrowed import cpython
+from redismutex._borrowed import pool as pools
 from redismutex._redis_py import patches
 from redismutex._runtime import flow
 from redismutex._transport import native, shared
@@ -85,7 +86,7 @@ with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("fork
     ("module", "name"),
     [
         (module, part)
-        for module, pool in flow._POOLS.items()
+        for module, pool in pools.WORKERS.items()
         if pool.borrowed.library.name == "Python"
         for path in pool.borrowed.names
         for part in path.split(".")
@@ -93,7 +94,7 @@ with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("fork
 )
 def test_pool_without_a_function_refuses_only_reentrant_locks(conn, key, monkeypatch, module, name):
     """A function in the changed module stands for its worker."""
-    pool = flow._POOLS[module]
+    pool = pools.WORKERS[module]
     members = dict(vars(import_module(module)))
     if name == "run":
         members["_WorkItem"] = object
@@ -111,7 +112,7 @@ def test_pool_without_a_function_refuses_only_reentrant_locks(conn, key, monkeyp
 
 
 def end_of_this_call():
-    has_ended = flow.pool_call_end(sys._getframe())
+    has_ended = pools.pool_call_end()
     return has_ended, has_ended()
 
 
@@ -128,7 +129,7 @@ def test_acquire_lock_warns_and_works_without_a_name_of_the_work_item(conn, key,
             return conn.exists(key)
 
     changed = renamed(cpython.THREAD_POOL_MODULE, name)
-    with warns_once(cpython.WORK_ITEM, "Python", name), changed.ThreadPoolExecutor(1) as pool:
+    with warns_once(pools.WORK_ITEM, "Python", name), changed.ThreadPoolExecutor(1) as pool:
         assert [pool.submit(lock).result() for _ in range(2)] == [1, 1]
 
 
@@ -184,6 +185,15 @@ def test_thread_local_is_that_of_threading(monkeypatch):
     monkeypatch.delattr(_thread, "_local")
     with warns_once(cpython.THREAD_LOCAL, "Python", "_local"):
         assert cpython.real_thread_local(get_original) is threading.local
+
+
+def test_main_interpreter_is_assumed_with_a_warning_if_python_does_not_tell(monkeypatch):
+    with first_use(cpython.MAIN_INTERPRETER):
+        assert cpython.is_main_interpreter()
+    with monkeypatch.context() as patch, warns_once(cpython.MAIN_INTERPRETER, "Python", "_is_main_interpreter"):
+        patch.setattr(cpython, "sys", SimpleNamespace(version_info=(3, 13)))
+        patch.delattr(_thread, "_is_main_interpreter", raising=False)
+        assert cpython.is_main_interpreter()
 
 
 def test_only_the_real_connect_counts_as_unpatched(monkeypatch):

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import threading
 from importlib.util import find_spec
+from types import SimpleNamespace
 from unittest.mock import MagicMock
 
 import pytest
 
-from redismutex._borrowed import eventlet, gevent, gunicorn
+from redismutex._borrowed import eventlet, gevent, gunicorn, pool
 from support.borrowed import Row, check_loss
-from support.changed_library import warns_once
+from support.changed_library import first_use, warns_once
 from support.host import unix_only
 from support.waiting import PATIENCE
 
@@ -62,26 +64,30 @@ def test_hub_of_gevent_is_made_without_the_private_function(monkeypatch):
         assert gevent.existing_hub() is hub
 
 
-@pytest.mark.parametrize("name", eventlet.HUB.names)
-def test_hub_of_eventlet_is_made_without_its_private_place(server, name):
+def test_hub_of_eventlet_is_made_without_its_private_place(server):
     needs("eventlet")
     imports = "from redismutex._borrowed.eventlet import existing_hub"
     use = "assert existing_hub() is not None"
-    # `hub` is also the name of a module, so only this use of the word changes.
-    remove = f"""
-    import inspect
-    from eventlet import hubs
-    source = inspect.getsource(hubs).replace("_threadlocal, 'hub'", "_threadlocal, 'renamed'")
-    del hubs._threadlocal
-    exec(source.replace({name!r}, {name!r} + "_renamed"), vars(hubs))
-    """
-    check_loss(Row(eventlet.HUB, name), server.url, imports=imports, use=use, outcome="warning", remove=remove)
+    check_loss(Row(eventlet.HUB, "_threadlocal"), server.url, imports=imports, use=use, outcome="warning")
+
+
+def test_hub_of_eventlet_is_found_under_any_name(monkeypatch):
+    class Hub:
+        greenlet = object()
+
+    place = threading.local()
+    monkeypatch.setitem(sys.modules, "eventlet.hubs", SimpleNamespace(_threadlocal=place))
+    with first_use(eventlet.HUB):
+        place.Hub = Hub
+        assert eventlet.existing_hub() is None
+        place.renamed = Hub()
+        assert eventlet.existing_hub() is Hub.greenlet
 
 
 @pytest.mark.parametrize("library", PROGRAMS)
 def test_pool_without_its_function_refuses_a_reentrant_lock(server, library):
     needs(library)
-    borrowed = {"gevent": gevent, "eventlet": eventlet}[library].POOL.borrowed
+    borrowed = pool.WORKERS[{"gevent": "gevent.threadpool", "eventlet": "eventlet.tpool"}[library]].borrowed
     (name,) = borrowed.names
     # Python prefixes the name of gevent's method, so the source has another word.
     remove = """

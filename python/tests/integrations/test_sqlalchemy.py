@@ -28,6 +28,7 @@ from redismutex import (
     aio,
     single_flight,
 )
+from redismutex._borrowed import sqlalchemy as borrowed
 from redismutex._frameworks.transactions import warn_of_snapshot
 from redismutex._mutex.blocking_inner import BlockingInner
 from redismutex.sqlalchemy import transaction_lock
@@ -487,8 +488,29 @@ async def test_loss_prevents_a_commit_in_a_flush_listener(commit, session, mutex
 
 
 @blocking_only
-def test_sqlalchemy_whose_commit_cannot_be_checked_is_refused(session, mutex, key, conn, monkeypatch):
-    monkeypatch.delattr(SessionTransaction, "_prepare_impl")
+def test_trial_of_a_commit_is_hidden_from_listeners(session, mutex, key):
+    seen = []
+
+    def note(one, *_):
+        seen.append(one)
+
+    names = "before_commit", "after_transaction_create"
+    borrowed._asks_if_clean.cache_clear()
+    for name in names:
+        event.listen(Session, name, note)
+    try:
+        transaction_lock(session, mutex, key)
+        session.commit()
+    finally:
+        for name in names:
+            event.remove(Session, name, note)
+    assert set(seen) == {session}
+
+
+@blocking_only
+@pytest.mark.parametrize("prepare", [None, lambda self: None], ids=["no method", "no question"])
+def test_sqlalchemy_whose_commit_cannot_be_checked_is_refused(session, mutex, key, conn, monkeypatch, prepare):
+    monkeypatch.setattr(SessionTransaction, "_prepare_impl", prepare)
     with pytest.raises(MutexConfigError, match="upgrade redismutex"):
         transaction_lock(session, mutex, key)
     assert not conn.exists(key)

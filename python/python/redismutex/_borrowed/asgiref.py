@@ -5,14 +5,12 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import sys
 import threading
 import traceback
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import cache
-from types import FrameType
 from typing import Callable, Optional, TypeVar
 
 from asgiref import sync
@@ -20,6 +18,7 @@ from asgiref.sync import SyncToAsync
 
 from ..errors import MutexConfigError
 from .base import PYTHON, Borrowed, Library
+from .callers import callers
 
 T = TypeVar("T")
 
@@ -114,11 +113,9 @@ def has_request_ended() -> bool:
 def is_sync_thread() -> bool:
     """Whether the caller runs inside a thread-sensitive `sync_to_async`. asgiref's thread-local
     state cannot tell, because it outlasts the call."""
-    frame: Optional[FrameType] = sys._getframe()
-    while frame is not None:
+    for frame in callers():
         if frame.f_code.co_name == "thread_handler" and isinstance(call := frame.f_locals.get("self"), SyncToAsync):
             return bool(call._thread_sensitive)
-        frame = frame.f_back
     return False
 
 

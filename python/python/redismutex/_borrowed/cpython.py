@@ -5,37 +5,19 @@ from __future__ import annotations
 import queue
 import sys
 from importlib import import_module
-from types import FrameType, SimpleNamespace
 from typing import Any, Callable
 
-from .base import PYTHON, Borrowed, has_attribute
-from .pool import Pool
+from .base import PYTHON, Borrowed
 
 THREAD_POOL_MODULE = "concurrent.futures.thread"
 
-THREAD_POOL = Pool(PYTHON, runners=["_WorkItem.run"], loops=["_worker"])
-PROCESS_POOL = Pool(PYTHON, loops=["_process_worker", "_process_chunk"])
-# Before Python 3.12, the list comprehension in `_process_chunk` has a frame of its own.
-PROCESS_POOL.loops |= {"<listcomp>"}
-MULTIPROCESSING_POOL = Pool(PYTHON, loops=["worker", "mapstar", "starmapstar"])
-
-
-def _thread_pool_has(module: object, name: str) -> bool:
-    # Only an item has its `future`, so `future_of` looks for that.
-    return name == "_WorkItem.future" or has_attribute(module, name)
-
-
-WORK_ITEM = Borrowed(
-    PYTHON,
-    ["_WorkItem.run", "_WorkItem.future"],
-    cannot="let release_lock() end the lock of a finished call in a thread pool",
-    remedy="release the object that acquire_lock() returns",
-    has=_thread_pool_has,
-)
 POOL_EXIT = Borrowed(PYTHON, ["_shutdown"], cannot="notice that thread pools refuse a scheduler's jobs at exit")
 RUNNING_LOOP = Borrowed(PYTHON, ["_get_running_loop"], cannot="find out quickly whether an event loop runs")
 PYTHON_QUEUE = Borrowed(PYTHON, ["_PySimpleQueue"], cannot="let greenlets wait without polling")
 THREAD_LOCAL = Borrowed(PYTHON, ["_local"], cannot="be sure that the greenlets of a thread share a connection")
+_CANNOT_TELL = "tell a subinterpreter, at whose end the thread of its log can abort the process"
+MAIN_INTERPRETER = Borrowed(PYTHON, ["_is_main_interpreter"], cannot=_CANNOT_TELL)
+SUBINTERPRETERS = Borrowed(PYTHON, ["get_current", "get_main"], cannot=_CANNOT_TELL)
 CHILD_HOOKS = Borrowed(
     PYTHON,
     ["Finalize", "register_after_fork"],
@@ -50,13 +32,16 @@ GET_RUNNING_LOOP = "_get_running_loop"
 
 def is_main_interpreter() -> bool:
     """True also if Python does not tell."""
+    thread = import_module("_thread")
+    # Python 3.12 has got this function in a patch release.
+    if sys.version_info >= (3, 13) or hasattr(thread, "_is_main_interpreter"):
+        return not MAIN_INTERPRETER.is_usable(thread) or bool(thread._is_main_interpreter())
     try:
-        if sys.version_info >= (3, 12):
-            return bool(import_module("_thread")._is_main_interpreter())
         interpreters = import_module("_xxsubinterpreters")
-        return bool(interpreters.get_current() == interpreters.get_main())
-    except (ImportError, AttributeError):
+    except ImportError:
+        # The module is optional, and a frozen program lacks it.
         return True
+    return not SUBINTERPRETERS.is_usable(interpreters) or interpreters.get_current() == interpreters.get_main()
 
 
 def running_loop() -> object:
@@ -74,23 +59,6 @@ def check_running_loop() -> None:
     events = sys.modules.get("asyncio.events")
     if events is not None and hasattr(sys.modules.get("asyncio"), "get_running_loop"):
         RUNNING_LOOP.is_usable(events)
-
-
-def future_of(frame: FrameType) -> Any:
-    """The future of the call that `frame` runs, which is a frame of `THREAD_POOL_MODULE`. `None` if
-    it runs no call."""
-    # The frame's own globals, because `sys.modules` may have dropped the module.
-    run = getattr(frame.f_globals.get("_WorkItem"), "run", None)
-    if run is None:
-        WORK_ITEM.is_usable(SimpleNamespace(**frame.f_globals))
-        return None
-    code = frame.f_code
-    if code is not getattr(run, "__code__", None):
-        return None
-    future = getattr(frame.f_locals[code.co_varnames[0]], "future", None)
-    if future is None:
-        WORK_ITEM.warn_once("_WorkItem.future")
-    return future
 
 
 def thread_pools_have_ended() -> bool:

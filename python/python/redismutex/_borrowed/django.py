@@ -51,8 +51,7 @@ LAZY_OBJECT = Borrowed(
 @cache
 def can_watch() -> bool:
     """Whether a lock can follow transactions. Django's apps must be ready."""
-    # Django is supported from 4.2. The names came with 4.1, so an older one has not lost them.
-    if sys.modules["django"].VERSION < (4, 1):
+    if not _lists_open_connections():
         return False
     db = sys.modules["django.db"].connections["default"]
     if DJANGO.defines(type(db)) and not WATCHED_CONNECTION.is_usable(db):
@@ -60,6 +59,16 @@ def can_watch() -> bool:
     # Not by way of `transaction.atomic` or `django.db.transaction`, which tests often mock.
     block_class = getattr(import_module("django.db.transaction"), "Atomic", None)
     return not DJANGO.defines(block_class) or WATCHED_BLOCK.is_usable(block_class)
+
+
+def _lists_open_connections() -> bool:
+    """A watch needs this public feature. It came with the watched names, so a Django without it is
+    too old to be supported, and has not lost them."""
+    try:
+        import_module("django.db.utils").ConnectionHandler({}).all(initialized_only=True)
+    except TypeError:
+        return False
+    return True
 
 
 def _from_tests(db: Any) -> list[bool]:

@@ -5,12 +5,10 @@ from __future__ import annotations
 from importlib import import_module
 
 from .base import Borrowed, Library
-from .pool import Pool
 
 GEVENT = Library("gevent", "gevent")
 
 HUB = Borrowed(GEVENT, ["_get_hub"], cannot="wait without making a hub in each thread, whose descriptors stay open")
-POOL = Pool(GEVENT, runners=["_WorkerGreenlet._WorkerGreenlet__run_task"])
 
 
 def existing_hub() -> object:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import sys
-import traceback
 
 from .base import Borrowed, Library
+from .callers import is_inside
 
 ARBITER = Borrowed(
     Library("gunicorn", "gunicorn"),
@@ -20,4 +20,4 @@ def is_spawning_worker() -> bool:
     arbiter = sys.modules.get("gunicorn.arbiter")
     if arbiter is not None:
         ARBITER.is_usable(arbiter)
-    return any(frame.f_code.co_name == "spawn_worker" for frame, _ in traceback.walk_stack(None))
+    return is_inside("spawn_worker")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+from functools import cache
 from types import CodeType
 from typing import Any, Callable, Optional
 
@@ -85,10 +86,35 @@ def _commit_code() -> CodeType:
     if prepare is None:
         raise TRANSACTION.refusal("_prepare_impl")
     code: CodeType = inspect.unwrap(prepare).__code__
-    if "_is_clean" not in code.co_names:
-        # The method may exist, but a commit does not call it.
+    if not _asks_if_clean(code):
         raise SESSION.refusal("_is_clean")
     return code
+
+
+class _NoListeners:
+    """The `dispatch` of a session whose events the program must not see."""
+
+    def __getattr__(self, event: str) -> Callable[..., None]:
+        return lambda *_: None
+
+
+@cache
+def _asks_if_clean(commit_code: CodeType) -> bool:
+    """Whether `commit_code` calls `_is_clean`, as tried on an empty session without a database."""
+    callers = []
+
+    def is_clean() -> bool:
+        callers.append(sys._getframe(1).f_code)
+        return True
+
+    session = Session()
+    vars(session).update(dispatch=_NoListeners(), _is_clean=is_clean)
+    transaction = session.begin()
+    if not SQLALCHEMY.defines(type(transaction)):
+        # A test has replaced `begin`, which says nothing about the library.
+        return True
+    transaction._prepare_impl()
+    return commit_code in callers
 
 
 def await_function() -> Callable[[Any], Any]:

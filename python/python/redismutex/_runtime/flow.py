@@ -5,11 +5,10 @@ from __future__ import annotations
 import sys
 import weakref
 from contextvars import ContextVar
-from types import FrameType
-from typing import Any, Callable, Optional
+from typing import Any, Optional
 
-from .._borrowed import cpython, eventlet, gevent
-from .._borrowed.cpython import GET_RUNNING_LOOP, THREAD_POOL_MODULE
+from .._borrowed import cpython, pool
+from .._borrowed.cpython import GET_RUNNING_LOOP
 from .threads import thread_id
 
 
@@ -69,57 +68,8 @@ def is_inherited(flow: object) -> bool:
     return _flow.get() is flow
 
 
-_POOLS = {
-    THREAD_POOL_MODULE: cpython.THREAD_POOL,
-    "concurrent.futures.process": cpython.PROCESS_POOL,
-    "multiprocessing.pool": cpython.MULTIPROCESSING_POOL,
-    "gevent.threadpool": gevent.POOL,
-    "eventlet.tpool": eventlet.POOL,
-}
-
-
 def lock_owner() -> object:
     """A value that is equal only within one task, thread or pool call. A pool's worker goes on to
     serve other callers in the same context, and they must not inherit a reentrant lock."""
     flow = this_flow()
-    return flow, None if flow._task is not None else _pool_call()
-
-
-def _pool_call() -> object:
-    called = sys._getframe(1)
-    while (frame := called.f_back) is not None:
-        # By module and not by function, so that a renamed function is noticed.
-        pool = _POOLS.get(frame.f_globals.get("__name__", ""))
-        if pool is not None:
-            if not pool.is_checked:
-                pool.require(frame)
-            if frame.f_code.co_name in pool.runners:
-                # `f_lasti` tells the call from its future's callbacks, which the same frame runs.
-                return _mark_of(frame), frame.f_lasti
-            if frame.f_code.co_name in pool.loops:
-                # The frame of the called function stands for the call.
-                return _mark_of(called)
-        called = frame
-    return None
-
-
-def _mark_of(frame: FrameType) -> object:
-    """An object that stands for `frame`. The frame's `id` is reused by the next call, and a
-    reference to the frame would keep its dropped guards alive."""
-    return frame.f_locals.setdefault("<redismutex call>", object())
-
-
-def pool_call_end(caller: Optional[FrameType]) -> Callable[[], bool]:
-    """Returns a predicate for whether the thread pool call that runs `caller` has ended. Outside a
-    pool, the predicate is always false."""
-    if caller is not None and caller.f_globals.get("__name__", "").partition(".")[0] in ("anyio", "trio"):
-        # A worker of anyio or trio called `acquire_lock` directly, so its call ends on return.
-        return lambda: True
-    while caller is not None:
-        if caller.f_globals.get("__name__") == THREAD_POOL_MODULE and (running := cpython.future_of(caller)):
-            # A weak reference, because the future's result may be the lock. The pool keeps the
-            # future until it is done.
-            reference = weakref.ref(running)
-            return lambda: (future := reference()) is None or future.done()
-        caller = caller.f_back
-    return lambda: False
+    return flow, None if flow._task is not None else pool.current_call()
