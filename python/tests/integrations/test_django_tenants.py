@@ -44,7 +44,7 @@ def test_no_cell_of_the_sample_is_wrong(quiet_server):
     check_rows(quiet_server.url, first=0, step=97, names=SAMPLE)
 
 
-def test_only_harmless_keys_skip_the_search(quiet_server):
+def test_only_default_keys_skip_the_search(quiet_server):
     command = [sys.executable, "-m", "support.django_key_cases", quiet_server.url]
     ran = run_program(command, cwd=Path(__file__).parents[1])
     assert ran.returncode == 0, ran.stderr
