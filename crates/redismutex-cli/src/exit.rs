@@ -95,6 +95,11 @@ impl Failure {
         Self { code, message: message.into(), is_outage: code == UNAVAILABLE, fault: None }
     }
 
+    /// Whether a request has failed with a fault that shows this `sign`.
+    pub(crate) fn has(&self, sign: impl FnOnce(&Fault) -> bool) -> bool {
+        self.fault.as_ref().is_some_and(sign)
+    }
+
     pub(crate) fn report(&self) -> u8 {
         print_error(&self.message);
         self.code

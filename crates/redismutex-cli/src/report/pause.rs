@@ -7,6 +7,9 @@ use redismutex::{Error, Inspection};
 use std::fmt;
 use std::time::Duration;
 
+/// A key that is never locked. Inspecting it shows whether the server is in a failover pause.
+pub(crate) const PROBE_KEY: &[u8] = b"redismutex:unused";
+
 /// The cause of the wait at a young server.
 pub(crate) const JUST_STARTED: &str =
     "the server has just started, and a restart may have lost locks that are still in use";
@@ -39,6 +42,13 @@ impl Pause {
             Some(left) => Some(Self { left: settles.unwrap_or(left), is_young: true }),
             None => settles.map(Self::ordinary),
         }
+    }
+
+    /// The server's pause, without a lock to inspect.
+    pub(crate) fn current(mutex: &RedisMutex) -> Option<Self> {
+        // An error is ignored, because the ACL may forbid this key.
+        let settles = mutex.inspect(PROBE_KEY).ok().and_then(|probe| probe.settles);
+        Self::of(mutex, PROBE_KEY, settles)
     }
 
     /// The longest pause in a server's `status`, which may be that of a single slot.

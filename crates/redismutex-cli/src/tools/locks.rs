@@ -6,7 +6,7 @@ use super::survey::readiness::{Readiness, without_pending_pauses};
 use super::survey::{Depth, Survey};
 use crate::exit::{Failure, fault_of, without_hint};
 use crate::report::holders::HolderView;
-use crate::report::pause::Pause;
+use crate::report::pause::{PROBE_KEY, Pause};
 use crate::text::elapsed;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::UrlSummary;
@@ -16,8 +16,6 @@ use std::sync::atomic::AtomicUsize;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
-/// A key that is never locked. Inspecting it shows whether the server is in a failover pause.
-const PROBE_KEY: &[u8] = b"redismutex:unused";
 /// The shortest time between two steps of a paced scan, which makes 25 000 keys a second. The pace
 /// counts steps and not their duration, which a slow link or a loaded machine would distort.
 const STEP_INTERVAL: Duration = Duration::from_millis(80);
@@ -313,16 +311,9 @@ fn snapshot(
         runs: all().filter_map(|reading| reading.run.as_deref().cloned()).collect(),
         pause: match has_inspected {
             true => Pause::of(mutex, PROBE_KEY, settles),
-            false => current_pause(mutex),
+            false => Pause::current(mutex),
         },
         obstacle: None,
         is_paced,
     })
-}
-
-/// The server's pause, without a lock to inspect.
-pub(super) fn current_pause(mutex: &RedisMutex) -> Option<Pause> {
-    // An error is ignored, because the ACL may forbid this key.
-    let settles = mutex.inspect(PROBE_KEY).ok().and_then(|probe| probe.settles);
-    Pause::of(mutex, PROBE_KEY, settles)
 }

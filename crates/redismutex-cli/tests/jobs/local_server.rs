@@ -151,11 +151,12 @@ fn local_server_neither_evicts_nor_saves_and_can_be_stopped() {
     assert!(!home.runs());
     let url = output(home.program(&["local", "start"])).code(0).stdout.trim().to_owned();
     assert!(url.contains("unix"), "{url}");
-    let doctor = output(home.program(&["doctor", "--local"])).code(0);
-    assert_eq!(level(&doctor, "eviction"), "ok", "{doctor:?}");
-    doctor.stdout_has("no append-only file");
     // The URL is one that our own option takes.
     output(home.program(&["run", "--url", &url, "key", "true"])).code(0);
+    // That run has waited for the pause of a new server, in which `doctor` exits with 1.
+    let doctor = output(home.program(&["doctor", "--local"])).code(0);
+    assert_eq!(level(&doctor, "eviction"), "ok", "{doctor:?}");
+    doctor.stdout_has("appendonly is no");
     output(home.program(&["local", "stop"])).code(0);
     assert!(!home.runs());
     assert!(!home.dir().join("dump.rdb").exists(), "it saved its keys");

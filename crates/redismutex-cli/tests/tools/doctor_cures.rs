@@ -40,14 +40,16 @@ fn only_the_voter_with_replicas_gets_an_acknowledgement() {
 fn no_acknowledgement_is_offered_while_the_replicas_apply_no_writes() {
     let primary = Server::start();
     let replicas = [(); 3].map(|()| Server::replica_of(&primary));
-    let url = primary.url() + "&acknowledged_by=1&longest_lease=1";
+    // `doctor` waits this long for a replica that applies no writes.
+    let timeout = "reply_timeout=8";
+    let url = format!("redis://{}?acknowledged_by=1&longest_lease=1&{timeout}", primary.address());
     assert_grants(&url);
     for replica in &replicas[1..] {
         replica.admin().cmd(&["CLIENT", "PAUSE", "600000", "WRITE"]);
     }
     assert_grants(&url);
-    assert!(!cures(&url).concat().contains("acknowledged_by=2"));
-    call(&url, &["doctor"]).code(1).stdout_has("would stop locks now");
+    let said = call(&url, &["doctor"]).code(1).stdout_has("would stop locks now");
+    assert!(!said.stdout.contains("acknowledged_by=2"), "{said:?}");
 }
 
 #[test]

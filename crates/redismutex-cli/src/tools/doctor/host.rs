@@ -99,7 +99,7 @@ pub(super) struct Host<'a> {
 /// The finding for a check that could not run because `command` failed.
 pub(super) fn unchecked(command: &str, failure: &Failure) -> Finding {
     // The library's advice for NOPERM is about locks, and does not apply here.
-    match failure.fault.as_ref().is_some_and(Fault::is_acl_denial) {
+    match failure.has(Fault::is_acl_denial) {
         true => Finding::unchecked(format!("this user may not run {command}")),
         false => Finding::unchecked(&failure.message),
     }
@@ -279,7 +279,7 @@ impl<'a> Host<'a> {
 
     /// Why `acknowledged_by` cannot work at this primary, whatever its ACL and its replicas.
     pub(super) fn cannot_acknowledge(self) -> Option<&'static str> {
-        let is_lacking = |it: &Failure| it.fault.as_ref().is_some_and(Fault::lacks_command);
+        let is_lacking = |it: &Failure| it.has(Fault::lacks_command);
         let facts = self.facts()?;
         match facts.field("role") {
             Some("master") => {

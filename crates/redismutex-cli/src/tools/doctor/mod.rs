@@ -18,10 +18,10 @@ mod url;
 mod user;
 mod verdict;
 
-use super::locks::current_pause;
 use super::survey::{Depth, Role, Survey};
 use crate::args::DoctorArgs;
 use crate::exit::Failure;
+use crate::report::pause::Pause;
 use crate::server::{connect_quietly, public_urls, shard, summaries};
 use crate::text::clean_key;
 use finding::{Finding, Row};
@@ -71,17 +71,15 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let (survey, probes) = Survey::with_probe(&mutex, &urls, Depth::Everything, &|visit| {
         probes::run(visit, &urls[visit.node.voter], &user)
     });
-    let failures: Vec<_> =
-        survey.with_role(Role::Primary).map(|it| it.facts.as_ref().err()).collect();
     // An inspection would wait for a silent server once more.
-    let all_answer = failures.iter().all(Option::is_none);
+    let all_answer = survey.with_role(Role::Primary).all(|it| it.facts.is_ok());
     let mut evidence = Evidence {
         survey: &survey,
         probes: &probes,
         user: &user,
         urls: &public_urls(&args.server)?,
         acl_obstacle,
-        inspected_pause: all_answer.then(|| current_pause(&mutex)).flatten(),
+        inspected_pause: all_answer.then(|| Pause::current(&mutex)).flatten(),
         test_lock: TestLock::Untried,
     };
     let Some(first) = evidence.primaries().find(|it| it.probe().is_some()) else {

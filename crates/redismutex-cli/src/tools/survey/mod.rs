@@ -126,11 +126,9 @@ impl Survey {
         let Surveyor { urls, depth, .. } = *surveyor;
         let mut visited = surveyor.named_servers();
         if depth == Depth::Everything {
-            let replicas = listed_replicas(&visited);
-            let primaries: Vec<_> = visited.iter().map(|(node, _)| node).collect();
-            let visit =
-                |(at, address): (usize, String)| surveyor.replica(at, primaries[at], address);
-            let replicas = in_parallel(replicas, visit);
+            let nodes: Vec<_> = visited.iter().map(|(node, _)| node).collect();
+            let visit = |(at, address): (usize, String)| surveyor.replica(at, nodes[at], address);
+            let replicas = in_parallel(listed_replicas(&nodes), visit);
             visited.extend(replicas);
             visited.sort_by_key(|(node, _)| node.role);
         }
@@ -252,14 +250,16 @@ fn seeds(url: &UrlSummary) -> impl Iterator<Item = &str> {
 }
 
 /// The index of each primary, with the address of each replica that anyone lists for it.
-fn listed_replicas<P>(visited: &[Visited<P>]) -> Vec<(usize, String)> {
-    let nodes = || visited.iter().map(|(node, _)| node);
+fn listed_replicas(nodes: &[&Node]) -> Vec<(usize, String)> {
     let mut listed = BTreeSet::new();
-    for (at, primary) in nodes().enumerate().filter(|(_, it)| it.role == Role::Primary) {
+    for (at, primary) in
+        nodes.iter().copied().enumerate().filter(|(_, it)| it.role == Role::Primary)
+    {
         let is_witness = |it: &&Node| {
             std::ptr::eq(*it, primary) || it.role == Role::Sentinel && it.voter == primary.voter
         };
-        let facts = nodes().filter(is_witness).filter_map(|it| it.facts.as_ref().ok());
+        let facts =
+            nodes.iter().copied().filter(is_witness).filter_map(|it| it.facts.as_ref().ok());
         listed.extend(facts.flat_map(Facts::listed_replicas).map(|address| (at, address)));
     }
     listed.into_iter().collect()

@@ -154,12 +154,12 @@ pub(crate) fn of_voter(survey: &Survey, voter: usize) -> Readiness {
     let causes: Vec<_> =
         primaries.clone().filter_map(|node| Some((node.address.clone(), cause(node)?))).collect();
     if causes.is_empty() {
-        let accepts = |it: &PrimaryFacts| it.write.is_ok();
         let has_replicas = |node: &Node, it: &PrimaryFacts| {
             node.settings.acknowledged_by.unwrap_or(0) == 0 || it.current_replicas.is_some()
         };
-        let grants =
-            |node: &Node| node.as_primary().is_some_and(|it| accepts(it) && has_replicas(node, it));
+        let grants = |node: &Node| {
+            node.as_primary().is_some_and(|it| it.write.is_ok() && has_replicas(node, it))
+        };
         return if primaries.clone().all(grants) { Readiness::Yes } else { Readiness::Unknown };
     }
     let pauses: Option<Vec<_>> = causes.iter().map(|(_, cause)| cause.pause()).collect();
@@ -217,17 +217,16 @@ fn cause(node: &Node) -> Option<Cause> {
 /// The cause that `failure` shows for all clients. A denial shows none, because it is for one user.
 fn refusal(failure: &Failure) -> Option<Cause> {
     // ERR is also what a proxy says to a command that it does not know.
-    let is_generic =
-        failure.fault.as_ref().is_some_and(|it| it.has_generic_code() && !it.is_client_limit());
+    let is_generic = failure.has(|it| it.has_generic_code() && !it.is_client_limit());
     // A limit such as that on open files is this process's own.
-    let is_local = failure.fault.as_ref().is_some_and(Fault::is_host_limit);
+    let is_local = failure.has(Fault::is_host_limit);
     (failure.is_outage && !is_generic && !is_local).then(|| Cause::Refusal(failure.message.clone()))
 }
 
 /// A proxy may close the connection at a command that no lock needs.
 fn refusal_of_command(failure: &Failure) -> Option<Cause> {
     let is_unanswered = |fault: &Fault| fault.may_have_run() && fault.code.is_empty();
-    if failure.fault.as_ref().is_some_and(is_unanswered) { None } else { refusal(failure) }
+    if failure.has(is_unanswered) { None } else { refusal(failure) }
 }
 
 fn is_full(facts: &Facts) -> bool {

@@ -3,7 +3,7 @@
 use super::facts::{Clock, Facts, PrimaryFacts, online_replicas, text_of};
 use super::plan::{Depth, Preparation, can_stop};
 use crate::exit::{Failure, fault_of};
-use crate::tools::locks::current_pause;
+use crate::report::pause::Pause;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::UrlSummary;
 use redismutex::unstable::pause::Primary;
@@ -110,8 +110,8 @@ pub(super) fn primary(
     let is_quorum = urls.len() > 1;
     // An inspection needs the same keys, and shows no pause of a single voter.
     let needs_keys = |it: &Fault| it.is_acl_denial() && !it.is_acl_denial_of_command();
-    let may_inspect = !is_quorum && pause.as_ref().is_err_and(|it| !has(it, needs_keys));
-    let recorded_pause = may_inspect.then(|| current_pause(mutex)).flatten();
+    let may_inspect = !is_quorum && pause.as_ref().is_err_and(|it| !it.has(needs_keys));
+    let recorded_pause = may_inspect.then(|| Pause::current(mutex)).flatten();
     let stop = answer(primary.stop())?.ok().flatten();
     visitor.read_cluster(depth)?;
     let write = visitor.try_write()?;
@@ -156,10 +156,6 @@ pub(super) fn primary(
         unconfirmed,
     };
     Ok(Facts { primary: Some(found), ..visitor.facts })
-}
-
-fn has(failure: &Failure, sign: impl Fn(&Fault) -> bool) -> bool {
-    failure.fault.as_ref().is_some_and(sign)
 }
 
 struct Visitor<'a> {
@@ -231,7 +227,7 @@ impl<'a> Visitor<'a> {
     fn try_write(&self) -> Answer<()> {
         let reply = match self.ask(&["EVAL", EMPTY_WRITE, "0"])? {
             // Redis 6 knows no such first line. It counts all of XGROUP as a write instead.
-            Err(failure) if has(&failure, Fault::is_compile_error) => {
+            Err(failure) if failure.has(Fault::is_compile_error) => {
                 self.ask(&["XGROUP", "HELP"])?
             }
             reply => reply,
@@ -241,7 +237,7 @@ impl<'a> Visitor<'a> {
         if let (Ok(_), Some(coverage)) = (&reply, self.facts.coverage()) {
             let key = era_of(coverage.own.unwrap_or(0));
             match self.ask(&[&b"EVAL"[..], EMPTY_WRITE.as_bytes(), b"1", &key])? {
-                Err(failure) if has(&failure, Fault::is_unready) => return Ok(Err(failure)),
+                Err(failure) if failure.has(Fault::is_unready) => return Ok(Err(failure)),
                 _ => {}
             }
         }

@@ -66,7 +66,7 @@ pub(super) static ONE_CLUSTER: Requirement = Requirement {
 fn foreign_seed(seed: Host<'_>) -> Option<Finding> {
     let is_foreign = match seed.failure() {
         // The client itself rejects most strangers when it connects.
-        Some(failure) => failure.fault.as_ref().is_some_and(Fault::is_from_stranger),
+        Some(failure) => failure.has(Fault::is_from_stranger),
         None => {
             let known = seed.peers(Role::Primary).find_map(|it| it.facts()?.cluster_nodes.as_ref());
             !known?.contains(seed.cluster_id()?)

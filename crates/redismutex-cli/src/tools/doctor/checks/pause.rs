@@ -6,6 +6,7 @@ use crate::tools::doctor::advice;
 use crate::tools::doctor::finding::{Blocker, Finding, Kind, PAUSE};
 use crate::tools::doctor::host::{Evidence, Host};
 use crate::tools::pause::waits_for_replicas;
+use crate::tools::survey::readiness::{Obstacle, Readiness, readiness};
 use redismutex::unstable::pause::PauseStatus;
 use redismutex_core::AfterFailover;
 use redismutex_core::protocol::failover::PauseCause;
@@ -44,18 +45,14 @@ fn state(evidence: Evidence<'_>) -> Option<State> {
 
 /// The pauses that run or are about to begin. Of a quorum, the one that a majority waits for.
 fn pauses(evidence: Evidence<'_>) -> Vec<&PauseStatus> {
-    let mut statuses: Vec<_> = evidence.primaries().filter_map(Host::pause).collect();
-    let voters = evidence.survey.urls.len();
-    // The shards of a cluster that votes do not count one by one.
-    if evidence.is_quorum() && evidence.primaries().count() > voters {
-        return Vec::new();
+    let statuses = evidence.primaries().filter_map(Host::pause).filter(|it| it.pauses());
+    match readiness(evidence.survey) {
+        _ if !evidence.is_quorum() => statuses.collect(),
+        Readiness::No(Obstacle { pause: Some(awaited), .. }) => {
+            statuses.filter(|it| Pause::of_status(it).left == awaited.left).collect()
+        }
+        _ => Vec::new(),
     }
-    if evidence.is_quorum() {
-        statuses.sort_by_key(|status| status.left);
-        statuses = Vec::from_iter(statuses.get(voters / 2).copied());
-    }
-    statuses.retain(|status| status.pauses());
-    statuses
 }
 
 fn pause(evidence: Evidence<'_>) -> Option<Finding> {

@@ -29,7 +29,7 @@ pub(super) static VISIBLE_RESTARTS: Requirement = Requirement {
     harm: "a restart goes unnoticed, and a lock can have two holders",
     checks: &[
         Check::each(UNPLANNED, hides_restarts, |_| Some(lack_of_info(HIDES_RESTARTS))),
-        Check::each("info", hides_process, |_| Some(lack_of_info(HIDES_PROCESS))),
+        Check::each("info", lacks_ids, |it| it.fails_over().then(|| lack_of_info(HIDES_PROCESS))),
         Check::each("uptime", relies_on_uptime, uptime),
     ],
 };
@@ -47,10 +47,6 @@ fn lacks_ids(host: Host<'_>) -> bool {
 
 fn hides_restarts(host: Host<'_>) -> bool {
     lacks_ids(host) && !host.fails_over()
-}
-
-fn hides_process(host: Host<'_>) -> bool {
-    lacks_ids(host) && host.fails_over()
 }
 
 /// With `acknowledged_by`, a pause takes the place of the wait at a server that has just started.

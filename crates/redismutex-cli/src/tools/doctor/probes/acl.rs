@@ -11,8 +11,8 @@ use crate::tools::survey::{has_sentinels, is_cluster};
 use redismutex::blocking::Server;
 use redismutex::unstable::UrlSummary;
 use redismutex::{Error, Value};
+use redismutex_core::protocol::era_of;
 use redismutex_core::protocol::failover::{CUT, ERA};
-use redismutex_core::protocol::{Fault, era_of};
 
 /// A connection to any other database than 0 fails at its SELECT.
 pub(crate) const DENIED_DATABASE: &str = "this user may not use database 0; hint: add it to the list in the \
@@ -74,16 +74,12 @@ pub(crate) enum Lack {
 impl Lack {
     /// `None` if the server has stopped answering, which other checks report.
     pub(super) fn at(server: &Server, url: &UrlSummary, user: &AclUser) -> Option<Self> {
-        if denies_database(server) {
-            return Some(Self::Database);
-        }
-        match Missing::at(server, url, user) {
-            Ok(missing) => Some(Self::Rules(missing)),
-            Err(error) if fault_of(&error).is_some_and(Fault::is_acl_denial) => {
-                Some(Self::Rules(Missing::all(url, user)))
-            }
-            Err(_) => None,
-        }
+        let missing = match Missing::at(server, url, user) {
+            Ok(missing) => missing,
+            Err(error) if fault_of(&error)?.is_acl_denial() => Missing::all(url, user),
+            Err(_) => return None,
+        };
+        Some(if denies_database(server) { Self::Database } else { Self::Rules(missing) })
     }
 }
 

@@ -3,12 +3,12 @@
 use super::steps::Tester;
 use crate::args::ServerArgs;
 use crate::exit::Failure;
+use crate::report::pause::Pause;
 use crate::server::{build_with_login, shard, voters};
 use crate::text::span;
 use crate::tools::doctor::finding::{Blocker, Finding, Kind, Row};
 use crate::tools::doctor::host::{Evidence, Host};
 use crate::tools::doctor::probes::candidate_keys;
-use crate::tools::locks::current_pause;
 use crate::tools::survey::Role;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::pause::ignore_pauses;
@@ -95,7 +95,7 @@ fn pause(voter: &RedisMutex, first: Host<'_>) -> Option<String> {
             "the next acquire meets a pause of up to {}, as after a restart",
             span(status.left)
         )),
-        _ => current_pause(voter).map(|pause| pause.sentence()),
+        _ => Pause::current(voter).map(|pause| pause.sentence()),
     }
 }
 
