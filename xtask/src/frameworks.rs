@@ -15,7 +15,6 @@ pub(crate) const STEPS: &[(&str, Step)] = &[
     ("transactions", transactions),
     ("neighbours", neighbours),
     ("tenants", tenants),
-    ("retries", retries),
     ("faults", faults),
     ("rates", rates),
     ("web", web),
@@ -139,11 +138,6 @@ fn tenants(venv: &Venv) -> Result {
     let line = "pytest -q -n 2 -rP python/tests/slow/django_tenants.py";
     run::run(&mut venv.command(line))?;
     venv.test_with(OLDEST_ASGIREF, line)
-}
-
-/// Compares how long `Lock` and the client's own lock keep trying in an outage.
-fn retries(venv: &Venv) -> Result {
-    run::run(&mut venv.command("pytest -q -s python/tests/slow/lock_patience.py"))
 }
 
 /// Runs the fault tests of Celery and APScheduler with 1 000 jobs each, and those of single flight

@@ -53,7 +53,6 @@ async def test_retry_has_its_count_its_backoff_and_its_errors(library, module):
     redis_py.check_retry(retry)
     assert redis_py.retries_of(retry) == len(calls) - 1 == 3
     assert redis_py.backoff_of(retry) is backoff
-    assert redis_py.errors_of(retry) == (KeyError,)
 
 
 @pytest.mark.parametrize("name", [*EXPONENTIAL, "DecorrelatedJitterBackoff"])

@@ -1,16 +1,16 @@
-"""How `Lock` reads its client's `Retry`. `slow/lock_patience.py` checks that with each real version."""
+"""How `Lock` reads its client's `Retry`."""
 
 from __future__ import annotations
 
 import contextlib
 import math
-import random
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from decimal import Decimal
+from functools import partial
 from unittest import mock
 
 import pytest
@@ -115,23 +115,7 @@ def test_own_backoff_is_asked_only_after_a_failure_and_as_a_copy(quiet_server):
 
 
 @pytest.mark.timed
-def test_refusal_that_the_client_does_not_retry_ends_a_call_soon(quiet_server, monkeypatch):
-    """redis-py 7.1 does not retry a refused connection, although it waits for a server that loads."""
-    monkeypatch.setattr(redis, "VERSION", (7, 1, 0))
-    retries = Retry(*LONG), Retry(*LONG, (redis.ResponseError,))
-    held = [Lock(client_with(quiet_server.port, it), repr(it), HOUR, thread_local=False) for it in retries]
-    free = [Lock(client_with(quiet_server.port, it), "free", HOUR, blocking=False) for it in retries]
-    assert all(lock.acquire() for lock in held)
-    quiet_server.kill()
-    with Stopwatch() as watch, ThreadPoolExecutor(4) as pool:
-        calls = [pool.submit(lock.release) for lock in held] + [pool.submit(lock.acquire) for lock in free]
-        assert all(isinstance(call.exception(), redis.ConnectionError) for call in calls)
-    assert watch.seconds < PATIENCE / 2
-
-
-@pytest.mark.timed
-def test_release_waits_for_a_load_although_its_client_does_not_retry_a_refusal(own_server, monkeypatch):
-    monkeypatch.setattr(redis, "VERSION", (7, 1, 0))
+def test_release_waits_for_a_load(own_server):
     server = own_server("--save", "3600 1000000", "--rdbcompression", "no")
     lock = Lock(client_with(server.port, Retry(*LONG)), "key", HOUR)
     assert lock.acquire()
@@ -162,56 +146,23 @@ def test_slow_link_keeps_its_connection_with_a_short_socket_timeout(quiet_server
 
 
 @pytest.mark.timed
-def test_holder_outlasts_a_restart_if_its_client_lists_connection_error(own_server, monkeypatch):
-    """redis-py 5 does not retry a refused connection for that setting, but its user has asked."""
-    monkeypatch.setattr(redis, "VERSION", (5, 3, 1))
+def test_every_call_outlasts_a_restart_whatever_errors_and_backoff_its_retry_has(own_server):
     server = own_server("--save", "3600 1000000")
-    client = client_with(server.port, Retry(*LONG), retry_on_error=[redis.ConnectionError])
-    locks = [Lock(client, name, HOUR, thread_local=False, after_failover="grant_at_once") for name in "abc"]
-    assert all(lock.acquire() for lock in locks)
+    calls = []
+    for retry in Retry(*LONG, (redis.ResponseError,)), Retry(NeedsReset(), 240):
+        client = client_with(server.port, retry)
+        for method in Lock.release, Lock.reacquire, partial(Lock.extend, additional_time=1), Lock.locked:
+            lock = Lock(client, str(len(calls)), HOUR, thread_local=False, after_failover="grant_at_once")
+            assert lock.acquire()
+            calls.append(partial(method, lock))
     server.process.terminate()
     server.process.wait()
-    with ThreadPoolExecutor(3) as pool:
-        calls = [pool.submit(locks[0].release), pool.submit(locks[1].reacquire), pool.submit(locks[2].extend, 1)]
-        # `extend` begins with a read, which must outlast a read that begins later.
-        time.sleep(0.5)
-        with Stopwatch() as watch, pytest.raises(redis.ConnectionError):
-            Lock(client, "free", HOUR).locked()
+    with ThreadPoolExecutor(len(calls)) as pool:
+        running = [pool.submit(call) for call in calls]
+        # A release is retried for 2 s with any client.
+        time.sleep(2.5)
         server.start()
-        assert [call.result() for call in calls] == [None, True, True]
-    assert watch.seconds < PATIENCE / 2
-
-
-class Jittered(NeedsReset):
-    def compute(self, failures):
-        return min(random.uniform(0, math.pow(2, failures)), self.seconds)
-
-
-class Listed(NeedsReset):
-    def __init__(self):
-        self.sleeps = [0.1, 0.2, 0.3]
-
-    def compute(self, failures):
-        return self.sleeps.pop()
-
-
-@pytest.mark.timed
-def test_release_and_new_lease_follow_a_short_backoff_of_the_user(quiet_server):
-    listed = Listed()
-    calls = []
-    for backoff in (NeedsReset(), Jittered(), listed):
-        for method in (Lock.release, Lock.reacquire):
-            lock = Lock(
-                client_with(quiet_server.port, Retry(backoff, 3)), str(len(calls)), HOUR, thread_local=False
-            )
-            assert lock.acquire()
-            calls.append((method, lock))
-    quiet_server.kill()
-    with Stopwatch() as watch, ThreadPoolExecutor(len(calls)) as pool:
-        failed = [pool.submit(*call) for call in calls]
-        assert all(isinstance(call.exception(), redis.ConnectionError) for call in failed)
-    assert watch.seconds < PATIENCE / 2
-    assert listed.sleeps == Listed().sleeps
+        assert [call.result() for call in running] == [None, True, True, True] * 2
 
 
 def test_own_backoff_has_no_effect_at_a_healthy_server(server, key, capsys):

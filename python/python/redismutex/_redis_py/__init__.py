@@ -8,16 +8,18 @@ class since.
 from .credentials import CredentialsCallback
 from .kinds import describe, is_async_client, is_client
 from .library import errors_of, library_of
-from .overrides import ClientTraits, is_mocked, profile_for_commands
+from .overrides import is_mocked
 from .patches import patch_state
-from .patience import LOCK_REPLY_TIMEOUT_SECONDS, Moment, Purpose, least_patience_of, patience_of
+from .patience import LOCK_REPLY_TIMEOUT_SECONDS, patience_of
 from .places import lock_place, wait_place
 from .pools import may_be_open, owner_of, pool_of
+from .profiles import profile_for_commands
 from .proxies import depends_on_context, unwrap
 from .reading import Native, UseClient, read_client, read_proxied_client
 from .snapshot import ClientSnapshot
 from .tls_verdict import TlsVerdict, has_fallen_back
 from .topology import is_cluster
+from .traits import ClientTraits
 from .wrappers import is_defined_in, is_mock
 
 __all__ = [
@@ -25,9 +27,7 @@ __all__ = [
     "ClientSnapshot",
     "ClientTraits",
     "CredentialsCallback",
-    "Moment",
     "Native",
-    "Purpose",
     "TlsVerdict",
     "UseClient",
     "depends_on_context",
@@ -40,7 +40,6 @@ __all__ = [
     "is_defined_in",
     "is_mock",
     "is_mocked",
-    "least_patience_of",
     "library_of",
     "lock_place",
     "may_be_open",
