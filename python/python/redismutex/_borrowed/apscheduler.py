@@ -12,6 +12,7 @@ from apscheduler.executors.asyncio import AsyncIOExecutor
 from apscheduler.executors.debug import DebugExecutor
 from apscheduler.schedulers.blocking import BlockingScheduler
 
+from .._origins import base_where
 from .base import Borrowed, Library
 
 APSCHEDULER = Library("APScheduler", "apscheduler")
@@ -55,8 +56,7 @@ def check(scheduler: Any) -> None:
 
 def _asyncio_class(scheduler: object) -> Optional[type]:
     """`AsyncIOScheduler`, if `scheduler` is one or poses as one. A test may have patched that name."""
-    bases = scheduler.__class__.__mro__
-    return next((base for base in bases if base.__module__ == "apscheduler.schedulers.asyncio"), None)
+    return base_where(scheduler.__class__, lambda base: base.__module__ == "apscheduler.schedulers.asyncio")
 
 
 def has_job_stores(scheduler: object) -> bool:

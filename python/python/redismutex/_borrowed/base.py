@@ -8,6 +8,7 @@ from types import ModuleType
 from typing import Callable, NamedTuple, Optional
 from weakref import WeakSet
 
+from .._origins import base_from
 from .._warn import warn_caller
 from ..errors import MutexConfigError
 
@@ -21,8 +22,9 @@ class Library(NamedTuple):
     def defines(self, kind: object) -> bool:
         """Whether `kind` is a class of this library or derives from one. A mock, a stub or a proxy
         may lack a name that the library has, and may count its calls, so no check looks at one."""
-        bases = kind.__mro__ if isinstance(kind, type) else ()
-        return any(base.__module__.partition(".")[0] == self.module for base in bases)
+        if self.module is None or not isinstance(kind, type):
+            return False
+        return base_from(kind, [self.module]) is not None
 
     def version(self) -> str:
         if self.module is None:

@@ -10,6 +10,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any, Callable
 
+from .._origins import base_named
 from .base import Borrowed, Library
 from .samples import made_with
 
@@ -172,10 +173,9 @@ def redis_cache_client(backend: Any) -> Any:
     get_client = getattr(getattr(backend, "_cache", None), "get_client", None)
     if callable(get_client):
         return get_client(write=True)
-    for base in type(backend).__mro__:
-        if (base.__module__, base.__name__) == ("django.core.cache.backends.redis", "RedisCache"):
-            # A subclass may have a `_cache` of its own. This new backend does not connect.
-            REDIS_CACHE.require(base("redis://", {}))
+    if base := base_named(type(backend), [("django.core.cache.backends.redis", "RedisCache")]):
+        # A subclass may have a `_cache` of its own. This new backend does not connect.
+        REDIS_CACHE.require(base("redis://", {}))
     return None
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from .._origins import base_named
 from .base import PYTHON, Borrowed, Library
 from .samples import made_with
 
@@ -12,12 +13,12 @@ def _mock_of(library: Library) -> Borrowed:
 
 #: By the module that defines the mocks.
 MOCKS = {"unittest.mock": _mock_of(PYTHON), "mock.mock": _mock_of(Library("mock", "mock"))}
+_BASES = {(module, "NonCallableMock") for module in MOCKS}
 
 
 def is_spy(mock: object) -> bool:
     """Whether `mock` was made with `wraps`, and so passes its calls on."""
-    for kind in type(mock).__mro__:
-        is_base = kind.__name__ == "NonCallableMock" and kind.__module__ in MOCKS
-        if is_base and not MOCKS[kind.__module__].is_usable(kind):
-            return False
+    base = base_named(type(mock), _BASES)
+    if base is not None and not MOCKS[base.__module__].is_usable(base):
+        return False
     return getattr(mock, "_mock_wraps", None) is not None

@@ -13,6 +13,7 @@ from celery.app.task import Task
 
 from .. import _log
 from .._borrowed import celery as celery_internals
+from .._origins import members_of
 from ..errors import MutexConfigError
 
 # The attribute of a request that has reached the locking `__call__`.
@@ -101,8 +102,7 @@ def _has_unread_options(task: Any, options: Collection[str]) -> bool:
     present = {name for name in options if getattr(kind, name, None) is not None}
     if not any(_is_own_option(task, name) for name in present):
         return False
-    members = [member for base in kind.__mro__ for member in list(vars(base).values())]
-    return all(present.isdisjoint(_names_used_by(member)) for member in members)
+    return all(present.isdisjoint(_names_used_by(member)) for _, member in members_of(kind))
 
 
 def _is_own_option(task: Any, name: str) -> bool:

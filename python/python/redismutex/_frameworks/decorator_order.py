@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from operator import attrgetter
-from typing import NamedTuple
+from typing import NamedTuple, Optional
 
 from .._log import logger
+from .._origins import base_where, package_of
 from .._runtime.interrupts import ignoring_errors
 
 
@@ -38,15 +39,18 @@ def refuse_task(function: object, name: str, decorator: str) -> None:
     """Raises if `function` is already the task of a queue, whose workers call no later wrapper.
     `name` stands in if the task does not tell its own."""
     # Unlike `type`, `__class__` sees through Celery's proxies.
-    for base in function.__class__.__mro__:
-        package = str(base.__module__).partition(".")[0]
-        if queue := _QUEUES_BY_TASK_CLASS.get((package, base.__name__)):
-            with ignoring_errors():
-                name = str(attrgetter(queue.name_attribute)(function))
-            remedy = f"put @{decorator} below {queue.name}'s decorator, directly above def"
-            if not queue.is_called_directly:
-                raise TypeError(f"workers would run {name} without its lock: {remedy}")
-            logger.warning(
-                "%s.fn runs without its lock, and methods such as submit and serve are missing: %s", name, remedy
-            )
-            return
+    base = base_where(function.__class__, _queue_of)
+    if base is None or (queue := _queue_of(base)) is None:
+        return
+    with ignoring_errors():
+        name = str(attrgetter(queue.name_attribute)(function))
+    remedy = f"put @{decorator} below {queue.name}'s decorator, directly above def"
+    if not queue.is_called_directly:
+        raise TypeError(f"workers would run {name} without its lock: {remedy}")
+    logger.warning(
+        "%s.fn runs without its lock, and methods such as submit and serve are missing: %s", name, remedy
+    )
+
+
+def _queue_of(kind: type) -> Optional[_Queue]:
+    return _QUEUES_BY_TASK_CLASS.get((package_of(kind), kind.__name__))

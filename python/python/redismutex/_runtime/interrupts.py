@@ -11,6 +11,8 @@ from opcode import opmap
 from types import FrameType, FunctionType, TracebackType
 from typing import Optional
 
+from .._origins import base_modules
+
 _RAISE = bytes([opmap["RAISE_VARARGS"]])
 
 
@@ -44,7 +46,7 @@ class ignoring_errors:
 
 def _is_error_of_client(error: BaseException) -> bool:
     """A client may enforce its own timeout by a signal or a timer, which is then an outage."""
-    return any(kind.__module__ in ("redis.exceptions", "valkey.exceptions") for kind in type(error).__mro__)
+    return not {"redis.exceptions", "valkey.exceptions"}.isdisjoint(base_modules(type(error)))
 
 
 def _original_interrupt(error: BaseException) -> Optional[BaseException]:
