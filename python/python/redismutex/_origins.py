@@ -31,7 +31,7 @@ def defining_module(function: object) -> str:
 def base_from(kind: type, packages: Container[str]) -> Optional[type]:
     """The nearest base of `kind` that one of these top-level packages defines."""
     for base in kind.__mro__:
-        if package_of(base) in packages:
+        if str(base.__module__).partition(".")[0] in packages:
             return base
     return None
 

@@ -9,7 +9,7 @@ from .._keys import Name
 from .._settings import NO_FAILOVER
 from .._settings.server import identity
 from .._types import ServerConfig
-from . import overrides, topology
+from . import overrides, profiles, topology
 from .kinds import describe
 from .native_config import from_settings
 from .pools import pool_of
@@ -24,7 +24,7 @@ def lock_place(connection: Any, server: Optional[ServerConfig]) -> tuple[object,
     mapping. The client object is the last resort, because Django makes a new one for each call."""
     if server is not None and server["proxy"] is None:
         return _place(server), server["names"]
-    profile = overrides.profile(connection)
+    profile = profiles.profile(connection)
     client = profile.client
     pool = pool_of(client)
     if profile.reason is not None:
@@ -39,7 +39,7 @@ def wait_place(connection: Any, server: Optional[ServerConfig]) -> object:
     """The address whose faults delay a wait. Unlike `lock_place`, it ignores logins and overrides,
     so it is equal for a client and for the bare one that the client transport makes of it."""
     if server is None or server["proxy"] is not None:
-        client = overrides.profile(connection).client
+        client = profiles.profile(connection).client
         pool = getattr(client, "connection_pool", None)
         found = from_settings(client) if pool is not None or topology.is_cluster(client) else None
         if not isinstance(found, dict):

@@ -6,11 +6,12 @@ from typing import Any, NamedTuple, Optional, Union
 
 from .._settings import NO_FAILOVER, Options, refuse_through_client
 from .._types import FailoverSettings, ServerConfig
-from . import detection, key_mapping, overrides, tls_verdict
+from . import detection, key_mapping, tls_verdict
 from .kinds import is_async_client
-from .overrides import ClientTraits
+from .profiles import profile
 from .reasons import UnsupportedClient
 from .snapshot import ClientSnapshot
+from .traits import ClientTraits, tolerates_renewal
 
 
 class Native(NamedTuple):
@@ -26,7 +27,6 @@ class UseClient(NamedTuple):
     """Locks go through the user's client."""
 
     reason: str
-    #: Whether a lock may be renewed through the client without being asked to.
     tolerates_renewal: bool
     is_async_client: bool
     #: As in `Native`.
@@ -73,19 +73,13 @@ def _needs_client(server: ServerConfig) -> bool:
 
 def _use_client(client: Any, reason: str, snapshot: Optional[ClientSnapshot]) -> UseClient:
     is_async = is_async_client(client)
-    tolerates_renewal = _tolerates_renewal(client, is_async)
+    renews = tolerates_renewal(client, is_async)
     if snapshot is not None and _takes_commands_as_they_are(client):
-        return UseClient(reason, tolerates_renewal, is_async, snapshot, ClientTraits.of(client))
-    return UseClient(reason, tolerates_renewal, is_async, snapshot=None, traits=None)
+        return UseClient(reason, renews, is_async, snapshot, ClientTraits.of(client))
+    return UseClient(reason, renews, is_async, snapshot=None, traits=None)
 
 
 def _takes_commands_as_they_are(client: Any) -> bool:
     """Whether no wrapper has to be bypassed, and no key renamed."""
-    profile = overrides.profile(client)
-    return profile.client is client and profile.names is None
-
-
-def _tolerates_renewal(client: Any, is_async: bool) -> bool:
-    if overrides.is_mocked_or_replaced(client):
-        return False
-    return is_async or not overrides.is_bound_to_one_thread(client)
+    found = profile(client)
+    return found.client is client and found.names is None

@@ -25,6 +25,11 @@ def is_mock(thing: Any) -> bool:
     return not mock.MOCKS.keys().isdisjoint(modules)
 
 
+def is_stub(thing: Any) -> bool:
+    """Whether `thing` is a mock that answers calls itself, unlike a spy made with `wraps`."""
+    return is_mock(thing) and not mock.is_spy(thing)
+
+
 def is_defined_in(function: Any, library: str) -> bool:
     """Whether `library` defines `function`, ignoring the wrappers of `_WATCHERS`."""
     if type(function) is not FunctionType or _origin(function) != library:
