@@ -1,10 +1,12 @@
-"""The package's imports go only down the layers of docs/internals/architecture.md."""
+"""The package's imports go only down the layers of docs/internals/architecture.md. Private names of
+other libraries and reflection stand only where that page allows them."""
 
 from __future__ import annotations
 
 import ast
 import re
 from collections.abc import Iterator
+from functools import cache
 from importlib.util import resolve_name
 from pathlib import PurePath
 
@@ -208,3 +210,97 @@ def test_private_names_of_other_libraries_stand_only_in_borrowed() -> None:
 )
 def test_private_name_is_found_in_every_form(source: str) -> None:
     assert len(list(foreign_private_names(f"{source}\nguard._done", ours={"_done"}))) == 1
+
+
+#: The files that may look at frames, at the insides of a function or at the order of base classes.
+#: Any release of Python or of a library can break those, so this list should only shrink.
+MAY_USE_REFLECTION = {
+    "_borrowed/asgiref.py": "Only its frames show which call of asgiref a thread runs, and who has refused one.",
+    "_borrowed/callers.py": "asgiref and gunicorn do not say whether the caller runs inside their functions.",
+    "_borrowed/pool.py": "No thread pool says which call its worker runs.",
+    "_borrowed/sqlalchemy.py": "A commit and a flush ask the session the same, and only a commit checks locks.",
+    "_frameworks/celery_bypass.py": "A task's body may lock by its own key, which must be known before it runs.",
+    "_holding/frames.py": "Only frames tell a `with` statement from a call, and a truth test from another drop.",
+    "_lock/hooks.py": "A subclass may replace a script or a method, and `getattr` would register the script.",
+    "_lock/names.py": "A mixin that comes after our class may define a name that is free in redis-py.",
+    "_mutex/typos.py": "A subclass may set any attribute in its own methods, without a warning.",
+    "_origins.py": "`isinstance` needs the library, which may be missing or loaded twice.",
+    "_redis_py/library.py": "Only a client's globals lead to its exceptions once `sys.modules` has dropped them.",
+    "_redis_py/probe.py": "A wrapper of a method may enclose the real client, which a probe must not reach.",
+    "_redis_py/wrappers.py": "A wrapper copies the names of its function, and may hide that in its closure.",
+    "_runtime/interrupts.py": "Only a traceback tells a time limit or a signal from an ordinary error.",
+    "_signatures.py": "Since Python 3.14, reading a signature would evaluate its annotations.",
+    "_warn.py": "A warning names the user's line, however deep in the package it is issued.",
+}
+#: Those of them that read the instructions of a function, or the names and constants that these use.
+MAY_READ_BYTECODE = {"_frameworks/celery_bypass.py", "_holding/frames.py", "_runtime/interrupts.py"}
+#: It asks only to name the version in a message.
+MAY_READ_VERSIONS = {"_borrowed/base.py"}
+
+REFLECTION = re.compile(
+    r"_getframe|currentframe|getouterframes|inspect\.stack|(walk|extract)_(stack|tb)|dis|opcode"
+    r"|f_(back|code|globals|locals|lasti|lineno)|tb_(frame|lasti)|(gi|cr|ag)_(frame|code)|co_[a-z]+"
+    r"|__(code|globals|closure|defaults|kwdefaults|mro|bases?)__|getclosurevars|mro|getmro"
+)
+BYTECODE = re.compile(r"dis|opcode|co_(code|names|consts)")
+VERSION = re.compile(r"VERSION|__version(_info)?__|version_info|get_version|metadata\.version")
+OUR_VERSIONS = {"sys.version_info", "_core.__version__"}
+
+
+def names_in(source: str) -> Iterator[str]:
+    """The attributes that `source` uses, also as texts, and what it imports from other packages."""
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Attribute) and ast.unparse(node) not in OUR_VERSIONS:
+            yield node.attr
+            yield f"{getattr(node.value, 'id', getattr(node.value, 'attr', ''))}.{node.attr}"
+        elif isinstance(node, ast.Import):
+            yield from (it.name for it in node.names)
+        elif isinstance(node, ast.ImportFrom) and not node.level:
+            module = str(node.module).rpartition(".")[2]
+            yield module
+            yield from (name for it in node.names for name in (it.name, f"{module}.{it.name}"))
+        else:
+            texts = (str(it.value) for it in looked_up(node) if isinstance(it, ast.Constant))
+            yield from (part for text in texts for part in text.split("."))
+
+
+@cache
+def names_by_file() -> dict[str, set[str]]:
+    return {file.as_posix(): set(names_in(source)) for file, source in SOURCES.items()}
+
+
+def files_that_use(pattern: re.Pattern[str]) -> set[str]:
+    return {file for file, names in names_by_file().items() if any(map(pattern.fullmatch, names))}
+
+
+def test_only_the_listed_files_use_reflection() -> None:
+    assert files_that_use(REFLECTION) == set(MAY_USE_REFLECTION)
+
+
+def test_only_the_listed_files_read_bytecode() -> None:
+    assert files_that_use(BYTECODE) == MAY_READ_BYTECODE
+
+
+def test_no_behaviour_depends_on_the_version_of_a_library() -> None:
+    assert files_that_use(VERSION) == MAY_READ_VERSIONS
+
+
+@pytest.mark.parametrize(
+    ("pattern", "source"),
+    [
+        (REFLECTION, "sys._getframe(1)"),
+        (REFLECTION, "from inspect import stack"),
+        (REFLECTION, "error.__traceback__.tb_frame"),
+        (REFLECTION, "getattr(function, '__globals__', {})"),
+        (REFLECTION, "attrgetter('__class__.__mro__')"),
+        (BYTECODE, "import dis"),
+        (BYTECODE, "from dis import get_instructions"),
+        (BYTECODE, "function.__code__.co_names"),
+        (VERSION, "sys.modules['django'].VERSION"),
+        (VERSION, "from redis import __version__"),
+        (VERSION, "from importlib.metadata import version"),
+        (VERSION, "importlib.metadata.version('redis')"),
+    ],
+)
+def test_reflection_is_found_in_every_form(pattern: re.Pattern[str], source: str) -> None:
+    assert any(map(pattern.fullmatch, names_in(source)))
