@@ -99,6 +99,29 @@ fn backup_is_no_replica() {
     call(&url, &["doctor"]).stdout_has("acknowledged_by=1 of 2 connected");
 }
 
+#[test]
+fn refusal_inside_a_script_is_quoted_whole() {
+    const DENIAL: &str = "ERR ACL failure in script: User app has no permissions to run the 'info' \
+                          command script: 4b3c, on @user_script:1.";
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    let reads_id = Matcher::test(|args| args[0] == b"EVAL" && args[1].ends_with(b"%x+') or ''"));
+    proxy.rule(Rule::when(reads_id).then(Action::Refuse(DENIAL)));
+    let said = call(&proxy.url(), &["doctor"]);
+    let line = row(&said, "commands");
+    assert!(line.contains("'info' command)"), "{line}");
+}
+
+#[test]
+fn voter_without_a_spare_replica_risks_only_its_vote() {
+    let voters = [(); 3].map(|()| Server::start());
+    let _replica = Server::replica_of(&voters[0]);
+    let acknowledged = voters[0].url() + "&acknowledged_by=1";
+    let urls = [acknowledged, voters[1].url(), voters[2].url()].join(" ");
+    let rows = format!("{:?}", checked(&urls));
+    assert!(rows.contains("this voter grants no lock while any of its servers is down"), "{rows}");
+}
+
 /// As Kvrocks does.
 #[test]
 fn replica_without_a_state_counts_and_wait_needs_a_replica() {

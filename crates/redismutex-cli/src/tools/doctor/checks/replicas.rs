@@ -128,12 +128,18 @@ fn acknowledgement(host: Host<'_>) -> String {
 
 /// The finding if `acknowledged_by` can spare no replica.
 fn shortage(host: Host<'_>) -> Option<Finding> {
+    let (stop, outage) = match host.evidence.is_quorum() {
+        true => ("this voter grants no lock", "any of its servers is down"),
+        false => ("no lock is granted", "any server is down"),
+    };
     let (kind, effect) = match (host.connected()?, host.acknowledged_by()) {
         (connected, needed) if needed == 0 || connected > needed => return None,
-        (connected, needed) if connected == needed => (Kind::Slows, " while any server is down"),
-        _ => (Kind::Blocks(Blocker::Servers), ""),
+        (connected, needed) if connected == needed => {
+            (Kind::Slows, format!("{stop} while {outage}"))
+        }
+        _ => (Kind::Blocks(Blocker::Servers), stop.to_owned()),
     };
-    Some(Finding::new(kind, format!("{}: no lock is granted{effect}", acknowledgement(host))))
+    Some(Finding::new(kind, format!("{}: {effect}", acknowledgement(host))))
 }
 
 pub(super) static SPARE_REPLICA: Requirement = Requirement {

@@ -70,6 +70,6 @@ pub(super) fn examine(server: &Server) -> Vec<Finding> {
 /// The error's text without the script's digest and without the library's advice on ACL rules.
 pub(crate) fn reason(error: &Error) -> String {
     let text = crate::exit::without_hint(error);
-    // These are the server's words.
-    text.split(" script: ").next().unwrap_or_default().to_owned()
+    // The server ends with these words and the digest. "ACL failure in script: " may come earlier.
+    text.rsplit_once(" script: ").map_or(&*text, |(reason, _)| reason).to_owned()
 }
