@@ -1,7 +1,7 @@
 //! Turns a write lock into a read lock, with no moment at which the lock is free.
 
 use crate::Instant;
-use crate::engine::acquire::{AcquireError, FailureEvent, acquire_from};
+use crate::engine::acquire::{AcquireError, Attempt, acquire_from};
 use crate::engine::env::Env;
 use crate::engine::event::EventKind;
 use crate::engine::extend::send_extension;
@@ -79,8 +79,7 @@ pub async fn downgrade<E: Env>(writer: HeldLock<E>) -> Result<HeldLock<E>, Downg
     // Unless the downgrade is confirmed, dropping `claim` releases the writer's token, and the
     // acquisition releases the reader's.
     let giver = Some(lease.token.clone());
-    match acquire_from(giver, servers.clone(), &settings, keys, token, FailureEvent::Omitted).await
-    {
+    match acquire_from(giver, servers.clone(), &settings, keys, token, Attempt::Preliminary).await {
         Ok(reader) => {
             reader.lease().keep_for(env.now(), env.now().until(lease.kept_until()));
             claim.hand_over();

@@ -5,6 +5,7 @@ use crate::engine::env::{ConnectOptions, Env};
 use crate::engine::event::Event;
 use crate::engine::lease::Lease;
 use crate::engine::reply::{Reply, ReplySlot};
+use crate::engine::server_facts::ServerFacts;
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Request, Script, Value};
 use crate::sync::{Mutex, lock};
@@ -65,6 +66,7 @@ impl TestEnv {
 
 pub(crate) struct TestConnection {
     id: ConnectionId,
+    facts: ServerFacts,
     is_closed: AtomicBool,
     is_subscribed: AtomicBool,
     pub(crate) asked: Mutex<Vec<ReplySlot>>,
@@ -73,6 +75,17 @@ pub(crate) struct TestConnection {
 }
 
 impl TestConnection {
+    pub(crate) fn new(id: ConnectionId, facts: ServerFacts) -> Self {
+        Self {
+            id,
+            facts,
+            is_closed: AtomicBool::default(),
+            is_subscribed: AtomicBool::default(),
+            asked: Mutex::default(),
+            written: Mutex::default(),
+        }
+    }
+
     fn write(&self, name: String) -> Reply {
         let (slot, reply) = Reply::new();
         lock(&self.asked).push(slot);
@@ -113,13 +126,8 @@ impl Env for TestEnv {
             return ready(Err(fault));
         }
         let mut connections = lock(&self.0.connections);
-        let connection = Arc::new(TestConnection {
-            id: ConnectionId(connections.len() as u64 + 1),
-            is_closed: AtomicBool::default(),
-            is_subscribed: AtomicBool::default(),
-            asked: Mutex::default(),
-            written: Mutex::default(),
-        });
+        let id = ConnectionId(connections.len() as u64 + 1);
+        let connection = Arc::new(TestConnection::new(id, ServerFacts::default()));
         connections.push(connection.clone());
         ready(Ok(connection))
     }
@@ -144,6 +152,10 @@ impl Connection for TestConnection {
 
     fn server(&self) -> Option<&str> {
         None
+    }
+
+    fn facts(&self) -> ServerFacts {
+        self.facts
     }
 
     fn call(&self, script: Script, _: &Request, mode: CallMode) -> Reply {

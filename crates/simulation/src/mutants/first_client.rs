@@ -39,7 +39,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "local server with data counts as empty",
         Restarts,
         YOUNG,
-        "facts.has_started_empty",
+        "facts.dataset == Dataset::StartedEmpty",
         "true",
     ),
     source("local server is young for a whole lease", Restarts, YOUNG, "self.is_brief", "false"),

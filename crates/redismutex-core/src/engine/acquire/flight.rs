@@ -1,7 +1,7 @@
 //! Drives the acquisition of a single flight, which ends with the lock or with the result.
 
 use crate::engine::acquire::round::acquire_in_one_round;
-use crate::engine::acquire::{AcquireCall, AcquireError, FailureEvent, acquire_error};
+use crate::engine::acquire::{AcquireCall, AcquireError};
 use crate::engine::env::Env;
 use crate::engine::holding::held_lock::HeldLock;
 use crate::engine::servers::Servers;
@@ -97,6 +97,9 @@ pub async fn join_flight<E: Env>(
     };
     drop(joined);
     let is_expected = skips_outage && matches!(failure, Failure::Unavailable(_));
-    let event = if is_expected { FailureEvent::Omitted } else { FailureEvent::Reported };
-    Err(acquire_error(env, keys, settings, started, failure, event))
+    let error = AcquireError::of(failure, started.until(env.now()));
+    if !is_expected {
+        error.report(env, keys, settings);
+    }
+    Err(error)
 }

@@ -1,7 +1,8 @@
 //! Dates the promotion of a Sentinel service's primary, before `check_era.lua` begins its pause.
 
-use crate::engine::connection::{Connection, Promotion};
+use crate::engine::connection::Connection;
 use crate::engine::failover_checks::attempt::RequestAttempt;
+use crate::engine::server_facts::Promotion;
 use crate::engine::shared_reply::SharedReply;
 use crate::protocol::failover::promotion::{self, SoleGranter};
 use std::sync::Arc;

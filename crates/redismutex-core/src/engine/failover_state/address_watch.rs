@@ -61,7 +61,7 @@ impl AddressWatch {
             watched.run_id = connection.server().map(Into::into);
             watched.state = PrimaryState::default();
         }
-        watched.state.on_handshake(connection.facts().replicas, dialled);
+        watched.state.on_handshake(connection.facts().replication.replicas(), dialled);
     }
 
     /// Calls `change` under the mutex. `None` if `connection` leads to a former process.

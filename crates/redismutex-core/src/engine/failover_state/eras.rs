@@ -145,7 +145,8 @@ impl EraTracker {
 
     fn run_of<'a>(&self, connection: &'a impl Connection) -> ServerRun<'a> {
         let facts = connection.facts();
-        let promotion = if self.protection.is_single { facts.promoted_history } else { None };
+        let promotion =
+            if self.protection.is_single { facts.replication.promoted_history() } else { None };
         ServerRun { id: connection.server(), promotion, read: facts.read }
     }
 

@@ -18,7 +18,7 @@ use crate::{AfterFailover, AfterRestart, DEFAULT_EXPIRY, Deployment};
 use std::time::Duration;
 
 /// The kind of a server, which [`Route::choose`](crate::engine::Route::choose) takes from the URL.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServerKind {
     /// Loses grants only in a restart, or when its address passes to a promoted replica. Both need
     /// a new connection, so checks begin only if a handshake finds one of them.

@@ -15,9 +15,9 @@
 
 use crate::Instant;
 use crate::deployment::DEFAULT_LONGEST_LEASE;
-use crate::engine::connection::{Promotion, ServerFacts};
 use crate::engine::failover_state::era_cache::Era;
 use crate::engine::failover_state::protection::LongestLease;
+use crate::engine::server_facts::{Dataset, Promotion, RecordState, ServerFacts};
 use crate::lease::ROUNDING_MARGIN;
 use crate::protocol::failover::SingleServer;
 use crate::protocol::failover::promotion::ADDRESS_MOVE;
@@ -47,8 +47,8 @@ pub(super) enum ServerState {
 pub(super) struct ServerRun<'a> {
     /// `None` if INFO is refused.
     pub(super) id: Option<&'a str>,
-    /// See [`ServerFacts::promoted_history`]. `None` unless this is a single server, because the
-    /// scripts of all others notice a promotion themselves.
+    /// The replication id, if a promotion may have drawn it. `None` unless this is a single server,
+    /// because the scripts of all others notice a promotion themselves.
     pub(super) promotion: Option<u64>,
     /// When the handshake has read these.
     pub(super) read: Instant,
@@ -83,7 +83,7 @@ struct Knowledge {
     run_id: Option<Arc<str>>,
     /// The last [`ServerRun::promotion`] of that process.
     promotion: Option<u64>,
-    /// The last [`ServerFacts::history`].
+    /// The replication id of the last handshake.
     history: Option<u64>,
     /// When a handshake last showed another promotion of the same process.
     failback_seen: Instant,
@@ -130,14 +130,18 @@ impl Knowledge {
             Promotion::Before(age) => age < recent,
             Promotion::Undated => true,
         });
-        // Other clients may have recorded a shorter pause than this one has declared.
-        let is_in_own_pause =
-            longest.is_declared && facts.pause_age.is_some_and(|age| age <= longest.length);
+        let record_casts_doubt = match facts.record {
+            RecordState::Quiet | RecordState::Denied => false,
+            // Other clients may have recorded a shorter pause than this one has declared.
+            RecordState::PausedAgo(age) => longest.is_declared && age <= longest.length,
+            RecordState::Unsettled => true,
+        };
+        let is_loading = facts.dataset == Dataset::Loading;
         match self.run_id.as_deref().zip(sighting.run.id) {
             _ if self.is_later(sighting.run) => ServerState::Restarted,
-            None if self.run_id.is_none() && facts.is_loading => ServerState::Restarted,
+            None if self.run_id.is_none() && is_loading => ServerState::Restarted,
             // Without two run ids to compare, trust what other clients have stored.
-            None if facts.has_unsettled_record || is_in_own_pause => ServerState::Suspect,
+            None if record_casts_doubt => ServerState::Suspect,
             _ if is_promotion_recent => ServerState::Suspect,
             _ => ServerState::Intact,
         }
@@ -196,7 +200,7 @@ impl ServerWatch {
     pub(super) fn on_handshake(&self, sighting: &Sighting<'_>, longest: LongestLease) {
         let Sighting { run, facts, .. } = *sighting;
         self.writes_as_replica.store(facts.writes_as_replica, Ordering::Relaxed);
-        self.denies_record.store(facts.denies_record, Ordering::Relaxed);
+        self.denies_record.store(facts.record == RecordState::Denied, Ordering::Relaxed);
         let known = &mut *lock(&self.known);
         let state = known.judge(sighting, longest).max(known.state);
         known.down_since = None;
@@ -212,7 +216,7 @@ impl ServerWatch {
         }
         if let Some(run_id) = run.id {
             known.run_id = Some(run_id.into());
-            known.history = facts.history;
+            known.history = facts.replication.history();
         }
         self.set(known, state);
     }
@@ -261,6 +265,8 @@ impl ServerWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::server_facts::Replication;
+    use crate::protocol::failover::reading::ListedReplicas;
 
     const LONGEST: LongestLease =
         LongestLease { length: DEFAULT_LONGEST_LEASE, is_declared: false };
@@ -301,8 +307,12 @@ mod tests {
     #[test]
     fn end_of_a_load_is_no_failback_unless_the_history_has_changed() {
         for (history, state) in [(7, ServerState::Intact), (8, RESTARTED)] {
-            let facts =
-                ServerFacts { is_loading: true, history: Some(7), ..ServerFacts::default() };
+            let listed = ListedReplicas { history: 7, ..ListedReplicas::default() };
+            let facts = ServerFacts {
+                dataset: Dataset::Loading,
+                replication: Replication::Original(listed),
+                ..ServerFacts::default()
+            };
             let loading = Sighting { run: run("same", None, 1), facts, ..Sighting::default() };
             let loaded = Sighting { run: run("same", Some(history), 2), ..Sighting::default() };
             let watch = ServerWatch::default();

@@ -25,10 +25,10 @@
 //! replication id. The client then withholds its acquires whatever is recorded.
 
 use crate::Instant;
-use crate::engine::connection::ServerFacts;
 use crate::engine::failover_state::era_cache::Era;
 use crate::engine::failover_state::protection::{LocalHosts, Protection, YoungRule};
 use crate::engine::failover_state::server_state::UPTIME_ERROR;
+use crate::engine::server_facts::{Dataset, ServerFacts};
 use crate::protocol::{Fault, failover};
 use crate::sync::{Mutex, lock};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -198,9 +198,8 @@ impl YoungWatch {
             YoungRule::Waits(hosts) => facts.is_local || hosts == LocalHosts::Any,
             YoungRule::AlwaysPauses | YoungRule::PausesInFallback | YoungRule::Grants => false,
         };
-        let may_be_brief = facts.has_started_empty && !knew_other;
-        let uptime_s = facts.uptime.and_then(|uptime| uptime.as_secs().try_into().ok());
-        let youth = uptime_s.or(facts.negative_uptime).map(|uptime_s| Youth {
+        let may_be_brief = facts.dataset == Dataset::StartedEmpty && !knew_other;
+        let youth = facts.uptime.seconds().map(|uptime_s| Youth {
             read: facts.read,
             uptime_s,
             is_brief: is_local && may_be_brief,

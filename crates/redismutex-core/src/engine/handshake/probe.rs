@@ -3,8 +3,9 @@
 
 use super::command;
 use super::replies::{field, sent, text};
-use crate::engine::connection::{Connection, Promotion};
+use crate::engine::connection::Connection;
 use crate::engine::reply::Reply;
+use crate::engine::server_facts::Promotion;
 use crate::protocol::failover::promotion::ages;
 use crate::protocol::{Fault, Value};
 

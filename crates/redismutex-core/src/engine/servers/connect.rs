@@ -1,5 +1,6 @@
 //! Connects to the servers of a mutex in advance.
 
+use super::Servers;
 use crate::engine::connection::Lane;
 use crate::engine::env::Env;
 use crate::engine::servers::quorum::refused_login::warn_of_refused_logins;
@@ -11,22 +12,36 @@ use crate::quorum;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 /// How a voter counts that refuses a setting other than the login, such as the database.
 #[derive(Clone, Copy)]
-pub(super) enum ConnectMode {
+enum ConnectMode {
     /// Its fault is the error, so that a mistake in one URL shows when the program starts.
     First,
     /// It only has no vote, so that it cannot end a program that is running.
     Later,
 }
 
-pub(super) async fn connect<E: Env>(
-    env: &E,
-    routes: &[Route<E>],
-    mode: ConnectMode,
-) -> Result<(), Fault> {
+impl<E: Env> Servers<E> {
+    /// Connects to all servers, or to a majority of a quorum, so that errors are reported now.
+    ///
+    /// # Errors
+    /// Too few servers can be reached or accept the login, or two voters are the same server. At
+    /// first, it is also an error that any server refuses another setting.
+    pub async fn connect(&self) -> Result<(), Fault> {
+        let has_started = self.has_started.load(Ordering::Relaxed);
+        let mode = if has_started { ConnectMode::Later } else { ConnectMode::First };
+        let outcome = connect(&self.env, &self.voters, mode).await;
+        if outcome.as_ref().err().is_none_or(Fault::may_pass) {
+            self.has_started.store(true, Ordering::Relaxed);
+        }
+        outcome
+    }
+}
+
+async fn connect<E: Env>(env: &E, routes: &[Route<E>], mode: ConnectMode) -> Result<(), Fault> {
     connect_to_majority(env, routes, mode).await?;
     let mut connected: Vec<_> = Vec::new();
     for voter in routes {

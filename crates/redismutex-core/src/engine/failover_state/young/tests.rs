@@ -1,5 +1,6 @@
 use super::*;
 use crate::engine::failover_state::protection::ServerKind;
+use crate::engine::server_facts::Uptime;
 use crate::{AfterRestart, Deployment};
 
 const START: Instant = Instant(1_000_000_000);
@@ -24,7 +25,7 @@ fn always_pause() -> Deployment {
 }
 
 fn aged(seconds: u32) -> ServerFacts {
-    ServerFacts { uptime: Some(SECOND * seconds), read: START, ..ServerFacts::default() }
+    ServerFacts { uptime: Uptime::Known(SECOND * seconds), read: START, ..ServerFacts::default() }
 }
 
 fn watch(settings: Deployment, facts: ServerFacts) -> YoungWatch {
@@ -35,7 +36,7 @@ fn watch(settings: Deployment, facts: ServerFacts) -> YoungWatch {
 
 #[test]
 fn server_is_young_for_a_second_more_than_the_horizon() {
-    let empty = ServerFacts { has_started_empty: true, ..aged(0) };
+    let empty = ServerFacts { dataset: Dataset::StartedEmpty, ..aged(0) };
     let local = ServerFacts { is_local: true, ..empty };
     let as_local = Deployment { after_restart: Some(AfterRestart::Local), ..plain() };
     let expiry = |length| Deployment { expiry: Some(length), ..plain() };
@@ -47,13 +48,13 @@ fn server_is_young_for_a_second_more_than_the_horizon() {
         (expiry(SECOND * 600), empty, 61),
         (Deployment { longest_lease: Some(SECOND * 15), ..plain() }, empty, 16),
         (plain(), local, 3),
-        (plain(), ServerFacts { has_started_empty: false, ..local }, 8),
+        (plain(), ServerFacts { dataset: Dataset::MayHaveData, ..local }, 8),
         (as_local, empty, 3),
         (as_local, aged(0), 8),
         (always_pause(), local, 16),
         (always_pause(), aged(16), 0),
-        (plain(), ServerFacts { uptime: None, ..empty }, 0),
-        (plain(), ServerFacts { uptime: None, negative_uptime: Some(-99), ..empty }, 8),
+        (plain(), ServerFacts { uptime: Uptime::Unknown, ..empty }, 0),
+        (plain(), ServerFacts { uptime: Uptime::Negative(-99), ..empty }, 8),
     ] {
         let left = watch(settings, facts).left(START).unwrap_or_default();
         assert_eq!(left, SECOND * seconds, "{settings:?} {facts:?}");
@@ -62,7 +63,7 @@ fn server_is_young_for_a_second_more_than_the_horizon() {
 
 #[test]
 fn client_that_knew_another_process_gets_no_brief_wait() {
-    let local = ServerFacts { has_started_empty: true, is_local: true, ..aged(0) };
+    let local = ServerFacts { dataset: Dataset::StartedEmpty, is_local: true, ..aged(0) };
     let watch = watch(plain(), local);
     watch.on_new_process(&local, true);
     assert_eq!(watch.left(START), Some(SECOND * 8));
@@ -70,7 +71,7 @@ fn client_that_knew_another_process_gets_no_brief_wait() {
 
 #[test]
 fn hint_names_the_variable_only_where_that_shortens_the_wait() {
-    let empty = ServerFacts { has_started_empty: true, ..aged(0) };
+    let empty = ServerFacts { dataset: Dataset::StartedEmpty, ..aged(0) };
     let as_local = Deployment { after_restart: Some(AfterRestart::Local), ..plain() };
     for (settings, facts, hint) in [
         (plain(), empty, "REDISMUTEX_AFTER_RESTART=local"),

@@ -1,27 +1,41 @@
--- group.lua: the holders of a shared lock. A script calls `load_group`, changes the group with the
--- functions here, and must call `save` before it returns.
+-- group.lua: the holders of a shared lock.
 --
--- A share's owner token is "~share:<weight>:<limit>:<unique>". A sole share is stored like a mutex.
--- From the second share on, the lock key holds "~group:<time>" and expires with the longest lease.
+-- A share's owner token is "~share:<weight>:<limit>:<unique>". A share may join if the weights of
+-- all holders, with its own, stay within the least of their limits. So the holders need not agree
+-- on a limit, and none ever has more company than it has allowed.
 --
--- The last two KEYS are
--- shares  sorted set: token -> server time in ms at which its lease ends, and for each distinct
---         limit: limit -> the sum of those holders' weights, negated. It counts only while the lock
---         key names a group
--- labels  hash: token -> "<fence> <label>", for holders with a label
+-- A sole share is stored like a mutex. From the second share on, the lock key holds
+-- "~group:<time>" and expires with the longest lease, so a mutex sees one holder. The shares are in
+-- the last two KEYS:
+--   shares  sorted set: token -> server time in ms at which its lease ends, and for each distinct
+--           limit: limit -> the sum of those holders' weights, negated. It counts only while the
+--           lock key names a group
+--   labels  hash: token -> "<fence> <label>", for holders with a label
 --
--- A group is a table:
---   holder, is_group          the value of the lock key, and whether that names a group
---   now_us, now              the server's time, as text in us and as a number in ms
---   weights, stored_weights  the sum of weights for each limit: now, and as `shares` has it
---   ends, stored_end         when the longest lease ends: now (nil: to be read again), and as the
---                            lock key has it (nil: the key has to be written)
---   fence, new_owner         the last fence, and the rest of the grant record if that is new
---   retention                the ms by which the grant record outlives the longest lease
---   covered_end              after a renewal, the end of the lease that the record was kept for
---   messages                 the arguments of each `publish` that `save` has to make
---   needs_hint               whether the first waiters may sleep past the end of a lease
---   former_first             the argument for `hint_first`, or nil
+-- A script works in three steps, so that it writes the lock key and the grant record only once:
+--   1. `load_group` reads the sums, and drops the shares whose leases have ended.
+--   2. `give`, `leave`, `lengthen` and `replace_lease` change single shares, and note in the group
+--      what else has to change.
+--   3. `save` makes those changes, and then tells the waiters. No script may return without it.
+--
+-- The group is a table. These fields say how the lock stands:
+--   now_us, now     the server's time, as text in us and as a number in ms
+--   holder          the value of the lock key; false if the lock is free
+--   is_group        whether `holder` names a group
+--   weights         limit -> the sum of the weights of the shares with that limit
+--   ends            when the longest lease ends; nil if `save` has to read that from `shares`
+-- These say what is stored, so that `save` writes only what differs:
+--   stored_weights  `weights` as `shares` has them
+--   stored_end      when the lock key expires; nil if `save` has to write the key in any case
+-- These describe the grant record:
+--   retention       the ms by which the record outlives the longest lease
+--   fence           the fence of this script's last grant; nil before its first
+--   new_owner       the rest of a new record; nil if the record stays
+--   covered_end     the end of the lease for which a renewal has kept it; nil without a renewal
+-- These are for the waiters:
+--   messages        the arguments of each `publish` of a grant
+--   needs_hint      whether the first waiters may sleep past the end of a lease
+--   former_first    the argument of `hint_first`; nil if both of the first waiters need the hint
 
 --#include clock.lua
 --#include keys.lua

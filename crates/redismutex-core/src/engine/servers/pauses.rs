@@ -1,0 +1,54 @@
+//! What the failover protection of the servers means for a call and for a holder.
+
+use super::Servers;
+use crate::engine::connection::Lane;
+use crate::engine::env::Env;
+use crate::engine::failover_state::server_state::UPTIME_ERROR;
+use crate::engine::transport::route::Route;
+use crate::protocol::LockKeys;
+use crate::{ConnectionId, LONGEST, Settings};
+use std::time::Duration;
+
+impl<E: Env> Servers<E> {
+    /// For how long a call with `settings` does not count a failover pause as block time. The
+    /// default wait outlasts a restart, but a web request must not hang for a minute.
+    pub(crate) fn pause_allowance(&self, settings: &Settings) -> Duration {
+        if settings.has_block_time || settings.block_time.is_zero() {
+            return Duration::ZERO;
+        }
+        let protections = self.voters.iter().filter_map(Route::protection);
+        let horizon = protections.map(|it| it.horizon(settings.first_lease())).max();
+        horizon.map_or(Duration::ZERO, |horizon| horizon + UPTIME_ERROR)
+    }
+
+    /// For how long this mutex takes no free lock, because too many of its servers are young.
+    pub fn young_wait(&self, keys: &LockKeys) -> Option<Duration> {
+        let now = self.env.now();
+        let wait = |route: &Route<E>| route.node(keys).eras()?.young.wait(now);
+        let mut waits: Vec<_> = self.voters.iter().map(wait).collect();
+        waits.sort();
+        // The last server of the first majority.
+        waits[waits.len() / 2]
+    }
+
+    /// How long a holder may rely on one reply: the shortest failover pause of the servers. After
+    /// that, a server that has forgotten the lock may grant it again.
+    pub fn reply_validity(&self) -> Duration {
+        self.voters.iter().filter_map(Route::longest_lease).min().unwrap_or(LONGEST)
+    }
+
+    /// Whether replicas have to acknowledge each lease.
+    pub fn needs_acknowledgements(&self) -> bool {
+        self.voters.iter().any(|voter| voter.acknowledged_by() > 0)
+    }
+
+    /// Whether a grant that is pushed over `connection` counts without a check of the replicas.
+    pub(crate) fn trusts_pushes(&self, keys: &LockKeys, connection: ConnectionId) -> bool {
+        let node = self.node(keys);
+        let now = self.env.now();
+        node.eras().is_none_or(|eras| match node.open_connection(connection) {
+            Some(connection) => eras.trusts(Lane::Callers, &*connection, now),
+            None => !eras.protection.checks_replicas() && eras.address.is_none(),
+        })
+    }
+}
