@@ -45,7 +45,7 @@ fn main() -> ExitCode {
 fn dispatch(command: Command) -> u8 {
     local::set_warning_style(&command);
     // `doctor` has rows for the flaws of a quorum, and begins with its verdict.
-    let warned_server = command.server().filter(|_| !matches!(command, Command::Doctor(_)));
+    let warned_server = if matches!(command, Command::Doctor(_)) { None } else { command.server() };
     // The background run of `redismutex hold` has the same arguments, and must not warn again.
     if !env::is_background_hold() {
         let job = command.job();

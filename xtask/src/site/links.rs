@@ -60,7 +60,10 @@ pub(super) fn with_language_tabs(text: &str) -> String {
     for (line, is_code) in lines(text) {
         let begins = |language: &&str| line.starts_with(&format!("For {language}"));
         let language = ["Python", "Rust"].into_iter().find(begins);
-        if let Some(language) = language.filter(|_| !is_code && previous.is_empty()) {
+        if let Some(language) = language
+            && !is_code
+            && previous.is_empty()
+        {
             page += &format!("=== \"{language}\"\n\n");
             is_in_tab = true;
         }

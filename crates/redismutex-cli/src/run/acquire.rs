@@ -369,7 +369,7 @@ fn busy(args: &RunArgs, key: &OsStr, cause: Option<String>, mutex: &RedisMutex, 
     let lease = inspection.as_ref().and_then(|it| it.holder.as_ref()).map(|it| it.remaining);
     let cause = if lease == Some(None) { Some("has no expiry".to_owned()) } else { cause };
     let has_shares = inspection.as_ref().is_some_and(|it| it.shares.is_some());
-    let lease_left = lease.flatten().filter(|_| !has_shares);
+    let lease_left = if has_shares { None } else { lease.flatten() };
     let has_min_hold = args.min_hold.is_some_and(|it| !it.is_zero());
     let wanted = args.share.share().ok().flatten();
     let obstacle = wanted.zip(inspection).and_then(|(wanted, it)| obstacle(wanted, &it));

@@ -78,8 +78,11 @@ fn write_text(out: &mut dyn Write, key: &[u8], lock: &LockState) -> io::Result<(
     if let Some(run) = &inspection.last_run {
         let began = ago(run.started, inspection.server_time);
         lines.push(("last run", format!("{began} ago by {}", last_run::sentence(run))));
-        let legend = last_run::legend(run).filter(|_| io::stdout().is_terminal());
-        lines.extend(legend.map(|legend| ("note", legend.to_owned())));
+        if let Some(legend) = last_run::legend(run)
+            && io::stdout().is_terminal()
+        {
+            lines.push(("note", legend.to_owned()));
+        }
     }
     write_fields(out, &lines)?;
 

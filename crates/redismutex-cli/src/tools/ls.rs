@@ -185,7 +185,9 @@ impl ListPrinter {
         }
         self.out.flush()?;
         let is_known = std::mem::replace(&mut self.had_obstacle, snapshot.obstacle.is_some());
-        if let Some(obstacle) = snapshot.obstacle.as_ref().filter(|_| self.in_place || !is_known) {
+        if let Some(obstacle) = &snapshot.obstacle
+            && (self.in_place || !is_known)
+        {
             print_error(obstacle);
         }
         if std::mem::replace(&mut self.has_notes, self.in_place) {

@@ -211,7 +211,9 @@ pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
         let _ = io::stdout().write_all(&text);
     }
     // Hooks wait for a pause or a stop, so another obstacle leaves the exit code alone.
-    if let Some(obstacle) = report.obstacle().filter(|_| report.stop().is_none()) {
+    if let Some(obstacle) = report.obstacle()
+        && report.stop().is_none()
+    {
         print_error(&obstacle);
     }
     match outcome {
@@ -511,7 +513,7 @@ pub(super) fn mixed_settings(primary: &Primary, status: &PauseStatus) -> Vec<Str
         )
     });
     // Without longest_lease in this URL, the stored length may be just another client's expiry.
-    let length = status.length.filter(|_| !primary.pauses_for_leases());
+    let length = if primary.pauses_for_leases() { None } else { status.length };
     let length = length.filter(|length| *length > primary.declared()).map(|length| {
         let setter = status.setter.as_deref().map_or("another client".into(), clean);
         format!(

@@ -87,7 +87,7 @@ fn until_free(
         if is_young {
             counts_from = Instant::now();
         }
-        let timeout = args.wait.filter(|_| !is_young);
+        let timeout = if is_young { None } else { args.wait };
         let left = timeout.map(|wait| wait.saturating_sub(counts_from.elapsed()));
         // Even a zero timeout waits for the first sample.
         if let Some(sample) = last.take_if(|_| left == Some(Duration::ZERO)) {
@@ -160,5 +160,5 @@ fn until_free(
 
 /// The pause, if that alone keeps the lock from counting as free.
 fn pause_of(lock: &LockState) -> Option<Pause> {
-    lock.pause.filter(|_| lock.inspection.holder.is_none())
+    if lock.inspection.holder.is_none() { lock.pause } else { None }
 }

@@ -73,9 +73,10 @@ impl Judge {
 
     /// Excuses the guards that the present partition puts into a gap.
     pub(super) fn update_gaps(&mut self, world: &World) {
-        let Some(it) = world.isolation.as_ref().filter(|_| !world.plan.excuses_nothing) else {
+        if world.plan.excuses_nothing {
             return;
-        };
+        }
+        let Some(it) = &world.isolation else { return };
         let goes_on = world.plan.replicas == 1 || it.keeps_replica || it.is_traceless(world.now);
         let Gaps { of_former_primary, excused, .. } = &mut self.gaps;
         for holder in self.holders.values().filter(|it| it.guard.is_held()) {

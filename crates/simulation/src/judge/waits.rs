@@ -72,9 +72,11 @@ impl TrackedWait {
 
     /// How long after the call's start the last server that has started was old.
     fn young_for(&self, world: &World) -> Nanos {
+        if !world.plan.fault_mix.forgets_grants() {
+            return 0;
+        }
         let last_start = world.servers.iter().filter_map(|it| it.started_at.get()).max();
-        let awaited = last_start.filter(|_| world.plan.fault_mix.forgets_grants());
-        awaited.map_or(0, |it| it.saturating_add(self.youth(world)).saturating_sub(self.begun))
+        last_start.map_or(0, |it| it.saturating_add(self.youth(world)).saturating_sub(self.begun))
     }
 
     /// The most time that may have passed before the block time last began anew.

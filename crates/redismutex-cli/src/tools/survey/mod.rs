@@ -166,10 +166,13 @@ impl<P: Send> Surveyor<'_, P> {
         let voters = 0..self.urls.len();
         let mut targets: Vec<_> =
             voters.clone().map(|it| (Role::Primary, it, String::new())).collect();
-        for voter in voters.filter(|_| self.depth == Depth::Everything) {
-            let sentinels = peers::sentinels(self.mutex, voter).into_iter();
-            targets.extend(sentinels.map(|address| (Role::Sentinel, voter, address)));
-            targets.extend(seeds(&self.urls[voter]).map(|it| (Role::Seed, voter, it.to_owned())));
+        if self.depth == Depth::Everything {
+            for voter in voters {
+                let sentinels = peers::sentinels(self.mutex, voter).into_iter();
+                targets.extend(sentinels.map(|address| (Role::Sentinel, voter, address)));
+                targets
+                    .extend(seeds(&self.urls[voter]).map(|it| (Role::Seed, voter, it.to_owned())));
+            }
         }
         let skips_voters = self.depth < Depth::Slots && self.urls.len() > 1;
         let connected = skips_voters.then(|| self.mutex.servers_by_voter().ok()).flatten();

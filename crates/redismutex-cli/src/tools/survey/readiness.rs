@@ -196,7 +196,9 @@ fn cause(node: &Node) -> Option<Cause> {
         return Some(cause);
     }
     let needed = node.settings.acknowledged_by.unwrap_or(0);
-    if let Some(failure) = primary.wait_refusal.as_ref().filter(|_| needed > 0) {
+    if let Some(failure) = &primary.wait_refusal
+        && needed > 0
+    {
         return Some(Cause::Refusal(format!("acknowledged_by needs WAIT: {}", failure.message)));
     }
     if let Some(current) = primary.current_replicas.filter(|current| *current < needed) {
@@ -209,8 +211,8 @@ fn cause(node: &Node) -> Option<Cause> {
     match &primary.pause {
         Ok(_) if skips_pause => None,
         Ok(status) => pause(status),
-        Err(failure) => refusal_of_command(failure)
-            .or(primary.recorded_pause.filter(|_| !skips_pause).map(Cause::Pause)),
+        Err(failure) if skips_pause => refusal_of_command(failure),
+        Err(failure) => refusal_of_command(failure).or(primary.recorded_pause.map(Cause::Pause)),
     }
 }
 
