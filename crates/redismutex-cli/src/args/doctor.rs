@@ -15,15 +15,15 @@ use std::ffi::OsString;
 /// their rows are in docs/operations/production.md.
 ///
 /// A row says `remedy` if new locks are refused now, as in a pause, or if a missing protection can
-/// give a lock two holders. The exit code is then 1. A row says `warning` if a crash can end a lock,
-/// if locks are slower or lack a feature, or if a check could not be made. The other rows say `ok`.
-/// Behind one address with replicas, one of them names the second holder that the defaults leave,
-/// and the price of `acknowledged_by`.
+/// give a lock two holders. The exit code is then 1. A row says `warning` if a crash can end a
+/// lock, if locks are slower or lack a feature, or if a check could not be made. The other rows say
+/// `ok`. Behind one address with replicas, one of them names the second holder that the defaults
+/// leave, and the price of `acknowledged_by`.
 ///
 /// On a terminal, it prints the verdict, and the problems with the commands that mend them. A pipe
 /// and `--json` get every row, the worst first. Advice that changes a setting or the URL is printed
-/// only if, applied to the facts that `doctor` has read, it cures its row, stops no locks and adds no
-/// risk of two holders. There is one exception, which states its risk: where the server has no
+/// only if, applied to the facts that `doctor` has read, it cures its row, stops no locks and adds
+/// no risk of two holders. There is one exception, which states its risk: where the server has no
 /// `WAIT`, or `INFO` names no role, it offers a URL without `acknowledged_by`. A new
 /// `acknowledged_by` can begin one pause.
 ///

@@ -69,8 +69,8 @@ impl Facts {
         online_replicas(&self.info).map(|line| u32::from(lag(line) <= USUAL_LAG_SECONDS)).sum()
     }
 
-    /// Whether the server has had a replica within `repl-backlog-ttl`, or was one. A backup leaves a
-    /// backlog too, but it sends SYNC, and not PSYNC.
+    /// Whether the server has had a replica within `repl-backlog-ttl`, or was one. A backup leaves
+    /// a backlog too, but it sends SYNC, and not PSYNC.
     pub(crate) fn has_had_replica(&self) -> bool {
         let was_promoted = self.number("second_repl_offset").is_some();
         self.field("repl_backlog_active") == Some("1")

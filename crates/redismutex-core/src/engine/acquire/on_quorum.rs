@@ -52,7 +52,8 @@ impl Caller {
         // process has just notified of a release.
         let is_behind_local = inbox.local_queues.has(&keys.lock);
         let is_behind_remote = !is_behind_local && channel.has_remote_waiters(keys).await;
-        // Join the local queue first: the lock may be released while the first request is in flight.
+        // Join the local queue first: the lock may be released while the first request is in
+        // flight.
         let position = inbox.local_queues.join(&keys.lock, inbox.mailboxes.new_id());
         let waiter = QuorumWaiter::new(position, settings, Jitter::new(token, started.0));
         if is_behind_remote {

@@ -47,7 +47,8 @@ impl LoginFetcher {
         Arc::new(Self { ask, source, state: Mutex::default() })
     }
 
-    /// Whether a fetch may be slow or fail, so that an open connection is worth more than a new one.
+    /// Whether a fetch may be slow or fail, so that an open connection is worth more than a new
+    /// one.
     pub(crate) fn is_costly(&self) -> bool {
         self.source.is_shared()
     }
@@ -64,7 +65,8 @@ impl LoginFetcher {
             Lane::Callers => Purpose::Calls,
             Lane::Background => Purpose::Leases,
         };
-        // Unlike a reply, a login may be awaited for longer by a holder too: hung calls are repeated.
+        // Unlike a reply, a login may be awaited for longer by a holder too: hung calls are
+        // repeated.
         let limit = connector.link.limits().for_connecting().system_step();
         let mut state = lock(&self.state);
         state.next_waiter += 1;

@@ -66,7 +66,8 @@ pub(super) static CHECKS: &[Check] = &[
     Check::each("cache", |host| host.is_read_primary() && !host.evidence.is_quorum(), cache),
 ];
 
-/// Says what a restart costs at a server that is set up as a cache. The requirements have the cures.
+/// Says what a restart costs at a server that is set up as a cache. The requirements have the
+/// cures.
 fn cache(host: Host<'_>) -> Option<Finding> {
     let sign = match host.setting("save") {
         _ if host.field("aof_enabled").and(host.setting(APPEND_ONLY.name))? == "yes" => {
