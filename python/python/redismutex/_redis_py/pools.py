@@ -39,7 +39,9 @@ def pool_class(pool: object) -> type:
     """The class of redis-py or valkey-py that `pool` derives from, if its own classes override
     nothing of that. Otherwise the class of `pool`."""
     kind = type(pool)
-    base: type = library_class(pool) or kind
+    base: Optional[type] = library_class(pool)
+    if base is None or base is kind:
+        return kind
     added = {name for name, _ in members_of(kind, beyond=base)} - _HARMLESS
     return kind if any(_overrides(name, base) for name in added) else base
 

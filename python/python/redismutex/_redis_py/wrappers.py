@@ -21,7 +21,9 @@ _WRAPPED_AS = {"blockbuster": "func"}
 
 def is_mock(thing: Any) -> bool:
     """Whether `unittest.mock` made `thing`, with or without `autospec`."""
-    modules = base_modules(type(thing)) + base_modules(type(getattr(thing, "mock", None)))
+    modules = base_modules(type(thing))
+    if (inner := getattr(thing, "mock", None)) is not None:
+        modules += base_modules(type(inner))
     return not mock.MOCKS.keys().isdisjoint(modules)
 
 
