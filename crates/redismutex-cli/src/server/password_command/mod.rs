@@ -1,6 +1,9 @@
 //! --password-command: a shell line that prints the login, such as a token that expires.
 //!
 //! The output travels only through a pipe. No message quotes it or the line, as both may be secret.
+//!
+//! The order is [`fetch_ahead`], perhaps [`forget_if_timed_out`], and then [`from_command`], whose
+//! first connection takes the fetched login. Each later connection runs the command itself.
 
 mod fetch;
 mod output;
@@ -18,7 +21,7 @@ use std::time::{Duration, Instant};
 
 /// The outcome of [`fetch_ahead`], until a connection takes it.
 static AHEAD: Mutex<Option<Result<Login, String>>> = Mutex::new(None);
-/// How long that has taken, by which a mutex tells a slow command from one that hangs.
+/// How long that has taken, by which the library tells a slow command from one that hangs.
 static TOOK_AHEAD: Mutex<Duration> = Mutex::new(Duration::ZERO);
 
 /// Runs the command for the next connection, which could not wait as long for it. A failure is kept
@@ -32,8 +35,9 @@ pub(super) fn fetch_ahead(line: &OsStr) {
     }
 }
 
-/// Drops a first fetch that has used up its time since `began`. Optional work never runs after an
-/// error of the source, but it does once the library has found the source overdue itself.
+/// Drops a first fetch that has used up its time since `began`, for a job that may run without its
+/// lock. The library takes a failed fetch for a wrong setting, which would stop that job. A fetch
+/// that it finds overdue itself counts as an outage, in which the job runs.
 pub(crate) fn forget_if_timed_out(began: Instant) {
     if began.elapsed() >= fetch::TIME_LIMIT {
         lock(&AHEAD).take_if(|outcome| outcome.is_err());

@@ -9,6 +9,7 @@ mod checks;
 mod cure;
 mod finding;
 mod host;
+mod lease_rules;
 mod needs;
 mod probes;
 mod report;

@@ -4,7 +4,7 @@ use super::table::{Check, Requirement, read_primaries};
 use crate::server::slots::SLOTS;
 use crate::tools::doctor::finding::{Finding, Kind};
 use crate::tools::doctor::host::Host;
-use crate::tools::doctor::url::{DETECTION, SLOW_FAILOVER, detection, outlasts_failover};
+use crate::tools::doctor::lease_rules::{DETECTION, SLOW_FAILOVER, detection, outlasts_failover};
 use crate::tools::survey::Role;
 use redismutex_core::protocol::Fault;
 

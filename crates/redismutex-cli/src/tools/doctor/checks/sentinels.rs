@@ -4,7 +4,7 @@ use super::table::{Check, Requirement};
 use crate::tools::doctor::advice::{self, with_reset, with_settings};
 use crate::tools::doctor::finding::{Finding, Kind};
 use crate::tools::doctor::host::Host;
-use crate::tools::doctor::url::{DETECTION, SLOW_FAILOVER, detection, outlasts_failover};
+use crate::tools::doctor::lease_rules::{DETECTION, SLOW_FAILOVER, detection, outlasts_failover};
 use crate::tools::survey::Role;
 use crate::tools::survey::facts::{Fields, SentinelView, address_in, is_down};
 

@@ -4,7 +4,8 @@ use super::table::{Check, Requirement};
 use crate::text::span;
 use crate::tools::doctor::finding::{Finding, Kind};
 use crate::tools::doctor::host::{Evidence, Host};
-use crate::tools::doctor::url::{self, SENTINEL_MARGIN, SLOW_FAILOVER};
+use crate::tools::doctor::lease_rules::{self, SENTINEL_MARGIN, SLOW_FAILOVER};
+use crate::tools::doctor::url;
 use crate::tools::survey::Role;
 use redismutex_core::text::split_hint;
 use redismutex_core::{AfterRestart, Deployment};
@@ -19,8 +20,8 @@ pub(super) static LEASE: Requirement = Requirement {
 };
 
 fn lease(evidence: Evidence<'_>) -> Option<Finding> {
-    let host = evidence.hosts().find(|host| url::has_short_lease(*host))?;
-    let detection = span(url::detection(host)?);
+    let host = evidence.hosts().find(|host| lease_rules::has_short_lease(*host))?;
+    let detection = span(lease_rules::detection(host)?);
     let fact =
         format!("the URL's lease is too short for servers that notice a crash after {detection}");
     let finding = LEASE.broken(Kind::LosesLocks, &fact);
@@ -57,7 +58,7 @@ pub(super) static MARGIN: Requirement = Requirement {
 };
 
 fn margin(host: Host<'_>) -> Option<Finding> {
-    if !url::lacks_margin(host, host.settings()) {
+    if !lease_rules::lacks_margin(host, host.settings()) {
         return None;
     }
     let (lease, hint) = match host.settings().expiry {
@@ -68,7 +69,7 @@ fn margin(host: Host<'_>) -> Option<Finding> {
         None => (
             format!(
                 "the default expiry of {}, of the command line and of Python's Lock,",
-                span(url::LONGEST_DEFAULT_EXPIRY)
+                span(lease_rules::LONGEST_DEFAULT_EXPIRY)
             ),
             "set expiry in the URL".into(),
         ),
