@@ -42,10 +42,19 @@ pub struct Once {
     settings: Settings,
     started: Instant,
     lock: LockState,
-    /// Whether the request in flight is for `machine` rather than for `lock`.
-    is_machine_request: bool,
+    asked_by: AskedBy,
     error: Option<Error>,
 }
+
+/// Whose request is in flight, and so who gets the reply.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AskedBy {
+    Machine,
+    Lock,
+}
+
+/// A run is recorded by scripts, so its lock can rely on them too.
+const HAS_SCRIPTS: bool = true;
 
 /// How far a [`Once`] has come with its lock.
 enum LockState {
@@ -74,7 +83,7 @@ impl Once {
     ) -> Result<Self, Error> {
         // A run needs the whole lock, because its record names one holder.
         let settings = Settings { share: ShareSettings::default(), ..settings.clone() };
-        let acquisition = Acquisition::new(key, owner_token, &settings, true, now)?;
+        let acquisition = Acquisition::new(key, owner_token, &settings, HAS_SCRIPTS, now)?;
         let machine = machine::Once::new(settings.label.clone(), tries);
         Ok(Self {
             machine: machine.awaits_load_until(now + settings.block_time),
@@ -85,7 +94,7 @@ impl Once {
             settings,
             started: now,
             lock: LockState::Acquiring(acquisition.into()),
-            is_machine_request: true,
+            asked_by: AskedBy::Machine,
             error: None,
         })
     }
@@ -130,72 +139,106 @@ impl Once {
             if let Some(error) = &self.error {
                 return Err(error.clone());
             }
-            let step = self.machine.step(now);
-            self.is_machine_request = matches!(step, OnceStep::Send(_));
-            match (step, &mut self.lock) {
-                (OnceStep::Send(command), _) => {
-                    return Ok(Step::Ask(Request { keys: self.keys.clone(), command }));
-                }
-                (OnceStep::Wait(until), _) => return Ok(Step::Wait(now.until(until))),
-                (OnceStep::Acquire { check_at }, LockState::Acquiring(acquisition)) => {
-                    match acquisition.step(now, is_first) {
-                        Ok(Step::Ask(request)) => return Ok(Step::Ask(request)),
-                        Ok(Step::Wait(sleep)) => {
-                            return Ok(Step::Wait(sleep.min(now.until(check_at))));
-                        }
-                        Ok(Step::Done(grant)) => {
-                            self.machine.acquired(grant.token().into());
-                            self.lock = LockState::Held(grant);
-                        }
-                        Err(Error::Busy { .. }) => self.machine.busy(),
-                        Err(error) => return Err(error),
-                    }
-                }
-                (OnceStep::Release { .. }, LockState::Held(grant)) => {
-                    self.lock = LockState::Releasing(Box::new(grant.release(now)));
-                }
-                (OnceStep::Release { .. }, LockState::Releasing(release)) => {
-                    match release.step(now) {
-                        Ok(Step::Ask(request)) => return Ok(Step::Ask(request)),
-                        Ok(Step::Wait(sleep)) => return Ok(Step::Wait(sleep)),
-                        Ok(Step::Done(())) | Err(Error::Lost { .. }) => {
-                            self.lock = LockState::Acquiring(self.next_acquisition(now)?.into());
-                            self.machine.released(now);
-                        }
-                        Err(error) => return Err(error),
-                    }
-                }
-                (OnceStep::Run(run), LockState::Held(grant)) => {
-                    let (grant, due) = (grant.shared(), grant.0.run.get_or_init(|| run).due);
-                    self.lock = LockState::Returned(grant.shared());
-                    return Ok(Step::Done(OnceOutcome::Run { grant, due }));
-                }
-                (OnceStep::Done { last, is_running, due }, _) => {
-                    return Ok(Step::Done(OnceOutcome::Done { last, is_running, due }));
-                }
-                (OnceStep::Busy, _) => {
-                    let key = self.keys.lock.clone();
-                    let waited = self.started.until(now);
-                    return Err(Error::Busy { key, waited });
-                }
-                // Reached only if `step` is called again after it returned `Begun::Run`.
-                (OnceStep::Acquire { .. } | OnceStep::Release { .. } | OnceStep::Run(_), _) => {
-                    return Err(Error::Lost { key: self.keys.lock.clone(), reason: None });
-                }
+            if let Some(step) = self.advance(now, is_first)? {
+                return Ok(step);
             }
         }
+    }
+
+    /// Takes one step of the machine. `None` if that needs nothing of the driver.
+    fn advance(
+        &mut self,
+        now: Instant,
+        is_first: bool,
+    ) -> Result<Option<Step<OnceOutcome>>, Error> {
+        self.asked_by = AskedBy::Lock;
+        let step = match self.machine.step(now) {
+            OnceStep::Acquire { check_at } => return self.acquire(now, is_first, check_at),
+            OnceStep::Release { .. } => return self.release(now),
+            OnceStep::Send(command) => {
+                self.asked_by = AskedBy::Machine;
+                Step::Ask(Request { keys: self.keys.clone(), command })
+            }
+            OnceStep::Wait(until) => Step::Wait(now.until(until)),
+            OnceStep::Run(run) => {
+                let LockState::Held(grant) = &self.lock else { return Err(self.spent()) };
+                let grant = grant.shared();
+                // The grant keeps the start of its run, to record the end.
+                let due = grant.0.run.get_or_init(|| run).due;
+                self.lock = LockState::Returned(grant.shared());
+                Step::Done(OnceOutcome::Run { grant, due })
+            }
+            OnceStep::Done { last, is_running, due } => {
+                Step::Done(OnceOutcome::Done { last, is_running, due })
+            }
+            OnceStep::Busy => {
+                let waited = self.started.until(now);
+                return Err(Error::Busy { key: self.keys.lock.clone(), waited });
+            }
+        };
+        Ok(Some(step))
+    }
+
+    /// Drives the acquisition, which must not sleep past `check_at`.
+    fn acquire(
+        &mut self,
+        now: Instant,
+        is_first: bool,
+        check_at: Instant,
+    ) -> Result<Option<Step<OnceOutcome>>, Error> {
+        let LockState::Acquiring(acquisition) = &mut self.lock else { return Err(self.spent()) };
+        match acquisition.step(now, is_first) {
+            Ok(Step::Ask(request)) => Ok(Some(Step::Ask(request))),
+            Ok(Step::Wait(sleep)) => Ok(Some(Step::Wait(sleep.min(now.until(check_at))))),
+            Ok(Step::Done(grant)) => {
+                self.machine.acquired(grant.token().into());
+                self.lock = LockState::Held(grant);
+                Ok(None)
+            }
+            Err(Error::Busy { .. }) => {
+                self.machine.busy();
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Gives back a lock under which no run has begun.
+    fn release(&mut self, now: Instant) -> Result<Option<Step<OnceOutcome>>, Error> {
+        if let LockState::Held(grant) = &self.lock {
+            self.lock = LockState::Releasing(Box::new(grant.release(now)));
+            return Ok(None);
+        }
+        let LockState::Releasing(release) = &mut self.lock else { return Err(self.spent()) };
+        match release.step(now) {
+            Ok(Step::Ask(request)) => Ok(Some(Step::Ask(request))),
+            Ok(Step::Wait(sleep)) => Ok(Some(Step::Wait(sleep))),
+            Ok(Step::Done(())) | Err(Error::Lost { .. }) => {
+                self.lock = LockState::Acquiring(self.next_acquisition(now)?.into());
+                self.machine.released(now);
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The error of a call of `step` after that has returned [`OnceOutcome::Run`].
+    fn spent(&self) -> Error {
+        Error::Lost { key: self.keys.lock.clone(), reason: None }
     }
 
     fn next_acquisition(&mut self, now: Instant) -> Result<Acquisition, Error> {
         self.acquisitions += 1;
         let token = format!("{}.{}", self.first_token, self.acquisitions);
-        Acquisition::new(self.keys.lock.as_bytes(), &token, &self.settings, true, now)
+        Acquisition::new(self.keys.lock.as_bytes(), &token, &self.settings, HAS_SCRIPTS, now)
     }
 
     /// Handles the reply to the last request.
     pub fn answered(&mut self, now: Instant, reply: Reply) {
         match &mut self.lock {
-            _ if self.is_machine_request => self.error = self.on_begin_reply(now, reply).err(),
+            _ if self.asked_by == AskedBy::Machine => {
+                self.error = self.on_begin_reply(now, reply).err();
+            }
             LockState::Acquiring(acquisition) => acquisition.answered(now, reply),
             LockState::Releasing(release) => release.answered(now, reply),
             LockState::Held(_) | LockState::Returned(_) => {}

@@ -12,7 +12,9 @@ use std::time::Duration;
 /// The commands of [`SoleGranter::ask`] in flight.
 pub(crate) struct Dating {
     replies: Vec<Arc<SharedReply>>,
+    /// For how long all Sentinels have named this primary.
     named_for: Duration,
+    /// How many replicas have to be connected.
     needed: u32,
     /// The replication id that enough replicas follow, if WAIT has just shown that.
     pub(super) confirmed: Option<String>,
@@ -20,7 +22,7 @@ pub(crate) struct Dating {
 
 impl Dating {
     /// Sends the commands if the next `check_era.lua` may begin a pause for an old promotion, or
-    /// move one that began early.
+    /// move one that began early, for a client that needs fewer replicas.
     pub(super) fn begin(
         attempt: &impl RequestAttempt,
         connection: &impl Connection,
@@ -28,19 +30,23 @@ impl Dating {
     ) -> Option<Self> {
         let eras = attempt.eras()?;
         let begins_pause = match eras.protection.replicas {
+            // Without `acknowledged_by`, the first check on a connection begins it.
             0 => !eras.cache.has_asked_on(attempt.lane(), connection.id()),
+            // With it, the pause begins only once enough replicas follow.
             _ => confirmed.is_some(),
         };
-        let is_early = eras
-            .cache
-            .server_report(attempt.lane(), connection.id())
-            .is_some_and(|it| it.is_early());
-        let named_for = match connection.facts().promotion {
-            _ if !begins_pause => return None,
-            _ if is_early => Duration::ZERO,
+        if !begins_pause {
+            return None;
+        }
+        let report = eras.cache.server_report(attempt.lane(), connection.id());
+        let named_for = if report.is_some_and(|it| it.is_early()) {
+            // Only the ages of the replicas can move such a pause.
+            Duration::ZERO
+        } else if let Some(Promotion::Before(_)) = connection.facts().promotion {
             // The handshake has found out that the user may run CLIENT LIST.
-            Some(Promotion::Before(_)) => promotion::named_for(&connection.sentinel_readings()?)?,
-            _ => return None,
+            promotion::named_for(&connection.sentinel_readings()?)?
+        } else {
+            return None;
         };
         let replies = connection.send(&SoleGranter::ask()).into_iter();
         let replies = replies.map(|reply| SharedReply::new(reply, attempt.now())).collect();
@@ -54,8 +60,8 @@ impl Dating {
 
     pub(super) fn poll(&self, cx: &Context<'_>) -> Poll<Option<SoleGranter>> {
         let [clients, info] = &*self.replies else { return Poll::Ready(None) };
-        let clients = ready!(clients.poll(cx)).0.clone();
-        let info = ready!(info.poll(cx)).0.clone();
-        Poll::Ready(SoleGranter::parse(clients, info, self.named_for, self.needed))
+        let (clients, _read) = &*ready!(clients.poll(cx));
+        let (info, _read) = &*ready!(info.poll(cx));
+        Poll::Ready(SoleGranter::parse(clients.clone(), info.clone(), self.named_for, self.needed))
     }
 }
