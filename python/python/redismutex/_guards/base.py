@@ -10,7 +10,7 @@ from .._holding.blocks import enter_block
 from .._holding.frames import truth_test
 from .._holding.guard_inner import GuardInner
 from .._holding.lease_log import lease_log
-from .._holding.truth_tests import expiry_of
+from .._holding.truth_tests import leak_callback
 from .._keys import Key, is_prefixed, mark_key, quoted, short_repr
 from .._types import BaseGrant
 from ..errors import MutexConfigError, MutexError, MutexUnlockError
@@ -119,7 +119,7 @@ class Holding:
     def __bool__(self) -> Literal[True]:
         inner = self._guard_inner
         if inner.outlasts_truth_test:
-            inner.truth_test = truth_test(expiry_of(inner))
+            inner.truth_test = truth_test(leak_callback(inner))
         return True
 
     def __reduce__(self) -> NoReturn:

@@ -6,6 +6,7 @@ So the patch reaches the packages that have already imported or subclassed that 
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import wraps
 from importlib import import_module
@@ -50,11 +51,13 @@ def _patch_modules(modules: list[Any], ours: type) -> None:
 def _original_lock(module: Any) -> Any:
     """The class that `module` defined, even if the program has put another in its place."""
     name = module.__name__
+    # This is the `Lock` of a private copy of the module, which no other package has imported.
+    private_copy = hooks.original_lock(name)
     for kind in (module.Lock, *object.__subclasses__()):
         is_lock = getattr(kind, "__name__", "") == "Lock" and kind.__module__ == name
-        if is_lock and kind is not hooks.original_lock(name):
+        if is_lock and kind is not private_copy:
             return kind
-    # It has been collected.
+    # The class has been collected. A new one bypasses the cache, so that the copy stays unpatched.
     return hooks.original_lock.__wrapped__(name)
 
 
@@ -66,6 +69,24 @@ def _constructor(original: Any, ours: Any) -> Any:
     option = "raise_on_release_error"
     is_option_free = option not in signature_of(hooks.original_lock(original.__module__)).parameters
 
+    def init_as_ours(
+        self: Any, kind: type, settings: Mapping[str, Any], args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> None:
+        if is_option_free and (option in vars(self) or hasattr(kind, option)):
+            settings = {**settings, option: ALREADY_SET}
+        named = {**settings, **kwargs}
+        if library in named:
+            named["redis"] = named.pop(library)
+        self.__class__ = switched_class(kind, original, ours)
+        ours.__init__(self, *args, **named)
+        assigned.copy_scripts(original, self)
+        assigned.warn_of_skipped_wrappers(original)
+
+    def init_as_plain(self: Any, kind: type, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        self.__class__ = original if issubclass(kind, BaseLock) else kind
+        with assigned.noting_cached_scripts(original):
+            original_init(self, *args, **kwargs)
+
     @wraps(original_init)
     def init(self: Any, *args: Any, **kwargs: Any) -> None:
         given = {**dict(zip((library, "name", "timeout"), args)), **kwargs}
@@ -73,22 +94,13 @@ def _constructor(original: Any, ours: Any) -> Any:
         kind = vars(type(self)).get("_redismutex_unswitched", type(self))
         refusal = None
         try:
-            if (settings := settings_for(given.get(library), given.get("name"), given.get("timeout"))) is not None:
-                if is_option_free and (option in vars(self) or hasattr(kind, option)):
-                    settings = {**settings, option: ALREADY_SET}
-                self.__class__ = switched_class(kind, original, ours)
-                named = {**settings, **kwargs}
-                if library in named:
-                    named["redis"] = named.pop(library)
-                ours.__init__(self, *args, **named)
-                assigned.copy_scripts(original, self)
-                assigned.warn_of_skipped_wrappers(original)
-                return
+            settings = settings_for(given.get(library), given.get("name"), given.get("timeout"))
+            if settings is not None:
+                return init_as_ours(self, kind, settings, args, kwargs)
         except (TypeError, MutexConfigError) as error:
+            # The library may accept what we refuse, and the program worked before the patch.
             refusal = str(error)
-        self.__class__ = original if issubclass(kind, BaseLock) else kind
-        with assigned.noting_cached_scripts(original):
-            original_init(self, *args, **kwargs)
+        init_as_plain(self, kind, args, kwargs)
         if refusal:
             _log.once(_log.logger, f"patch_redis_py leaves a lock to {library}-py, without protection: {refusal}")
 

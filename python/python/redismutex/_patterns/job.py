@@ -78,7 +78,7 @@ class Job(Attempts):
 
     def request(self) -> tuple[_calls.Once, NativeSettings]:
         when = self._when._replace(max_late=self._machine.max_late())
-        call = _calls.Once(self.name, when, self._retries, self._stop_check(), self._machine.retry_delay())
+        call = _calls.Once(self.name, when, self._retries, self._stop_callback(), self._machine.retry_delay())
         return call, self._mutex.native_settings(block_time=None, share=WHOLE_LOCK)
 
     def turn_of(self, outcome: Union[G, DoneRecord]) -> Optional[G]:

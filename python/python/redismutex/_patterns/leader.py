@@ -57,7 +57,7 @@ class Candidate(Attempts, Generic[H]):
 
     def request(self) -> tuple[_calls.Acquire, NativeSettings]:
         self._since = _log.now()
-        call = _calls.Acquire(self.name, self._new_token(), True, self._stop_check())
+        call = _calls.Acquire(self.name, self._new_token(), True, self._stop_callback())
         return call, {**self._mutex.native_settings(block_time=None), "renew": True, "wait_for_release": True}
 
     def elected(self, kind: Callable[[Key, R], H], grant: R) -> None:

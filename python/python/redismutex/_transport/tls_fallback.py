@@ -42,8 +42,10 @@ class TlsFallback:
         drive: Any,
         place: object,
     ) -> None:
-        """`native` and `through` make the two transports. `drive` runs a generator of actions.
-        `place` is the result of `wait_place`."""
+        """`native` and `through` make the two transports. `place` is the result of `wait_place`.
+
+        `drive` runs a generator of actions, blocking or with asyncio: it calls each function that is
+        yielded, and sleeps for each number of seconds."""
         self._place = place
         self._drive = drive
         self._client = client
@@ -57,6 +59,7 @@ class TlsFallback:
             if fails_fast(call, settings) and not self._verdict.is_decided:
                 with self._call_as_probe():
                     return self._native(settings).call(call, settings)
+            # Unless the call has returned above, a probe has to decide.
             settings = self._drive(self._choose(call, settings))
         return self._chosen.call(call, settings)
 
@@ -90,11 +93,7 @@ class TlsFallback:
                 if now() >= until:
                     raise error
                 wait_log().set_fault(self, (self._place, as_bytes(_key(call))), str(error))
-                again = min(now() + max(settings["delay"], STOP_POLL_SECONDS), until)
-                while (left := again - now()) > 0:
-                    if check_stop := getattr(call, "check_stop", None):
-                        yield check_stop
-                    yield min(left, STOP_POLL_SECONDS)
+                yield from _sleep_until(min(now() + max(settings["delay"], STOP_POLL_SECONDS), until), call)
                 settings = {**settings, "block_time": max(until - now(), settings["delay"])}
         finally:
             wait_log().clear_fault(self)
@@ -110,27 +109,25 @@ class TlsFallback:
             probe = self._native(settings)
             yield partial(probe.call, Inspect(_key(call)), settings)
         except (MutexConfigError, MutexUnavailableError) as error:
-            if self._is_about_tls(error, probe):
-                # If the client cannot connect either, stay native, so that its error is raised.
-                with ignoring_errors():
-                    if (connection := _new_connection(self._client)) is None:
-                        yield self._client.ping
-                    else:
-                        yield connection.connect
-                        yield connection.disconnect
-                    self._verdict.fall_back(error)
+            if probe is not None and isinstance(error, MutexConfigError):
+                # The server itself refused the request, so the handshake worked.
+                self._verdict.stay_native()
+            elif probe is None or _rejects_certificate(error):
+                # Without a `probe`, rustls has refused the client's own files.
+                yield from self._fall_back_if_client_connects(error)
             return error
         self._verdict.stay_native()
         return None
 
-    def _is_about_tls(self, error: Exception, probe: Any) -> bool:
-        """Whether `error` is about certificates. `probe` is the native transport, if it was
-        built."""
-        if probe is not None and isinstance(error, MutexConfigError):
-            # The server itself refused the request, so the handshake worked.
-            self._verdict.stay_native()
-            return False
-        return probe is None or _rejects_certificate(error)
+    def _fall_back_if_client_connects(self, error: Exception) -> Generator[Callable[[], Any], Any, None]:
+        """If the client cannot connect either, nothing is decided, so that `error` is raised."""
+        with ignoring_errors():
+            if (connection := _new_connection(self._client)) is None:
+                yield self._client.ping
+            else:
+                yield connection.connect
+                yield connection.disconnect
+            self._verdict.fall_back(error)
 
 
 class AsyncTlsFallback(TlsFallback):
@@ -141,8 +138,16 @@ class AsyncTlsFallback(TlsFallback):
             if fails_fast(call, settings) and not self._verdict.is_decided:
                 with self._call_as_probe():
                     return await self._native(settings).call(call, settings)
+            # Unless the call has returned above, a probe has to decide.
             settings = await self._drive(self._choose(call, settings))
         return await self._chosen.call(call, settings)
+
+
+def _sleep_until(until: float, call: Call) -> Generator[Any, Any, None]:
+    while (left := until - now()) > 0:
+        if check_stop := getattr(call, "check_stop", None):
+            yield check_stop
+        yield min(left, STOP_POLL_SECONDS)
 
 
 def _rejects_certificate(error: Exception) -> bool:
