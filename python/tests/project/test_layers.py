@@ -232,7 +232,7 @@ MAY_USE_REFLECTION = {
     "_signatures.py": "Since Python 3.14, reading a signature would evaluate its annotations.",
     "_warn.py": "A warning names the user's line, however deep in the package it is issued.",
 }
-#: Those of them that read the instructions of a function, or the names and constants that these use.
+#: Those of them that read the instructions of a function, or the names and constants in them.
 MAY_READ_BYTECODE = {"_frameworks/celery_bypass.py", "_holding/frames.py", "_runtime/interrupts.py"}
 #: It asks only to name the version in a message.
 MAY_READ_VERSIONS = {"_borrowed/base.py"}
