@@ -96,7 +96,8 @@ def _constructor(original: Any, ours: Any) -> Any:
         try:
             settings = settings_for(given.get(library), given.get("name"), given.get("timeout"))
             if settings is not None:
-                return init_as_ours(self, kind, settings, args, kwargs)
+                init_as_ours(self, kind, settings, args, kwargs)
+                return
         except (TypeError, MutexConfigError) as error:
             # The library may accept what we refuse, and the program worked before the patch.
             refusal = str(error)
