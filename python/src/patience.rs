@@ -15,15 +15,9 @@ pub(crate) struct Patience(redismutex_core::Patience);
 #[pymethods]
 impl Patience {
     #[new]
-    fn new(
-        down: Seconds,
-        loading: Seconds,
-        read_only: Seconds,
-        longest: Seconds,
-        silence: Option<Seconds>,
-    ) -> Self {
+    fn new(down: Seconds, loading: Seconds, longest: Seconds, silence: Option<Seconds>) -> Self {
         let patience = redismutex_core::Patience::new(down.0, longest.0, silence.map(|it| it.0));
-        Self(patience.while_loading(loading.0).while_read_only(read_only.0))
+        Self(patience.while_loading(loading.0))
     }
 }
 

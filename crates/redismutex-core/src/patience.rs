@@ -12,7 +12,6 @@ use std::time::Duration;
 pub struct Patience {
     down_ms: u16,
     loading_ms: u16,
-    read_only_ms: u16,
     longest_ms: u16,
     /// Zero if the client has no timeout of its own.
     silence_ms: u16,
@@ -29,7 +28,6 @@ impl Patience {
         Self {
             down_ms: in_ms(retries),
             loading_ms: in_ms(retries),
-            read_only_ms: in_ms(retries),
             longest_ms: in_ms(longest),
             silence_ms: silence.map_or(0, |silence| in_ms(silence).max(1)),
         }
@@ -39,12 +37,6 @@ impl Patience {
     #[must_use]
     pub fn while_loading(self, retries: Duration) -> Self {
         Self { loading_ms: in_ms(retries), ..self }
-    }
-
-    /// Gives a server that answers as a replica a limit of its own.
-    #[must_use]
-    pub fn while_read_only(self, retries: Duration) -> Self {
-        Self { read_only_ms: in_ms(retries), ..self }
     }
 
     /// For how long the server may say nothing, if that is less than `reply_timeout`.
@@ -90,10 +82,8 @@ impl ClientRetries {
             0
         } else if !fault.may_pass() || fault.is_timeout() {
             return false;
-        } else if fault.lacks_primary() {
+        } else if fault.lacks_primary() || fault.is_from_replica() {
             patience.down_ms
-        } else if fault.is_from_replica() {
-            patience.read_only_ms
         } else {
             return false;
         };
@@ -128,15 +118,13 @@ mod tests {
     }
 
     #[test]
-    fn each_outage_has_its_own_limit() {
+    fn only_a_load_has_a_limit_of_its_own() {
         let seconds = Duration::from_secs;
-        let patience = Patience::new(seconds(5), Duration::MAX, None)
-            .while_loading(seconds(10))
-            .while_read_only(seconds(20));
+        let patience = Patience::new(seconds(5), Duration::MAX, None).while_loading(seconds(10));
         for (fault, limit) in [
             (Fault::not_sent("refused"), 5),
             (Fault::of_server("LOADING the data"), 10),
-            (Fault::of_server("READONLY a replica"), 20),
+            (Fault::of_server("READONLY a replica"), 5),
         ] {
             let mut call = ClientRetries::new(patience, at(0));
             let end = (0..).find(|second| !call.go_on_after(at(*second), &fault));
