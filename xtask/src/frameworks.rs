@@ -51,7 +51,6 @@ const DJANGO_NEIGHBOURS: &[&str] =
 const CELERY_TENANTS: &[&str] =
     &["celery==5.7.0", "django==5.2.20", "django-tenants==4.0.1", "tenant-schemas-celery==5.0.0"];
 
-const NEWEST_FASTAPI: &[&str] = &["fastapi==0.170.8", "starlette==1.11.2"];
 /// This FastAPI ends a dependency before it sends a stream.
 const OLDER_FASTAPI: &[&str] = &["fastapi==0.115.14", "starlette==0.46.2"];
 
@@ -171,7 +170,7 @@ fn run_with_axum_service(venv: &Venv, line: &str) -> Result {
 fn web(venv: &Venv) -> Result {
     let line = "pytest -q -n 4 python/tests/slow/web_outages.py \
                 python/tests/integrations/test_web_streams.py";
-    venv.test_with(NEWEST_FASTAPI, line)?;
+    run::run(&mut venv.command(line))?;
     // The filter also leaves out the recipes with `scope="function"` or an endpoint that yields.
     venv.test_with(OLDER_FASTAPI, &format!("{line} -k fastapi"))
 }

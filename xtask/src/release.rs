@@ -8,7 +8,7 @@ use crate::{package, python};
 /// the program breaks the manylinux policy.
 pub(crate) const MANYLINUX: &str =
     "--locked --zig --compatibility manylinux_2_28 --auditwheel check";
-pub(crate) const MANYLINUX_TOOLS: &[&str] = &["maturin==1.16.0", "ziglang==0.17.1"];
+pub(crate) const MANYLINUX_TOOLS: &[&str] = &["maturin==1.17.3", "ziglang==0.17.1"];
 
 pub(crate) fn command() -> Result {
     // All crates go in one call, so that Cargo builds each against the packaged form of the others.
