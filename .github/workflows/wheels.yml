@@ -13,7 +13,7 @@ permissions:
 
 env:
   # As in .github/actions/setup, which does not reach maturin's containers.
-  RUST: 1.95.0
+  RUST: 1.100.1
   CARGO_PROFILE_RELEASE_LTO: thin
   # maturin packs the files in this directory as scripts.
   SCRIPTS: redismutex._core.data/scripts
@@ -71,7 +71,7 @@ jobs:
           manylinux: ${{ matrix.libc }}
           # One wheel for all from 3.9 on, whichever interpreter makes it; free-threaded Python
           # needs one for each version, from 3.14 on.
-          args: --release --locked --strip --out dist -i python3.13 python3.14t python3.15t
+          args: --release --locked --out dist -i python3.13 python3.14t python3.15t
       - name: Install and import it
         run: |
           docker run --rm -v "$PWD/dist:/dist:ro" ${{ matrix.image }} sh -ec '
@@ -144,7 +144,6 @@ jobs:
         with:
           rust-toolchain: ${{ env.RUST }}
           target: ${{ matrix.arch }}-apple-darwin
-          # Without `--strip`: macOS 27 rejects a library that Rust before 1.98 has stripped.
           args: --release --locked --out dist -i python3.13 python3.14t python3.15t
       - name: Take a lock with each wheel
         run: |

@@ -1,6 +1,9 @@
 //! Stops a build for Windows with one message, instead of an error for each Unix call, and
 //! decides whether the system calls that only Linux has are used.
 
+// Cargo.toml has the reason for this dependency.
+use syn as _;
+
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rustc-check-cfg=cfg(has_linux_calls)");

@@ -41,24 +41,14 @@ def build_wheel(
     wheel_directory: str, config_settings: Mapping[str, Any] | None = None, metadata_directory: str | None = None
 ) -> str:
     with _only_build_in_tree(), _staged_program(config_settings):
-        return maturin.build_wheel(wheel_directory, _with_strip(config_settings), metadata_directory)
+        return maturin.build_wheel(wheel_directory, config_settings, metadata_directory)
 
 
 def build_editable(
     wheel_directory: str, config_settings: Mapping[str, Any] | None = None, metadata_directory: str | None = None
 ) -> str:
     with _only_build_in_tree(), _staged_program(config_settings):
-        return maturin.build_editable(wheel_directory, _with_strip(config_settings), metadata_directory)
-
-
-def _with_strip(config_settings: Mapping[str, Any] | None) -> dict[str, Any]:
-    """Adds `--strip`, except for a Mac: macOS 27 rejects a library that Rust before 1.98 has stripped."""
-    args = maturin.get_maturin_pep517_args(config_settings)
-    has_target = any(arg.partition("=")[0] == "--target" for arg in args)
-    is_for_mac = any("-apple-" in arg for arg in args) if has_target else sys.platform == "darwin"
-    if not is_for_mac and not any(arg.startswith("--strip") for arg in args):
-        args = [*args, "--strip"]
-    return {**(config_settings or {}), "maturin.build-args": args}
+        return maturin.build_editable(wheel_directory, config_settings, metadata_directory)
 
 
 @contextmanager

@@ -4,7 +4,8 @@
 //! futures or drops one of its locks. The library prevents that with `runtime::boxed::Boxed`. This
 //! check compiles a small application to LLVM IR, and counts the engine's functions in it.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::Path;
 
 use crate::run::{self, Result, WORKSPACE, cargo, program};
 
@@ -20,11 +21,10 @@ const RUSTC_ARGUMENTS: &str = "--edition=2024 --crate-type=lib --emit=llvm-ir=- 
     -Cno-prepopulate-passes -Ccodegen-units=1 -Csymbol-mangling-version=v0";
 
 pub(crate) fn check() -> Result {
-    let library = build_library()?;
+    let linking = library_arguments()?;
     let mut rustc = program(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
     rustc.args(RUSTC_ARGUMENTS.split(' ')).arg(APPLICATION);
-    rustc.arg("-L").arg(library.parent().unwrap_or(Path::new(".")));
-    rustc.arg(format!("--extern=redismutex={}", library.display()));
+    rustc.args(linking);
     let (has_compiled, ir) = run::capture_stdout(&mut rustc)?;
     if !has_compiled {
         return Err(format!("{APPLICATION} does not compile (see above)"));
@@ -47,17 +47,30 @@ pub(crate) fn check() -> Result {
     ))
 }
 
-/// The library's rlib. An example has the features of the tests, so their build is reused.
-fn build_library() -> Result<PathBuf> {
+/// Builds the library, and returns the arguments with which rustc finds it and its dependencies. An
+/// example has the features of the tests, so their build is reused.
+fn library_arguments() -> Result<BTreeSet<String>> {
     let mut build = cargo();
     build.args(["build", "--quiet", "--example=basic", "--message-format=json-render-diagnostics"]);
     let (has_built, messages) = run::capture_stdout(build.args(WORKSPACE.split(' ')))?;
     if !has_built {
         return Err("the library does not build (see above)".to_owned());
     }
-    let is_library = |text: &&str| text.contains("/libredismutex-") && text.ends_with(".rlib");
-    let library = messages.split('"').find(is_library);
-    library.map(PathBuf::from).ok_or_else(|| "cargo named no rlib of redismutex".to_owned())
+    let mut arguments = BTreeSet::new();
+    // Each crate has a directory of its own.
+    for file in messages.split('"').map(Path::new).filter(|it| it.is_absolute()) {
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        if let Some(directory) = file.parent()
+            && name.starts_with("lib")
+            && file.ends_with(Path::new("out").join(&*name))
+        {
+            arguments.insert(format!("-Ldependency={}", directory.display()));
+        }
+        if name.starts_with("libredismutex-") {
+            arguments.insert(format!("--extern=redismutex={}", file.display()));
+        }
+    }
+    Ok(arguments)
 }
 
 /// The functions and methods under the path `module` that `ir` defines. rustc writes the name of

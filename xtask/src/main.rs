@@ -42,6 +42,10 @@ use cli::{Chaos, Failovers, Task};
 use run::Result;
 use test::Suite;
 
+// Only the example uses it, which Cargo overlooks in a build without examples.
+#[cfg(test)]
+use redismutex as _;
+
 fn main() -> ExitCode {
     match perform(Task::parse()) {
         Ok(()) => ExitCode::SUCCESS,

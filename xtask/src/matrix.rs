@@ -102,7 +102,7 @@ fn built_tests() -> Result<Binaries> {
     for (_, binary, _) in COLUMNS {
         build.args(["--test", binary]);
     }
-    // Parse lines like `Executable tests/contract/main.rs (target/debug/deps/contract-0123abcd)`.
+    // Parse lines like `Executable tests/contract/main.rs (target/debug/…/contract-0123abcd)`.
     let built = run::output(&mut build)?;
     let paths = built.lines().filter_map(|line| Some(line.trim().rsplit_once('(')?.1));
     let paths = paths.filter_map(|path| Some(root().join(path.strip_suffix(')')?)));

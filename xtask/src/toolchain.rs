@@ -9,9 +9,6 @@ use crate::servers;
 /// The workspace's `rust-version`.
 pub(crate) const OLDEST: &str = env!("CARGO_PKG_RUST_VERSION");
 
-/// The version that builds for macOS and musl.
-pub(crate) const RECENT: &str = "1.96";
-
 /// Everything that a user builds: the libraries, the command line, the extension, xtask and the
 /// tests.
 pub(crate) const EVERYTHING: &str =

@@ -7,7 +7,7 @@
 use std::process::Command;
 
 /// The compiler whose words are in `ui/compiler`. Another one may choose others.
-const COMPILER: &str = "rustc 1.95.";
+const COMPILER: &str = "rustc 1.100.";
 
 #[test]
 fn mistakes_are_explained_where_they_stand() {

@@ -191,7 +191,7 @@ impl Sentinels {
         for sentinel in self.sentinels.iter().filter(|sentinel| sentinel.is_awake()) {
             until(&format!("{sentinel:?} lists {new:?}"), || {
                 let peers = sentinel.ask(&["SENTINEL", "SENTINELS", Self::SERVICE])?;
-                let mut fields = peers.parts().iter().flat_map(|it| it.parts().chunks_exact(2));
+                let mut fields = peers.parts().iter().flat_map(|it| it.parts().as_chunks::<2>().0);
                 let is_listed = fields
                     .any(|it| it[0].text().as_deref() == Some("port") && it[1].text() == port);
                 is_listed.then_some(()).ok_or_else(|| format!("it lists {peers:?}"))
@@ -324,7 +324,7 @@ impl Sentinels {
     fn is_known_to(&self, sentinel: &Server) -> Result<(), String> {
         let reply = sentinel.ask(&["SENTINEL", "MASTER", Self::SERVICE])?;
         let field = |name: &str| {
-            let mut pairs = reply.parts().chunks_exact(2);
+            let mut pairs = reply.parts().as_chunks::<2>().0.iter();
             let pair = pairs.find(|pair| pair[0].text().as_deref() == Some(name));
             pair.and_then(|pair| pair[1].text()).unwrap_or_default()
         };

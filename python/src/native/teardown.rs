@@ -115,7 +115,7 @@ impl HelperThread {
 
     fn count(change: impl Fn(u64) -> u64) {
         let counted = |word| Some(Self::process() | change(Self::in_this_process(word)));
-        let _ = HELPER_THREADS.fetch_update(Ordering::SeqCst, Ordering::SeqCst, counted);
+        let _ = HELPER_THREADS.try_update(Ordering::SeqCst, Ordering::SeqCst, counted);
     }
 
     fn in_this_process(word: u64) -> u64 {

@@ -66,29 +66,6 @@ def test_the_description_has_no_relative_link():
 
 
 @unix_only
-@pytest.mark.parametrize(
-    ("platform", "args", "is_stripped"),
-    [
-        ("linux", [], True),
-        ("linux", ["--target", "aarch64-apple-darwin"], False),
-        ("darwin", [], False),
-        ("darwin", ["--target=aarch64-unknown-linux-gnu"], True),
-    ],
-)
-def test_extension_is_stripped_except_for_a_mac(tmp_path, platform, args, is_stripped):
-    backend = shutil.copytree(ROOT / "python/backend", tmp_path / "python/backend")
-    (backend / "maturin.py").write_text(
-        f"{FAKE_MATURIN}\nget_maturin_pep517_args = lambda it: {args}\nbuild_wheel = lambda _, it, __: it"
-    )
-    environment = {"PYTHONPATH": str(backend), "REDISMUTEX_WHEEL_PROGRAM": __file__}
-    program = f"import build_backend, sys; sys.platform = {platform!r}; {BUILD}"
-    settings = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True)
-    is_always_stripped = "\nstrip = true" in (ROOT / "pyproject.toml").read_text()
-    assert (is_always_stripped or "--strip" in settings) == is_stripped
-    assert all(arg in settings for arg in args)
-
-
-@unix_only
 def test_two_builds_in_one_tree_each_pack_their_own_program(tmp_path):
     backend = shutil.copytree(ROOT / "python/backend", tmp_path / "python/backend")
     (backend / "maturin.py").write_text(FAKE_MATURIN)

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::zig::Zig;
 use crate::run::{self, Result, program};
-use crate::toolchain::{EVERYTHING, RECENT, Toolchain};
+use crate::toolchain::{EVERYTHING, OLDEST, Toolchain};
 
 const TARGET: &str = "aarch64-apple-darwin";
 
@@ -16,14 +16,14 @@ const FRAMEWORKS: [(&str, &str); 2] =
 /// The linter needs no compiled C code, so `true` stands in for the C compiler.
 pub(super) fn lint() -> Result {
     let line = format!("cargo-clippy clippy --keep-going --target {TARGET} {EVERYTHING}");
-    let mut clippy = Toolchain::find(RECENT, Some(TARGET))?.command(&line);
+    let mut clippy = Toolchain::find(OLDEST, Some(TARGET))?.command(&line);
     clippy.envs(["CC", "AR"].map(|tool| (format!("{tool}_{TARGET}"), "true")));
     run::run(clippy.args(["--", "-D", "warnings"]))
 }
 
 /// Links the command line and the Python extension.
 pub(super) fn link() -> Result {
-    let toolchain = Toolchain::find(RECENT, Some(TARGET))?;
+    let toolchain = Toolchain::find(OLDEST, Some(TARGET))?;
     let search_stubs = format!("-Lframework={}", write_stubs(&toolchain)?.display());
     let zig = Zig::install(toolchain, TARGET)?;
     run::run(&mut zig.cargo("build -p redismutex-cli -p redismutex-python", &[&search_stubs]))?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::zig::Zig;
 use crate::demo::Server;
 use crate::run::{self, Result, program, root};
-use crate::toolchain::{RECENT, Toolchain};
+use crate::toolchain::{OLDEST, Toolchain};
 use crate::{servers, test};
 
 const TARGET: &str = "x86_64-unknown-linux-musl";
@@ -31,7 +31,7 @@ pub(super) fn link_extension() -> Result {
 }
 
 fn zig() -> Result<Zig> {
-    Zig::install(Toolchain::find_or_source(RECENT, TARGET)?, TARGET)
+    Zig::install(Toolchain::find_or_source(OLDEST, TARGET)?, TARGET)
 }
 
 fn run_as_pid_1(redismutex: &Path) -> Result {

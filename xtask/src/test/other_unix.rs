@@ -55,7 +55,7 @@ fn script(name: &str) -> PathBuf {
 }
 
 /// Cargo keeps what a wrapper compiles apart, so the usual build directory can supply the
-/// dependencies. Before Rust 1.91, Cargo ignores that setting and compiles them again.
+/// dependencies.
 fn with_cfg(mut cargo: Command) -> Result<Command> {
     cargo.env("RUSTC_WORKSPACE_WRAPPER", script("rustc.sh"));
     cargo.env("CARGO_TARGET_DIR", run::built()?.join(TARGET));

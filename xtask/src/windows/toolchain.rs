@@ -5,6 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::check::tree;
 use crate::run::{self, Result, cargo, on_path, program, root};
 use crate::servers;
 
@@ -109,7 +110,16 @@ fn build_std() -> Result<PathBuf> {
     // The standard library uses unstable features. Optimizing it would only slow the build down.
     let flags = "-Zforce-unstable-if-unmarked -Copt-level=0 -Zshare-generics=no --cap-lints=allow";
     run::run(build.env("RUSTC_BOOTSTRAP", "1").env("RUSTFLAGS", flags))?;
-    let built = work.join("build").join(TARGET).join("release/deps");
+    // Each crate has a directory of its own, and a sysroot has one for all.
+    let crates = work.join("build").join(TARGET).join("release/build");
+    let built = work.join("libraries");
+    for file in tree::files(&crates) {
+        if let Some(name) = file.file_name()
+            && file.extension().is_some_and(|it| it == "rlib" || it == "rmeta")
+        {
+            run::write(&built.join(name), run::read(&crates.join(&file))?)?;
+        }
+    }
     // The linker puts these two objects around every program.
     for name in ["rsbegin", "rsend"] {
         let mut compile = program("rustc");

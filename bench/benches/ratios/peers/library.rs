@@ -12,6 +12,7 @@ const EXPIRY: Duration = Duration::from_secs(60);
 const TOKEN: &str = "f81d4fae-7dec-4d0a-a765-00a0c91e6bf6";
 
 /// A library, connected to one URL. The futures of a blocking library are ready when first polled.
+#[expect(clippy::large_enum_variant, reason = "a worker has one, and a box would cost a peer time")]
 pub(super) enum Library {
     Async {
         mutex: RedisMutex,

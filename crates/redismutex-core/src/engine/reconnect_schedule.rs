@@ -20,7 +20,7 @@ impl ReconnectSchedule {
             _ if Instant(at) <= now => Some((now + RECONNECT_INTERVAL).0),
             _ => None,
         };
-        let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let before = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         before.is_ok_and(|at| at != NOT_SCHEDULED)
     }
 

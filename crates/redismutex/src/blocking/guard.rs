@@ -33,7 +33,7 @@ impl Guard {
     /// Blocks until the lock is lost. [`is_valid`](Self::is_valid) checks without blocking, and
     /// [`lost_within`](Self::lost_within) has a timeout.
     pub fn lost(&self) {
-        while !self.lost_within(Duration::from_secs(3600)) {}
+        while !self.lost_within(Duration::from_hours(1)) {}
     }
 
     /// Waits for up to `timeout` and returns whether the lock was lost.
@@ -121,7 +121,7 @@ impl fmt::Debug for Guard {
 /// # use redismutex::Once;
 /// # use std::time::Duration;
 /// # fn run(mutex: redismutex::blocking::RedisMutex) -> Result<(), redismutex::Error> {
-/// if let Once::Run(turn) = mutex.once("report", Duration::from_secs(3600))? {
+/// if let Once::Run(turn) = mutex.once("report", Duration::from_hours(1))? {
 ///     println!("the report of this hour");
 ///     turn.finish(0)?;
 /// }

@@ -31,7 +31,7 @@ impl MultiGuard {
 
     /// Blocks until any lock is lost.
     pub fn lost(&self) {
-        while !self.lost_within(Duration::from_secs(3600)) {}
+        while !self.lost_within(Duration::from_hours(1)) {}
     }
 
     /// Waits for up to `timeout` and returns whether any lock was lost.

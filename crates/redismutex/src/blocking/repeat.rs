@@ -13,7 +13,7 @@ impl RedisMutex {
     /// # fn run(mutex: redismutex::blocking::RedisMutex) -> Result<(), redismutex::Error> {
     /// use std::{error::Error, time::Duration};
     ///
-    /// for turn in mutex.repeat("report", Duration::from_secs(3600)) {
+    /// for turn in mutex.repeat("report", Duration::from_hours(1)) {
     ///     if let Err(error) = turn?.try_run(|_guard| Ok::<_, Box<dyn Error>>(send_report()?)) {
     ///         eprintln!("the report has failed: {error}");
     ///     }

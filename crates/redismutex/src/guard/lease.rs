@@ -372,7 +372,7 @@ mod tests {
         };
         for change in [EngineLease::end, shorten] {
             let [first, last] =
-                [(); 2].map(|()| lease(OwnerProcess::here(), Duration::from_secs(3600)));
+                [(); 2].map(|()| lease(OwnerProcess::here(), Duration::from_hours(1)));
             let mut ended = pin!(first.and(vec![last.lease.clone()]).ended());
             let cx = &mut Context::from_waker(Waker::noop());
             assert!(ended.as_mut().poll(cx).is_pending());

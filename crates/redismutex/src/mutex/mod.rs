@@ -180,7 +180,7 @@ impl RedisMutex {
     /// use redismutex::Once;
     /// use std::time::Duration;
     ///
-    /// match mutex.once("report", Duration::from_secs(3600)).await? {
+    /// match mutex.once("report", Duration::from_hours(1)).await? {
     ///     Once::Run(turn) => {
     ///         let is_done = report().await;
     ///         turn.finish(if is_done { 0 } else { 1 }).await?;

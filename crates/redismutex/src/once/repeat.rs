@@ -23,7 +23,7 @@ impl RedisMutex {
     /// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), redismutex::Error> {
     /// use std::{error::Error, time::Duration};
     ///
-    /// let mut turns = mutex.repeat("report", Duration::from_secs(3600));
+    /// let mut turns = mutex.repeat("report", Duration::from_hours(1));
     /// loop {
     ///     let turn = turns.next().await?;
     ///     let job = async |_lease| Ok::<_, Box<dyn Error + Send + Sync>>(send_report().await?);

@@ -23,7 +23,7 @@ const SMALLEST_MAX_LATE: Duration = Duration::from_secs(1);
 /// use std::time::Duration;
 ///
 /// // Another host tries once more where the first one fails.
-/// let hourly = Schedule::every(Duration::from_secs(3600))?.retries(1);
+/// let hourly = Schedule::every(Duration::from_hours(1))?.retries(1);
 /// # drop(hourly);
 /// # Ok::<(), redismutex::Error>(())
 /// ```

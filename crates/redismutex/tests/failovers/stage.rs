@@ -143,7 +143,7 @@ impl Stage {
     fn of_services(services: Vec<Sentinels>) -> Self {
         let shard = |number| {
             let [tag, other_tag] = ["a", "b"].map(|name| format!("{name}{number}"));
-            Shard { number, tag, other_tag, slots: vec![0..=u16::MAX] }
+            Shard { number, tag, other_tag, slots: std::iter::once(0..=u16::MAX).collect() }
         };
         let shards = (0..services.len()).map(shard).collect();
         Self { setup: Setup::Services(services), shards }

@@ -29,7 +29,8 @@ fn sentinel_of(primary: &Server, epoch: u64) -> Server {
 fn until_reports(sentinel: &Server, field: &str, value: &str) {
     eventually(|| {
         let state = sentinel.admin().cmd(&["SENTINEL", "MASTER", SERVICE]);
-        let pair = state.parts().chunks_exact(2).find(|it| it[0].text().unwrap() == field);
+        let pair =
+            state.parts().as_chunks::<2>().0.iter().find(|it| it[0].text().unwrap() == field);
         pair.unwrap()[1].text().unwrap().contains(value)
     });
 }

@@ -106,8 +106,11 @@ fn read(line: &str) -> Option<KillCounts> {
     let mut words = line.split_whitespace();
     let runs = words.next()?.parse().ok()?;
     let words: Vec<_> = words.collect();
-    let count = |pair: &[&str]| Some((pair[0].to_owned(), pair[1].parse().ok()?));
-    Some(KillCounts { runs, by_promise: words.chunks_exact(2).map(count).collect::<Option<_>>()? })
+    let count = |&[promise, kills]: &[&str; 2]| Some((promise.to_owned(), kills.parse().ok()?));
+    Some(KillCounts {
+        runs,
+        by_promise: words.as_chunks().0.iter().map(count).collect::<Option<_>>()?,
+    })
 }
 
 /// Runs each mutant in its own process, with the seeds from `first` on. Returns a Markdown table

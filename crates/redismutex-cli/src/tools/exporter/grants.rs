@@ -61,7 +61,7 @@ impl GrantProbe {
     /// Marks each primary that a new client cannot reach as failed.
     fn try_new_connections(&self, survey: &mut Survey) {
         let Ok(trial) = self.builder.clone().build() else { return };
-        for voter in 0..self.urls.len() {
+        for (voter, url) in self.urls.iter().enumerate() {
             let nodes = || survey.nodes.iter().filter(|node| node.voter == voter);
             if nodes().any(|node| node.facts.is_err()) {
                 continue;
@@ -71,7 +71,7 @@ impl GrantProbe {
                 && let Some(node) = survey.nodes.iter_mut().find(|node| node.voter == voter)
             {
                 let message = format!("a new client cannot connect: {}", failure.message);
-                node.address.clone_from(&self.urls[voter].address);
+                node.address.clone_from(&url.address);
                 node.facts = Err(Failure { message, ..failure });
             }
         }

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// The most values of the `prefix` label. Keys may contain ids, and each value makes a series.
 const MAX_PREFIXES: usize = 100;
 /// A prefix without locks is reported with zeros for this long, unless a new prefix replaces it.
-const IDLE_PREFIX_KEPT: Duration = Duration::from_secs(3600);
+const IDLE_PREFIX_KEPT: Duration = Duration::from_hours(1);
 /// At most [`MAX_PREFIXES`] prefixes are replaced within this time. Otherwise keys such as
 /// `order-17` would create new series with every scan.
 const REPLACEMENT_WINDOW: Duration = Duration::from_secs(600);

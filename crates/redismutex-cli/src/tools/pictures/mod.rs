@@ -22,7 +22,7 @@ const TOP_WIDTH: u16 = 120;
 
 pub(crate) fn run(args: &PicturesArgs) -> Result<u8, Failure> {
     for (name, title, buffer) in
-        [("top.svg", "redismutex top", top()?), ("wait.svg", "a deployment waits its turn", wait())]
+        [("top.svg", "redismutex top", top()), ("wait.svg", "a deployment waits its turn", wait())]
     {
         let file = args.dir.join(name);
         std::fs::write(&file, svg::of(&lines(&buffer), title))
@@ -67,7 +67,7 @@ const EXAMPLE_LOCKS: [(&str, &str, f64, f64, u64, u64); 8] = [
     ("stock/SKU-4711", "shop-2:7 order-api", 6.6, 7.0, 12, 87),
 ];
 
-fn top() -> Result<Buffer, Failure> {
+fn top() -> Buffer {
     let mut state = TopState::new("redis://locks.internal:6379/0".into());
     let mut tracker = LockTracker::default();
     let begin = Instant::now();
@@ -79,12 +79,10 @@ fn top() -> Result<Buffer, Failure> {
         let at = begin + Duration::from_secs(10).mul_f64(sample as f64 / samples as f64);
         state.update(Ok(tracker.list(rows, at)), at);
     }
-    let mut terminal = Terminal::new(TestBackend::new(TOP_WIDTH, EXAMPLE_LOCKS.len() as u16 + 5))
-        .map_err(|error| Failure::new(OTHER, error.to_string()))?;
-    terminal
-        .draw(|frame| draw(frame, &mut state))
-        .map_err(|error| Failure::new(OTHER, error.to_string()))?;
-    Ok(terminal.backend().buffer().clone())
+    let backend = TestBackend::new(TOP_WIDTH, EXAMPLE_LOCKS.len() as u16 + 5);
+    let Ok(mut terminal) = Terminal::new(backend);
+    let Ok(_) = terminal.draw(|frame| draw(frame, &mut state));
+    terminal.backend().buffer().clone()
 }
 
 /// The row of `lock` when `samples` more samples are to come. The last sample has no hand-off.

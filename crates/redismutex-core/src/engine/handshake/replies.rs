@@ -5,8 +5,8 @@ use crate::protocol::{Fault, FaultKind, Value};
 
 /// Looks up `name` in a map reply, such as the reply to `HELLO`.
 pub fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a Value> {
-    let mut pairs = reply.list()?.chunks_exact(2);
-    pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
+    let (pairs, _) = reply.list()?.as_chunks();
+    pairs.iter().find(|[key, _]| key.bytes() == Some(name.as_bytes())).map(|[_, value]| value)
 }
 
 /// A string reply as text.

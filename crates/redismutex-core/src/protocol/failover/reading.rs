@@ -17,7 +17,7 @@ static READ_REPLICAS: LuaFile = LuaFile::new(include_str!("read_replicas.lua"));
 /// A replica acknowledges once a second, and its `lag` is a difference of whole seconds.
 pub(crate) const MAX_LIVE_LAG: Duration = Duration::from_secs(2);
 /// For how long a cut is remembered.
-pub(crate) const CUT_KEPT_FOR: Duration = Duration::from_secs(3600);
+pub(crate) const CUT_KEPT_FOR: Duration = Duration::from_hours(1);
 /// Replaces the number in a cut record, once an operator has ended the stop.
 const ENDED: &str = "ended";
 

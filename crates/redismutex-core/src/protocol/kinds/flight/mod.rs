@@ -19,7 +19,7 @@ pub(crate) static INVALIDATE: LuaFile = LuaFile::new(include_str!("invalidate.lu
 
 /// How long an invalidation keeps a running computation from storing its result. Renewals do not
 /// lengthen that record, so it must outlast any computation.
-pub(crate) const INVALIDATION_RETENTION: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const INVALIDATION_RETENTION: Duration = Duration::from_hours(24);
 
 /// The largest result. Results share a connection with lock requests, which they must not delay.
 pub const MAX_RESULT_BYTES: usize = 1024 * 1024;

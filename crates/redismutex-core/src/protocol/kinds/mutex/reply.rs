@@ -161,10 +161,10 @@ impl Inspection {
         let token = if left.int() == Some(-2) { None } else { token.bytes().map(<[u8]>::to_vec) };
         let mut grant = GrantRecord::parse(grant);
         let former_grant = grant.take_if(|grant| Some(&grant.token) != token.as_ref());
+        let (waiters, _) = waiters.list()?.as_chunks();
         let waiters = waiters
-            .list()?
-            .chunks_exact(2)
-            .filter_map(|pair| Some((Waiter::parse(pair[0].bytes()?)?, pair[1].count()?)));
+            .iter()
+            .filter_map(|[entry, score]| Some((Waiter::parse(entry.bytes()?)?, score.count()?)));
         let server_us = time.count()?;
         let pause_left =
             rest.get(1).and_then(|era| failover::EraRecord::parse(era.bytes()?)?.left(server_us));

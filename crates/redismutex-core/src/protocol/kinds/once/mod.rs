@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The record of the last run is kept for two periods plus this long.
-const EXTRA_RETENTION: Duration = Duration::from_secs(24 * 3600);
+const EXTRA_RETENTION: Duration = Duration::from_hours(24);
 /// A call counts for the next period within this fraction of a period, so that frequent callers
 /// seldom wait, and within `EARLIEST_CALL`.
 const EARLY_DIVISOR: u32 = 100;

@@ -43,7 +43,7 @@ impl Shares {
     /// Reads `{count, permits, limit, {token, left ms, "<fence> <label>", ...}}`.
     pub(crate) fn parse(value: &Value) -> Option<Self> {
         let [count, permits, limit, holders] = value.list()? else { return None };
-        let holder = |fields: &[Value]| {
+        let holder = |fields: &[Value; 3]| {
             let token = String::from_utf8(fields[0].bytes()?.to_vec()).ok()?;
             let record = String::from_utf8_lossy(fields[2].bytes().unwrap_or_default());
             let (fence, label) = record.split_once(' ').unwrap_or_default();
@@ -59,7 +59,7 @@ impl Shares {
             count: count.count()?,
             permits: permits.count()?,
             limit: limit.count()?.try_into().ok()?,
-            holders: holders.list()?.chunks_exact(3).filter_map(holder).collect(),
+            holders: holders.list()?.as_chunks().0.iter().filter_map(holder).collect(),
         })
     }
 }
