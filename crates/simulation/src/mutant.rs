@@ -94,6 +94,8 @@ pub enum InjectedBug {
     /// A replica of the new primary returns to the old primary, which was never demoted.
     /// It acknowledges the grants of the old primary, so both primaries can grant the same lock.
     ReplicaReturns,
+    /// The first check that has travelled with a write stands for all later ones of its connection.
+    CheckIsReused,
     /// The Sentinels list one replica of two, so that one is enough to confirm the primary.
     OneReplicaIsListed,
     /// A Sentinel lists no others, so that it confirms the primary without hearing any.

@@ -10,6 +10,7 @@ mod always_pause;
 mod answered;
 mod cluster;
 mod confirmation;
+mod early_check;
 mod failback;
 mod fallback_wait;
 mod false_proofs;

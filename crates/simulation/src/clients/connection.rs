@@ -1,14 +1,19 @@
 //! The engine's `Connection` over the simulated network.
 
+use crate::mutant::InjectedBug;
 use crate::sim::Sim;
 use crate::world::client::{ClientEnd, ConnectionPhase};
 use crate::world::message::{Call, Upstream};
 use redismutex_core::engine::handshake::ServerIdentity;
-use redismutex_core::engine::{CallMode, Connection, Reply, ServerFacts};
+use redismutex_core::engine::{
+    CallMode, CheckedCall, Connection, EarlyCheck, ReplicaCheck, Reply, ServerFacts, WriteMode,
+};
 use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use redismutex_core::protocol::plain::RawCommand;
 use redismutex_core::protocol::{Request, Script};
 use redismutex_core::{ConnectionId, Instant};
+use std::cell::OnceCell;
+use std::sync::Arc;
 
 /// The engine's handle to a simulated connection. `wire` is its index in `World::wires`.
 pub(crate) struct SimConnection {
@@ -18,9 +23,15 @@ pub(crate) struct SimConnection {
     pub(crate) identity: Option<ServerIdentity>,
     /// Whether Sentinels named the server.
     pub(crate) is_watched: bool,
+    /// Set only with [`InjectedBug::CheckIsReused`].
+    pub(crate) first_check: OnceCell<Arc<ReplicaCheck>>,
 }
 
 impl SimConnection {
+    pub(crate) fn new(sim: Sim, wire: usize, is_watched: bool) -> Self {
+        Self { sim, wire, identity: None, is_watched, first_check: OnceCell::new() }
+    }
+
     fn client<T>(&self, read: impl FnOnce(&ClientEnd) -> T) -> T {
         self.sim.with(|world| read(&world.wires[self.wire].client))
     }
@@ -70,6 +81,24 @@ impl Connection for SimConnection {
         let is_alone = mode == CallMode::MayBatch && !self.wire.is_multiple_of(3);
         let mode = if is_alone { CallMode::ByDigest } else { mode };
         self.ask(Call::Script { script, mode, request: request.clone() })
+    }
+
+    fn call_with_check(
+        &self,
+        script: Script,
+        request: &Request,
+        mode: CallMode,
+        early: EarlyCheck,
+    ) -> CheckedCall {
+        let reply = self.call(script, request, mode);
+        if !early.suits(WriteMode::Alone) {
+            return CheckedCall { reply, check: None };
+        }
+        let mut check = early.request.awaiting(self.send(&early.request.commands()));
+        if self.sim.with(|world| world.plan.has_bug(InjectedBug::CheckIsReused)) {
+            check = self.first_check.get_or_init(|| check).clone();
+        }
+        CheckedCall { reply, check: Some(check) }
     }
 
     fn send(&self, commands: &[RawCommand]) -> Vec<Reply> {

@@ -33,7 +33,7 @@ impl Dial {
         let wire = env.sim.with(|world| open_wire(world, env, &options));
         let skips_confirmation = env.sim.with(|world| world.processes[process].skips_confirmation);
         let is_watched = env.endpoint == Endpoint::Sentinels && !skips_confirmation;
-        let connection = SimConnection { sim: env.sim.clone(), wire, identity: None, is_watched };
+        let connection = SimConnection::new(env.sim.clone(), wire, is_watched);
         let expected = match env.endpoint {
             Endpoint::Replica(_) => ExpectedRole::Any,
             _ if options.is_visit => ExpectedRole::Any,

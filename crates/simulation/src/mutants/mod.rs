@@ -27,6 +27,7 @@ const WORLD: &[Mutant] = &[
     world("silence is success", Rough, InjectedBug::SilenceIsSuccess),
     world("silence is called not sent", Late, InjectedBug::SilenceIsNotSent),
     world("replica returns to the old primary", Failovers, InjectedBug::ReplicaReturns),
+    world("check is credited to a later write", Failovers, InjectedBug::CheckIsReused),
     world("external renewal never fails", External, InjectedBug::ExternalRenewalNeverFails),
     world("external cleanup is skipped", External, InjectedBug::ExternalCleanupIsSkipped),
     world("idle guard restores its lock", Restarts, InjectedBug::IdleGuardRestores)

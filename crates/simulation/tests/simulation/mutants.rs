@@ -74,6 +74,7 @@ fn server_that_may_have_forgotten_grants_takes_the_right_steps() {
         "release leaves its mark over another holder's record",
         "own record is refused after the server has resumed",
         "replica returns to the old primary",
+        "check is credited to a later write",
         "client that knew another heir is not heeded",
         "proof ends the own pause of a slot",
         "primary that was a replica counts as never replaced",

@@ -9,6 +9,7 @@
 //! | What does an acquire hear at a server that is too young? | `withholding` |
 //! | What do we tell `check_era.lua`, and what do we learn? | `era_check` |
 //! | Does a pause begin, and how long is it? | the scripts `decide.lua` and `young.lua` in `protocol/failover` |
+//! | Do WAIT and INFO travel with the request? | `early_check` |
 //! | Which check follows a reply: a restore, or the replicas' word? | `request` |
 //! | Does a lease from a primary behind one address count? | `one_address` |
 //! | Is the request sent again? | [`machine::exchange`](crate::machine::exchange) |
@@ -23,6 +24,7 @@
 
 pub(super) mod attempt;
 mod dating;
+mod early_check;
 pub(super) mod era_check;
 pub(super) mod moving;
 pub(super) mod one_address;

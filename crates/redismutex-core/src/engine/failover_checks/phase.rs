@@ -3,8 +3,8 @@
 use crate::Instant;
 use crate::engine::failover_checks::dating::Dating;
 use crate::engine::failover_checks::withholding::HolderQuery;
-use crate::engine::failover_state::acknowledgements::ReplicaCheck;
 use crate::engine::failover_state::address_watch::PendingReading;
+use crate::engine::replica_check::ReplicaCheck;
 use crate::engine::reply::Reply;
 use crate::engine::shared_reply::{SharedReply, SharedResult};
 use crate::machine::Response;
@@ -34,6 +34,10 @@ pub(crate) enum CheckPhase {
     /// WAIT counts the replicas that have received the write, or INFO those that confirm the
     /// primary. The response is held back until then.
     Acknowledging(Arc<ReplicaCheck>, Response),
+    /// The response needs no check, but one has travelled with its request. That blocks the
+    /// connection, and the server would discard a release behind it if the process exited. So the
+    /// response is held back, and stands whatever becomes of the check.
+    Draining(Arc<ReplicaCheck>, Response),
     /// The replicas did not confirm the primary, so a Sentinel has to. The response is held back.
     AskingSentinels(Arc<SharedReply>, Response),
     /// The reading that travelled with the request was not enough. The response is held back.

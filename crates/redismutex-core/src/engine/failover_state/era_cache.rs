@@ -43,6 +43,11 @@ impl Era {
         Self { is_refused: false, ..Self::new(None, now, now) }
     }
 
+    /// Whether `check_era.lua` has replied, or was refused.
+    pub(crate) fn was_read(&self) -> bool {
+        self.report.is_some() || self.is_refused
+    }
+
     /// Whether the server was granting locks, and so not in its pause, when it replied.
     pub(crate) fn was_granting(&self) -> bool {
         self.paused_until == self.answered

@@ -11,6 +11,7 @@ use crate::engine::failover_state::proof_state::ProofState;
 use crate::engine::failover_state::protection::{
     GateUse, PromotionCheck, Protection, RecordScope, YoungRule,
 };
+use crate::engine::failover_state::recent_checks::RecentChecks;
 use crate::engine::failover_state::server_state::{ServerRun, ServerState, ServerWatch, Sighting};
 use crate::engine::failover_state::young::{self, YoungWatch};
 use crate::engine::shared_reply::SharedReply;
@@ -37,6 +38,7 @@ pub(crate) struct EraTracker {
     pub(crate) cache: EraCache,
     pub(crate) server: ServerWatch,
     pub(crate) acknowledgements: WaitCommands,
+    pub(crate) recent_checks: RecentChecks,
     /// `None` unless the protection confirms the primary.
     pub(crate) confirmation: Option<Confirmation>,
     /// `None` unless the protection watches the address.
@@ -60,6 +62,7 @@ impl EraTracker {
             cache: EraCache::default(),
             server: ServerWatch::default(),
             acknowledgements: WaitCommands::default(),
+            recent_checks: RecentChecks::default(),
             confirmation: protection.confirms_primary.then(Confirmation::default),
             address: protection.watches_address.then(AddressWatch::default),
             proof: ProofState::default(),

@@ -26,6 +26,7 @@ pub(super) mod eras;
 pub(super) mod lease_watch;
 pub(super) mod proof_state;
 pub(super) mod protection;
+pub(super) mod recent_checks;
 pub(super) mod server_state;
 pub(super) mod standing;
 mod write_log;

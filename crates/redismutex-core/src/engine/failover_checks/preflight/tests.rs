@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::Deployment;
-use crate::engine::connection::Lane;
 use crate::engine::failover_state::era_cache::SlotRole;
 use crate::engine::failover_state::lease_watch::LeaseWatch;
 use crate::engine::failover_state::protection::{Protection, ServerKind};
@@ -32,6 +31,10 @@ enum Given {
     NodeRead(u32),
     /// It has reported that for the lock's server or slot.
     Read(u32),
+    /// It has reported no replication id for the cluster node.
+    NodeWithoutId,
+    /// A lock in the slot was granted, and its era record is unread.
+    Granted,
     DayLater,
     PartialSlotMap,
     MovingSlot,
@@ -93,9 +96,18 @@ fn tracker(kind: ServerKind, given: &[Given], keys: &LockKeys) -> EraTracker {
             NodeRead(left_s) => (HOME, SlotRole::Home, left_s),
             Read(left_s) if kind == Cluster => (eras.slot(keys), SlotRole::Locks, left_s),
             Read(left_s) => (eras.slot(keys), SlotRole::Home, left_s),
+            NodeWithoutId => (HOME, SlotRole::Home, 0),
+            Granted => {
+                eras.cache.on_grant(Lane::Callers, CONNECTION, eras.slot(keys), START);
+                continue;
+            }
             _ => continue,
         };
-        let era = Era::new(Some(report(left_s)), START, START);
+        let mut report = report(left_s);
+        if *fact == NodeWithoutId {
+            report.history.clear();
+        }
+        let era = Era::new(Some(report), START, START);
         eras.learn(Lane::Callers, &connection, slot, role, era);
     }
     eras
@@ -180,8 +192,22 @@ fn missing_or_doubtful_reading_is_renewed() {
         (Replicated, Acquire, &[Read(0), DayLater], CheckEra),
         (Replicated, Release, &[Read(0), DayLater], NOTHING),
         (Cluster, Acquire, &[NodeRead(5)], CheckEra),
-        (Cluster, Acquire, &[NodeRead(0), Acknowledged], CheckEra),
         (Cluster, Renew, &[PartialSlotMap], CompleteSlotMap),
+    ]);
+}
+
+#[test]
+fn acknowledged_slot_takes_the_id_of_a_node_that_does_not_pause() {
+    check([
+        (Cluster, Acquire, &[Acknowledged], CheckNode(HOME)),
+        (Cluster, Acquire, &[Acknowledged, NodeRead(0)], NOTHING),
+        (Cluster, Acquire, &[Acknowledged, NodeRead(0), Granted], NOTHING),
+        (Cluster, Acquire, &[Acknowledged, NodeRead(5)], CheckEra),
+        (Cluster, Acquire, &[Acknowledged, NodeRead(5), Granted], CheckEra),
+        (Cluster, Acquire, &[Acknowledged, NodeRead(5), Read(0)], NOTHING),
+        (Cluster, Acquire, &[Acknowledged, NodeWithoutId], CheckEra),
+        (Cluster, Acquire, &[NodeWithoutId], NOTHING),
+        (Cluster, Renew, &[Acknowledged, NodeRead(0)], CheckEra),
     ]);
 }
 
