@@ -56,6 +56,8 @@ pub(crate) enum Event {
     ToServer { wire: usize, up: Upstream, landed: bool },
     /// A message reaches a process. If `landed`, it is already buffered there and cannot be lost.
     ToProcess { wire: usize, down: Downstream, landed: bool },
+    /// A server handles the requests behind a WAIT that it has answered.
+    Unblock { wire: usize },
     /// A server with a limited rate handles its next message.
     ServeNext { server: usize },
     /// A timer fires, unless it was cancelled.

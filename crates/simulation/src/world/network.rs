@@ -31,8 +31,6 @@ impl Pipe {
 pub(crate) struct BlockedWait {
     pub(crate) since: Nanos,
     pub(crate) replicas: usize,
-    /// The requests that are pipelined behind the WAIT.
-    pub(crate) behind: Vec<Upstream>,
 }
 
 /// A connection between a process and a server. A `wire` variable is an index in `World::wires`.
@@ -50,6 +48,8 @@ pub(crate) struct TcpConnection {
     /// The subscriptions, as the server sees them.
     pub(crate) channels: Vec<Arc<str>>,
     pub(crate) waits: Option<BlockedWait>,
+    /// The requests behind a WAIT that have not run yet. Later ones must not overtake them.
+    pub(crate) behind_wait: Vec<Upstream>,
     /// When a request of this connection last changed the server's data.
     pub(crate) written_at: Nanos,
     pub(crate) client: ClientEnd,
@@ -80,6 +80,7 @@ impl World {
             is_served,
             channels,
             waits,
+            behind_wait: Vec::new(),
             written_at: 0,
             client,
         });
