@@ -87,7 +87,8 @@ pub enum FaultMix {
     /// Two to five primaries of a cluster; the slots of the locks and the home slots move between
     /// them, each primary is replaced by a replica with or without the last grants, frees its
     /// backlog, and restarts with all data or with none; half of the processes do not reach one of
-    /// them for a while. With three or more, addresses change.
+    /// them for a while. With three or more, addresses change. In a third of the runs, a replica
+    /// has to acknowledge each lease.
     ///
     /// Checked: as in failovers.
     Slots,

@@ -14,9 +14,16 @@ pub(crate) enum UrlHosts {
 }
 
 impl Plan {
+    /// In a third of the runs, a replica has to acknowledge each lease.
+    pub(super) fn cluster(self) -> Self {
+        // No other choice uses this prime.
+        let acknowledged_by = u32::from(self.seed % 109 % 3 == 2);
+        Self { acknowledged_by, ..self.with_nodes() }
+    }
+
     /// Three clusters of five have three to five nodes, and names in their URL. The others have two
     /// nodes, so that a slot often returns to its former owner.
-    pub(super) fn cluster(self) -> Self {
+    fn with_nodes(self) -> Self {
         // No other choice uses this prime.
         let choice = (self.seed % 83) as usize;
         if choice < 33 || self.without.is_some() {

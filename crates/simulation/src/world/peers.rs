@@ -105,6 +105,7 @@ impl World {
     /// `replace` creates. The old process goes on as its replica, at another address.
     pub(crate) fn fail_shard_over(&mut self, replace: impl FnOnce(&mut Self)) {
         self.tally.failovers += 1;
+        self.tally.acknowledged += u64::from(self.plan.acknowledged_by > 0);
         self.change_address_sometimes();
         self.note(|world| format!("** a replica takes over at server {}", world.primary + 1));
         let (primary, former) = (self.primary, self.primary + self.plan.peers);

@@ -45,7 +45,7 @@ fn simulated_restarts_need_no_excuse_with_default_settings() {
 fn simulated_slots_keep_locks_exclusive_and_alive_while_they_move() {
     let all = sound(FaultMix::Slots, (0..12).chain([22]));
     assert!(all.moves > 50 && all.failovers > 5 && all.acquisitions > 500, "{all:?}");
-    assert!(all.proved > 0 && all.joined > 10, "{all:?}");
+    assert!(all.proved > 0 && all.joined > 10 && all.acknowledged > 0, "{all:?}");
 }
 
 #[test]
