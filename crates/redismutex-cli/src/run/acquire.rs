@@ -252,7 +252,7 @@ impl<'a> Wait<'a> {
         let Self { args, mutex, .. } = *self;
         let attempt = |mutex: RedisMutex, token: Option<String>| {
             let own = match token {
-                Some(token) => mutex.with_value(token),
+                Some(token) => mutex.with_waiting_value(token),
                 None => mutex,
             };
             let on_tick = on_tick.clone();

@@ -38,6 +38,22 @@ fn the_command_gets_each_fence_in_the_order_of_the_options() {
 }
 
 #[test]
+fn free_keys_are_requested_together_under_one_token() {
+    let bench = bench();
+    let admin = bench.server.admin();
+    let replies = || admin.info("stats", "total_writes_processed").unwrap().parse::<u32>().unwrap();
+    let others = Vec::from_iter((0..100).map(|number| format!("--also=k{number}")));
+    let others = Vec::from_iter(others.iter().map(String::as_str));
+    let before = replies();
+    output(bench.run(&others, &["true"])).code(0);
+    let replies = replies() - before;
+    assert!(replies < 50, "{replies} replies");
+
+    let _holder = bench.hold(&["--also", "z"]);
+    assert_eq!(admin.get("m").unwrap(), admin.get("z").unwrap());
+}
+
+#[test]
 fn a_busy_key_is_named_and_no_other_is_kept() {
     let bench = bench();
     let holder = bench.hold(&["--label", "rival"]);
@@ -46,10 +62,11 @@ fn a_busy_key_is_named_and_no_other_is_kept() {
     assert!(is_free(&bench, "a") && is_free(&bench, "z"));
 
     let log = bench.file("log");
-    let text = format!("exec redismutex run a --also m -- echo in 2> {}", log.display());
+    let text = format!("exec redismutex run a --also m --also z -- echo in 2> {}", log.display());
     let mut waiter = start(script(&bench, "sh", &text));
     let logged = || std::fs::read_to_string(&log).unwrap_or_default();
     assert!(becomes_true(|| logged().contains("waiting for lock \"m\"")), "{}", logged());
+    assert!(is_free(&bench, "z"), "a waiter holds no greater key, so that it cannot deadlock");
     holder.process.signal(Signal::SIGTERM);
     waiter.end().code(0).stdout_is("in\n");
 }

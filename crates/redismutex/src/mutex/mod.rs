@@ -114,6 +114,14 @@ macro_rules! mutex_settings {
             Self(self.0.with_value(value.into().into()))
         }
 
+        /// As [`with_value`](Self::with_value), for the command line, which must know its token
+        /// only while it waits. If all keys of `acquire_all` are free, they may share another one.
+        #[doc(hidden)]
+        #[must_use]
+        pub fn with_waiting_value(self, value: impl Into<String>) -> Self {
+            Self(self.0.with_waiting_value(value.into().into()))
+        }
+
         /// This mutex with another [`Builder::prefix`], which replaces the current one. No I/O.
         #[must_use]
         pub fn with_prefix(self, prefix: impl AsRef<[u8]>) -> Self {
