@@ -416,6 +416,19 @@ assert not is_plain(lock) and "bind" in calls and "options_for" not in calls, ca
     run(script)
 
 
+def test_lock_with_settings_does_not_build_them_again(run):
+    script = """
+patch_redis_py(expiry=LONG_LEASE)
+conn.lock(KEY, timeout=LONG_LEASE)
+calls = []
+sys.setprofile(lambda frame, event, _: calls.append(frame.f_code.co_name))
+lock = conn.lock(KEY, timeout=LONG_LEASE)
+sys.setprofile(None)
+assert not is_plain(lock) and "bind" in calls and not {"_for_topology", "_begin"} & {*calls}, calls
+"""
+    run(script)
+
+
 def test_pattern_for_all_names_turns_the_patch_off(run):
     run("""
 patch_redis_py()

@@ -23,7 +23,7 @@ class _LenientInner(MutexInner):
 
     def bind(self, given_client: object, options: Options) -> None:
         options = _falling_back(options)
-        refusals = list[str]()
+        refusals: list[str] = []
         try:
             super().bind(given_client, options)
         except MutexConfigError as error:
@@ -35,7 +35,7 @@ class _LenientInner(MutexInner):
             if failover != NO_FAILOVER or options.wanted == "native":
                 refusals = [str(error)]
         else:
-            if (server := self.binding.server) is not None:
+            if options.failover != NO_FAILOVER and (server := self.binding.server) is not None:
                 accepted, refusals = _for_topology(options, server["url"].partition(":")[0].endswith(_FAILS_OVER))
                 if accepted is not options:
                     super().bind(given_client, accepted)
