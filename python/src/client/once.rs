@@ -10,6 +10,7 @@ use pyo3::prelude::*;
 use redismutex::clock;
 use redismutex_core::external::{self, OnceOutcome};
 use redismutex_core::sync::lock;
+use std::time::SystemTime;
 
 /// The state machine that claims the run of a period, unless the period has had its run.
 #[pyclass(frozen, module = "redismutex._core")]
@@ -41,6 +42,8 @@ impl Once {
         let tries = retries.saturating_add(1);
         external::Once::new(&key.0, token, &settings.into(), due_at, tries, clock::now())
             .map(|started| {
+                let started =
+                    started.guessing(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
                 let started = started.max_late(when.max_late()).lasting(when.is_lasting);
                 Self(Machine::new(match retry_delay {
                     Some(Seconds(delay)) => started.retry_delay(delay),

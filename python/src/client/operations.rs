@@ -2,6 +2,7 @@
 
 use super::request_runner::ClientReply;
 use super::step::{Request, map, step_error, step_object};
+use super::write::EarlyRelease;
 use super::{Machine, own_leases};
 use crate::convert::{HolderRecord, KeyBytes, RunPeriod, Seconds, holder_and_pause};
 use crate::errors::{LOSS_BY_FORK, to_exception};
@@ -164,6 +165,14 @@ impl Grant {
 
     fn keep_for(&self, min_hold: Seconds) {
         self.grant.keep_for(clock::now(), min_hold.0);
+    }
+
+    fn begin_release(&self) -> Option<EarlyRelease> {
+        // A forked child may find the mutex of the lease locked.
+        if !self.process.is_this() {
+            return None;
+        }
+        self.grant.lease().begin_release(clock::now()).map(EarlyRelease)
     }
 
     fn on_timer(&self) -> Option<f64> {

@@ -92,6 +92,10 @@ macro_rules! guard_class {
                 self.lease().keep_for(min_hold.0);
             }
 
+            fn begin_release(&self) -> Option<$crate::client::write::EarlyRelease> {
+                self.lease().begin_release().map($crate::client::write::EarlyRelease)
+            }
+
             fn set_logs_drop(&self, logs: bool) {
                 self.logs_drop.store(logs, std::sync::atomic::Ordering::Relaxed);
             }

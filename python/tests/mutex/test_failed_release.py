@@ -186,6 +186,9 @@ class UnrecordedGrant:
     def __getattr__(self, name):
         return getattr(self.grant, name)
 
+    def begin_release(self):
+        """The record is never sent, so it cannot have released the lock."""
+
     def note_end(self, *_):
         raise MutexUnavailableError("no record")
 
@@ -202,7 +205,8 @@ async def test_async_once_raises_if_only_its_record_fails(server, key):
 
 
 def test_once_succeeds_if_only_its_release_fails(quiet_server, key, monkeypatch, caplog):
-    turn = RedisMutex(quiet_server.url, **PATIENT).once(key, DAY)
+    # With `min_hold`, the release is a request of its own.
+    turn = RedisMutex(quiet_server.url, min_hold=PATIENCE, **PATIENT).once(key, DAY)
     release = type(turn).release
     monkeypatch.setattr(type(turn), "release", lambda self: quiet_server.kill() or release(self))
     with turn:

@@ -3,6 +3,7 @@
 use super::RunOutcome;
 use super::acquire::{AcquireOutcome, acquire};
 use super::connect::{builder, connect};
+use super::guardian::BootInstant;
 use super::guardian::{Guardian, StopPolicy};
 use super::held::HeldLock;
 use super::hooks::Hooks;
@@ -199,13 +200,14 @@ impl<'a> RunAttempt<'a> {
         signals: &Rc<Signals>,
         loss: &LossContext<'_>,
     ) -> ReleaseOutcome {
-        // This is read first, because `record_exit` may wait for the server until the lease ends.
-        let was_valid = lock.lease().is_valid();
+        // This is read first, because `record_exit` ends the lease's validity.
+        let valid_for = lock.lease().valid_for();
+        let lease_end = BootInstant::now().after(valid_for);
         if let HeldLock::Turn(turn) = &lock {
             record_exit(turn, code, self.args, signals, self.report);
         }
         let rest = self.args.min_hold.unwrap_or_default().saturating_sub(loss.held_for());
-        release(lock, was_valid, rest, signals, loss, self.report)
+        release(lock, !valid_for.is_zero(), lease_end, rest, signals, loss, self.report)
     }
 
     /// Runs the end hook.

@@ -29,17 +29,17 @@ pub(super) enum ReleaseOutcome {
 }
 
 /// Releases the lock. The library keeps the key for the `rest` of `--min-hold`. `was_valid` says
-/// whether the lease was valid when the command exited.
+/// whether the lease was valid when the command exited, and `lease_end` until when.
 pub(super) fn release(
     lock: HeldLock,
     was_valid: bool,
+    lease_end: BootInstant,
     rest: Duration,
     signals: &Rc<Signals>,
     loss: &LossContext<'_>,
     report: &Reporter,
 ) -> ReleaseOutcome {
     let wait = InterruptibleWait::new(signals);
-    let lease_end = BootInstant::now().after(lock.lease().valid_for());
     let message = match wait.during(|| lock.release()) {
         Ok(()) => {
             report.emit(&Event::Released { kept: rest });
@@ -65,6 +65,7 @@ pub(super) fn release(
 }
 
 /// Stores the exit code of a scheduled run. Without it, the run counts as one whose host died.
+/// The same request usually releases the lock, so [`release`] has to follow.
 pub(super) fn record_exit(
     turn: &Turn,
     exit_code: u8,
@@ -85,6 +86,7 @@ pub(super) fn record_exit(
             wait.is_over()
         }
     };
+    turn.guard().lease().begin_release();
     let message = match interruptible(on_tick, || turn.guard().note_end(exit_code)) {
         Ok(()) => return,
         Err(Error::Interrupted) => wait.why(),

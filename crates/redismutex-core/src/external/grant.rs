@@ -1,6 +1,6 @@
 //! A held lock, its renewals and its release.
 
-use super::{Acquisition, Cleanup, Error, NoteEnd, Operation, Reply, Step, response};
+use super::{Acquisition, Cleanup, EarlyRelease, Error, NoteEnd, Operation, Reply, Step, response};
 use crate::engine::FailureReport;
 use crate::engine::{EventKind, Lease, Observer};
 use crate::machine::ReleaseOutcome::{Denied, Lost, Released, Unknown};
@@ -141,8 +141,14 @@ impl Grant {
         let deadline = self.0.deadline();
         let loss = self.0.loss();
         let limits = crate::TimeLimits::default();
-        let release = machine::Release::new(now, deadline, loss, limits, self.0.patience);
-        Release { release, lease: self.0.clone(), state: Progress::SendAt(now) }
+        let early = self.0.early_release();
+        let release = machine::Release::new(now, deadline, loss, limits, self.0.patience)
+            .after_attempt(early.and_then(EarlyRelease::doubt));
+        let mut release = Release { release, lease: self.0.clone(), state: Progress::SendAt(now) };
+        if early.is_some_and(EarlyRelease::is_confirmed) {
+            release.finish(release.release.released());
+        }
+        release
     }
 
     /// Ends the lease without a release: the key expires.
@@ -256,17 +262,21 @@ impl Release {
 
     /// Handles the reply to the last request.
     pub fn answered(&mut self, now: Instant, reply: Reply) {
+        match self.release.on_response(now, reply) {
+            ReleaseStep::RetryAt(when) => self.state = Progress::SendAt(when),
+            ReleaseStep::Done(outcome) => self.finish(outcome),
+        }
+    }
+
+    fn finish(&mut self, outcome: machine::ReleaseOutcome) {
         let key = || self.lease.keys.lock.clone();
-        self.state = match self.release.on_response(now, reply) {
-            ReleaseStep::RetryAt(when) => Progress::SendAt(when),
-            ReleaseStep::Done(outcome) => Progress::Finished(match outcome {
-                Released => Ok(()),
-                Lost(reason) => Err(Error::Lost { key: key(), reason: Some(reason) }),
-                Unknown(fault) | Denied(fault) => {
-                    Err(Error::Fault { key: key(), fault, operation: Operation::Release })
-                }
-            }),
-        };
+        self.state = Progress::Finished(match outcome {
+            Released => Ok(()),
+            Lost(reason) => Err(Error::Lost { key: key(), reason: Some(reason) }),
+            Unknown(fault) | Denied(fault) => {
+                Err(Error::Fault { key: key(), fault, operation: Operation::Release })
+            }
+        });
     }
 
     /// Returns this release as a [`Cleanup`], to be run in the background.

@@ -99,6 +99,12 @@ impl Once {
         })
     }
 
+    /// See [`machine::Once::guessing`].
+    #[must_use]
+    pub fn guessing(self, since_1970: Duration) -> Self {
+        Self { machine: self.machine.guessing(since_1970, &self.due_at), ..self }
+    }
+
     /// See [`machine::Once::max_late`].
     #[must_use]
     pub fn max_late(self, max_late: Option<Duration>) -> Self {
@@ -298,7 +304,8 @@ mod tests {
 
     fn once(settings: &Settings) -> Once {
         let due_at = |now_ms| Ok(DuePeriod { since_ms: now_ms - 500, next_ms: now_ms + 500 });
-        Once::new(b"key", "token", settings, Box::new(due_at), 1, START).unwrap()
+        let once = Once::new(b"key", "token", settings, Box::new(due_at), 1, START).unwrap();
+        once.guessing(Duration::from_millis(1500))
     }
 
     fn told(turn: &str) -> Reply {

@@ -79,8 +79,10 @@ pub struct Once {
     max_late: Option<Duration>,
     retry_delay: Duration,
     is_lasting: bool,
-    /// The current period; a placeholder until the first reply brings the server's time.
+    /// The current period.
     due: DuePeriod,
+    /// Whether `due` is still by our own clock, because no reply has brought the server's time.
+    is_guess: bool,
     /// The server's time in the last reply, and when that was read.
     clock: ServerClock,
     state: OnceState,
@@ -104,12 +106,25 @@ impl Once {
             retry_delay: Duration::ZERO,
             is_lasting: false,
             due,
+            is_guess: true,
             clock: ServerClock::default(),
             state,
             send_at: Instant(0),
             awaits_load_until: Instant(0),
             load_fault: None,
         }
+    }
+
+    /// Asks first about the period of this host's time `since_1970`, which saves a round trip
+    /// unless the server's clock is in another. `due_at` is as in [`Self::on_reply`].
+    #[must_use]
+    pub fn guessing<E>(
+        self,
+        since_1970: Duration,
+        due_at: impl Fn(u64) -> Result<DuePeriod, E>,
+    ) -> Self {
+        let due = due_at(since_1970.as_millis() as u64).unwrap_or_default();
+        Self { due, ..self }
     }
 
     /// Lets the first check wait for a server that loads its data: see [`Self::awaits_load`].
@@ -189,11 +204,15 @@ impl Once {
         self.back_off(now);
         self.load_fault = None;
         self.clock = ServerClock { server_ms: reply.now_ms, read: now };
+        let turn = match std::mem::take(&mut self.is_guess) {
+            true if !self.fits(due_at(reply.now_ms)?, reply.now_ms) => Turn::Other,
+            _ => reply.turn,
+        };
         self.due.next_ms = reply.retry_at_ms.unwrap_or(self.due.next_ms);
         let due = self.due;
         let is_missed = self.is_missed(&reply);
         let done = |last, is_running| OnceStep::Done { last, is_running, due };
-        self.state = match (reply.turn, reply.last, &self.state) {
+        self.state = match (turn, reply.last, &self.state) {
             (Turn::Other, ..) => {
                 self.due = due_at(reply.now_ms)?;
                 // Whether or not this period has had its run, or two early hosts would both run.
@@ -277,6 +296,11 @@ impl Once {
             OnceState::Releasing(Some(end)) => OnceState::Ended(end.clone()),
             _ => self.start_acquiring(now),
         };
+    }
+
+    /// Whether the guess is the period that the call counts for, if `due` is that of `server_ms`.
+    fn fits(&self, due: DuePeriod, server_ms: u64) -> bool {
+        due == self.due && due.rest_if_early(server_ms).is_none()
     }
 
     fn start_acquiring(&mut self, now: Instant) -> OnceState {

@@ -66,6 +66,16 @@ impl Release {
         Self { deadline, timer, client, loss, may_have_run: None }
     }
 
+    /// Counts the holder's last record as an earlier attempt, if it has left a `doubt`.
+    pub(crate) fn after_attempt(self, doubt: Option<Fault>) -> Self {
+        Self { may_have_run: doubt, ..self }
+    }
+
+    /// The outcome once the server has released the lock.
+    pub(crate) fn released(&self) -> ReleaseOutcome {
+        self.loss.clone().map_or(ReleaseOutcome::Released, ReleaseOutcome::Lost)
+    }
+
     /// The deadline of a request that is made at `now`.
     pub fn reply_deadline(&mut self, now: Instant) -> ReplyDeadline {
         self.timer.deadline(now)
@@ -73,7 +83,7 @@ impl Release {
 
     /// Handles a reply.
     pub fn on_response(&mut self, now: Instant, reply: Result<Value, Fault>) -> ReleaseStep {
-        let released = self.loss.clone().map_or(ReleaseOutcome::Released, ReleaseOutcome::Lost);
+        let released = self.released();
         match reply.and_then(|value| OwnerReply::parse(&value)) {
             Ok(OwnerReply::Done) => ReleaseStep::Done(released),
             Ok(OwnerReply::NotOurs) => ReleaseStep::Done(match self.may_have_run.take() {

@@ -8,6 +8,7 @@ pub mod failover;
 mod fault;
 mod keys;
 mod kinds;
+mod last_record;
 mod lua;
 pub mod plain;
 mod prospect;
@@ -28,6 +29,8 @@ pub use kinds::mutex::reply::{
 pub use kinds::once::{BeginReply, BegunRun, DuePeriod, LastRun, Turn};
 pub use kinds::share::holders::{ShareHolder, Shares};
 pub use kinds::share::{Share, ShareSettings};
+pub use last_record::AfterRecord;
+pub(crate) use last_record::RELEASED;
 pub use lua::{Gate, assemble};
 pub(crate) use prospect::Prospect;
 pub use request::{Command, Request};

@@ -7,6 +7,7 @@ use crate::sys::process::OwnerProcess;
 use crate::{Error, Fence, Key, Loss};
 use redismutex_core::Instant;
 use redismutex_core::engine::{Ending, Lease as EngineLease};
+use redismutex_core::external::EarlyRelease;
 use redismutex_core::machine::LossReason;
 use std::fmt;
 use std::future::poll_fn;
@@ -292,6 +293,12 @@ impl Lease {
         if self.origin.is_here() {
             self.all().for_each(|lease| lease.keep_for(clock::now(), min_hold));
         }
+    }
+
+    /// See [`EngineLease::begin_release`]. For the command line and the Python package.
+    #[doc(hidden)]
+    pub fn begin_release(&self) -> Option<Arc<EarlyRelease>> {
+        if self.origin.is_here() { self.lease.begin_release(clock::now()) } else { None }
     }
 
     /// Renews a timed lock for at most `time` from now, for the Python package.

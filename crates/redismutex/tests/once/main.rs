@@ -9,6 +9,7 @@ mod hosts;
 mod leader;
 mod repeat;
 mod restarts;
+mod round_trips;
 #[path = "../support/mod.rs"]
 mod support;
 

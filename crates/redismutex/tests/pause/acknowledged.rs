@@ -136,6 +136,37 @@ fn acquire_goes_on_when_the_primary_is_demoted_before_wait() {
     acquiring.join().unwrap().unwrap();
 }
 
+/// The start is repeated on a new connection, where WAIT succeeds at once unless the script writes.
+#[test]
+fn job_does_not_run_on_a_start_record_that_no_replica_has() {
+    if Flavor::Valkey91.find_or_say("a start record that no replica has").is_none() {
+        return;
+    }
+    let start = || Server::builder().flavor(Flavor::Valkey91);
+    let primary = start().start();
+    let replica = start().replica_of(&primary);
+    let proxy = Proxy::start(primary.address());
+    let builder = RedisMutex::builder(proxy.bare_url()).acknowledged_by(1);
+    let lease = Duration::from_secs(1);
+    let mutex = builder.expiry(lease).longest_lease(lease).block_time(PATIENCE).connect().unwrap();
+    // Only the start of a run has both the key of the record and an owner token.
+    let starts = || {
+        Matcher::test(|words| match words {
+            [_, _, _, _, last, token, ..] => last.ends_with(b":last") && !token.is_empty(),
+            _ => false,
+        })
+    };
+    proxy.rule(Rule::when(starts()).nth(1).then(Action::HoldRequest));
+    let once = thread::spawn(move || mutex.once("key", Duration::from_secs(9 * 365 * 24 * 3600)));
+    assert!(proxy.wait_for(&starts(), 1, PATIENCE * 2));
+    let _paused = replica.pause();
+    proxy.let_go();
+    eventually(|| primary.admin().exists("redismutex:{key}:last") || once.is_finished());
+    proxy.close_all();
+    let once = once.join().unwrap();
+    assert!(!matches!(once, Ok(Once::Run(_))), "{once:?}");
+}
+
 /// Since Redis 7.2, WAIT covers only the writes of its own connection.
 #[test]
 fn invalidation_of_a_deleted_result_waits_for_the_replica_too() {

@@ -62,6 +62,9 @@ impl RequestObserver for Judge {
             Some(Command::Release { token, .. }) if *reply == Reply::Int(1) => {
                 self.released_tokens.insert(token.as_bytes().to_vec());
             }
+            Some(Command::StoreResult { token, .. }) if *reply == Reply::Int(2) => {
+                self.released_tokens.insert(token.as_bytes().to_vec());
+            }
             Some(Command::Acquire { token, .. }) => {
                 self.note_late(world, token);
                 self.check_pause(world, reply);

@@ -22,7 +22,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "former holder restores a run",
         Calm,
         "protocol/kinds/once/once_end.lua",
-        "redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end\n  local whole",
+        "holder ~= ARGV[1] then return 0 end\n  local whole",
         "false then return 0 end\n  local whole",
     ),
     script(

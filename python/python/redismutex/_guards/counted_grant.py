@@ -84,6 +84,9 @@ class CountedGrant:
         if self._lock is not None and not self._is_nested:
             self._lock.grant.keep_for(min_hold)
 
+    def begin_release(self) -> None:
+        """Does nothing, because other acquisitions may still need the lock."""
+
     def set_renewal(self, renews: bool) -> None:
         self.renews = renews
         if self._lock is not None:

@@ -49,6 +49,7 @@ class Turn(Guard):
             inner.raise_released()
         code = checked_exit_code(exit_code)
         try:
+            inner.begin_release()
             inner.grant.note_end(code, True)
         except BaseException as error:
             inner.lacks_record = True

@@ -14,9 +14,12 @@ pub(crate) struct RestorableLease {
 
 impl RestorableLease {
     pub(crate) fn is_valid(&self, now: Instant) -> bool {
+        if self.lease.may_be_released() {
+            return false;
+        }
         match self.releases {
             true => now < self.lease.deadline() && self.lease.loss().is_none(),
-            false => self.lease.is_valid(now),
+            false => self.lease.is_running(now),
         }
     }
 }

@@ -160,7 +160,12 @@ fn request(call: Call) -> Request {
         Renew => Command::Renew { token, expiry },
         Release => Command::release_by_token(token),
         Read => Command::INSPECT_HOLDERS,
-        EndRun => Command::OnceEnd { token, exit_code: None, run: None },
+        EndRun => Command::OnceEnd {
+            token,
+            exit_code: None,
+            run: None,
+            then: crate::protocol::AfterRecord::Hold,
+        },
     };
     Request { keys: Arc::new(LockKeys::of(b"key").unwrap()), command }
 }

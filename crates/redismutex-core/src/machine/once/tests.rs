@@ -154,3 +154,20 @@ fn call_in_the_last_hundredth_of_a_period_waits_and_counts_for_the_next() {
         assert_eq!(due.since_ms == DAY_MS, is_early, "{period_ms} {rest_ms}");
     }
 }
+
+#[test]
+fn guessed_period_counts_only_if_the_servers_clock_agrees_and_the_call_is_not_early() {
+    let due_at = |ms| Ok::<_, ()>(DuePeriod::every(Duration::from_secs(1), ms));
+    let after_done = |own_ms, now_ms| {
+        let time = Duration::from_millis(own_ms);
+        let mut once = Once::new("us".into(), 1).guessing(time, due_at);
+        let last = Some(last());
+        let turn = Turn::Done;
+        let reply = BeginReply { turn, now_ms, last, is_running: false, retry_at_ms: None };
+        once.on_reply(NOW, reply, due_at).unwrap();
+        once.step(NOW)
+    };
+    assert!(is_done(&after_done(1200, 1500)));
+    assert!(sends(&after_done(2200, 1500), ""));
+    assert!(matches!(after_done(1200, 1995), OnceStep::Wait(_)));
+}

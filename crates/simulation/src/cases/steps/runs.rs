@@ -3,7 +3,9 @@
 use super::{Case, ScriptFixture};
 use crate::world::message::{Call, value};
 use redismutex_core::engine::CallMode;
-use redismutex_core::protocol::{BeginReply, BegunRun, Command, DuePeriod, Request, Script, Turn};
+use redismutex_core::protocol::{
+    AfterRecord, BeginReply, BegunRun, Command, DuePeriod, Request, Script, Turn,
+};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,7 +39,8 @@ impl ScriptFixture {
             label: "".into(),
             is_lasting: false,
         }));
-        let end = Command::OnceEnd { token: "first".into(), exit_code: Some(exit_code), run };
+        let then = AfterRecord::Hold;
+        let end = Command::OnceEnd { token: "first".into(), exit_code: Some(exit_code), run, then };
         self.run(Script::OnceEnd, end);
         let (token, label, retry_delay) = ("".into(), "".into(), Duration::ZERO);
         let command =

@@ -8,7 +8,8 @@
 -- ARGV[1] token   owner token of the holder
 -- ARGV[2] ttl     ms for which new callers get the result
 -- ARGV[3] result
--- returns 1 stored or overtaken, 0 not ours
+-- ARGV[4] record_ttl  optional: release the lock too (see release_unawaited.lua)
+-- returns 2 stored and released, 1 stored or overtaken, 0 not ours
 
 --#include keys.lua
 --#include clock.lua
@@ -62,4 +63,5 @@ if served[1] then
   -- The remaining waiters have moved up, so the first of them must now watch the holder's lease.
   hint_first(1)
 end
-return 1
+--#include release_unawaited.lua
+return release_unawaited(lock, queue, grant, holder, ARGV[4])
