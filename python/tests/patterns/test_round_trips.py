@@ -7,7 +7,7 @@ import redis.asyncio
 
 from redismutex import RedisMutex, aio
 from support.locks import requests
-from support.waiting import PATIENT
+from support.waiting import PATIENT, end_other_tasks
 from support.waiting import done as result_of
 
 
@@ -25,12 +25,15 @@ async def test_run_takes_four_requests_and_a_computation_two(quiet_server, quiet
     client = redis.asyncio.Redis(host=quiet_server.host, port=quiet_server.port, db=1) if is_async else quiet_conn
     mutex = (aio.RedisMutex if is_async else RedisMutex)(client, transport=transport, **PATIENT)
     counts = {}
-    for work in (run, compute):
-        key = work.__name__
-        await work(mutex, f"first {key}")
-        before = requests(quiet_conn)
-        await work(mutex, key)
-        counts[key] = requests(quiet_conn) - before
-        assert not quiet_conn.exists(key)
+    try:
+        for work in (run, compute):
+            key = work.__name__
+            await work(mutex, f"first {key}")
+            before = requests(quiet_conn)
+            await work(mutex, key)
+            counts[key] = requests(quiet_conn) - before
+            assert not quiet_conn.exists(key)
+    finally:
+        await end_other_tasks()
+        await result_of(client.connection_pool.disconnect())
     assert counts == {"run": 4, "compute": 2}
-    await result_of(client.connection_pool.disconnect())

@@ -4,7 +4,7 @@ use crate::{AGE, begun, done, mutex};
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Schedule};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::time::Duration;
 
 fn through(proxy: &Proxy) -> RedisMutex {
@@ -72,7 +72,11 @@ fn lease_is_not_valid_once_the_end_of_its_run_is_sent() {
     assert!(proxy.wait_for(&calls_of("k"), 1, PATIENCE));
     assert!(!lease.is_valid());
     assert_eq!([lease.valid_for(), lease.remaining()], [Duration::ZERO; 2]);
-    proxy.let_go();
+    // The reply may reach the proxy only after the first call.
+    eventually(|| {
+        proxy.let_go();
+        finishing.is_finished()
+    });
     finishing.join().unwrap().unwrap();
     assert_eq!(lease.loss(), None);
 }

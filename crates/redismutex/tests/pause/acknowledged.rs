@@ -160,8 +160,10 @@ fn job_does_not_run_on_a_start_record_that_no_replica_has() {
     let once = thread::spawn(move || mutex.once("key", Duration::from_secs(9 * 365 * 24 * 3600)));
     assert!(proxy.wait_for(&starts(), 1, PATIENCE * 2));
     let _paused = replica.pause();
-    proxy.let_go();
-    eventually(|| primary.admin().exists("redismutex:{key}:last") || once.is_finished());
+    eventually(|| {
+        proxy.let_go();
+        primary.admin().exists("redismutex:{key}:last") || once.is_finished()
+    });
     proxy.close_all();
     let once = once.join().unwrap();
     assert!(!matches!(once, Ok(Once::Run(_))), "{once:?}");
