@@ -3,7 +3,7 @@
 mod peers;
 mod plot;
 
-use crate::results::{Measurement, Results, Row};
+use crate::results::{INTERFACES, Measurement, Results, Row, cells};
 use crate::rounds::PairedTimes;
 use std::fmt::Write as _;
 
@@ -44,6 +44,7 @@ pub fn tables(results: &Results) -> String {
     let (machine, minutes) = (&results.machine, results.seconds.div_ceil(60));
     let rough = if results.quick { "**These are rough figures from `--quick`.**\n\n" } else { "" };
     let leading = peers::leading(results);
+    let features = features(results);
     let versions: Vec<_> = results.peers.chunks(3).map(|names| names.join(", ")).collect();
     let versions = versions.join(",\n");
     format!(
@@ -52,8 +53,23 @@ pub fn tables(results: &Results) -> String {
          ![Our time as a multiple of the best peer's](../images/benchmarks-peers.svg)\n\n\
          ## Other results\n\nThese are on loopback, unless a row says otherwise.\n\n\
          ![Every ratio as a bar](../images/benchmarks.svg)\n\n\
-         {others}"
+         {others}\n\
+         ## Each feature\n\n\
+         A cell has the round trips, the CPU time in µs, and that time as a multiple of a peer's\n\
+         free lock. [The method](#features) is below.\n\n\
+         {features}"
     )
+}
+
+fn features(results: &Results) -> String {
+    let (headings, rules) = (INTERFACES.join(" | "), "--:|".repeat(INTERFACES.len()));
+    let mut table = format!("| feature | {headings} |\n|---|{rules}\n");
+    for Row { case, value, .. } in &results.rows {
+        if let Measurement::Interfaces { costs } = value {
+            let _ = writeln!(table, "| {case} | {} |", cells(costs));
+        }
+    }
+    table
 }
 
 /// Every library and variant of the leading workloads, and the minor rows of the others.
@@ -77,6 +93,7 @@ fn other_tables<'a>(rows: impl Iterator<Item = &'a Row>) -> String {
         let _ = match value {
             Measurement::Library { .. }
             | Measurement::RoundTrip { .. }
+            | Measurement::Interfaces { .. }
             | Measurement::Failure { .. } => Ok(()),
             Measurement::Comparison {
                 baseline,

@@ -53,6 +53,10 @@ impl Relay {
         format!("redis://{}", self.address)
     }
 
+    pub fn port(&self) -> u16 {
+        self.address.port()
+    }
+
     /// Shortens the delay by what the relay's own system calls and wake-ups take.
     pub fn calibrate(&self) {
         for _ in 0..3 {

@@ -71,6 +71,33 @@ impl Series {
     }
 }
 
+/// The headings of [`Measurement::Interfaces`].
+pub const INTERFACES: [&str; 7] =
+    ["Rust", "`blocking`", "Python", "asyncio", "`Lock`", "`aio.Lock`", "command"];
+
+/// What a call of a feature costs through one interface.
+#[derive(Serialize, Deserialize)]
+pub struct CallCost {
+    pub round_trips: f64,
+    /// The CPU time of client and server, in microseconds.
+    pub cpu_us: f64,
+    /// That time as a multiple of the one for a peer's free lock.
+    pub ratio: f64,
+}
+
+impl fmt::Display for CallCost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { round_trips, cpu_us, ratio } = self;
+        write!(f, "{round_trips:.1} / {cpu_us:.0} / **{ratio:.1}**")
+    }
+}
+
+/// The cells of a row of [`Measurement::Interfaces`].
+pub fn cells(costs: &[Option<CallCost>]) -> String {
+    let cell = |cost: &Option<CallCost>| cost.as_ref().map_or("-".to_owned(), CallCost::to_string);
+    Vec::from_iter(costs.iter().map(cell)).join(" | ")
+}
+
 /// One measured result. Each variant goes into a different table of `docs/reference/benchmarks.md`.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
@@ -87,6 +114,8 @@ pub enum Measurement {
         #[serde(flatten)]
         times: PairedTimes,
     },
+    /// A feature through each of [`INTERFACES`] that has it.
+    Interfaces { costs: Vec<Option<CallCost>> },
     /// A number without a baseline.
     Figure {
         amount: f64,
@@ -123,6 +152,7 @@ impl fmt::Display for Row {
             } => {
                 write!(f, "{ours_us:.1} µs, {ratio:.2} × {baseline} ({baseline_us:.1} µs)")
             }
+            Measurement::Interfaces { costs } => f.write_str(&cells(costs)),
             Measurement::Figure { amount, decimals, unit } => {
                 write!(f, "{amount:.decimals$} {unit}")
             }

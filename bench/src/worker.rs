@@ -1,5 +1,7 @@
 //! Worker processes, which read commands from stdin and answer with lines of numbers.
 
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
 use nix::time::{ClockId, clock_gettime};
 use std::io::{BufRead, BufReader, Write};
 use std::os::fd::OwnedFd;
@@ -14,6 +16,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// `CLOCK_MONOTONIC` in nanoseconds, comparable between processes.
 pub fn now() -> u64 {
     clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(0, |time| Duration::from(time).as_nanos() as u64)
+}
+
+/// The CPU time of this process and of its children that have ended, in nanoseconds.
+pub fn cpu_time() -> u64 {
+    let of = |who| {
+        let usage = getrusage(who).expect("a valid argument");
+        (usage.user_time() + usage.system_time()).num_nanoseconds() as u64
+    };
+    of(UsageWho::RUSAGE_SELF) + of(UsageWho::RUSAGE_CHILDREN)
 }
 
 /// A command that starts this program again as a worker with `role`.

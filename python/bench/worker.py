@@ -17,6 +17,7 @@ if sys.argv[2:] == ["gevent"]:
     monkey.patch_all()
 
 import asyncio
+import enum
 import functools
 import os
 import threading
@@ -42,7 +43,25 @@ BATCH = "?batch=true"
 POOL: dict[str, Any] = {"socket_timeout": None, "socket_connect_timeout": None, "max_connections": 200}
 COMPARE_AND_DELETE = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
 
+DAY = 24 * 3600
+#: No workload reaches this rate.
+RATE: dict[str, Any] = {"limit": 20_000, "min_hold": 1}
+
 Work = Coroutine[Any, Any, int]
+
+
+class Feature(enum.Enum):
+    """As in bench/benches/ratios/peers/calls.rs."""
+
+    LOCK, SEMAPHORE, RATE, READ_WRITE, SEVERAL_KEYS, ONCE, SINGLE_FLIGHT, LEADER = range(8)
+
+
+def settings_of(feature: Feature, writes: bool) -> dict[str, Any]:
+    if feature is Feature.SEMAPHORE:
+        return {"limit": 5}
+    if feature is Feature.RATE:
+        return RATE
+    return {"shared": True} if feature is Feature.READ_WRITE and not writes else {}
 
 
 def now() -> int:
@@ -56,6 +75,10 @@ def finish(work: Coroutine[Any, Any, Any]) -> Any:
     except StopIteration as stop:
         return stop.value
     raise RuntimeError("a blocking library suspended")
+
+
+async def do_nothing(guard: object) -> None:
+    pass
 
 
 def connect(url: str) -> Any:
@@ -92,6 +115,10 @@ class Library:
 
     async def release(self, held: Any) -> None:
         held.release()
+
+    async def call(self, feature: Feature, keys: list[str], settings: dict[str, Any]) -> None:
+        """One call of a feature, with no work under it. The peers have only locks."""
+        await self.turn(keys[0])
 
     async def hold_all(self, keys: list[str]) -> None:
         """Acquires all of `keys`, and then releases them."""
@@ -164,6 +191,7 @@ class Native(Library):
         super().__init__(url)
         server = self.client if self.settings["transport"] == "client" else url + BATCH
         self.mutex = redismutex.RedisMutex(server, expiry=EXPIRY, block_time=EXPIRY, **self.settings)
+        self.rate = redismutex.RedisMutex(server, expiry=EXPIRY, block_time=EXPIRY, **RATE, **self.settings)
 
     def lock(self, key: str) -> Any:
         return self.mutex.acquire(key)
@@ -174,6 +202,20 @@ class Native(Library):
     async def hold_all(self, keys: list[str]) -> None:
         with self.mutex.acquire_all(keys):
             pass
+
+    async def call(self, feature: Feature, keys: list[str], settings: dict[str, Any]) -> None:
+        if feature is Feature.SEVERAL_KEYS:
+            await self.hold_all(keys)
+        elif feature is Feature.ONCE:
+            if turn := self.mutex.once(keys[0], DAY):
+                turn.finish()
+        elif feature is Feature.SINGLE_FLIGHT:
+            self.mutex.get_or_compute(keys[0], lambda: b"1", DAY)
+        elif feature is Feature.LEADER:
+            self.mutex.lead(keys[0], lambda _: None)
+        else:
+            with self.rate.acquire(keys[0]) if feature is Feature.RATE else self.mutex.acquire(keys[0], **settings):
+                pass
 
 
 class Client(Native):
@@ -199,12 +241,31 @@ class AioMutex(AsyncLibrary):
         from redismutex import aio
 
         self.mutex = aio.RedisMutex(url + BATCH, expiry=EXPIRY, block_time=EXPIRY)
+        self.rate = aio.RedisMutex(url + BATCH, expiry=EXPIRY, block_time=EXPIRY, **RATE)
 
     def lock(self, key: str) -> Any:
         return self.mutex.acquire(key)
 
     async def acquire(self, key: str) -> Any:
         return await self.mutex.acquire(key)
+
+    async def call(self, feature: Feature, keys: list[str], settings: dict[str, Any]) -> None:
+        if feature is Feature.SEVERAL_KEYS:
+            async with self.mutex.acquire_all(keys):
+                pass
+        elif feature is Feature.ONCE:
+            if turn := await self.mutex.once(keys[0], DAY):
+                await turn.finish()
+        elif feature is Feature.SINGLE_FLIGHT:
+            await self.mutex.get_or_compute(keys[0], lambda: b"1", DAY)
+        elif feature is Feature.LEADER:
+            await self.mutex.lead(keys[0], do_nothing)
+        else:
+            held = (
+                self.rate.acquire(keys[0]) if feature is Feature.RATE else self.mutex.acquire(keys[0], **settings)
+            )
+            async with held:
+                pass
 
 
 class RedisPy(Library):
@@ -225,6 +286,10 @@ class Lock(Library):
     def lock(self, key: str) -> Any:
         return self.client.lock(key, timeout=self.timeout, lock_class=redismutex.Lock)
 
+    async def call(self, feature: Feature, keys: list[str], settings: dict[str, Any]) -> None:
+        with redismutex.Lock(self.client, keys[0], timeout=EXPIRY, **settings):
+            pass
+
 
 class ShortLock(Lock):
     timeout = 5
@@ -239,6 +304,10 @@ class AioLock(AsyncLibrary):
 
     def lock(self, key: str) -> Any:
         return self.client.lock(key, timeout=EXPIRY, lock_class=self.lock_class)
+
+    async def call(self, feature: Feature, keys: list[str], settings: dict[str, Any]) -> None:
+        async with self.lock_class(self.client, keys[0], timeout=EXPIRY, **settings):
+            pass
 
 
 class RedisAsyncio(AsyncPeer):
@@ -405,8 +474,23 @@ async def many(library: Library, key: str, count: int) -> list[int]:
     return [(now() - started) // count]
 
 
+async def calls(library: Library, key: str, place: int, callers: int, each: int, keys: int) -> list[int]:
+    feature = Feature(place)
+
+    async def client(caller: int) -> int:
+        taken = range(keys) if feature is Feature.SEVERAL_KEYS else [caller % keys]
+        for call in range(each):
+            settings = settings_of(feature, writes=(caller + call) % 10 == 9)
+            await library.call(feature, [f"{key}:{call}:{number}" for number in taken], settings)
+        return 0
+
+    started = time.process_time_ns()
+    await library.together([client(number) for number in range(callers)])
+    return [time.process_time_ns() - started]
+
+
 WORKLOADS: dict[str, Callable[..., Coroutine[Any, Any, list[int]]]] = {
-    work.__name__: work for work in (pairs, apart, wait, contend, many)
+    work.__name__: work for work in (pairs, apart, wait, contend, many, calls)
 }
 
 
@@ -426,7 +510,7 @@ async def serve(kind: type[Library], read: Callable[[], Coroutine[Any, Any, byte
     while line := await read():
         verb, url, key, *numbers = line.decode().split()
         library = library_for(url)
-        if IS_OURS and verb in ("pairs", "apart", "many") and url not in waited_at:
+        if IS_OURS and verb in ("pairs", "apart", "many", "calls") and url not in waited_at:
             waited_at.add(url)
             await wait_once(library, url)
         if verb == "hold":

@@ -14,10 +14,14 @@ use std::time::{Duration, Instant};
 const CALLS: u32 = 20;
 const BUILT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/release/redismutex");
 
-pub(crate) fn run(run: &BenchRun) {
+pub(crate) fn program() -> String {
     let program = std::env::var("REDISMUTEX_PROGRAM").unwrap_or_else(|_| BUILT.to_owned());
     assert!(Path::new(&program).exists(), "no {program}: cargo build --release -p redismutex-cli");
-    let mut ours = Command::new(program);
+    program
+}
+
+pub(crate) fn run(run: &BenchRun) {
+    let mut ours = Command::new(program());
     ours.args(["run", "job", "true"]).env("REDISMUTEX_URL", run.server.bare_url());
     let mut flock = Command::new("flock");
     flock.arg(run.server.dir().join("job")).arg("true");

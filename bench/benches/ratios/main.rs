@@ -28,7 +28,7 @@ const IMAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/images");
 
 type Workload = (&'static str, fn(&BenchRun));
 
-const WORKLOADS: [Workload; 12] = [
+const WORKLOADS: [Workload; 13] = [
     ("one-lock", peers::one_lock),
     ("hand-off", peers::hand_off),
     (peers::CONTENDED, peers::contended),
@@ -36,6 +36,7 @@ const WORKLOADS: [Workload; 12] = [
     ("idle-waiters", peers::idle_waiters),
     ("production", peers::production),
     ("services", peers::services),
+    ("features", peers::features),
     ("tls", peers::tls),
     ("command-line", command_line::run),
     ("server-time", server_time::run),

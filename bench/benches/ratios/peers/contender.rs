@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-const PROCESSES: usize = 4;
+pub(super) const PROCESSES: usize = 4;
 
 /// The name of the floor for free locks, and of that for busy locks.
 pub(super) const SET_NX: &str = "SET NX";

@@ -1,5 +1,6 @@
 //! The Rust libraries and floors, behind one interface.
 
+use super::calls::{COMMAND, FLOCK};
 use super::contender::{RSLOCK_1_MS, RSLOCK_3_MS};
 use redis::Connection;
 use redismutex::{Guard, RedisMutex, blocking};
@@ -28,6 +29,11 @@ pub(super) enum Library {
         url: String,
         pool: Mutex<Vec<Connection>>,
     },
+    /// The command line, which only makes whole calls. So does its peer.
+    Command {
+        url: String,
+    },
+    Flock,
 }
 
 /// One or more locks that are held.
@@ -74,6 +80,8 @@ impl Library {
             }
             "SET NX" => Self::SetNx(connect(url).into(), compare_and_delete()),
             "BLPOP" => Self::Blpop { url: url.to_owned(), pool: Mutex::default() },
+            COMMAND => Self::Command { url: url.to_owned() },
+            FLOCK => Self::Flock,
             other => panic!("no such library: {other}"),
         }
     }
@@ -106,6 +114,7 @@ impl Library {
                 let (key, _): (String, String) = popped.expect("the element");
                 Held::Element(key, connection)
             }
+            Self::Command { .. } | Self::Flock => unreachable!("a command releases its own lock"),
         }
     }
 

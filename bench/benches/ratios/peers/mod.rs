@@ -2,7 +2,9 @@
 //!
 //! This process only gives commands. The libraries run in worker processes, in Rust or in Python.
 
+mod calls;
 mod contender;
+mod features;
 mod library;
 mod production;
 mod services;
@@ -10,6 +12,7 @@ mod tls;
 mod worker;
 
 pub(crate) use contender::versions;
+pub(crate) use features::features;
 pub(crate) use production::production;
 pub(crate) use services::services;
 pub(crate) use tls::tls;
@@ -21,7 +24,7 @@ use redismutex_bench::floor::connect;
 use redismutex_bench::relay::Relay;
 use redismutex_bench::results::{Language, Measurement, Series};
 use redismutex_bench::rounds::median;
-use redismutex_bench::worker::now;
+use redismutex_bench::worker::{Worker, now};
 use redismutex_testkit::Server;
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -30,6 +33,8 @@ use std::time::{Duration, Instant};
 pub(crate) const CONTENDED: &str = "contended-throughput";
 const LOCKS: usize = 1000;
 const WAITERS: usize = 100;
+/// The length of a round under contention.
+const CONTENTION: Duration = Duration::from_millis(300);
 /// How long one waiter, and how long all of [`WAITERS`], may take to begin waiting.
 const TIME_TO_WAIT: Duration = Duration::from_millis(10);
 const TIME_TO_QUEUE: Duration = Duration::from_millis(200);
@@ -74,32 +79,42 @@ pub(crate) fn hand_off(run: &BenchRun) {
     });
 }
 
-/// Measures sixteen clients in four processes, which take one lock and do nothing under it.
 pub(crate) fn contended(run: &BenchRun) {
-    const WARM_UP: Duration = Duration::from_millis(50);
-    const LENGTH: Duration = Duration::from_millis(300);
     compare(run, [11, 7], BLPOP, |contender, url| {
         let (key, admin) = (contender.free_lock(&run.server), run.server.admin());
-        let start = now() + WARM_UP.as_nanos() as u64;
-        let end = start + LENGTH.as_nanos() as u64;
-        for worker in &mut contender.workers {
-            worker.say(&format!("contend {url} {key} 4 {start} {end}"));
-        }
-        let [before, after] = [start, end].map(|time| {
+        let [before, after] = start_contention(&mut contender.workers, url, &key).map(|time| {
             sleep(Duration::from_nanos(time.saturating_sub(now())));
             admin.commands_processed()
         });
-        let mut counts = Vec::new();
-        for worker in &mut contender.workers {
-            counts.extend(worker.numbers()?.into_iter().map(|count| count as f64));
-        }
+        let counts = acquisitions(&mut contender.workers)?;
         // A round without any acquisition counts as one, which keeps the figures finite.
         let locks = counts.iter().sum::<f64>().max(1.0);
         let squares = counts.iter().map(|count| count * count).sum::<f64>().max(1.0);
         let fairness = locks * locks / (counts.len() as f64 * squares);
         let notes = vec![("fairness", fairness), ("commands", (after - before) as f64 / locks)];
-        Ok((LENGTH.as_secs_f64() * 1e6 / locks, notes))
+        Ok((CONTENTION.as_secs_f64() * 1e6 / locks, notes))
     });
+}
+
+/// Has four clients of each worker take one lock, and do nothing under it. Returns the start and
+/// the end of the time in which their acquisitions count.
+fn start_contention(workers: &mut [Worker], url: &str, key: &str) -> [u64; 2] {
+    const WARM_UP: Duration = Duration::from_millis(50);
+    let start = now() + WARM_UP.as_nanos() as u64;
+    let end = start + CONTENTION.as_nanos() as u64;
+    for worker in workers {
+        worker.say(&format!("contend {url} {key} 4 {start} {end}"));
+    }
+    [start, end]
+}
+
+/// How often each client of [`start_contention`] has acquired the lock.
+fn acquisitions(workers: &mut [Worker]) -> Result<Vec<f64>, String> {
+    let mut counts = Vec::new();
+    for worker in workers {
+        counts.extend(worker.numbers()?.into_iter().map(|count| count as f64));
+    }
+    Ok(counts)
 }
 
 pub(crate) fn many_locks(run: &BenchRun) {

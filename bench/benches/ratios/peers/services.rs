@@ -1,7 +1,8 @@
 //! Free locks as services take them: in many tasks, on each topology, and with a new object for
 //! each call.
 
-use super::contender::{THREADED, command};
+use super::contender::{PROCESSES, THREADED, command};
+use super::{CONTENTION, acquisitions, start_contention};
 use crate::BenchRun;
 use redismutex_bench::results::{Language, Role};
 use redismutex_bench::rounds::alternate;
@@ -35,6 +36,25 @@ impl Rivals<'_> {
             name => name.trim_start_matches(THREADED),
         };
         run.compared(case, baseline, alternate(if run.quick { 1 } else { rounds }, ours, peer));
+    }
+
+    /// Records `case`, in which sixteen clients take one lock. `urls` are ours and the peer's.
+    pub(super) fn contend(self, run: &BenchRun, case: &str, urls: [&str; 2]) {
+        let timer = |name, role, url| {
+            let mut workers =
+                [(); PROCESSES].map(|()| Worker::start(command(self.language, name, role)));
+            for worker in &mut workers {
+                worker.numbers().expect("the worker starts");
+            }
+            move || {
+                start_contention(&mut workers, url, &random_key());
+                let counts = acquisitions(&mut workers).expect("the workers take locks");
+                CONTENTION.div_f64(counts.iter().sum::<f64>().max(1.0))
+            }
+        };
+        let ours = timer(self.ours, Role::Ours, urls[0]);
+        let peer = timer(self.peer, Role::Peer, urls[1]);
+        run.compared(case, self.peer, alternate(run.rounds, ours, peer));
     }
 }
 

@@ -13,10 +13,13 @@
 //! - `contend CLIENTS START END` prints how often each client acquired between the two times.
 //! - `many COUNT` acquires that many locks, releases them, and prints the time for each. In Rust,
 //!   the time runs until the server has confirmed the releases.
+//! - `calls FEATURE CALLERS CALLS KEYS` makes the calls of a `features::Size`, and prints the CPU
+//!   time of the process and its children.
 
+use super::calls::{Call, Feature};
 use super::contender::THREADED;
 use super::library::{Library, finish, is_async};
-use redismutex_bench::worker::{now, tell};
+use redismutex_bench::worker::{cpu_time, now, tell};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +55,7 @@ async fn obey(name: &str, mut read: impl AsyncFnMut() -> Option<String>) {
             libraries.insert(url.to_owned(), Arc::new(Library::connect(name, url).await));
         }
         let library = &libraries[url];
-        let takes_free_locks = matches!(verb, "pairs" | "apart" | "many");
+        let takes_free_locks = matches!(verb, "pairs" | "apart" | "many" | "calls");
         if takes_free_locks && library.is_ours() && waited_at.insert(url.to_owned()) {
             // Connecting and a failover pause must not use up the time for which the key is busy.
             library.release(library.acquire(key).await).await;
@@ -74,6 +77,12 @@ async fn obey(name: &str, mut read: impl AsyncFnMut() -> Option<String>) {
             ("wait", &[clients, spread]) => wait(library, key, clients, spread).await,
             ("contend", &[clients, start, end]) => contend(library, key, clients, start, end).await,
             ("many", &[count]) => vec![many(library, key, count).await],
+            ("calls", &[feature, callers, each, keys]) => {
+                vec![
+                    calls(library, key, Feature::ALL[feature as usize].1, callers, each, keys)
+                        .await,
+                ]
+            }
             _ => panic!("no such command: {line}"),
         });
     }
@@ -149,4 +158,29 @@ async fn many(library: &Arc<Library>, key: &str, count: u64) -> u64 {
     library.together(locks.into_iter().map(release)).await;
     library.flush().await;
     (now() - started) / count
+}
+
+async fn calls(
+    library: &Arc<Library>,
+    key: &str,
+    feature: Feature,
+    callers: u64,
+    calls: u64,
+    keys: u64,
+) -> u64 {
+    let client = |caller| {
+        let (library, key) = (library.clone(), key.to_owned());
+        async move {
+            for call in 0..calls {
+                let own = caller % keys;
+                let taken = if feature == Feature::SeveralKeys { 0..keys } else { own..own + 1 };
+                let keys = taken.map(|number| format!("{key}:{call}:{number}")).collect();
+                let writes = (caller + call) % 10 == 9;
+                Call { feature, keys, writes }.make(&library).await.expect("a successful call");
+            }
+        }
+    };
+    let started = cpu_time();
+    library.together((0..callers).map(client)).await;
+    cpu_time() - started
 }
