@@ -59,7 +59,7 @@ pub struct Tally {
     pub excused_overlaps: u64,
     pub failovers: u64,
     /// The failovers at which a majority had to acknowledge each lease.
-    pub(crate) acknowledged: u64,
+    pub acknowledged: u64,
     /// Partitions of a Sentinel service or behind one address, with the default settings.
     pub splits: u64,
     /// How often a client behind one address has read the replicas, apart from handshakes.

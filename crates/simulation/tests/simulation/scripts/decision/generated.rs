@@ -10,12 +10,21 @@ fn state_count() -> u64 {
     std::env::var("STATES").map_or(20_000, |count| count.parse().unwrap())
 }
 
-/// The released script with the one intended change: in row 7, a pristine pause stays pristine.
+/// The intended changes since the last release, each as the old text and the new.
+const CHANGES: [[&str; 2]; 2] = [
+    // In row 7, a pristine pause stays pristine.
+    ["carried_over(record, facts.longest, facts.now)", "record"],
+    // The pause of the same primary keeps its cause.
+    ["lineage.former_run, cause = nil, nil", "lineage.former_run, cause = nil, stored.cause"],
+];
+
 fn released_source() -> String {
-    const RELEASED_ROW_7: &str = "carried_over(record, facts.longest, facts.now)";
-    let released = released_script("check_era.lua", true);
-    assert_eq!(released.matches(RELEASED_ROW_7).count(), 1);
-    MORE_INFO.to_owned() + &released.replace(RELEASED_ROW_7, "record")
+    let mut released = released_script("check_era.lua", true);
+    for [old, new] in CHANGES {
+        assert_eq!(released.matches(old).count(), 1, "{old}");
+        released = released.replace(old, new);
+    }
+    MORE_INFO.to_owned() + &released
 }
 
 fn generate(rng: &mut Rng) -> State {
