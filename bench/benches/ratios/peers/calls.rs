@@ -67,7 +67,7 @@ impl Call {
             Library::Command { url } => run(&mut self.command(url)),
             Library::Flock => run(Command::new("flock").args(["/dev/null", "true"])),
             _ if self.feature == Feature::Lock => {
-                library.release(library.acquire(&key).await).await
+                library.release(library.acquire(&key).await).await;
             }
             Library::Async { mutex, .. } => match self.feature {
                 Feature::SeveralKeys => mutex.acquire_all(self.keys).await?.release().await?,
