@@ -35,7 +35,8 @@ SETTING_SCENES = ("new timeout", "new database")
 SCENES = ("new key", "new client", *SETTING_SCENES, *FAILING_SCENES)
 # A release is repeated until its lease ends. One scene sees that end, and the other the back-off.
 LEASES = {"denied": 1, "denied with a long lease": 3600}
-# What the manual lets stay for each release that is still being repeated.
+# What the manual lets stay for each database of the native transport, and for each release that is
+# still being repeated.
 STATED_LIMITS = {"objects", "connections", "descriptors"}
 # The release after each denied acquire is tried once in 30 s, which takes up to four requests.
 BACKED_OFF_REQUESTS = (WARM_UP_ROUNDS + 1) * CALLS_IN_A_ROUND * 4 * REST_SECONDS // 30
@@ -130,7 +131,8 @@ class Row:
                 await calls.acquire_lock(self.mutex, "later")
 
     def has_stated_limit(self):
-        return self.scene == "denied with a long lease"
+        keeps_mutexes = self.scene == "new database" and self.transport == "native"
+        return keeps_mutexes or self.scene == "denied with a long lease"
 
     async def growth(self):
         """What the last round has left beyond its slack, once the background has had time to clean up."""
