@@ -2,7 +2,7 @@
 
 use crate::text::span;
 use redismutex::blocking::RedisMutex;
-use redismutex::unstable::pause::{PauseStatus, young_wait};
+use redismutex::unstable::pause::{PauseStatus, shows_young_wait, young_wait};
 use redismutex::{Error, Inspection};
 use std::fmt;
 use std::time::Duration;
@@ -36,19 +36,24 @@ impl Pause {
         Self { left, is_young: false }
     }
 
-    /// The pause of `key`, for which an inspection has just shown `settles`.
-    pub(crate) fn of(mutex: &RedisMutex, key: &[u8], settles: Option<Duration>) -> Option<Self> {
+    /// The pause that an inspection shows.
+    pub(crate) fn shown_by(inspection: &Inspection) -> Option<Self> {
+        Some(Self { left: inspection.settles?, is_young: shows_young_wait(inspection) })
+    }
+
+    /// The pause of `key`, given the one that an inspection has just `shown`.
+    pub(crate) fn of(mutex: &RedisMutex, key: &[u8], shown: Option<Self>) -> Option<Self> {
         match young_wait(mutex, key) {
-            Some(left) => Some(Self { left: settles.unwrap_or(left), is_young: true }),
-            None => settles.map(Self::ordinary),
+            Some(left) => Some(Self { left: shown.map_or(left, |it| it.left), is_young: true }),
+            None => shown,
         }
     }
 
     /// The server's pause, without a lock to inspect.
     pub(crate) fn current(mutex: &RedisMutex) -> Option<Self> {
         // An error is ignored, because the ACL may forbid this key.
-        let settles = mutex.inspect(PROBE_KEY).ok().and_then(|probe| probe.settles);
-        Self::of(mutex, PROBE_KEY, settles)
+        let shown = mutex.inspect(PROBE_KEY).ok().and_then(|probe| Self::shown_by(&probe));
+        Self::of(mutex, PROBE_KEY, shown)
     }
 
     /// The longest pause in a server's `status`, which may be that of a single slot.
@@ -93,7 +98,7 @@ pub(crate) struct LockState {
 impl LockState {
     pub(crate) fn read(mutex: &RedisMutex, key: &[u8]) -> Result<Self, Error> {
         let inspection = mutex.inspect(key)?;
-        Ok(Self { pause: Pause::of(mutex, key, inspection.settles), inspection })
+        Ok(Self { pause: Pause::of(mutex, key, Pause::shown_by(&inspection)), inspection })
     }
 
     pub(crate) fn is_free(&self) -> bool {

@@ -271,14 +271,14 @@ fn snapshot(
     let mut fresh = Vec::with_capacity(due.len());
     let mut refused = None;
     let mut has_inspected = false;
-    let mut settles = None;
+    let mut shown = None;
     // An inspection is much larger than its row, so only one batch of them is kept at a time.
     for batch in due.chunks(COMMANDS_PER_BATCH) {
         for (key, inspection) in batch.iter().zip(mutex.inspect_all(batch)?) {
             let mut reading = Reading { sightings: keys[key], ..Reading::default() };
             match inspection {
                 Ok(mut inspection) => {
-                    settles = settles.max(inspection.settles);
+                    shown = Pause::worst(shown.into_iter().chain(Pause::shown_by(&inspection)));
                     let server_time = inspection.server_time;
                     let last = inspection.last_run.take();
                     reading.run = last
@@ -310,7 +310,7 @@ fn snapshot(
         locks: all().filter_map(|reading| reading.lock.as_deref().cloned()).collect(),
         runs: all().filter_map(|reading| reading.run.as_deref().cloned()).collect(),
         pause: match has_inspected {
-            true => Pause::of(mutex, PROBE_KEY, settles),
+            true => Pause::of(mutex, PROBE_KEY, shown),
             false => Pause::current(mutex),
         },
         obstacle: None,

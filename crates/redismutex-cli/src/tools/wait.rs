@@ -73,7 +73,6 @@ fn until_free(
     let began = Instant::now();
     // The timeout begins anew after the wait at a server that has just started.
     let mut counts_from = began;
-    let mut young_at = None::<Instant>;
     let mut has_explained = false;
     let mut last = None::<InspectResult>;
     let mut shown = None::<Instant>;
@@ -84,13 +83,7 @@ fn until_free(
         if let Some(number) = signals.first_pending() {
             return Ok(exit::of_signal(number));
         }
-        let mut is_young = last.as_ref().and_then(young_wait).is_some();
-        if is_young {
-            young_at = Some(Instant::now());
-        } else if let (Some(young_at), Some(Ok(lock))) = (young_at, &last) {
-            is_young =
-                pause_of(lock).is_some_and(|it| is_rest_of_young_wait(it, young_at.elapsed()));
-        }
+        let is_young = last.as_ref().and_then(young_wait).is_some();
         if is_young {
             counts_from = Instant::now();
         }
@@ -165,30 +158,7 @@ fn until_free(
     }
 }
 
-/// Whether `pause` is the rest of the wait at a server that was still young `since_young` ago. A
-/// client that has read the uptime late records an end that is a second later than ours, and an
-/// inspection shows that second as an ordinary pause.
-fn is_rest_of_young_wait(pause: Pause, since_young: Duration) -> bool {
-    const LONGEST_REST: Duration = Duration::from_secs(2);
-    since_young + pause.left <= LONGEST_REST
-}
-
 /// The pause, if that alone keeps the lock from counting as free.
 fn pause_of(lock: &LockState) -> Option<Pause> {
     if lock.inspection.holder.is_none() { lock.pause } else { None }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_pause_that_ends_soon_after_the_young_wait_is_its_rest() {
-        for (since_ms, left_ms, is_rest) in
-            [(100, 1000, true), (100, 7000, false), (5000, 1, false)]
-        {
-            let pause = Pause::ordinary(Duration::from_millis(left_ms));
-            assert_eq!(is_rest_of_young_wait(pause, Duration::from_millis(since_ms)), is_rest);
-        }
-    }
 }

@@ -7,7 +7,7 @@ use crate::support::{
 };
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Cluster, ManualSentinel, Proxy, Server};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const CAUSE: &str = "the server has just started";
 const VARIABLE: &str = "REDISMUTEX_AFTER_RESTART=local";
@@ -123,6 +123,31 @@ fn wait_that_a_client_has_recorded_is_not_shown_as_a_pause() {
         let said = call(&url, args).code(code).stdout_has(CAUSE);
         assert!(!format!("{said:?}").contains("--end"), "{said:?}");
     }
+}
+
+/// A client that reads the uptime late, or that has a longer lease, records a wait that outlasts
+/// the one of these tools.
+#[test]
+fn recorded_wait_is_shown_as_such_after_the_tools_own_wait() {
+    const ERA: &str = "redismutex:{0}:era";
+    const MINUTE_US: u64 = 60_000_000;
+    let primary = Server::start();
+    let sentinel = ManualSentinel::start(primary.address());
+    let url = sentinel.url();
+    call(&url, &["run", "-n", "job", "true"]).code(0);
+    let era = primary.admin().get(ERA).unwrap();
+    let history = era.split(' ').next().unwrap();
+    let this_second_us = UNIX_EPOCH.elapsed().unwrap().as_secs() * 1_000_000;
+    let (since, over) = (this_second_us - 1, this_second_us + 10 * MINUTE_US);
+    primary.admin().cmd(&["SET", ERA, &format!("{history} {over} {since} 600000 1")]);
+
+    for args in [&["ls"][..], &["inspect", "free"]] {
+        call(&url, args).code(0).stdout_has(CAUSE);
+    }
+    let mut wait = Logged::start(program_at(&url, &["wait", "-w", "0", "free"]));
+    wait.says(CAUSE);
+    call(&url, &["pause", "--end", "--yes"]).code(0);
+    wait.end().code(0);
 }
 
 #[test]

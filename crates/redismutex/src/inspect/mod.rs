@@ -158,6 +158,8 @@ pub struct Inspection {
     pub settles: Option<Duration>,
     /// The server's time; this machine's if scripts are not allowed.
     pub server_time: SystemTime,
+    /// Whether `settles` is only the wait that a client has recorded at a young server.
+    pub(crate) is_young_wait: bool,
 }
 
 impl Inspection {
@@ -209,6 +211,7 @@ impl From<Reply> for Inspection {
             waiters,
             last_run,
             pause_left,
+            is_young_wait,
             shares,
             ..
         } = reply;
@@ -234,7 +237,16 @@ impl From<Reply> for Inspection {
         });
         let server_time = if server_us == 0 { SystemTime::now() } else { at(server_us) };
         let waiters = waiters.collect();
-        Self { holder, shares, waiting, waiters, last_run, settles: pause_left, server_time }
+        Self {
+            holder,
+            shares,
+            waiting,
+            waiters,
+            last_run,
+            settles: pause_left,
+            server_time,
+            is_young_wait,
+        }
     }
 }
 

@@ -1,10 +1,10 @@
 //! Blocking access to the failover pause of each primary, for the command line.
 
-use crate::Error;
 use crate::blocking::server::in_time;
 use crate::blocking::{RedisMutex, Server};
 use crate::runtime::block_on::park_until;
 use crate::runtime::os::OsEnv;
+use crate::{Error, Inspection};
 use redismutex_core::engine::{Env as _, Lane};
 use redismutex_core::protocol::{Fault, LockKeys};
 use redismutex_core::{Instant, engine};
@@ -23,6 +23,12 @@ pub fn ignore_pauses(mutex: &RedisMutex) {
 pub fn young_wait(mutex: &RedisMutex, key: &[u8]) -> Option<Duration> {
     let keys = LockKeys::of(key).ok()?;
     Primary::wait(engine::Primary::young_wait(&mutex.0.client.servers, &keys)).ok()?
+}
+
+/// Whether the pause in `inspection` is only the wait that a client has recorded at a young server.
+/// That wait can outlast the reader's own [`young_wait`].
+pub fn shows_young_wait(inspection: &Inspection) -> bool {
+    inspection.is_young_wait
 }
 
 /// See [`engine::Primary::run_ids`]. Empty for an invalid key.

@@ -79,6 +79,11 @@ impl EraRecord {
         covers_lost_grants(self.state, &self.since_us.to_string())
     }
 
+    /// Whether the record's pause is only the wait at a young server.
+    pub(crate) fn is_young_wait(&self) -> bool {
+        is_young_wait(self.state, &self.since_us.to_string())
+    }
+
     /// How long before `now_us` the pause began, if it has begun.
     pub(crate) fn pause_age(&self, now_us: u64) -> Option<Duration> {
         let age = Duration::from_micros(now_us.saturating_sub(self.since_us));

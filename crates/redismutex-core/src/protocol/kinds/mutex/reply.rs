@@ -140,6 +140,8 @@ pub struct Inspection {
     pub last_run: Option<LastRun>,
     /// The rest of the failover pause, during which the server grants no new lock.
     pub pause_left: Option<Duration>,
+    /// Whether that pause is only the wait that a client has recorded at a young server.
+    pub is_young_wait: bool,
     /// The holders, if they are shares instead of a mutex.
     pub shares: Option<Shares>,
 }
@@ -166,8 +168,9 @@ impl Inspection {
             .iter()
             .filter_map(|[entry, score]| Some((Waiter::parse(entry.bytes()?)?, score.count()?)));
         let server_us = time.count()?;
-        let pause_left =
-            rest.get(1).and_then(|era| failover::EraRecord::parse(era.bytes()?)?.left(server_us));
+        let era = rest.get(1).and_then(|era| failover::EraRecord::parse(era.bytes()?));
+        let pause_left = era.as_ref().and_then(|era| era.left(server_us));
+        let is_young_wait = pause_left.is_some() && era.is_some_and(|era| era.is_young_wait());
         let left = left.count().map(Duration::from_millis);
         let sole_share = || {
             let token = String::from_utf8(token.clone()?).ok()?;
@@ -192,6 +195,7 @@ impl Inspection {
             waiters: waiters.collect(),
             last_run: rest.first().and_then(LastRun::parse),
             pause_left,
+            is_young_wait,
             token,
         })
     }
