@@ -15,6 +15,7 @@ import redis
 import redis.asyncio
 
 from redismutex import RedisMutex, aio
+from redismutex._transport.client.waiters import ThreadWaiter
 from support.host import unix_only
 from support.locks import leftovers, queued, requests
 from support.processes import run_script
@@ -115,6 +116,22 @@ def test_gevent_waiter_gets_a_pushed_grant(own_server):
     guard.release()
     thread.join()
     assert (ran[0].returncode, ran[0].stderr) == (0, "")
+
+
+@pytest.mark.parametrize(("kind", "polls"), [(redis.StrictRedis, False), (Subclassed, True)])
+def test_local_release_wakes_only_a_waiter_that_polls(server, conn, key, monkeypatch, kind, polls):
+    """The lock may have gone to another process, so the woken waiter's request would be wasted."""
+    client, served, wakers, waits = kind(host="127.0.0.1", port=server.port, db=1), [], [], []
+    wake, wait = ThreadWaiter.wake, ThreadWaiter.wait
+    monkeypatch.setattr(ThreadWaiter, "wake", lambda self: wakers.append(threading.get_ident()) or wake(self))
+    monkeypatch.setattr(ThreadWaiter, "wait", lambda *args: waits.append(queued(conn, key)) or wait(*args))
+    guard = RedisMutex(client, transport="client", **PATIENT).acquire(key)
+    thread = start_waiter(client, key, served, "waiter")
+    eventually(lambda: any(waits))
+    guard.release()
+    thread.join(PATIENCE)
+    assert served == ["waiter"]
+    assert (threading.get_ident() in wakers) == polls
 
 
 def test_waiter_outlives_the_connection_of_its_subscription(own_server, key):

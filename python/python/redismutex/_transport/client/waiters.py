@@ -1,7 +1,7 @@
 """In-process FIFO queues of the waiters that share a lock and a connection pool.
 
-A local release wakes the first waiter, and `PushListener` wakes the waiter that a message names. The
-waiter retries at once, so the lock is not idle until the next poll.
+`PushListener` wakes the waiter that a message names. A local release wakes the first waiter if that
+gets no messages. The waiter retries at once, so the lock is not idle until the next poll.
 """
 
 from __future__ import annotations
@@ -27,6 +27,9 @@ class Waiter:
         self._client = client
         self._key = key
         self._joined = False
+        #: Whether the server tells this waiter when its turn has come. A local release does not wake
+        #: it then, because the lock has often gone to another process.
+        self.listens: bool = False
 
     def others_wait(self) -> bool:
         return not self._joined and wait_queues().has(_lock_id(self._client, self._key))
@@ -116,7 +119,7 @@ class WaitQueues:
             with self._mutex:
                 queue = self._queues.get(lock)
                 first = queue[0] if queue else None
-            if first is None or first.wake():
+            if first is None or first.listens or first.wake():
                 return
             self.leave(lock, first)
 
