@@ -27,8 +27,9 @@ _SEVERAL_KEYS = "To lock several keys, use acquire_all(keys), or keys= of with_r
 
 
 def as_bytes(key: Key) -> bytes:
-    name = key_name(key)
-    return name if isinstance(name, bytes) else name.encode(errors="surrogatepass")
+    name = key if type(key) is str else key_name(key)
+    # Each key of `acquire_all` comes here twice, and a keyword would make the call slower.
+    return name if isinstance(name, bytes) else name.encode("utf-8", "surrogatepass")
 
 
 def quoted(key: object) -> str:

@@ -58,7 +58,7 @@ class ReleaseBatch:
         for guard, error in zip(self.grants, errors):
             if guard in self._measured:
                 self._measured[guard].end(is_lost=isinstance(error, LockLost))
-            if guard.excuses(error):
+            if error is None or guard.excuses(error):
                 continue
             if isinstance(error, LockLost):
                 mark_key(error, is_prefixed(guard.key))

@@ -54,7 +54,7 @@ class KeyRequest(Generic[G, R]):
         for key in key_list(keys, "acquire_all", "acquire(key)"):
             name = mutex.prefixed_name(key)
             encoded = as_bytes(name)
-            self.names[key if _is_hashable(key) else key_name(key)] = encoded
+            self.names[key if name is key or _is_hashable(key) else key_name(key)] = encoded
             self._keys.setdefault(encoded, mutex.display_key(key, name))
         if not self.names:
             raise MutexConfigError(NO_KEYS)
