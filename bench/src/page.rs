@@ -1,4 +1,4 @@
-//! Renders [`Results`] as the tables and the plots of `docs/reference/benchmarks.md`.
+//! Renders [`Results`] as the tables and the plots of `docs/internals/benchmarks.md`.
 
 mod peers;
 mod plot;
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn page_and_plots_show_the_saved_results() {
-        let page = include_str!("../../docs/reference/benchmarks.md");
+        let page = include_str!("../../docs/internals/benchmarks.md");
         assert!(page.contains(tables(&saved()).trim()), "stale page: see `cargo xtask bench`");
         let [(_, peers), (_, others)] = plots(&saved());
         assert_eq!(include_str!("../../docs/images/benchmarks-peers.svg"), peers);

@@ -98,7 +98,7 @@ pub fn cells(costs: &[Option<CallCost>]) -> String {
     Vec::from_iter(costs.iter().map(cell)).join(" | ")
 }
 
-/// One measured result. Each variant goes into a different table of `docs/reference/benchmarks.md`.
+/// One measured result. Each variant goes into a different table of `docs/internals/benchmarks.md`.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Measurement {

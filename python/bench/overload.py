@@ -1,7 +1,7 @@
 """Measures how redismutex and redis-py's lock recover from a stall behind a proxy with a limited rate.
 
 With redismutex and redis-py installed, run `python python/bench/overload.py`. It prints the rows
-for the section "Overload" of docs/reference/benchmarks.md, which describes the method.
+for the section "Overload" of docs/internals/benchmarks.md, which describes the method.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 //! `cargo xtask bench`: runs the benchmarks of `bench/` and puts their tables into
-//! `docs/reference/benchmarks.md`. That crate stores and renders the results, so xtask needs no
+//! `docs/internals/benchmarks.md`. That crate stores and renders the results, so xtask needs no
 //! JSON parser.
 
 use std::fs;
@@ -54,7 +54,7 @@ fn build_package(place: &Path) -> Result {
 }
 
 fn write_page() -> Result {
-    run::publish("reference/benchmarks.md", "bench", &run::quietly(&mut bench("--page"))?)
+    run::publish("internals/benchmarks.md", "bench", &run::quietly(&mut bench("--page"))?)
 }
 
 fn bench(flag: &str) -> Command {

@@ -135,7 +135,7 @@ pub(crate) enum Task {
         seconds: u64,
     },
 
-    /// Measure, and write docs/reference/benchmarks.md
+    /// Measure, and write docs/internals/benchmarks.md
     Bench {
         /// Measure one round of each workload, and mark the page as rough
         #[arg(long)]

@@ -29,7 +29,7 @@ const JOB_QUEUES: &[(&str, &str)] = &[
     ("Taskiq", "taskiq-redis==1.2.4"),
 ];
 
-/// The packages that `docs/switching/packages.md` runs on `patch_redis_py`, and python-redis-lock.
+/// The packages that `docs/switching/redis-py.md` runs on `patch_redis_py`, and python-redis-lock.
 const PACKAGES: &[&str] = &[
     "celery-once==3.0.1",
     "celery-redbeat==2.4.2",

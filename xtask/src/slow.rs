@@ -111,7 +111,7 @@ pub(crate) fn growth(only: Option<&str>) -> Result {
     run::run(&mut table)
 }
 
-/// The SDKs of the recipes in `docs/operations/tokens.md`, and the packages that they ask.
+/// The SDKs of the recipes in `docs/operations/connecting.md`, and the packages that they ask.
 const TOKEN_SDKS: &[&str] = &[
     "azure-identity==1.27.1",
     "botocore==1.45.11",

@@ -2,7 +2,7 @@
 //!
 //! `--save` writes `bench/results.json` after each workload; with workloads it replaces only their
 //! rows. `--page` measures nothing: it draws the plots from that file and prints the tables of
-//! `docs/reference/benchmarks.md`. The Python libraries are those that `cargo xtask bench` last
+//! `docs/internals/benchmarks.md`. The Python libraries are those that `cargo xtask bench` last
 //! installed.
 
 mod command_line;

@@ -172,6 +172,6 @@ REASONS = {
     "[paused](../concepts/pause.md) for one lease. A call with the default wait outlasts that.",
     "flush_under_sentinel": "The flush has also deleted locks whose holders still work, so new locks are "
     "[blocked](../concepts/pause.md). `after_failover=grant_at_once` gives up that protection.",
-    "full_cache": "That policy [evicts](../operations/runbook.md#eviction) only keys with an expiry, and ours "
+    "full_cache": "That policy [evicts](../operations/incidents.md#eviction) only keys with an expiry, and ours "
     "always have one. Keep locks on a server with `noeviction`.",
 }

@@ -71,7 +71,7 @@ def tls(start, request, timeout):
 
 
 def acl_of_the_manual(start, request, timeout):
-    server, page = start(), (ROOT / "docs/reference/connection.md").read_text()
+    server, page = start(), (ROOT / "docs/operations/connecting.md").read_text()
     server.client().execute_command(*re.search("ACL SETUSER app on .*", page)[0].split())
     return at(server.url_with(socket_timeout=timeout).replace("//", "//app:PASSWORD@"), ("url", "client transport"))
 

@@ -30,7 +30,7 @@ no writes, ACLs, unserved slots, an unconfirmed primary, pauses, a stop, dead an
 servers with another password. With a hung server, the fastest of up to three runs of `doctor` must
 take less than 10 s. Where an ACL denies the lock, the alert may be the warning
 `RedismutexExporterRestricted`, because the exporter's denial says nothing of other users. A refused
-`WAIT` is a limit, stated in docs/reference/metrics.md, of `ls` and the exporter, so that scene
+`WAIT` is a limit, stated in docs/operations/monitoring.md, of `ls` and the exporter, so that scene
 judges only `doctor` and `pause`. Replicas that apply no writes are such a limit of `ls` alone.
 
 A scene that breaks a requirement while locks still work asks only `doctor`. A test in the gate

@@ -1,4 +1,4 @@
-"""The example "N a second" of docs/integrations/celery-recipes.md in three worker processes, of which one is
+"""The example "N a second" of docs/integrations/celery.md in three worker processes, of which one is
 killed, and the recipes beside an unrelated task. `cargo xtask frameworks` has 200 and 150 tasks."""
 
 import collections
@@ -68,7 +68,7 @@ def smallest_gap(times):
 
 
 def recipe(heading, server):
-    page = "integrations/celery.md" if heading == "One at a time" else "integrations/celery-recipes.md"
+    page = "integrations/celery.md" if heading == "One at a time" else "integrations/celery.md"
     tasks = "queue = app.conf.task_default_queue\n" + example(page, heading) + COMMON
     return tasks.replace("localhost:6379/0", "localhost:6379/1").replace(
         "localhost:6379", f"127.0.0.1:{server.port}"

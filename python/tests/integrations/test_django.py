@@ -347,7 +347,7 @@ for client in (cache_client(), cache_client(), cache_client("other", raw_keys=Tr
 
 
 @pytest.mark.parametrize(
-    ("page", "using"), [("integrations/django.md", "default"), ("reference/framework-conditions.md", "locks")]
+    ("page", "using"), [("integrations/django.md", "default"), ("integrations/django.md", "locks")]
 )
 def test_cache_of_the_guide_keeps_its_locks_through_a_clear(own_server, page, using):
     guide = (ROOT / "docs" / page).read_text()

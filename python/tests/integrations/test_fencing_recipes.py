@@ -18,7 +18,7 @@ from support.waiting import LONG_LEASE, PATIENCE, eventually
 
 pytestmark = pytest.mark.usefixtures("no_dropped_guard")
 
-PAGE = "concepts/fencing.md"
+PAGE = "concepts/transactions.md"
 
 
 class Recipe(NamedTuple):

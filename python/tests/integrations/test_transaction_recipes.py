@@ -12,11 +12,11 @@ from support.waiting import PATIENCE
 
 pytestmark = pytest.mark.usefixtures("no_dropped_guard")
 
-CONDITIONS = "reference/framework-conditions.md"
+CONDITIONS = "concepts/transactions.md"
 # The page and the heading of each recipe.
 RECIPES = {
     "Django": ("integrations/django.md", "Updating a balance"),
-    "SQLAlchemy": ("concepts/fencing.md", "SQLAlchemy"),
+    "SQLAlchemy": ("concepts/transactions.md", "SQLAlchemy"),
     "Plain Python": ("concepts/transactions.md", "Plain Python"),
 }
 

@@ -99,7 +99,7 @@ def test_recipe_for_trio_leaves_threads_for_the_holder(server, conn, key):
     with pytest.raises(RuntimeError) as refusal:
         trio.run(aio.RedisMutex(server.url).holder, key)
     recipe = str(refusal.value).split("`")[1]
-    assert f"`{recipe}`" in (ROOT / "docs/reference/python-conditions.md").read_text()
+    assert f"`{recipe}`" in (ROOT / "docs/reference/python-environments.md").read_text()
     names = {"trio": trio, "mutex": RedisMutex(server.url, **PATIENT), "key": key}
     exec(f"async def hold(work):\n    {recipe}\n        await work()", names)
     free = []

@@ -37,7 +37,7 @@ def test_probe_fails_only_for_a_worker_that_is_unhealthy(tmp_path, health_addres
     for program in PROGRAMS:
         path = shutil.which(program) or shutil.which("busybox") or pytest.skip(f"needs {program}")
         (tmp_path / program).symlink_to(path)
-    page = (ROOT / "docs/integrations/containers.md").read_text()
+    page = (ROOT / "docs/integrations/systemd-and-containers.md").read_text()
     probe = re.search(r'livenessProbe:\s+exec:\s+command: \[sh, -c, "(.*)"\]', page)[1]
     # The host may have a process named `worker`.
     worker = tmp_path / uuid.uuid4().hex[:12]
@@ -56,7 +56,7 @@ def test_probe_fails_only_for_a_worker_that_is_unhealthy(tmp_path, health_addres
 
 
 def test_probe_gives_a_worker_the_promised_time_to_start():
-    page = (ROOT / "docs/integrations/containers.md").read_text()
+    page = (ROOT / "docs/integrations/systemd-and-containers.md").read_text()
     period = re.search(r"periodSeconds: (\d+)", page)
     failures = re.search(r"failureThreshold: (\d+)", page)
     assert period and failures, "Kubernetes' defaults kill a slow worker at its takeover"

@@ -20,7 +20,7 @@ DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "doc
 # job_queues.py runs these examples, with packages that only `cargo xtask frameworks` installs.
 DOCUMENTS.remove(ROOT / "docs/integrations/job-queues.md")
 # slow/tokens runs these examples, with SDKs that only `cargo xtask tokens` installs.
-DOCUMENTS.remove(ROOT / "docs/operations/tokens.md")
+DOCUMENTS.remove(ROOT / "docs/operations/connecting.md")
 # test_tutorial.py runs these programs, which need terminals and each other.
 DOCUMENTS.remove(ROOT / "docs/start/tutorial.md")
 # This call changes redis-py for a whole process, so its examples run in a child.

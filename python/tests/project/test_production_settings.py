@@ -9,8 +9,8 @@ from typing import NamedTuple
 from support.host import ROOT
 
 PRODUCTION = ROOT / "docs/operations/production.md"
-SERVICES = ROOT / "docs/operations/managed-services.md"
-TOKENS = ROOT / "docs/operations/tokens.md"
+SERVICES = ROOT / "docs/operations/production.md"
+TOKENS = ROOT / "docs/operations/connecting.md"
 FILES = [
     ROOT / "README.md",
     ROOT / "python/README.md",

@@ -13,7 +13,7 @@ from support.nodes import PASSWORD
 
 ALL_KEYS = "~* &*"
 ALL_RULES = f"{ALL_KEYS} +@all"
-# The rules of docs/reference/connection.md, for a lock whose key begins with `app:`.
+# The rules of docs/operations/connecting.md, for a lock whose key begins with `app:`.
 LOCK_KEYS = "~app:* ~redismutex:{app:* ~redismutex:{*}:app:*"
 ERA_KEYS = "~redismutex:*:era ~redismutex:*:lineage ~redismutex:*:inherited"
 CUT_KEY = "~redismutex:{0}:cut"

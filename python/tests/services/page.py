@@ -1,4 +1,4 @@
-"""Reads what docs/operations/managed-services.md tells the user of each service, and promises."""
+"""Reads what docs/operations/production.md tells the user of each service, and promises."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Row:
 
 
 def table(first_heading):
-    page = (ROOT / "docs/operations/managed-services.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/operations/production.md").read_text(encoding="utf-8")
     _, text = page.split(f"\n| {first_heading} |")
     return [line.strip("| ").split(" | ") for line in text.split("\n\n")[0].splitlines()[2:]]
 

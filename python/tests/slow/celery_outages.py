@@ -19,7 +19,7 @@ def changed(text, old, new):
 
 
 ONE_AT_A_TIME = example("integrations/celery.md", "One at a time")
-DECORATOR = example("reference/framework-conditions.md", "A task of your own class")
+DECORATOR = example("integrations/celery.md", "A task of your own class")
 AUTORETRY = "@app.task(autoretry_for=(OSError,), dont_autoretry_for=(LockLost,), "
 
 # The text of each recipe, and the name and arguments of its task.
@@ -27,8 +27,8 @@ RECIPES = {
     "requeue": (ONE_AT_A_TIME, ["import_feed", 1]),
     "retry": (changed(ONE_AT_A_TIME, '"requeue"', '"retry", max_retries=None'), ["import_feed", 1]),
     "skip": (changed(ONE_AT_A_TIME, '"requeue"', '"skip"'), ["import_feed", 1]),
-    "rate": (example("integrations/celery-recipes.md", "N a second"), ["call_partner", "unused"]),
-    "unique": (example("integrations/celery-recipes.md", "At most one copy waits"), ["index", 1]),
+    "rate": (example("integrations/celery.md", "N a second"), ["call_partner", "unused"]),
+    "unique": (example("integrations/celery.md", "At most one copy waits"), ["index", 1]),
     "decorator": (DECORATOR, ["cleanup"]),
     "autoretry": (changed(DECORATOR, "@app.task(", AUTORETRY), ["cleanup"]),
 }

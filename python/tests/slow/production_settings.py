@@ -26,7 +26,7 @@ from support.waiting import PATIENCE, eventually
 
 PAGE = "operations/production.md"
 TEXT = (ROOT / "docs" / PAGE).read_text()
-CRON = (ROOT / "docs/integrations/cron.md").read_text()
+CRON = (ROOT / "docs/guides/once.md").read_text()
 RESTART, OUTAGE = 0, 20
 NIGHTLY_PAUSE = 60
 PROGRAM = Path(sys.executable).with_name("redismutex")

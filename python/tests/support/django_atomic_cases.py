@@ -527,7 +527,7 @@ def test_single_flight_through_the_client_of_a_cache_with_tenants_is_refused():
 @pytest.mark.parametrize("kind", ["url", "client", "fakeredis"])
 def test_lock_server_serves_a_cache_without_redis(kind):
     observer = fakeredis.FakeRedis() if kind == "fakeredis" else client
-    caches = recipe("A cache without Redis", "reference/framework-conditions.md")["CACHES"]
+    caches = recipe("A cache without Redis", "integrations/django.md")["CACHES"]
     caches["default"]["LOCK_SERVER"] = URL if kind == "url" else observer
 
     async def main():

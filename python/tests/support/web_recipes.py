@@ -114,7 +114,7 @@ def view_site(heading):
 
 def stream_site(heading, has_middleware=True, has_plain_generator=False):
     framework = STREAMS[heading]
-    text = example("integrations/streams.md", heading)
+    text = example("integrations/web.md", heading)
     if has_plain_generator:
         text = replaced(text, "async def lines", "def lines")
     if is_async(text) and not has_plain_generator:

@@ -42,7 +42,7 @@ pub(crate) enum Command {
     ///
     /// Keep the service in the foreground: a daemon that forks keeps running without the lock, and
     /// `lead` can only warn of that. There is a systemd unit for it in
-    /// docs/integrations/systemd.md.
+    /// docs/integrations/systemd-and-containers.md.
     ///
     /// When `lead` gets the lock after it has logged a wait, a loss or an outage, it logs a line
     /// such as `acquired lock "leader-scheduler" after 2h`. So a standby's log shows when it took
@@ -146,7 +146,7 @@ impl Command {
 
 /// List the locks: holder, time held, time until expiry, number of waiters.
 ///
-/// It lists the last runs of `once` too, and changes nothing. docs/operations/slow-requests.md
+/// It lists the last runs of `once` too, and changes nothing. docs/operations/incidents.md
 /// explains the output. Keys and labels are escaped, and are cut to 120 columns or to fit the
 /// terminal.
 ///

@@ -9,7 +9,7 @@ use std::time::Duration;
 ///
 /// Without options, shows the pause of each primary and changes nothing. Exits with 1 if a server
 /// or a cluster slot is in a failover pause, or may begin one at the next acquire. Exits with 69 or
-/// 70 if it cannot read a server. docs/operations/runbook.md says when to use the options.
+/// 70 if it cannot read a server. docs/operations/maintenance.md says when to use the options.
 ///
 /// It also exits with 1 while locks are stopped, because the primary behind one address is cut off
 /// from its replicas. It then shows the cause and the way out. A URL with `acknowledged_by` or

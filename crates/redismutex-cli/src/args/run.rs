@@ -24,7 +24,7 @@ const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(5);
 /// when they have ended or were killed. A process of another user, such as one behind `sudo`,
 /// cannot be signalled: write `sudo redismutex run` instead. Run redismutex inside a container, and
 /// not around `docker run`. The rare conditions of signals are in
-/// docs/reference/command-conditions.md.
+/// docs/guides/command-line.md.
 ///
 /// If the server does not answer the release, redismutex waits for 3 seconds or a signal. Before
 /// any exit it also waits for releases that are still on their way, for example to a distant server

@@ -65,7 +65,7 @@ fn manual_names_each_ignored_signal_that_the_command_does_not_ignore() {
     let reset = signals.iter().filter(|(number, _)| mask >> (number - 1) & 1 == 0);
     let reset: Vec<_> = reset.map(|(_, name)| *name).collect();
     assert_eq!(reset, ["PIPE", "CHLD"]);
-    let page = document("reference/command-conditions.md");
+    let page = document("guides/command-line.md");
     let promise = page.split("\n\n").find(|it| it.contains("as `nohup` does")).unwrap();
     assert!(reset.iter().all(|name| promise.contains(name)), "{promise}");
 }

@@ -39,7 +39,7 @@ fn rotate(admin: &redismutex_testkit::Admin, password: &str) {
 
 #[test]
 fn recipes_wait_for_a_late_network_and_log_that_once() {
-    let page = document("integrations/containers.md");
+    let page = document("integrations/systemd-and-containers.md");
     let benches = [(); 3].map(|()| Bench::new("late"));
     // A server that seems to have started during the outage would pause.
     std::thread::sleep(Duration::from_secs(3));
@@ -57,7 +57,7 @@ fn recipes_wait_for_a_late_network_and_log_that_once() {
 
 #[test]
 fn scheduled_recipes_do_not_wait_for_a_busy_lock_and_need_their_backoff_limit() {
-    let page = document("integrations/containers.md");
+    let page = document("integrations/systemd-and-containers.md");
     for (recipe, busy) in scheduled_recipes(&page).into_iter().zip([0, 75]) {
         let bench = Bench::new("retried");
         let words = [&recipe[..], &["-c", "echo ran; exit 3"]].concat();
@@ -92,7 +92,7 @@ fn retry_of_a_failed_once_fails_too() {
 
 #[test]
 fn recipes_with_a_password_file_outlast_its_rotation() {
-    let page = document("integrations/containers.md");
+    let page = document("integrations/systemd-and-containers.md");
     for recipe in scheduled_recipes(&page) {
         let bench = Bench::new("rotated");
         let (admin, file) = (bench.server.admin(), bench.file("password"));

@@ -164,7 +164,7 @@ trap 'sleep 0.5; kill $tool; sleep 0.5; kill -USR1 $tool' TERM
 #[test]
 fn deployment_line_of_the_manual_gives_a_wrapped_tool_one_term() {
     use std::os::unix::fs::PermissionsExt as _;
-    let page = crate::support::document("integrations/ci.md");
+    let page = crate::support::document("guides/command-line.md");
     let line = page.lines().find_map(|line| line.strip_prefix("- run: redismutex run "));
     let bench = Bench::new("deploy");
     let script = bench.file("deploy.sh");

@@ -23,7 +23,7 @@ pub(crate) fn on_each_version(test: impl Fn(Flavor) + Sync) {
 
 /// Runs the first `count` lines. The second is for a cluster.
 pub(crate) fn run_documented_lines(server: &Server, count: usize) {
-    let page = include_str!("../../../../docs/reference/connection.md");
+    let page = include_str!("../../../../docs/operations/connecting.md");
     let mut lines = page.lines().filter(|line| line.starts_with("ACL SETUSER "));
     for _ in 0..count {
         let reply = server.admin().cmd(&lines.next().unwrap().split(' ').collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! The `ACL SETUSER` lines of docs/reference/connection.md, on each version of the server.
+//! The `ACL SETUSER` lines of docs/operations/connecting.md, on each version of the server.
 
 use crate::support::{
     assert_nothing_was_denied, call, keyspace, on_each_version, run_documented_lines,

@@ -291,7 +291,7 @@ fn commands_of_the_units_succeed() {
 
 #[test]
 fn command_of_the_leader_in_a_container_is_that_of_the_unit() {
-    let blocks = blocks(&root().join("docs/integrations/systemd.md"));
+    let blocks = blocks(&root().join("docs/integrations/systemd-and-containers.md"));
     let recipe = blocks.iter().find(|block| block.text.starts_with("ExecStart=docker")).unwrap();
     let arguments = recipe.text.lines().nth(1).unwrap();
     let command = format!("redismutex {}", arguments.trim());
@@ -329,7 +329,7 @@ fn schedules_start_no_job_late() {
     let [.., (_, timer)] = units();
     let setting = |name| timer.lines().find_map(|line| line.strip_prefix(name));
     assert_eq!((setting("Persistent="), setting("AccuracySec=")), (None, Some("1s")));
-    let blocks = blocks(&root().join("docs/integrations/containers.md"));
+    let blocks = blocks(&root().join("docs/integrations/systemd-and-containers.md"));
     let cron_job = blocks.iter().find(|block| block.text.contains("kind: CronJob")).unwrap();
     assert!(cron_job.text.contains("startingDeadlineSeconds: 30"), "{}", cron_job.text);
 }

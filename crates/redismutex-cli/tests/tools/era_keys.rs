@@ -11,7 +11,7 @@ const GRANTED_TWICE: &str = "a lock may be granted twice";
 
 /// The URL of the manual's user, without the rules `missing`.
 fn user_without(server: &Server, missing: &[&str]) -> String {
-    let page = include_str!("../../../../docs/reference/connection.md");
+    let page = include_str!("../../../../docs/operations/connecting.md");
     let line = page.lines().find_map(|line| line.strip_prefix("ACL SETUSER app on >PASSWORD "));
     let rules: Vec<_> = line.unwrap().split(' ').filter(|rule| !missing.contains(rule)).collect();
     url_of(server, "app", &rules) + "&longest_lease=60"

@@ -304,7 +304,7 @@ fn alerts_ask_for_the_timeouts_and_losses_that_the_library_counts() {
     assert!(asked.is_subset(&counted), "{asked:?}");
 }
 
-const METRICS_PAGE: &str = "docs/reference/metrics.md";
+const METRICS_PAGE: &str = "docs/operations/monitoring.md";
 const OF_THE_LIBRARY: &str = "## In your application";
 
 pub(crate) fn read(file: &str) -> String {

@@ -100,14 +100,14 @@ fn the_guide_names_no_option_that_is_not_there() {
     }
     let is_name = |c: char| c.is_ascii_lowercase() || c == '-';
     let pages = [
-        "integrations/containers.md",
-        "integrations/cron.md",
-        "integrations/systemd.md",
-        "integrations/ci.md",
+        "integrations/systemd-and-containers.md",
+        "guides/once.md",
+        "integrations/systemd-and-containers.md",
+        "guides/command-line.md",
         "operations/monitoring.md",
         "guides/once.md",
-        "concepts/waiting.md",
-        "reference/command-conditions.md",
+        "concepts/leases.md",
+        "guides/command-line.md",
     ];
     let guide = guide() + &pages.map(document).concat();
     // Options of other programs.
@@ -136,12 +136,12 @@ fn the_guide_names_no_option_that_is_not_there() {
 /// cron looks in /usr/bin and /bin only, and systemd wants a path.
 #[test]
 fn cron_recipe_uses_an_absolute_path() {
-    let text = document("integrations/cron.md");
+    let text = document("guides/once.md");
     let line = text.lines().find(|line| line.contains(" * * * *  ")).unwrap();
     assert!(line.contains("/usr/local/bin/redismutex "), "{line}");
     let install = text.find("(../start/install.md#the-command-line)").unwrap();
     assert!(install < text.find("```cron").unwrap(), "how to get it comes first");
-    let pipelines = document("integrations/ci.md");
+    let pipelines = document("guides/command-line.md");
     assert!(pipelines.contains("- run: cargo install"), "a new CI runner does not have it");
 }
 

@@ -7,7 +7,7 @@
 //! takes new keys, which shows the time without a new lock, the failover included. An acquire fails
 //! after 6 s. The rows without `INFO` show what happens without the failover pause, because such a
 //! client cannot notice a failover. The rows "faster" have the faster settings of
-//! `docs/operations/sentinel.md`, and crashes in which no replica is behind.
+//! `docs/operations/topologies.md`, and crashes in which no replica is behind.
 
 #![cfg(feature = "blocking")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
@@ -32,7 +32,7 @@ use std::time::Duration;
 
 /// How long a grant lasts.
 const LEASE: Duration = Duration::from_secs(3);
-/// The lease of "A faster failover" in docs/operations/sentinel.md.
+/// The lease of "A faster failover" in docs/operations/topologies.md.
 const FAST_LEASE: Duration = Duration::from_secs(5);
 
 const LOAD: Load = Load {

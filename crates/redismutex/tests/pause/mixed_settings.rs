@@ -98,7 +98,7 @@ fn pause_begins_again_without_client_list() {
 fn pause_begins_again_under_the_documented_acl() {
     let failover = Failover::with_outsider("");
     failover.last_replica_comes();
-    let mut page = include_str!("../../../../docs/reference/connection.md").lines();
+    let mut page = include_str!("../../../../docs/operations/connecting.md").lines();
     let rules = page.find(|line| line.starts_with("ACL SETUSER ")).unwrap();
     failover.new.admin().cmd(&rules.split(' ').collect::<Vec<_>>());
     let url = failover.sentinel.url().replacen("://", "://app:PASSWORD@", 1);

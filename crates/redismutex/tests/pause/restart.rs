@@ -358,7 +358,7 @@ fn old_restart_from_a_dump_is_taken_for_a_copy() {
 
 #[test]
 fn key_with_a_hash_tag_keeps_one_holder_under_the_documented_acl() {
-    let page = include_str!("../../../../docs/reference/connection.md");
+    let page = include_str!("../../../../docs/operations/connecting.md");
     let user = page.lines().find_map(|line| line.strip_prefix("ACL SETUSER ")).unwrap();
     let server = Server::builder().arg("user", user).start();
     let connect = |url: String| crate::connect(url.replacen("://", "://app:PASSWORD@", 1));

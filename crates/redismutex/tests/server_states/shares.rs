@@ -57,10 +57,10 @@ fn holders_survive_a_restart_without_data_and_nobody_joins_them() {
     guards.into_iter().for_each(|guard| guard.release().unwrap());
 }
 
-/// The rules are those of docs/reference/connection.md. Without the channels, waiters poll.
+/// The rules are those of docs/operations/connecting.md. Without the channels, waiters poll.
 #[test]
 fn the_documented_acl_allows_shares() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/connection.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/connecting.md");
     let page = std::fs::read_to_string(page).unwrap();
     let rules = page.lines().find_map(|line| line.strip_prefix("ACL SETUSER app on >PASSWORD "));
     for rules in [rules.unwrap().to_owned(), format!("{} resetchannels", rules.unwrap())] {

@@ -1,4 +1,4 @@
-//! The table of docs/guides/optional-locks.md, on real servers: work runs without its lock in
+//! The table of docs/concepts/pause.md, on real servers: work runs without its lock in
 //! exactly the cells that the manual names.
 //!
 //! A deployment goes through one state after another, and the cells of a state run concurrently.
@@ -61,7 +61,7 @@ fn play(runtime: &Runtime, deployment: &Deployment, state: State) -> (Vec<Cell>,
     (cells.into_iter().flatten().collect(), stalls)
 }
 
-/// The manual's table is for `"run"`. docs/reference/pattern-conditions.md says how `"compute"`
+/// The manual's table is for `"run"`. docs/concepts/pause.md says how `"compute"`
 /// differs.
 fn is_as_documented(topology: Topology, state: State, cell: &Cell) -> bool {
     match (cell.api, state) {

@@ -2,7 +2,7 @@
 
 use crate::calls::Lock;
 
-const PAGE: &str = include_str!("../../../../docs/guides/optional-locks.md");
+const PAGE: &str = include_str!("../../../../docs/concepts/pause.md");
 const HEADER: &str = "| the server | a free lock | a busy lock |";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -32,7 +32,7 @@ def patch_redis_py(
 
     This switches the locks that packages make themselves, and your own, in the whole process. Locks
     that exist already stay as they are, and so does a lock on a pipeline. A second call replaces
-    all arguments of the first. The page docs/switching/packages.md says what each package gains.
+    all arguments of the first. The page docs/switching/redis-py.md says what each package gains.
 
     An invalid argument raises `TypeError` or `MutexConfigError` here, and changes nothing. If a
     lock's client cannot honour a setting, the lock works without it, and one warning is logged.
@@ -58,7 +58,7 @@ def patch_redis_py(
             locks without a `timeout`.
 
     Wrap the methods of redis-py's lock only after this call. The reason and other rare conditions
-    are in docs/reference/python-conditions.md#patch_redis_py.
+    are in docs/reference/python-environments.md#patch_redis_py.
     """
     check_settings(settings)
     own = {"on_pause": choice(OnPause, "on_pause", on_pause), "renew": switch("renew", renew)}

@@ -11,7 +11,7 @@ from support.host import ROOT
 from support.processes import read_program
 from support.waiting import SHORT_LEASE
 
-PAGE = "operations/tokens.md"
+PAGE = "operations/connecting.md"
 QUERY = f"expiry={SHORT_LEASE}&longest_lease={SHORT_LEASE}&after_restart=always_pause"
 WAIT_SECONDS = 120
 

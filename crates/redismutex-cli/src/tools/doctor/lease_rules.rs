@@ -14,7 +14,7 @@ pub(super) const EXPIRY: Duration = Duration::from_secs(15);
 pub(super) const SENTINEL_MARGIN: Duration = Duration::from_secs(12);
 /// How long Sentinels need to replace a primary once they have found it down.
 const SENTINEL_ELECTION: Duration = Duration::from_secs(2);
-/// The margin that docs/operations/cluster.md adds to 1.5 times `cluster-node-timeout`.
+/// The margin that docs/operations/topologies.md adds to 1.5 times `cluster-node-timeout`.
 const CLUSTER_MARGIN: Duration = Duration::from_secs(10);
 /// The default of `--expiry`, and of Python's `Lock`.
 pub(super) const LONGEST_DEFAULT_EXPIRY: Duration = Duration::from_secs(30);

@@ -16,7 +16,7 @@ fn holder_is_named_by_host_process_and_program_unless_it_opts_out() {
     assert_eq!(label(connect(&server.url()).with_label("")).unwrap(), None);
 }
 
-/// docs/reference/pattern-conditions.md states this cost.
+/// docs/guides/shares.md states this cost.
 #[test]
 fn label_costs_a_share_in_a_group_one_command() {
     let server = Server::start();

@@ -27,8 +27,8 @@ class Waiter:
         self._client = client
         self._key = key
         self._joined = False
-        #: Whether the server tells this waiter when its turn has come. A local release does not wake
-        #: it then, because the lock has often gone to another process.
+        #: Whether the server tells this waiter when its turn has come. A local release does not
+        #: wake it then, because the lock has often gone to another process.
         self.listens: bool = False
 
     def others_wait(self) -> bool:
