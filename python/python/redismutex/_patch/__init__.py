@@ -57,8 +57,26 @@ def patch_redis_py(
             `acknowledged_by`, `fence_retention` and `reply_timeout`. `max_hold` applies only to
             locks without a `timeout`.
 
-    Wrap the methods of redis-py's lock only after this call. The reason and other rare conditions
-    are in docs/reference/python-environments.md#patch_redis_py.
+    **Which locks are switched.** Those of asyncio and cluster clients are switched too. A lock with
+    `lock_class=redismutex.Lock` gets neither the settings nor the patterns. If `Lock` refuses a
+    client or an argument, that lock stays redis-py's, and the log warns once. With
+    `acknowledged_by`, make the locks of servers without enough replicas `"plain"`. Remove any module
+    of yours that replaces redis-py's class with a subclass of ours.
+
+    **Patterns** are case-sensitive, and match the name that redis-py is given: with Django's cache
+    prefix, but without kombu's `global_keyprefix`. If you have changed dogpile.cache's
+    `lock_prefix`, add a pattern for it. A `"no_pause"` lock waits neither for a pause nor for
+    replicas, and does not lengthen the pause of other locks.
+
+    **Subclasses and wrappers.** A switched lock is an instance of both redis-py's class and ours.
+    The overrides of a subclass still run, and so does a method that you assign to redis-py's class,
+    such as a mock. A script counts if you assign it before the lock is made.
+
+    Wrap redis-py's methods only after this call, because an earlier wrapper calls redis-py's own
+    code. For `acquire`, that takes a plain lock, and for `__enter__` or `__aenter__`, the block does
+    not restore its lock. An earlier wrapper of the constructor, or one made with wrapt, does not
+    run. A wrapped `do_…` method counts as an override, so wrap `acquire`, `release`, `extend` or
+    `reacquire` instead. The log warns once of each case.
     """
     check_settings(settings)
     own = {"on_pause": choice(OnPause, "on_pause", on_pause), "renew": switch("renew", renew)}
