@@ -2,6 +2,7 @@
 
 mod floors;
 mod layers;
+mod manual;
 mod packages;
 pub(crate) mod tree;
 
@@ -18,6 +19,7 @@ pub(crate) fn lint() -> Result {
     check_files()?;
     println!("  links between the documents");
     site::check_links()?;
+    manual::check_length(&tree::files(&root()))?;
     python::lint()
 }
 
@@ -66,7 +68,7 @@ fn run_cargo(line: &str) -> Result {
 }
 
 fn check_files() -> Result {
-    println!("  import direction, line width, local paths, URLs");
+    println!("  import direction, line width, local paths, URLs, paths of the manual");
     let floors = Floors::read_all()?;
     let mut broken = 0;
     for file in tree::files(&root()) {
@@ -102,6 +104,10 @@ fn check_file(file: &Path, text: &str) -> usize {
     for line in &wide {
         eprintln!("{shown}:{line}: is wider than 100 characters");
     }
+    let dead = manual::dead_paths(file, text);
+    for (line, path) in &dead {
+        eprintln!("{shown}:{line}: names {path}, which the manual does not have");
+    }
     // Tests may import from any layer.
     let below = file.strip_prefix("crates/redismutex/src").ok();
     let below = below.filter(|below| !below.to_string_lossy().ends_with("tests.rs"));
@@ -115,7 +121,7 @@ fn check_file(file: &Path, text: &str) -> usize {
             "{shown}:{line}: use the `Mutex` of `redismutex_core::sync`, whose order the tests check"
         );
     }
-    machine.len() + urls.len() + wide.len() + upward.len() + unranked.len()
+    machine.len() + urls.len() + wide.len() + dead.len() + upward.len() + unranked.len()
 }
 
 /// As [`check_file`], for the rules of the engine.

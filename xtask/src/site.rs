@@ -6,6 +6,8 @@ mod pages;
 use std::fs;
 use std::path::Path;
 
+pub(crate) use links::anchors;
+
 use crate::check::tree;
 use crate::run::{self, Result, WORKSPACE, cargo, program, read, root, write};
 

@@ -38,7 +38,7 @@ pub(super) fn unlink_empty(text: &str) -> String {
 }
 
 /// The anchors of the headings, as GitHub makes them.
-pub(super) fn anchors(text: &str) -> Vec<String> {
+pub(crate) fn anchors(text: &str) -> Vec<String> {
     let headings = lines(text).filter(|(line, is_code)| !is_code && line.starts_with('#'));
     let headings = headings.filter_map(|(line, _)| line.trim_start_matches('#').strip_prefix(' '));
     let kept = |c: &char| c.is_alphanumeric() || " -_".contains(*c);
