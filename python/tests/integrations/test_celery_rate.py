@@ -68,8 +68,7 @@ def smallest_gap(times):
 
 
 def recipe(heading, server):
-    page = "integrations/celery.md" if heading == "One at a time" else "integrations/celery.md"
-    tasks = "queue = app.conf.task_default_queue\n" + example(page, heading) + COMMON
+    tasks = "queue = app.conf.task_default_queue\n" + example("integrations/celery.md", heading) + COMMON
     return tasks.replace("localhost:6379/0", "localhost:6379/1").replace(
         "localhost:6379", f"127.0.0.1:{server.port}"
     )
