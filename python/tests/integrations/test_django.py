@@ -14,7 +14,7 @@ import redis
 from redismutex import MutexConfigError, RedisMutex
 from redismutex.django import with_cache_lock
 from support.django_project import Project
-from support.host import ROOT
+from support.documents import example
 from support.locks import pause, queued, requests
 from support.processes import read_program
 from support.servers import Server
@@ -347,18 +347,16 @@ for client in (cache_client(), cache_client(), cache_client("other", raw_keys=Tr
 
 
 @pytest.mark.parametrize(
-    ("page", "using"), [("integrations/django.md", "default"), ("integrations/django.md", "locks")]
+    ("heading", "using"), [("Keep the locks out of `cache.clear()`", "default"), ("A cache for the locks", "locks")]
 )
-def test_cache_of_the_guide_keeps_its_locks_through_a_clear(own_server, page, using):
-    guide = (ROOT / "docs" / page).read_text()
-    caches = re.search(r"^CACHES = .*?^}$", guide, re.MULTILINE | re.DOTALL)[0]
+def test_cache_of_the_guide_keeps_its_locks_through_a_clear(own_server, heading, using):
+    caches = example("integrations/django.md", heading)
     script = f"""
 {caches.replace("localhost:6379", f"127.0.0.1:{own_server().port}")}
 from django.conf import settings
 settings.configure(CACHES=CACHES)
 from django.core.cache import cache
 from redismutex.django import cache_lock
-# The server is new, and the guide's `always_pause` pauses its locks.
 with cache_lock("report", using={using!r}, block_time={PATIENCE}, renew=True):
     cache.clear()
 """

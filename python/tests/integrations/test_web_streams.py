@@ -1,4 +1,4 @@
-"""The recipes of the page on streamed responses, in uvicorn and gunicorn."""
+"""The manual's recipes for streamed responses, in uvicorn and gunicorn."""
 
 import pytest
 
@@ -8,6 +8,8 @@ from support.waiting import eventually
 from support.web_recipes import KEY, PATH, STREAMS, command_for, stream_site
 
 pytestmark = [unix_only, pytest.mark.usefixtures("no_dropped_guard")]
+
+FASTAPI = "A stream in FastAPI"
 
 
 def wait_for_release(site):
@@ -99,7 +101,7 @@ def test_lock_ends_with_its_stream_behind_a_middleware(heading, quiet_server, tm
 
 
 def test_fastapi_stream_is_released_without_a_middleware(quiet_server, tmp_path):
-    with serve(stream_site("FastAPI", has_middleware=False), quiet_server, tmp_path) as site:
+    with serve(stream_site(FASTAPI, has_middleware=False), quiet_server, tmp_path) as site:
         check_endings(site)
         # An async generator is cancelled, and need not reach its next `yield`.
         site.begin(PATH).close()
@@ -108,14 +110,14 @@ def test_fastapi_stream_is_released_without_a_middleware(quiet_server, tmp_path)
 
 
 def test_fastapi_stream_is_released_with_a_plain_generator(quiet_server, tmp_path):
-    with serve(stream_site("FastAPI", has_plain_generator=True), quiet_server, tmp_path) as site:
+    with serve(stream_site(FASTAPI, has_plain_generator=True), quiet_server, tmp_path) as site:
         check_endings(site)
         check_discarded_responses(site)
 
 
 @pytest.mark.timed
 def test_fastapi_stream_is_freed_by_max_hold_when_a_client_stops_reading(quiet_server, tmp_path):
-    text = replaced(stream_site("FastAPI"), "max_hold=600", "max_hold=2")
+    text = replaced(stream_site(FASTAPI), "max_hold=600", "max_hold=2")
     with serve("PATIENT = dict(expiry=2, block_time=1)\n" + text, quiet_server, tmp_path) as site:
         site.begin(PATH)
         site.resume("flood")

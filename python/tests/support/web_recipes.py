@@ -13,9 +13,9 @@ LINE = '    yield f"exported {user}\\n"\n'
 # The framework of each recipe, by its heading.
 VIEWS = {"FastAPI": "FastAPI", "A lock in a dependency": "FastAPI", "Flask": "Flask", "Django": "Django"}
 STREAMS = {
-    "FastAPI": "FastAPI",
+    "A stream in FastAPI": "FastAPI",
     "An endpoint that yields": "FastAPI",
-    "Flask": "Flask",
+    "A stream in Flask": "Flask",
     "Django under WSGI": "Django",
     "Django under ASGI": "Django",
 }

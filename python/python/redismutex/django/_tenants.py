@@ -17,6 +17,9 @@ So the rule compares keys:
 | `invalidate`  | deletes it      | deletes the result of each key that is left    |
 | lock          | takes the key   | takes the key that is left in the first place  |
 
+A lock prefers the places in the order of `Place`. Only a cache that passes `has_fixed_keys` skips
+this search, which calls the `KEY_FUNCTION` up to four times.
+
 `python/tests/support/django_tenant_table.py` checks the rule against each way to run async code.
 """
 
