@@ -130,7 +130,7 @@ def test_user_who_may_not_read_the_memory_section_locks_in_silence(cache):
 
 
 def test_manual_silences_only_that_warning(cache):
-    program = example("operations/maintenance.md", "Eviction") + LOCKS["threads"]
+    program = example("operations/incidents.md", "Eviction") + LOCKS["threads"]
     program += 'logging.getLogger("redismutex").warning("another")'
     assert log_of(program, cache.url) == ["another"]
 
@@ -175,7 +175,7 @@ def test_pause_of_a_rare_job_names_eviction_even_after_a_flush(cache_of_sentinel
 
 def test_crontab_of_the_manual_keeps_a_rare_job_running_and_mails_nothing(cache_of_sentinels, own_server):
     url, primary, mutex = cache_of_sentinels
-    [command] = re.findall(r"^\* \* \* \* \* +(.*)$", (ROOT / "docs/operations/maintenance.md").read_text(), re.M)
+    [command] = re.findall(r"^\* \* \* \* \* +(.*)$", (ROOT / "docs/operations/incidents.md").read_text(), re.M)
 
     def cron(url):
         line = command.replace("/usr/local/bin/redismutex", str(COMMAND_LINE))
