@@ -42,7 +42,7 @@ fn is_handwritten_user_page(file: &Path) -> bool {
 }
 
 /// The lines of `text` that name a page or a heading of the manual that does not exist. Links
-/// between documents have a check of their own.
+/// between documents have a check of their own, but a package's README names paths as text.
 pub(super) fn dead_paths<'a>(file: &Path, text: &'a str) -> Vec<(usize, &'a str)> {
     if !is_shipped_source(file) {
         return Vec::new();
@@ -52,12 +52,11 @@ pub(super) fn dead_paths<'a>(file: &Path, text: &'a str) -> Vec<(usize, &'a str)
     paths.filter(|(_, path)| !exists(path)).collect()
 }
 
-/// Whether users can meet the text of `file` in a message, a help text or a docstring.
+/// Whether users can meet the text of `file` in a message, a help text, a docstring or a README.
 fn is_shipped_source(file: &Path) -> bool {
-    const FOLDERS: &[&str] =
-        &["crates/redismutex", "python/python/", "python/src/", "python/examples/", "deploy/"];
     let name = file.to_string_lossy();
-    FOLDERS.iter().any(|folder| name.starts_with(folder)) && !name.ends_with(".md")
+    let is_in = |folder| name.starts_with(folder);
+    is_in("crates/redismutex") || is_in("deploy/") || is_in("python/") && !is_in("python/tests/")
 }
 
 fn paths_in(line: &str) -> impl Iterator<Item = &str> {
