@@ -147,7 +147,7 @@ pub(crate) enum Task {
         #[arg(long, exclusive = true)]
         frameworks: bool,
     },
-    /// Try other lock libraries under faults, and write docs/reference/comparison.md
+    /// Try other lock libraries under faults, and write docs/internals/benchmarks.md
     Scoreboard,
     /// Draw docs/images/ with the program's own code
     Pictures {

@@ -157,7 +157,7 @@ pub(crate) fn check_types() -> Result {
     TYPE_CHECKS.iter().try_for_each(|line| venv.run(line))
 }
 
-/// Writes its part of `docs/reference/comparison.md`. This downloads the other lock libraries.
+/// Writes its part of `docs/internals/benchmarks.md`. This downloads the other lock libraries.
 pub(crate) fn scoreboard() -> Result {
     let venv = Venv::with_package(Suite::Rest)?;
     run::run(cargo().args([

@@ -1,4 +1,4 @@
-"""Writes the scoreboard in docs/reference/comparison.md: what lock libraries do when things go wrong.
+"""Writes the scoreboard in docs/internals/benchmarks.md: what lock libraries do when things go wrong.
 
 Run `cargo xtask scoreboard`, or with this package installed `python python/bench/scoreboard [CASE...]`,
 which prints those cases and writes nothing.
@@ -25,7 +25,7 @@ import trouble  # noqa: E402
 import redismutex  # noqa: E402
 
 PEERS = ROOT / "target/peers"
-PAGE = ROOT / "docs/reference/comparison.md"
+PAGE = ROOT / "docs/internals/benchmarks.md"
 BEGINS = "<!-- written by cargo xtask scoreboard -->\n"
 ENDS = "<!-- end of what cargo xtask scoreboard writes -->\n"
 RSLOCK = Path(os.environ.get("HOLD_RSLOCK", ROOT / "target/debug/examples/hold_rslock"))

@@ -1,7 +1,7 @@
 """The faults that the scoreboard tests. The cases work with any library, through holder.py.
 
 Each case returns whether the lock behaved correctly, and a description of what happened. Its
-docstring is the title of its row in docs/reference/comparison.md.
+docstring is the title of its row in docs/internals/benchmarks.md.
 """
 
 from __future__ import annotations

@@ -124,6 +124,8 @@ class BlockTimeExceedError(_BusyError, TimeoutError):
       ahead of it in the queue. The error then names a holder, but `inspect` shows that waiter too.
     - "A computation was running" comes from `get_or_compute`. Another caller's computation is slow,
       or keeps failing. Mend it, or raise `block_time`.
+    - "That is this process" can be missing if the holder has a label of its own, uses the other
+      transport or is a `Lock` outside a `with` block, or among thousands of locks and waits.
     """
 
     # The core's message for a caller that did not wait.
