@@ -26,6 +26,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// the server has been gone or has rejected its requests for 30 seconds, as when Redis is out of
 /// memory. That does not happen within --wait-for-server, for a busy lock or in a failover pause.
 ///
+/// The line of --cron may be a name from @hourly to @yearly. A field for seconds may come first,
+/// and a line that has one may end with a field for the year. L is the last day of a month, and a
+/// step may start from a number, as in 0/5. A line is refused if its very first time is in the
+/// future, or never comes. If the day of the month or of the week begins with `*`, both must match,
+/// so `0 0 */2 * 1` is each Monday with an odd date. Otherwise one match is enough, so `0 0 1 * 1`
+/// is each first of the month and also each Monday.
+///
+/// If daylight saving time skips a fixed time, such as `30 2 * * *`, the run is due right after the
+/// change. If it repeats that time, only the first counts. A line whose minute or hour begins with
+/// `*` has no run in a skipped hour, and runs both times in a repeated one. A zone's rules come
+/// from the system, or else from a built-in copy.
+///
 /// The other options are those of `run`, but `once` always takes one exclusive lock.
 #[derive(Args)]
 #[command(
@@ -48,16 +60,18 @@ pub(crate) struct OnceArgs {
     /// else the variable CRON_TZ, else UTC]
     #[arg(long, value_name = "ZONE", value_parser = no_url)]
     tz: Option<String>,
-    /// Skip a run if it is overdue by this long and no host has started it [default: no limit, but
-    /// --repeat --cron skips times before its own start]
+    /// Skip a run if it is overdue by this long and no host has started it. That is reported, and
+    /// exits with 0. Retries are not limited [default: no limit, but --repeat --cron skips times
+    /// before its own start]
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
     max_late: Option<Duration>,
     /// If the command fails or its host dies, let this many more hosts try in the same period.
-    /// These hosts wait for the current run to end.
+    /// Hosts wait for the current run to end, unless it is the last attempt: then they exit with 0.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) retry: u32,
-    /// With --repeat, how long all hosts wait after a failed run. It is shortened so that the
-    /// attempts fit into the period [default: 10s]
+    /// With --repeat, how long all hosts wait after a failed run. It is at most the rest of the
+    /// period divided by the allowed attempts. The failed host waits up to a second longer, so that
+    /// a healthy one goes next. A dead host causes no delay [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires_all = ["repeat", "retry"])]
     retry_delay: Option<Duration>,
     /// If this period's run has failed and no attempt is left, exit with that run's code, or with
