@@ -15,7 +15,7 @@ settings.configure(
     CACHES={"default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache", "LOCK_SERVER": URL}},
     CELERY_MUTEX_CONN=URL,
 )
-mutex = RedisMutex(URL, blocking=False, renew=True)
+mutex = RedisMutex(URL, blocking=False)
 locked = with_redismutex(URL, "decorator")
 app = Celery("shop", broker="memory://")
 app.conf.mutex_conn = URL

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,15 @@ EACH_LOCK = """
 def test_each_lock_is_on_the_private_server(shop, round):
     for key, function in shop.FUNCTIONS_BY_KEY.items():
         assert function(key), key
+
+def test_job_is_due_again_in_a_later_test(shop):
+    assert shop.export() == "exported"
 """
+
+
+def distant_cron() -> str:
+    """A daily schedule whose period does not end during the test."""
+    return f"0 {(time.gmtime().tm_hour + 12) % 24} * * *"
 
 
 @pytest.mark.timed
@@ -25,7 +34,9 @@ def test_each_lock_is_on_the_private_server(shop, round):
 def test_fixture_of_the_guide_redirects_an_application(tmp_path: Path) -> None:
     pytest.importorskip("celery")
     pytest.importorskip("django")
-    (tmp_path / "shop.py").write_text(read_program("tested_shop"))
+    job = example("guides/testing.md", "Decorated functions")
+    job = job.replace('"redis://localhost:6379/1"', "URL").replace('"0 3 * * *"', repr(distant_cron()))
+    (tmp_path / "shop.py").write_text(read_program("tested_shop") + job)
     (tmp_path / "test_shop.py").write_text(example("guides/testing.md", "Python") + EACH_LOCK)
     ended = run_program([sys.executable, "-m", "pytest", "-q"], PATIENCE, cwd=tmp_path)
-    assert "4 passed" in ended.stdout, ended.stdout + ended.stderr
+    assert "6 passed" in ended.stdout, ended.stdout + ended.stderr
