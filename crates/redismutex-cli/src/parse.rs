@@ -1,6 +1,7 @@
 //! Parses the command line, and applies the defaults that depend on the server's URL.
 
 use crate::args::{Cli, Command, command_line};
+use crate::tools::doctor;
 use crate::{exit, hints, hold, server, text};
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
@@ -11,7 +12,7 @@ pub(crate) fn command() -> Command {
     // Laying out the help texts would delay every command, so only a refused line pays for it.
     let parsed = Cli::command()
         .try_get_matches()
-        .or_else(|_| command_line().try_get_matches())
+        .or_else(|_| with_requirements(command_line()).try_get_matches())
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, has_default_expiry(&matches))));
     let (cli, has_default_expiry) = parsed.unwrap_or_else(|error| {
         let partial = command_line().ignore_errors(true).try_get_matches();
@@ -26,6 +27,18 @@ pub(crate) fn command() -> Command {
         apply_url_to_expiry(&mut command);
     }
     command
+}
+
+/// Ends `doctor --help` with what `doctor` checks, laid out as clap lays out options.
+fn with_requirements(parser: clap::Command) -> clap::Command {
+    let entry = |(name, description)| format!("  {name}\n          {description}");
+    let entries: Vec<_> = doctor::requirements().map(entry).collect();
+    let list = format!("Requirements:\n{}", entries.join("\n\n"));
+    // `mut_subcommand` would move `doctor` to the end of the list of commands.
+    parser.mut_subcommands(|command| match command.get_name() {
+        "doctor" => command.after_long_help(list.clone()),
+        _ => command,
+    })
 }
 
 /// Replaces clap's guesses, which go by spelling, with a hint that goes by meaning.

@@ -50,7 +50,7 @@ class Scene:
     change: Callable
     #: A pattern that `doctor` prints on a terminal.
     says: str = ""
-    #: The requirement of the manual's checklist that the scene breaks.
+    #: The requirement of `doctor` that the scene breaks.
     requirement: str = ""
     #: The other requirements that it cannot keep.
     also: Collection[str] = ()

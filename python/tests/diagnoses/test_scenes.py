@@ -1,4 +1,4 @@
-"""Checks that the scenes keep up with the manual's checklist. `cargo xtask settings` plays them."""
+"""Checks that the scenes keep up with the requirements of `doctor`. `cargo xtask settings` plays them."""
 
 import re
 
@@ -8,11 +8,11 @@ from support.host import ROOT
 
 def visible_requirements():
     """What each requirement needs, by its name."""
-    page = (ROOT / "docs/operations/production.md").read_text(encoding="utf-8")
-    table = page.split("| Row of `doctor` |\n")[1].split("\n\n")[0]
-    rows = re.findall(r"^\| `(.+?)` \| (.+?) \| .+ \| (\S+) \|$", table, re.MULTILINE)
+    page = (ROOT / "docs/reference/cli.md").read_text(encoding="utf-8")
+    table = page.split("| requirement | meaning |\n")[1].split("\n\n")[0]
+    rows = re.findall(r"^\| `(.+?)` \| (.+?) Otherwise, .+ \|$", table, re.MULTILINE)
     assert len(rows) == len(table.splitlines()) - 1
-    return {name: needed for name, needed, check in rows if check != "invisible"}
+    return dict(rows)
 
 
 def test_each_visible_requirement_has_a_scene():

@@ -11,8 +11,9 @@ use std::ffi::OsString;
 /// and after you change the servers.
 ///
 /// It reads the settings of all primaries, replicas and Sentinels, and tries the user's permissions
-/// on a test lock. It leaves nothing behind, and begins no failover pause. The requirements and
-/// their rows are in docs/operations/production.md.
+/// on a test lock. It leaves nothing behind, and begins no failover pause. If the ACL denies
+/// `CONFIG`, it counts most settings as unchecked. Six more requirements are invisible to any
+/// client, so check those yourself with the checklist in docs/operations/production.md.
 ///
 /// A row says `remedy` if new locks are refused now, as in a pause, or if a missing protection can
 /// give a lock two holders. The exit code is then 1. A row says `warning` if a crash can end a

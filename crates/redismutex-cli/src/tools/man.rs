@@ -1,5 +1,6 @@
 //! `redismutex man`: the manual pages, from the same descriptions as `--help`.
 
+use super::doctor;
 use super::output::Stdout;
 use crate::args::{Cli, ManArgs, examples};
 use crate::exit::{self, Failure, OTHER};
@@ -85,16 +86,19 @@ fn page(command: &Command) -> io::Result<Vec<u8>> {
     if command.has_subcommands() {
         man.render_subcommands_section(&mut page)?;
     }
+    if command.get_name() == "doctor" {
+        section(&mut page, "REQUIREMENTS", &Vec::from_iter(doctor::requirements()))?;
+    }
     section(&mut page, "EXAMPLES", examples::of(command.get_name()))?;
     section(&mut page, "EXIT STATUS", exit::TABLE)?;
     section(&mut page, "ENVIRONMENT", VARIABLES)?;
     Ok(page)
 }
 
-fn section(page: &mut Vec<u8>, title: &str, rows: &[(&str, &str)]) -> io::Result<()> {
+fn section(page: &mut Vec<u8>, title: &str, rows: &[(&str, impl AsRef<str>)]) -> io::Result<()> {
     writeln!(page, ".SH \"{title}\"")?;
     for (name, meaning) in rows {
-        writeln!(page, ".TP\n\\fB{}\\fR\n{}", roff(name), roff(meaning))?;
+        writeln!(page, ".TP\n\\fB{}\\fR\n{}", roff(name), roff(meaning.as_ref()))?;
     }
     Ok(())
 }

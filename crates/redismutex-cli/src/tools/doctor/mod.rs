@@ -19,6 +19,8 @@ mod url;
 mod user;
 mod verdict;
 
+pub(crate) use checks::requirements;
+
 use super::survey::{Depth, Role, Survey};
 use crate::args::DoctorArgs;
 use crate::exit::Failure;

@@ -20,7 +20,7 @@ use super::finding::{Finding, Row, distinct};
 use super::host::{Evidence, Host};
 use table::{Check, Judge, Requirement};
 
-/// In the order of the manual's checklist.
+/// In the order of the help.
 static REQUIREMENTS: &[&Requirement] = &[
     &storage::NO_EVICTION,
     &storage::APPEND_ONLY,
@@ -48,7 +48,7 @@ static REQUIREMENTS: &[&Requirement] = &[
     &restarts::VISIBLE_RESTARTS,
 ];
 
-/// The checks of states and costs, which the checklist does not name.
+/// The checks of states and costs, which the help does not list.
 static OTHER_CHECKS: &[&[Check]] = &[
     server::CHECKS,
     pause::CHECKS,
@@ -59,6 +59,11 @@ static OTHER_CHECKS: &[&[Check]] = &[
     failover::CHECKS,
     settings::CHECKS,
 ];
+
+/// The name and the description of each requirement, for the help and the manual page.
+pub(crate) fn requirements() -> impl Iterator<Item = (&'static str, String)> {
+    REQUIREMENTS.iter().map(|requirement| (requirement.name, requirement.description()))
+}
 
 pub(super) fn all(evidence: Evidence<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
@@ -108,38 +113,4 @@ fn rows_of(check: &Check, requirement: Option<&'static str>, evidence: Evidence<
         });
     }
     rows
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/production.md");
-    const HEAD: &str =
-        "| Requirement | What is needed | Otherwise | Row of `doctor` |\n|---|---|---|---|\n";
-
-    fn row(requirement: &&Requirement) -> String {
-        let Requirement { name, wanted, harm, checks } = requirement;
-        let (initial, rest) = harm.split_at(1);
-        format!(
-            "| `{name}` | {wanted}. | {}{rest}. | `{}` |\n",
-            initial.to_uppercase(),
-            checks[0].row
-        )
-    }
-
-    /// Set UPDATE=1 to write the table anew. Its last rows, which no client can see, stay.
-    #[test]
-    fn checklist_equals_the_requirements() {
-        let page = std::fs::read_to_string(PAGE).unwrap();
-        let (before, rest) = page.split_once(HEAD).unwrap();
-        let after = rest.lines().skip_while(|line| line.ends_with("` |"));
-        let after: String = after.flat_map(|line| [line, "\n"]).collect();
-        let table: String = REQUIREMENTS.iter().map(row).collect();
-        let current = [before, HEAD, &table, &after].concat();
-        if std::env::var_os("UPDATE").is_some_and(|update| update == "1") {
-            return std::fs::write(PAGE, current).unwrap();
-        }
-        assert!(page == current, "production.md is out of date; to write it: UPDATE=1");
-    }
 }

@@ -4,12 +4,11 @@ use crate::tools::doctor::advice::with_settings;
 use crate::tools::doctor::finding::{Finding, Kind};
 use crate::tools::doctor::host::{Evidence, Host};
 
-/// A row of the checklist in docs/operations/production.md.
+/// An entry of the list at the end of `doctor --help`.
 pub(super) struct Requirement {
     /// The field `requirement` in JSON, which must not change. For a setting, it is that name.
     pub(super) name: &'static str,
-    /// For the manual, in Markdown.
-    #[cfg_attr(not(test), expect(dead_code, reason = "only the test of the checklist reads it"))]
+    /// What is needed, as a sentence of the help without its full stop.
     pub(super) wanted: &'static str,
     pub(super) harm: &'static str,
     pub(super) checks: &'static [Check],
@@ -65,6 +64,12 @@ impl Check {
 }
 
 impl Requirement {
+    /// What is needed, what happens otherwise, and the row that reports it.
+    pub(super) fn description(&self) -> String {
+        let Self { wanted, harm, checks, .. } = self;
+        format!("{wanted}. Otherwise, {harm}. Its row is `{}`.", checks[0].row)
+    }
+
     /// The finding that gives the `fact`, and then the harm.
     pub(super) fn broken(&self, kind: Kind, fact: &str) -> Finding {
         Finding::new(kind, format!("{fact}: {}", self.harm))
