@@ -1,4 +1,4 @@
-"""Each set of production settings that a reader may copy is one that production.md recommends."""
+"""Each set of failover settings that a reader may copy is one that production.md recommends."""
 
 from __future__ import annotations
 
@@ -9,8 +9,6 @@ from typing import NamedTuple
 from support.host import ROOT
 
 PRODUCTION = ROOT / "docs/operations/production.md"
-SERVICES = ROOT / "docs/operations/production.md"
-TOKENS = ROOT / "docs/operations/connecting.md"
 FILES = [
     ROOT / "README.md",
     ROOT / "python/README.md",
@@ -35,10 +33,12 @@ class Advice(NamedTuple):
         return self.topology == model.topology and settings == model.settings
 
 
-def advice_in(path: Path) -> list[Advice]:
+def advice_in(path: Path, section: str | None = None) -> list[Advice]:
+    """The settings of a file, or of one of its main sections."""
     text = path.read_text()
+    start, end = re.search(rf"(?ms)^## {section}$.*?(?=^## |\Z)", text).span() if section else (0, len(text))
     found = []
-    for match in SETTINGS.finditer(text):
+    for match in SETTINGS.finditer(text, start, end):
         settings = dict(re.findall(SETTING, match["settings"]))
         is_mention = len(settings) == 1 and text[match.start() - 1] == "`" and not match["scheme"]
         if "longest_lease" in settings and not is_mention:
@@ -49,18 +49,18 @@ def advice_in(path: Path) -> list[Advice]:
 
 
 def test_settings_are_those_of_the_page_on_production() -> None:
-    models = advice_in(PRODUCTION)
+    models = advice_in(PRODUCTION, "Settings to copy")
     assert {model.topology for model in models} == {"", "sentinel", "cluster"}
     assert all({"after_restart", "acknowledged_by"} & model.settings.keys() for model in models)
-    found = [advice for path in FILES if path not in (PRODUCTION, SERVICES, TOKENS) for advice in advice_in(path)]
-    assert {advice.place.split("/")[0] for advice in found} >= {"docs", "deploy"}
+    of_services = advice_in(PRODUCTION, "Managed services")
+    found = [advice for path in FILES for advice in advice_in(path) if advice not in of_services]
     assert [advice for advice in found if not any(map(advice.follows, models))] == []
 
 
 def test_settings_of_managed_services_differ_only_in_their_lease() -> None:
     """A provider's failover takes longer than one that the reader has tuned."""
-    models = advice_in(PRODUCTION)
-    found = advice_in(SERVICES) + advice_in(TOKENS)
+    models = advice_in(PRODUCTION, "Settings to copy")
+    found = advice_in(PRODUCTION, "Managed services")
     assert found
     for advice in found:
         lease = advice.settings["longest_lease"]

@@ -26,7 +26,7 @@ A trial has these steps:
   holders, if the log and `doctor` have warned and `doctor` has promised no wait.
 - Maintenance: A holder that renews keeps its lock, unless the row says that jobs end.
 
-A second trial freezes the replicas of each service that is no real cluster, under the plain set:
+A second trial freezes the replicas of each service that is no real cluster, under the basic set:
 
 - If `INFO` lists no usable replica, locks go on, with no new connection, key or line in the log.
 - Otherwise the client asks the address. Locks stop if two replicas are silent, and resume with

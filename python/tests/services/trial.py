@@ -53,7 +53,7 @@ def trials():
 
 
 def trials_of_silence(rows):
-    """Every service with replicas that a plain URL can reach, with the plain set of parameters."""
+    """Every service with replicas that a plain URL can reach, with the basic set of parameters."""
     services = {name: it for name, it in SERVICES.items() if it.replicas and it.form is not Form.CLUSTER}
     # Without a replication id, no client looks at the placeholder.
     cloud = SERVICES["redis-cloud-pro"]
@@ -62,9 +62,9 @@ def trials_of_silence(rows):
         info_fields=f"{cloud.info_fields} master_replid",
         placeholder_replica=cloud.placeholder_replica.replace("lag=0", "lag=60"),
     )
-    plain = {"query": page.parameter_sets()["plain"], "names_cluster": False, "replicas": None}
+    basic = {"query": page.parameter_sets()["basic"], "names_cluster": False, "replicas": None}
     return {
-        f"{name}, silent replicas": partial(play, Trial.run_silence, it, replace(rows[it.row], **plain))
+        f"{name}, silent replicas": partial(play, Trial.run_silence, it, replace(rows[it.row], **basic))
         for name, it in services.items()
     }
 

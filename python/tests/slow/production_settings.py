@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from redismutex import LockLost
+from redismutex import LockLost, RedisMutex
 from support.documents import example
 from support.host import ROOT
 from support.recipe_site import outcome, replaced, serve
@@ -53,14 +53,15 @@ def crash(server, downtime):
 
 @pytest.mark.timed
 @both_faults
-def test_laptop(own_server, downtime):
-    server, names = own_server(patient=False), {}
-    exec(replaced(example(PAGE, "On a laptop"), "6379", str(server.port)), names)
+def test_without_the_pause(own_server, downtime):
+    server = own_server(patient=False)
+    setting = re.search(r"^\| `(after_failover=\w+)` \|", TEXT, re.MULTILINE)[1]
+    mutex = RedisMutex(f"redis://localhost:{server.port}/0?{setting}")
     ending = pytest.raises(LockLost) if downtime == OUTAGE else contextlib.nullcontext()
-    with ending, names["mutex"].acquire("report"):
+    with ending, mutex.acquire("report"):
         crash(server, downtime)
         # This wait is shorter than the pause that the defaults would cause.
-        names["mutex"].acquire("another").release()
+        mutex.acquire("another").release()
 
 
 def single_server_url(server):
