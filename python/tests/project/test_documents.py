@@ -19,10 +19,14 @@ from support.waiting import LONG_LEASE, PATIENT
 DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 # job_queues.py runs these examples, with packages that only `cargo xtask frameworks` installs.
 DOCUMENTS.remove(ROOT / "docs/integrations/job-queues.md")
-# slow/tokens runs these examples, with SDKs that only `cargo xtask tokens` installs.
-DOCUMENTS.remove(ROOT / "docs/operations/connecting.md")
 # test_tutorial.py runs these programs, which need terminals and each other.
 DOCUMENTS.remove(ROOT / "docs/start/tutorial.md")
+SECTIONS_TESTED_ELSEWHERE = [
+    # slow/tokens runs these examples, with SDKs that only `cargo xtask tokens` installs.
+    (ROOT / "docs/operations/connecting.md", "Logins by token"),
+    # test_rotating_password.py runs this one, which needs a user and its file.
+    (ROOT / "docs/operations/connecting.md", "A password that rotates"),
+]
 # This call changes redis-py for a whole process, so its examples run in a child.
 PATCH = "patch_redis_py("
 
@@ -30,9 +34,12 @@ PATCH = "patch_redis_py("
 def blocks(patching: bool) -> list[Any]:
     found = []
     for document in DOCUMENTS:
-        for match in re.finditer(r"^```python\n(.*?)^```", document.read_text(), re.MULTILINE | re.DOTALL):
-            line = document.read_text()[: match.start()].count("\n") + 2
-            if (PATCH in match[1]) == patching:
+        text = document.read_text()
+        for match in re.finditer(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
+            before = text[: match.start()]
+            line = before.count("\n") + 2
+            section = before.rpartition("\n## ")[2].partition("\n")[0]
+            if (PATCH in match[1]) == patching and (document, section) not in SECTIONS_TESTED_ELSEWHERE:
                 found.append(pytest.param(document, line, match[1], id=f"{document.relative_to(ROOT)}:{line}"))
     return found
 

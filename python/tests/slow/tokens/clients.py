@@ -12,7 +12,10 @@ from support.processes import read_program
 from support.waiting import SHORT_LEASE
 
 PAGE = "operations/connecting.md"
+#: The basic set of a managed service, which the page tells its reader to add, with a short lease.
 QUERY = f"expiry={SHORT_LEASE}&longest_lease={SHORT_LEASE}&after_restart=always_pause"
+#: The same as keywords, apart from `expiry`, which `patch_redis_py` does not take.
+KEYWORDS = f'longest_lease={SHORT_LEASE}, after_restart="always_pause"'
 WAIT_SECONDS = 120
 
 ASYNCIO_CLIENTS = ["asyncio", "async-only provider"]
@@ -50,7 +53,9 @@ def client_example(row, service):
         text = re.sub(r"client = .*\n", remapped, text)
     if row.recipe == PRIVATE_AUTHORITY:
         text = text.replace("ssl=True", 'ssl=True, ssl_ca_certs="ca.pem"')
-    text = text.replace("30", str(SHORT_LEASE))
+    keywords = re.search(r"RedisMutex\(client, (.*)\)", text)[1]
+    text = text.replace(keywords, f"renew=True, expiry={SHORT_LEASE}, **SETTINGS")
+    text = f"SETTINGS = dict({keywords}, {KEYWORDS})\n{text}"
     text = text.replace("redis.example.com", host_of(row)).replace("6379", str(service.nodes[0].tls_port))
     return text.replace(".Redis(", ".RedisCluster(") if service.is_cluster else text
 
@@ -67,7 +72,7 @@ def command_line(row, service, role):
     address = f"{host_of(row)}:{service.nodes[0].tls_port}?{QUERY}"
     if row.recipe == PRIVATE_AUTHORITY:
         page = (ROOT / "docs" / PAGE).read_text()
-        address += re.search(r"For Memorystore, append `(.*?=)", page)[1] + "ca.pem"
+        address += "&" + re.search(r"For Memorystore, append `\?(.*?=)", page)[1] + "ca.pem"
     if option == "--password-file":
         login = ["--url", f"{scheme}://{user}@{address}", option, "token"]
     elif user.startswith("v-"):
