@@ -47,6 +47,11 @@ pub(crate) enum Command {
     /// When `lead` gets the lock after it has logged a wait, a loss or an outage, it logs a line
     /// such as `acquired lock "leader-scheduler" after 2h`. So a standby's log shows when it took
     /// over.
+    ///
+    /// `lead` and `once --repeat` wait for the server indefinitely, so they reject
+    /// --wait-for-server. They exit with 127 if their command is missing at an attempt, so replace
+    /// that file by a rename. They stay at their server until its connection closes, so stop the
+    /// old server when you move its name, or a host that starts later runs the job too.
     #[command(
         mut_arg("on_unavailable", |option| option.hide(true)),
         mut_arg("wait_for_server", |option| option.hide(true)),
@@ -293,7 +298,8 @@ pub(crate) struct ExporterArgs {
     /// The address on which to serve /metrics.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9797", value_parser = listen_address)]
     pub(crate) listen: SocketAddr,
-    /// The time between scans. Changes between two scans are not counted.
+    /// The time between scans. Changes between two scans are not counted. A value below one second
+    /// also shortens the 30 seconds between trial connections in proportion.
     #[arg(short, long, value_name = "SECS", default_value = "1", value_parser = positive_span)]
     pub(crate) delay: Duration,
     #[command(flatten)]
@@ -308,6 +314,21 @@ pub(crate) struct KeysArgs {
 }
 
 /// Start, stop or find the private server of `--local`.
+///
+/// The server never evicts a key. REDISMUTEX_LOCAL_DIR moves its directory. Stop the server before
+/// you rename that directory, or its exit deletes the socket of a later server there.
+///
+/// The server survives the systemd service that started it only if `systemd-run` can move it out.
+/// That works for root, and for another user after `loginctl enable-linger`. A service that starts
+/// before user@UID.service can exit with 69. A server that was not moved survives a logout, unless
+/// logind has KillUserProcesses=yes.
+///
+/// A command that has to leave the server inside a service warns, except under cron. A running
+/// server is never moved, so after `enable-linger`, stop it when no lock is held.
+///
+/// When systemd cleans /tmp, it spares the socket, unless the directory's real path has a `$` or is
+/// too long for a socket. Once the socket is deleted, commands exit with 69 until you run
+/// `redismutex local stop --force`.
 #[derive(Args)]
 pub(crate) struct LocalArgs {
     /// What to do with the server.

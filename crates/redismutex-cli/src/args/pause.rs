@@ -51,6 +51,7 @@ pub(crate) struct PauseArgs {
     /// After a planned failover, verify that it lost no writes, which ends its pause. Exits with 0
     /// if no pause or stop remains: the former primary may then be restarted. It tries for 5
     /// seconds on each primary, and waits up to 15 seconds for the Sentinels to name the new one.
+    /// Behind one address, it needs `acknowledged_by`.
     #[arg(long)]
     pub(crate) prove: bool,
     /// End the pause without checking for lost writes. A holder whose lock Redis has lost may still

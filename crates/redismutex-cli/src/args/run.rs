@@ -15,7 +15,8 @@ const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(5);
 /// The command inherits standard input, output and the terminal, and signals are forwarded to it.
 /// Its environment has REDISMUTEX_KEY, REDISMUTEX_VALUE (the owner token), REDISMUTEX_FENCE (the
 /// fencing token: pass it to the store you write to) and REDISMUTEX_EXPIRES_AT (the Unix time at
-/// which the lock expires unless renewed).
+/// which the lock expires unless renewed). That time and REDISMUTEX_DUE_AT of `once` may be
+/// fractional. REDISMUTEX_HELD has the owner tokens of all enclosing locks.
 ///
 /// The lock is held until the command exits. Background processes that outlive the command run
 /// without the lock.
@@ -23,8 +24,14 @@ const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(5);
 /// TERM, HUP, INT and QUIT reach all the command's descendants by default, and the lock is released
 /// when they have ended or were killed. A process of another user, such as one behind `sudo`,
 /// cannot be signalled: write `sudo redismutex run` instead. Run redismutex inside a container, and
-/// not around `docker run`. The rare conditions of signals are in
-/// docs/guides/command-line.md.
+/// not around `docker run`. docs/guides/command-line.md says what a lost lock does.
+///
+/// Other signals, such as USR1, reach only the command. A signal that it already got as part of a
+/// group, as with Ctrl-C, is not sent again. A signal also ends a wait or a hook. If it ends the
+/// command or the wait, redismutex dies of it too, so Ctrl-C ends a shell loop.
+///
+/// After TERM, the lock is kept until another user's process has ended, but not after a loss or
+/// past --max-hold. `lead` and `once --repeat` always wait for it before they start again.
 ///
 /// If the server does not answer the release, redismutex waits for 3 seconds or a signal. Before
 /// any exit it also waits for releases that are still on their way, for example to a distant server
@@ -49,7 +56,11 @@ pub(crate) struct RunArgs {
 
     /// Also take this lock; may be repeated. The command runs only once all locks are held, and
     /// losing any one counts as a lost lock. REDISMUTEX_FENCES has the fencing tokens of KEY and of
-    /// these, in this order.
+    /// these, in this order, separated by spaces and with `-` for a missing one.
+    ///
+    /// All keys share one --wait and one owner token, and each has its own `acquired` event. Losing
+    /// one during the wait exits with 79. Free keys take one round trip together, unless one is
+    /// busy or you pass --nonblock.
     #[arg(long, value_name = "KEY", value_parser = key_parser())]
     pub(crate) also: Vec<OsString>,
     #[command(flatten)]
@@ -76,7 +87,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]
     pub(crate) expiry: Duration,
     /// Keep the lock for at least this time, even after a fast command, so that hosts whose clocks
-    /// differ do not each run the same job.
+    /// differ do not each run the same job. The finished holder stays listed for that time.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) min_hold: Option<Duration>,
     /// Treat the lock as lost after this time, even if it could be renewed. TERM comes before that:
@@ -100,6 +111,10 @@ pub(crate) struct RunArgs {
     pub(crate) deadline_signal: Option<i32>,
     /// Forward signals to the command alone, for a service that stops its own children. HUP, USR1
     /// and USR2 are ignored while no command runs. A lost lock still stops all descendants.
+    ///
+    /// HUP then does not count as a stop, so it does not end `once --repeat`. Descendants that
+    /// outlive a stopped command get TERM before KILL. A signal to a whole group or cgroup still
+    /// reaches them directly, which systemd's KillMode=mixed prevents.
     #[arg(long)]
     pub(crate) signal_command_only: bool,
 
@@ -110,7 +125,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "STR", help_heading = "Hooks")]
     pub(crate) on_success: Option<OsString>,
     /// Run this with /bin/sh if the command fails or cannot be started, or the lock is lost. The
-    /// exit code is in REDISMUTEX_EXIT_CODE.
+    /// exit code is in REDISMUTEX_EXIT_CODE. Like --on-success, it has one minute.
     #[arg(long, value_name = "STR", help_heading = "Hooks")]
     pub(crate) on_failure: Option<OsString>,
 

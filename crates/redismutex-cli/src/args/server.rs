@@ -20,12 +20,28 @@ pub(crate) struct ServerArgs {
     #[arg(long, conflicts_with_all = ["url", "password_file", "password_command", "ca_file", "cert_file"])]
     pub(crate) local: bool,
     /// Read the password from this file at every connection.
+    ///
+    /// Like the TLS files, it may have a byte order mark, CRLF or UTF-16. Whitespace around the
+    /// password is trimmed, unless the server requires it. An empty file means no password. A
+    /// password that changes needs a regular file, because a named pipe is read for only 200 ms.
     #[arg(long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
     /// Run this with /bin/sh to get the password, such as a token that expires. It prints the
     /// password, or the two lines username=NAME and password=PASSWORD. It runs before any wait
     /// begins, and again for later connections. It has no standard input and no terminal, and is
     /// killed after a minute.
+    ///
+    /// Its output may have blank lines, and is decoded like a password file. No message quotes the
+    /// command or its output, but ps shows the command, so write no secret into it. It inherits
+    /// standard error, even with --json, until hold has returned. Jobs and hooks inherit neither
+    /// the option nor the token, and the completion of keys does not use it.
+    ///
+    /// If the command fails, hangs or prints anything else, a job exits with 69 when its wait ends,
+    /// and lead keeps trying. Only a hang counts for --on-unavailable run, once the first call has
+    /// been killed.
+    ///
+    /// Its parent, lock-login, shields it from the signals of the job. That process kills it when
+    /// redismutex ends, and kills what it leaves in the background, except for daemons.
     #[arg(long, value_name = "STR", conflicts_with = "password_file")]
     pub(crate) password_command: Option<OsString>,
     /// Trust the certificate authorities in this PEM file instead of the system's.

@@ -5,6 +5,11 @@
 //! | `Procfs` | if /proc is there | /proc | /proc |
 //! | `Subreaper` | else, if we adopt the orphans | `ps`, if it works | a probe of each PID |
 //! | `Ps` | else, as on macOS | `ps` | a comparison of two listings |
+//!
+//! On a kernel without `CONFIG_PROC_CHILDREN`, all of /proc is read after the command has had its
+//! signal. If /proc hides a process, each of its descendants is found when that descendant's parent
+//! has exited. If `ps` fails too, the signal goes to the command's process group, or on a terminal
+//! only to the command.
 
 use super::handle;
 use super::linux::is_subreaper;

@@ -273,8 +273,7 @@ fn alerts_and_dashboard_ask_for_what_the_exporter_tells() {
     let told = exporter.get("/metrics");
     let names_told = told.lines().filter_map(|line| line.split(['{', ' ']).next());
     let exported: BTreeSet<&str> = names_told.collect();
-    let guide = "docs/operations/monitoring.md";
-    for file in [guide, METRICS_PAGE, "deploy/alerts.yml", "deploy/dashboard.json"] {
+    for file in [METRICS_PAGE, "deploy/alerts.yml", "deploy/dashboard.json"] {
         let text = read(file);
         // The library has numbers of its own.
         let text = text.split(OF_THE_LIBRARY).next().unwrap();

@@ -94,7 +94,7 @@ fn the_guide_has_the_same_exit_codes() {
 
 #[test]
 fn the_guide_names_no_option_that_is_not_there() {
-    let mut helps = String::new();
+    let mut helps = call(NO_URL, &["--help"]).stdout;
     for command in COMMANDS.into_iter().filter(|command| there(command)) {
         helps += &call(NO_URL, &[command, "--help"]).stdout;
     }
@@ -102,12 +102,10 @@ fn the_guide_names_no_option_that_is_not_there() {
     let pages = [
         "integrations/systemd-and-containers.md",
         "guides/once.md",
-        "integrations/systemd-and-containers.md",
-        "guides/command-line.md",
+        "operations/incidents.md",
+        "operations/maintenance.md",
         "operations/monitoring.md",
-        "guides/once.md",
         "concepts/leases.md",
-        "guides/command-line.md",
     ];
     let guide = guide() + &pages.map(document).concat();
     // Options of other programs.
@@ -159,6 +157,8 @@ fn there_is_a_page_for_each_command() {
     let whole = call(NO_URL, &["man"]).stdout;
     assert_eq!(std::fs::read_to_string(dir.path().join("redismutex.1")).unwrap(), whole);
     assert!(whole.contains("redismutex\\-ls") && whole.contains("REDISMUTEX_URL"), "{whole}");
+    let doctor = call(NO_URL, &["man", "doctor"]).stdout;
+    assert!(doctor.contains("REQUIREMENTS") && doctor.contains("noeviction"), "{doctor}");
     assert_eq!(call(NO_URL, &["man", "nonsense"]).code, 2);
 }
 
