@@ -5,8 +5,8 @@
 use redismutex::{Error, Fence, RedisMutex};
 use std::time::Duration;
 
-/// A store that remembers the highest fence it has seen. `docs/concepts/transactions.md` does the same
-/// with PostgreSQL and with Redis.
+/// A store that remembers the highest fence it has seen. `docs/concepts/transactions.md` does the
+/// same with PostgreSQL and with Redis.
 #[derive(Default)]
 struct Store {
     highest: Option<Fence>,
