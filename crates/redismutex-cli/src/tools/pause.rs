@@ -420,6 +420,12 @@ fn describe(
                 span(ADDRESS_MOVE)
             )?;
         }
+        if status.is_pending && !status.is_young && primary.pauses_for_leases() {
+            writeln!(
+                out,
+                "  note    a client with a longer lease makes it longer, as `run` does with its 30s"
+            )?;
+        }
     }
     let always_pauses = node.settings.always_pauses();
     if status.is_young {

@@ -53,6 +53,16 @@ fn tools_name_the_time_that_a_move_of_the_address_adds() {
 }
 
 #[test]
+fn estimate_of_a_pause_says_that_a_longer_lease_lengthens_it() {
+    const NOTE: &str = "a client with a longer lease makes it longer";
+    let new = promoted();
+    let _replica = Server::replica_of(&new);
+    call(&new.url(), &["pause"]).code(1).stdout_has("17s").stdout_has(NOTE);
+    let said = call(&format!("{}&longest_lease=15", new.url()), &["pause"]).code(1);
+    assert!(!said.stdout.contains(NOTE), "{said:?}");
+}
+
+#[test]
 fn failover_of_long_ago_pauses_neither_a_first_lock_nor_a_rare_job() {
     let new = promoted();
     let _replica = Server::replica_of(&new);

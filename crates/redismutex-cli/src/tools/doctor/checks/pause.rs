@@ -71,7 +71,8 @@ fn pause(evidence: Evidence<'_>) -> Option<Finding> {
     let (text, hint, note) = match state(evidence)? {
         State::Unrecorded(left) => (
             waits_for_replicas(left),
-            "let it pass before your clients start, with `redismutex pause --prove`",
+            "let it pass before your clients start: `redismutex pause --prove` begins it now, for \
+             all clients of this database",
             None,
         ),
         // The record of `pause --end` would hide a later move of the address to this server.
