@@ -133,6 +133,7 @@ def test_run_can_be_stopped_after_restart_and_kill_and_stops_at_loss(workers, lo
     # The client of the flags has a connection from before the restart.
     assert outcome(second.send(f"{RUNS}/0/stop")) == 202
     locks.kill()
+    assert outcome(second.send(f"{RUNS}/0/stop")) == 503
     locks.start()
     assert outcome(second.send(RUNS)) in (409, 503)
     eventually(lambda: locks.client().exists(KEY))
@@ -151,5 +152,5 @@ def test_run_can_be_stopped_after_restart_and_kill_and_stops_at_loss(workers, lo
 
     # The look at the flag hangs too, and must not delay the stop.
     locks.signal("SIGSTOP")
-    assert successor.response.read() == b"stopped\n"
+    assert successor.response.read() == b"lost\n"
     assert second.conn.get("cleanups") == b"2"
