@@ -32,6 +32,7 @@ from redismutex._holding import commits
 from redismutex.sqlalchemy import transaction_lock
 from support.accounts import Account, balance, engine_url
 from support.host import ROOT
+from support.processes import run_script
 from support.sqlalchemy_sessions import (  # noqa: F401 (fixtures)
     INCREMENT,
     account,
@@ -270,9 +271,15 @@ class Order(Base):
     total = Column(Integer)
     note = deferred(Column(Integer))
     extras = Column(MutableDict.as_mutable(JSON))
-    version = Column(Integer)
     rank = query_expression()
     items = relationship("Item", cascade="all, delete-orphan", order_by="Item.line")
+
+
+class Document(Base):
+    __tablename__ = "document"
+    id = Column(Integer, primary_key=True)
+    count = Column(Integer)
+    version = Column(Integer)
     __mapper_args__ = {"version_id_col": version}
 
 
@@ -293,20 +300,20 @@ async def order(session, database):
         other.add(Order(id=1, total=0, note=0, extras={}, items=[Item(line=n, count=1, price=0) for n in range(3)]))
     options = selectinload(Order.items), undefer(Order.note), with_expression(Order.rank, literal(7))
     order = await done(session.scalar(select(Order).options(*options)))
-    database.execute("UPDATE orders SET total = 10, note = 10, version = 2; UPDATE item SET price = 10")
+    database.execute("UPDATE orders SET total = 10, note = 10; UPDATE item SET price = 10")
     yield order
     await done(session.close())
     Base.metadata.drop_all(engine)
     engine.dispose()
 
 
-async def test_transaction_lock_reads_old_rows_again_and_keeps_changes(session, kind, order, mutex, key, database):
+async def test_transaction_lock_reads_old_rows_again_and_keeps_changes(session, order, mutex, key, database):
     queries = []
     engine = sync_session(session).bind
     event.listen(engine, "before_cursor_execute", lambda *arguments: queries.append(arguments[2]))
     order.items[0].count = 5
     await done(transaction_lock(session, mutex, key))
-    assert len(queries) == (0 if kind == "blocking" else 2), queries
+    assert len(queries) == 2, queries
     assert await done(session.get(Order, 1)) is order
     assert (order.total, order.note, order.rank) == (10, 10, 7)
     assert [(item.count, item.price) for item in order.items] == [(5, 10), (1, 10), (1, 10)]
@@ -317,8 +324,43 @@ async def test_transaction_lock_reads_old_rows_again_and_keeps_changes(session, 
     assert database.execute("SELECT count FROM item WHERE line = 0") == [(5,)]
 
 
-async def test_change_from_before_the_lock_still_fails_its_version_check(session, order, mutex, key):
-    order.total += 1
+async def test_old_rows_can_be_read_after_the_session_has_closed(session, order, mutex, key):
     await done(transaction_lock(session, mutex, key))
+    await done(session.close())
+    assert order.total == 10
+
+
+@pytest.mark.parametrize("is_assigned_first", [True, False])
+@pytest.mark.usefixtures("order")
+async def test_value_from_before_the_lock_fails_its_version_check(session, mutex, key, database, is_assigned_first):
+    database.execute("INSERT INTO document VALUES (1, 0, 1)")
+    document = await done(session.get(Document, 1))
+    count = document.count + 1
+    database.execute("UPDATE document SET count = 100, version = 2")
+    if is_assigned_first:
+        document.count = count
+    await done(transaction_lock(session, mutex, key))
+    document.count = count
     with pytest.raises(StaleDataError):
         await done(session.commit())
+
+
+FIRST_LOCK_IN_A_MOCK = """
+import sys
+from unittest import mock
+from sqlalchemy.orm import Session
+from redismutex import RedisMutex
+
+mutex = RedisMutex(sys.argv[1])
+original = Session.execute
+with mock.patch.object(Session, "execute") as execute, mutex.acquire(sys.argv[2]):
+    Session().execute("statement")
+execute.assert_called_once_with("statement")
+with mutex.acquire(sys.argv[2]):
+    assert Session.execute.__wrapped__ is original, "later locks follow the sessions"
+"""
+
+
+def test_mocked_session_is_left_alone_by_the_first_lock(server, key):
+    ended = run_script(FIRST_LOCK_IN_A_MOCK, server.url, key)
+    assert ended.returncode == 0, ended.stderr

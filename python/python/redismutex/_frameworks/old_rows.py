@@ -15,7 +15,13 @@ _MOST_PARAMETERS = 30_000
 Expired = dict[Mapper[Any], dict[InstanceState[Any], list[str]]]
 
 
-def expire_old_columns(session: Session) -> Expired:
+def read_again(session: Session) -> None:
+    """Takes one query for each class. Columns that were only expired would take one for each object,
+    and could not be read in an `AsyncSession`, or after the session has closed."""
+    _reload_columns(session, _expire_old_columns(session))
+
+
+def _expire_old_columns(session: Session) -> Expired:
     """Expires the loaded columns that the program has not changed. It names them, because to expire
     a whole object would cascade to its children, and discard their changes."""
     expired: Expired = defaultdict(dict)
@@ -27,16 +33,16 @@ def expire_old_columns(session: Session) -> Expired:
             columns[mapper] = _reloadable_columns(mapper)
         names = [name for name in columns[mapper] if name in state.dict]
         if names and state.modified:
-            names = _unchanged(state, names)
+            unchanged = state.unmodified
+            names = [name for name in names if name in unchanged]
         if names:
             session.expire(instance, names)
             expired[mapper][state] = names
     return expired
 
 
-def reload_columns(session: Session, expired: Expired) -> None:
-    """For an `AsyncSession`, in which reading an expired attribute fails. A query fills in those of
-    the objects that it finds, and leaves the others as they are."""
+def _reload_columns(session: Session, expired: Expired) -> None:
+    """A query fills in the expired columns of the objects that it finds, and leaves the others."""
     for mapper, states in expired.items():
         names = {name for names in states.values() for name in names}
         query = select(mapper).options(*(undefer(mapper.attrs[name].class_attribute) for name in sorted(names)))
@@ -52,17 +58,13 @@ def reload_columns(session: Session, expired: Expired) -> None:
 
 def _reloadable_columns(mapper: Mapper[Any]) -> list[str]:
     """Leaves out the primary key, and a `query_expression`, whose value only its own query has."""
+    if mapper.version_id_col is not None:
+        # The program may have computed a value from the old row. With the new version, the flush
+        # would no longer notice that.
+        return []
     key = {mapper.get_property_by_column(column) for column in mapper.primary_key}
     return [
         column.key
         for column in mapper.column_attrs
         if column not in key and "query_expression" not in dict(column.strategy_key)
     ]
-
-
-def _unchanged(state: InstanceState[Any], names: list[str]) -> list[str]:
-    """The changes rest on the old row, so its version stays, and the flush still checks it."""
-    unchanged = state.unmodified
-    if (version := state.mapper.version_id_col) is not None:
-        unchanged.discard(state.mapper.get_property_by_column(version).key)
-    return [name for name in names if name in unchanged]

@@ -19,11 +19,15 @@ from sqlalchemy.sql.expression import TextClause
 
 from ... import _log
 from ..._borrowed import sqlalchemy as sqlalchemy_internals
+from ..._redis_py import is_mock
 from ..._runtime.flow import ControlFlow
 from ..._runtime.interrupts import ignoring_errors
 from .deferred import Transaction, Wait
 from .statements import is_write
 
+_TAKE_STATEMENTS = ("execute", "scalar", "scalars")
+# What the program does with a session's connection cannot be seen.
+_COUNT_AS_WRITES = ("connection", "delete")
 # The logs to which this context reports. Only locks keep them alive.
 _logs: ContextVar[tuple[weakref.ref[SessionLog], ...]] = ContextVar("redismutex_session_logs", default=())
 _transactions: weakref.WeakKeyDictionary[SessionTransaction, _Transaction] = weakref.WeakKeyDictionary()
@@ -150,6 +154,12 @@ def _wait_of(session: Session) -> Optional[Wait]:
     return None
 
 
+def is_mocked() -> bool:
+    """Whether a test has replaced a method that `listen` would wrap. A mock takes no `self`, and its
+    end would remove the wrapper."""
+    return any(is_mock(getattr(Session, name, None)) for name in (*_TAKE_STATEMENTS, *_COUNT_AS_WRITES))
+
+
 def listen() -> bool:
     """Begins to note what each session does under a lock. Returns whether that is possible.
 
@@ -159,10 +169,9 @@ def listen() -> bool:
     # SQLAlchemy is supported from 2.0. This method came with 1.4, so an older one has not lost it.
     if not hasattr(Session, "get_transaction") or not sqlalchemy_internals.can_listen_first():
         return False
-    for name in "execute", "scalar", "scalars":
+    for name in _TAKE_STATEMENTS:
         _wrap(name, _is_writing_statement)
-    # What the program does with a session's connection cannot be seen.
-    for name in "connection", "delete":
+    for name in _COUNT_AS_WRITES:
         _wrap(name, lambda _: True)
     event.listen(Session, "after_attach", _after_attach)
     event.listen(Session, "after_transaction_create", _after_transaction_create)

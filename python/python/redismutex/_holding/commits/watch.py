@@ -121,6 +121,9 @@ def _session_follower() -> Callable[[], Optional[SessionLog]]:
     with ignoring_errors():
         from . import sqlalchemy
 
+        if sqlalchemy.is_mocked():
+            # This lock follows no session, and the next one looks again.
+            return _session_follower.cache_clear
         if sqlalchemy.listen():
             return sqlalchemy.follow_sessions
     return lambda: None
