@@ -68,6 +68,27 @@ async def test_stored_lock_still_pauses_at_a_young_server(own_server):
     assert paused.value.retry_after > 300
 
 
+@pytest.mark.parametrize(
+    ("after_restart", "flags"),
+    [
+        ("always_pause", (True, False)),
+        ("grant_at_once", (None, True)),
+        ("pause", (None, False)),
+        (None, (None, None)),
+    ],
+)
+def test_pickle_has_after_restart_as_the_last_release_reads_it(after_restart, flags):
+    mutex = RedisMutex("redis://stored.invalid", after_restart=after_restart)
+    stored = mutex.__getstate__()["_failover"]
+    assert (stored.get("always_pauses"), stored.get("grants_at_once")) == flags
+
+
+@pytest.mark.parametrize("after_restart", ["always_pause", "grant_at_once", "pause", "local", None])
+def test_pickle_keeps_after_restart(after_restart):
+    copy = pickle.loads(pickle.dumps(RedisMutex("redis://stored.invalid", after_restart=after_restart)))
+    assert copy._mutex_inner.options.failover["after_restart"] == after_restart
+
+
 @pytest.mark.parametrize("name", ["_blank", "_Lock", "_AsyncLock", "_Mutex", "_AsyncMutex"])
 def test_name_in_the_pickle_of_a_switched_lock_is_found(name):
     found = pickle.loads(f"credismutex._patch\n{name}\n.".encode())

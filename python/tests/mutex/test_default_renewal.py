@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import pickle
+import threading
 import time
 from unittest import mock
 
@@ -12,6 +13,7 @@ import redis.asyncio
 
 from redismutex import LockLost, MutexConfigError, RedisMutex, aio, with_redismutex
 from redismutex._settings import options
+from support.processes import run_script
 from support.waiting import PATIENCE, eventually
 
 LEASE = 1.5
@@ -94,6 +96,48 @@ def test_max_hold_below_the_default_lease_limits_acquire_lock(conn, transport, k
 def test_mock_is_not_renewed(short_default):
     with RedisMutex(mock.MagicMock(spec=redis.Redis)).acquire_lock("key"):
         time.sleep(LEASE / 2)
+
+
+@pytest.mark.timed
+def test_renewal_goes_to_the_client_that_a_wrapper_chose_for_the_holder(server, conn, key, short_default):
+    other = redis.Redis(host="127.0.0.1", port=server.port, db=2)
+    current = threading.local()
+    current.client = conn
+
+    class ByThread:
+        def __getattr__(self, name):
+            return getattr(getattr(current, "client", other), name)
+
+    with RedisMutex(ByThread()).acquire(key):
+        time.sleep(WORK)
+        assert conn.exists(key)
+    assert not conn.exists(key)
+
+
+JOINS_ALL_THREADS = """
+import logging, sys, threading, time
+from redismutex import RedisMutex
+
+mutex = RedisMutex(sys.argv[1], on_lost="log")
+for _ in range(2):
+    with mutex.acquire(sys.argv[2], expiry=60):
+        pass
+    for thread in set(threading.enumerate()) - {threading.current_thread()}:
+        thread.join()
+
+is_logged = threading.Event()
+logging.getLogger("redismutex").addFilter(lambda _: is_logged.set())
+with mutex.acquire(sys.argv[2], expiry=60) as guard:
+    time.sleep(1.5)
+    guard.extend(0.5)
+    is_logged.wait()
+"""
+
+
+@pytest.mark.timed
+def test_thread_of_the_log_ends_with_the_last_lock_and_comes_back(server, key):
+    ended = run_script(JOINS_ALL_THREADS, server.url, key)
+    assert ended.returncode == 0, ended.stderr
 
 
 def test_single_connection_without_a_mutex_is_not_renewed(server):

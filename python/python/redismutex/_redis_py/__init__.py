@@ -19,7 +19,7 @@ from .reading import Native, UseClient, read_client, read_proxied_client
 from .snapshot import ClientSnapshot
 from .tls_verdict import TlsVerdict, has_fallen_back
 from .topology import is_cluster
-from .traits import ClientTraits
+from .traits import ClientTraits, forwarded_client
 from .wrappers import is_defined_in, is_mock
 
 __all__ = [
@@ -33,6 +33,7 @@ __all__ = [
     "depends_on_context",
     "describe",
     "errors_of",
+    "forwarded_client",
     "has_fallen_back",
     "is_async_client",
     "is_client",

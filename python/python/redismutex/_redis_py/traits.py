@@ -9,6 +9,9 @@ from . import proxies, topology
 from .library import library_class
 from .overrides import is_mocked, is_unmodified, replaced
 
+# The methods that the client transport calls.
+_LOCK_METHODS = ("evalsha", "execute_command", "pipeline", "set", "get", "pttl", "delete")
+
 
 @dataclass(frozen=True)
 class ClientTraits:
@@ -24,6 +27,16 @@ class ClientTraits:
         has_mock = is_mocked(client)
         methods = frozenset() if has_mock else replaced(client)
         return cls(has_mock, methods, is_unmodified(client), topology.switches_databases(client))
+
+
+def forwarded_client(wrapper: Any) -> Any:
+    """The client to which `wrapper` at present passes all of a lock's commands, or else `wrapper`.
+    It may choose by a thread-local, so that a renewal's thread would reach another server."""
+    if library_class(wrapper) is not None:
+        return wrapper
+    first, *others = (getattr(getattr(wrapper, name, None), "__self__", None) for name in _LOCK_METHODS)
+    is_forwarded = library_class(first) is not None and all(other is first for other in others)
+    return first if is_forwarded else wrapper
 
 
 def tolerates_renewal(client: Any, is_async: bool) -> bool:
