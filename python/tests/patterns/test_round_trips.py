@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 import redis.asyncio
 
-from redismutex import RedisMutex, aio
+from redismutex import LockLost, RedisMutex, aio
 from support.locks import requests
-from support.waiting import PATIENT, end_other_tasks
+from support.processes import run_program
+from support.replicas import PRIMARY_OPTIONS, add_replicas
+from support.waiting import LONG_LEASE, PATIENT, end_other_tasks, eventually
 from support.waiting import done as result_of
 
 
@@ -37,3 +42,39 @@ async def test_run_takes_four_requests_and_a_computation_two(quiet_server, quiet
         await end_other_tasks()
         await result_of(client.connection_pool.disconnect())
     assert counts == {"run": 4, "compute": 2}
+
+
+def take_over(conn, key):
+    conn.set(key, "a rival", ex=LONG_LEASE)
+
+
+def test_run_hears_of_its_loss_although_its_end_was_refused_at_first(own_server):
+    server = own_server()
+    conn = server.client()
+    turn = RedisMutex(server.url, **PATIENT).once("job", 10**8)
+    take_over(conn, "job")
+    conn.config_set("min-replicas-to-write", 1)
+    with ThreadPoolExecutor() as pool:
+        finished = pool.submit(turn.finish)
+        eventually(lambda: "errorstat_NOREPLICAS" in conn.info("errorstats"))
+        conn.config_set("min-replicas-to-write", 0)
+        with pytest.raises(LockLost):
+            finished.result()
+
+
+def test_run_hears_of_its_loss_although_no_replica_had_its_end_at_first(own_server):
+    server = own_server(*PRIMARY_OPTIONS)
+    [replica] = add_replicas(server, own_server, count=1)
+    conn = server.client()
+    url = server.url_with(acknowledged_by=1)
+    run_program([sys.executable, "-m", "redismutex", "pause", "--end", "--yes", "--url", url]).check_returncode()
+    turn = RedisMutex(url, **PATIENT).once("job", 10**8)
+    take_over(conn, "job")
+    conn.config_resetstat()
+    replica.signal("SIGSTOP")
+    with ThreadPoolExecutor() as pool:
+        finished = pool.submit(turn.finish)
+        eventually(lambda: conn.info("commandstats").get("cmdstat_wait", {}).get("calls", 0) >= 5)
+        replica.signal("SIGCONT")
+        with pytest.raises(LockLost):
+            finished.result()

@@ -39,6 +39,7 @@ impl EarlyRelease {
             Ok(value) if *value == RELEASED => FirstRequest::Released,
             Ok(_) => FirstRequest::NotReleased,
             Err(fault) if fault.kind == FaultKind::NotSent => FirstRequest::NotReleased,
+            Err(fault) if fault.has_kept_lock() => FirstRequest::NotReleased,
             // Even a refusal may be that of the WAIT which follows the script.
             Err(fault) => FirstRequest::InDoubt(fault.clone()),
         };

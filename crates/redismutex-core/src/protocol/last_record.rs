@@ -1,7 +1,7 @@
 //! A holder's last record: the end of a run, or the result of a single flight. The same script
 //! call can release the lock.
 
-use super::{OwnerReply, Value, Verdict};
+use super::{Effect, Fault, OwnerReply, Request, Value, Verdict};
 
 /// The reply of `release_unawaited.lua` after it has released the lock.
 pub(crate) const RELEASED: Value = Value::Int(2);
@@ -19,4 +19,14 @@ pub enum AfterRecord {
 
 pub(super) fn verdict(reply: &Value) -> Verdict {
     if *reply == RELEASED { Verdict::Done } else { OwnerReply::verdict(reply) }
+}
+
+/// Whether `request` is a record that might have released its lock, and its script's own `reply`
+/// shows that it has not.
+pub(crate) fn keeps_lock(request: &Request, reply: &Result<Value, Fault>) -> bool {
+    let is_unreleased = match reply {
+        Ok(value) => *value != RELEASED,
+        Err(fault) => !fault.may_have_run(),
+    };
+    request.effect() == Effect::Records && request.may_release() && is_unreleased
 }

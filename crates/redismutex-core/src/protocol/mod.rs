@@ -30,7 +30,7 @@ pub use kinds::once::{BeginReply, BegunRun, DuePeriod, LastRun, Turn};
 pub use kinds::share::holders::{ShareHolder, Shares};
 pub use kinds::share::{Share, ShareSettings};
 pub use last_record::AfterRecord;
-pub(crate) use last_record::RELEASED;
+pub(crate) use last_record::{RELEASED, keeps_lock};
 pub use lua::{Gate, assemble};
 pub(crate) use prospect::Prospect;
 pub use request::{Command, Request};

@@ -93,10 +93,20 @@ fn poll_reading(
         }
         reply => Reading::parse(reply.as_ref().unwrap_or(&Value::Nil)),
     };
-    watch.with_state(connection, |state| match parsed {
-        Some(parsed) => state.on_reading(parsed, reading.reply.sent),
-        None => state.on_refused(reading.form),
+    let sent = reading.reply.sent;
+    let has_lost_readings = watch.with_state(connection, |state| match parsed {
+        Some(parsed) => {
+            state.on_reading(parsed, sent);
+            false
+        }
+        None => state.on_refused(reading.form, sent),
     });
+    if has_lost_readings == Some(true) {
+        let cost = "this process does not notice if the primary is cut off from its replicas, so \
+                    a lock may have two holders in a partition";
+        let why = Fault::not_sent("INFO is refused, or no longer shows a replication id");
+        attempt.degraded(cost, why.with_hint("allow INFO, which is tried again every 5s"));
+    }
     if watch.should_warn_of_record() {
         let cost = "a new process does not know that the primary was cut off from its replicas, \
                     so a lock may have two holders after a partition";

@@ -39,6 +39,8 @@ const URGENT_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const ANSWER_AWAITED_FOR: Duration = Duration::from_secs(1);
 /// An address that has not moved this long after the loss of a replica is taken to stay.
 const ASKED_FOR: Duration = Duration::from_secs(300);
+/// The interval of readings at a server that has answered them before, and now refuses INFO.
+const REFUSED_INTERVAL: Duration = Duration::from_secs(5);
 const NO_ANSWER: &str = "it got no answer in time";
 
 /// Whether a reply counts, as in the table above.
@@ -95,6 +97,8 @@ pub(crate) struct PrimaryState {
     /// The newest reading, and when it was sent. `None` if the server shows no replication id.
     last: Option<(Reading, Instant)>,
     refuses_script: bool,
+    /// When to try another reading, if INFO has been refused since the handshake.
+    retries_at: Option<Instant>,
     most_listed: u32,
     cut: Cut,
     loss: Loss,
@@ -121,6 +125,10 @@ impl PrimaryState {
         if self.last.is_some_and(|(_, newest)| sent < newest) {
             return;
         }
+        if self.retries_at.take().is_some() {
+            // The script needs INFO too.
+            self.refuses_script = false;
+        }
         let now = reading.replicas;
         let before = self.last.replace((reading, sent)).map_or(now, |(it, _)| it.replicas);
         let cut_before = self.cut.silent;
@@ -139,11 +147,18 @@ impl PrimaryState {
         }
     }
 
-    /// Takes a server's refusal of a reading, or a reply without a replication id.
-    pub(crate) fn on_refused(&mut self, form: ReadingForm) {
+    /// Takes a server's refusal of a reading that was sent at `sent`, or a reply without a
+    /// replication id. Returns whether the client has had readings until now, and has none any more.
+    pub(crate) fn on_refused(&mut self, form: ReadingForm, sent: Instant) -> bool {
         match form {
-            ReadingForm::Script => self.refuses_script = true,
-            ReadingForm::Info => self.last = None,
+            ReadingForm::Script => {
+                self.refuses_script = true;
+                false
+            }
+            ReadingForm::Info => {
+                self.retries_at = Some(sent + REFUSED_INTERVAL);
+                self.last.take().is_some()
+            }
         }
     }
 
@@ -170,8 +185,11 @@ impl PrimaryState {
     /// Whether a reading has to travel with a request that is sent at `now`. While the primary is
     /// cut off, it travels with each, so that locks resume as soon as a replica returns.
     pub(super) fn is_reading_due(&self, now: Instant) -> bool {
+        if self.last.is_none() {
+            return self.retries_at.is_some_and(|when| when <= now);
+        }
         let is_held_up = matches!(self.standing(now), Standing::Stopped(_));
-        self.last.is_some() && (is_held_up || !self.is_covered(now))
+        is_held_up || !self.is_covered(now)
     }
 
     fn is_covered(&self, sent: Instant) -> bool {

@@ -274,7 +274,9 @@ impl<E: Env> Primary<E> {
                 let record = CutRecord::parse(stored, replicas.history, CUT_KEPT_FOR);
                 state.on_reading(Reading { replicas, record }, sent);
             }
-            None => state.on_refused(ReadingForm::Script),
+            None => {
+                state.on_refused(ReadingForm::Script, sent);
+            }
         }
         Ok(state.stop(sent).map(|stop| stop.fault(FaultKind::NotSent, &self.address())))
     }

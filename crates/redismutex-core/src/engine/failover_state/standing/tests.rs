@@ -41,7 +41,7 @@ fn cut_off(silent: u32) -> Standing {
 fn handshake_is_a_whole_reading_only_where_no_record_can_be_read() {
     let mut state = connected(2);
     assert_eq!(state.standing(at(0)), Standing::NeedsReading);
-    state.on_refused(ReadingForm::Script);
+    state.on_refused(ReadingForm::Script, at(0));
     assert_eq!(state.standing(at(0)), Standing::Counts);
     assert!(state.lacks_record());
 
@@ -147,4 +147,20 @@ fn only_a_later_look_up_confirms_a_replaced_server() {
     assert_eq!(state.ask(15, failed()), Standing::Stopped(Stop::Replaced));
     state.read(20, listed(0, 0), Absent);
     assert_eq!(state.ask(20, Answer::Confirmed(at(20))), Standing::Counts);
+}
+
+#[test]
+fn readings_resume_when_info_is_allowed_again() {
+    let mut state = connected(2);
+    assert!(!state.on_refused(ReadingForm::Script, at(10)));
+    assert!(state.on_refused(ReadingForm::Info, at(10)), "the first refusal is logged");
+    assert_eq!(state.standing(at(11)), Standing::Counts);
+    assert!(!state.is_reading_due(at(14)) && state.is_reading_due(at(15)));
+    assert!(!state.on_refused(ReadingForm::Info, at(15)));
+    assert!(!state.is_reading_due(at(19)) && state.is_reading_due(at(20)));
+
+    assert_eq!(state.read(20, listed(2, 0), CutRecord::Unread), Standing::NeedsReading);
+    assert_eq!(state.reading_form(), ReadingForm::Script);
+    state.read(30, listed(0, 2), Absent);
+    assert_eq!(state.ask(30, Answer::Confirmed(at(30))), cut_off(2));
 }
