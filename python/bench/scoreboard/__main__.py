@@ -76,7 +76,7 @@ def rslock_version() -> str:
 LIBRARIES = [
     Library("our `RedisMutex`", redismutex.__version__, "redismutex"),
     Library("our `Lock`", redismutex.__version__, "redismutex.Lock"),
-    Library("redis-py `Lock`", "8.1.0", "redis"),
+    Library("redis-py `Lock`", "8.2.1", "redis"),
     Library("python-redis-lock", "4.0.1", "python-redis-lock"),
     Library("pottery", "3.0.1", "pottery"),
     Library("redismutex", "1.0.0", "redismutex==1.0.0"),
