@@ -30,7 +30,7 @@ LIBRARIES = ("redismutex", "redis-py")
 LEASE_SECONDS = 7
 #: No event makes a call wait this long.
 BLOCK_SECONDS = 120
-#: Reads the server's address and a key from stdin, takes that lock, and holds it until it is killed.
+#: Reads the server's address and a key from stdin, and holds that lock until it is killed.
 CLIENT = f"""
 import sys, time, redis, redismutex
 print(flush=True)
