@@ -139,6 +139,24 @@ fn running_client_remembers_an_evicted_record_until_an_operator_ends_the_stop() 
     take_free_lock(&mutex).unwrap();
 }
 
+/// No client locks while the replicas are back, so none deletes the operator's record.
+#[test]
+fn ending_a_stop_does_not_end_the_next_one() {
+    let (bench, replicas) = with_replicas::<2>(Kind::Blocking);
+    let silence = replicas.each_ref().map(Server::pause);
+    await_silence(&bench.admin, 2);
+    let operator = crate::builder(bench.server.url()).connect().unwrap();
+    Primary::all(&operator, None).unwrap()[0].end_stop().unwrap();
+    take_free_lock(&bench.direct()).unwrap();
+    drop(silence);
+    sleep(READING);
+    replicas.iter().for_each(|replica| replica.wait_until_caught_up(&bench.server));
+
+    let _silence = replicas.each_ref().map(Server::pause);
+    await_silence(&bench.admin, 2);
+    assert_stopped(take_free_lock(&bench.direct()), CUT_OFF);
+}
+
 #[cfg(feature = "tracing")]
 #[test]
 fn user_without_the_cut_record_gets_locks_a_warning_and_the_stop() {
@@ -284,6 +302,29 @@ fn client_with_a_lease_stops_at_a_moved_address_until_that_has_ended(kind: Kind)
     guard.release().unwrap();
     assert!(!bench.admin.exists("key"));
     assert_at_the_new_primary(take_free_lock(&mutex));
+}
+
+#[test]
+fn holder_follows_the_address_when_its_replaced_primary_is_demoted() {
+    let (bench, [replica]) = with_replicas(Kind::Blocking);
+    let mutex = proxied(&bench);
+    let _guard = mutex.acquire("key").unwrap();
+    assert_stopped(move_address(&bench, &replica, &mutex), MOVED);
+    bench.server.follow(&replica);
+    assert!(take_free_lock(&mutex).unwrap_err().to_string().contains("READONLY"));
+    assert_at_the_new_primary(take_free_lock(&mutex));
+}
+
+/// The restarted primary lists no replica, so only the client knows that one is missing.
+#[test]
+fn client_follows_the_address_from_a_primary_that_has_restarted() {
+    let (bench, [replica]) = with_replicas(Kind::Blocking);
+    let mutex = proxied(&bench).expiry(RENEWED_LEASE);
+    take_free_lock(&mutex).unwrap();
+    replica.promote();
+    bench.server.restart();
+    eventually(|| take_free_lock(&mutex).is_ok());
+    assert_at_the_new_primary(move_address(&bench, &replica, &mutex));
 }
 
 /// A first renewal opens the second connection. So does an operator's read, at a chosen time.

@@ -28,15 +28,18 @@ fn watch(attempt: &impl RequestAttempt) -> Option<&AddressWatch> {
 
 /// Queues the reading that travels with the request, if one is due, and begins a due question.
 ///
+/// A client that has to stay at a replaced server goes on sending. No reply counts, but only a
+/// refusal shows that the server has been demoted, after which holders restore their locks.
+///
 /// # Errors
-/// The address leads to another primary, so the request is not to be sent.
+/// The client leaves a replaced server, so the request is not to be sent.
 pub(super) fn prepare(
     attempt: &impl RequestAttempt,
     connection: &impl Connection,
 ) -> Result<Option<Arc<PendingReading>>, Fault> {
     let Some(watch) = watch(attempt) else { return Ok(None) };
-    if watch.replaced_at(connection).is_some() {
-        return Err(at_replaced_server(attempt, connection, watch, FaultKind::NotSent));
+    if watch.replaced_at(connection).is_some() && !must_stay(attempt, connection) {
+        return Err(leave(attempt, FaultKind::NotSent));
     }
     ask_if_due(attempt, watch);
     Ok(watch.queue_reading(attempt.lane(), connection, attempt.sent()))
@@ -48,17 +51,12 @@ fn ask_if_due(attempt: &impl RequestAttempt, watch: &AddressWatch) {
     }
 }
 
-/// Leaves a replaced server, unless a lease still runs there.
-fn at_replaced_server(
-    attempt: &impl RequestAttempt,
-    connection: &impl Connection,
-    watch: &AddressWatch,
-    kind: FaultKind,
-) -> Fault {
-    if attempt.eras().is_some_and(|eras| eras.must_stay_at(connection, attempt.now())) {
-        ask_if_due(attempt, watch);
-        return Stop::Replaced.fault(kind, &attempt.address());
-    }
+/// Whether a lease still runs at a replaced server.
+fn must_stay(attempt: &impl RequestAttempt, connection: &impl Connection) -> bool {
+    attempt.eras().is_some_and(|eras| eras.must_stay_at(connection, attempt.now()))
+}
+
+fn leave(attempt: &impl RequestAttempt, kind: FaultKind) -> Fault {
     attempt.leave(ADDRESS_HAS_MOVED);
     moved(attempt, kind)
 }
@@ -135,8 +133,8 @@ pub(super) fn judge(
             });
         }
         Some(Standing::NeedsAnswer) => return NextStep::Wait(CheckPhase::AskingAddress(response)),
-        Some(Standing::Stopped(Stop::Replaced)) => {
-            at_replaced_server(attempt, connection, watch, FaultKind::Unknown)
+        Some(Standing::Stopped(Stop::Replaced)) if !must_stay(attempt, connection) => {
+            leave(attempt, FaultKind::Unknown)
         }
         Some(Standing::Stopped(stop)) => stop.fault(FaultKind::Unknown, &attempt.address()),
         None => moved(attempt, FaultKind::Unknown),

@@ -59,7 +59,7 @@ impl AddressWatch {
         if !watched.is_at(connection) {
             watched.number += 1;
             watched.run_id = connection.server().map(Into::into);
-            watched.state = PrimaryState::default();
+            watched.state = watched.state.for_next_process();
         }
         watched.state.on_handshake(connection.facts().replication.replicas(), dialled);
     }

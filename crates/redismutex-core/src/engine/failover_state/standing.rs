@@ -12,7 +12,7 @@
 //! |---|---|
 //! | The server shows no replication id. | counts |
 //! | A question has reached another primary. | stopped |
-//! | No reading covers the request. | needs a reading |
+//! | No reading covers the request, or only the first that shows two silent replicas. | needs a reading |
 //! | A replica is missing, and a question is due or has just begun. | needs an answer |
 //! | Two or more replicas were silent, and none is live. | stopped |
 //! | One was silent, none is live, and no question has confirmed the server. | stopped |
@@ -101,6 +101,9 @@ pub(crate) struct PrimaryState {
     retries_at: Option<Instant>,
     most_listed: u32,
     cut: Cut,
+    /// When the reading was sent that has first listed enough silent replicas for a stop. A primary
+    /// that has stalled answers it before it reads what its replicas have sent meanwhile.
+    cut_sighted: Option<Instant>,
     loss: Loss,
     question: Question,
     /// Why the last question has neither confirmed the server nor found another.
@@ -111,6 +114,12 @@ pub(crate) struct PrimaryState {
 }
 
 impl PrimaryState {
+    /// The state of the next server process behind the address. A primary that has restarted lists
+    /// no replica, although one of them may have replaced it.
+    pub(super) fn for_next_process(&self) -> Self {
+        Self { most_listed: self.most_listed, ..Self::default() }
+    }
+
     /// Takes a handshake that began at `dialled`. It is a reading, and a question too.
     pub(crate) fn on_handshake(&mut self, replicas: Option<ListedReplicas>, dialled: Instant) {
         let Some(replicas) = replicas else { return };
@@ -136,6 +145,9 @@ impl PrimaryState {
             self.cut = Cut::default();
         }
         self.cut = self.cut.after(reading, sent);
+        if cut_before < SILENT_REPLICAS_TO_STOP && self.is_stopped_by_cut() && now.silent > 0 {
+            self.cut_sighted = Some(sent);
+        }
         self.most_listed = self.most_listed.max(now.count());
         let is_missing = self.cut.silent > 0 || now.live < self.most_listed;
         let is_new_loss =
@@ -148,7 +160,7 @@ impl PrimaryState {
     }
 
     /// Takes a server's refusal of a reading that was sent at `sent`, or a reply without a
-    /// replication id. Returns whether the client has had readings until now, and has none any more.
+    /// replication id. Returns whether the client has just lost its readings.
     pub(crate) fn on_refused(&mut self, form: ReadingForm, sent: Instant) -> bool {
         match form {
             ReadingForm::Script => {
@@ -196,7 +208,8 @@ impl PrimaryState {
         let Some((reading, read)) = self.last else { return false };
         let is_whole =
             reading.record != CutRecord::Unread || self.reading_form() == ReadingForm::Info;
-        is_whole && sent < read + SHORTEST_READING + (MAX_LIVE_LAG - reading.replicas.lag)
+        let is_final = is_whole && self.cut_sighted != Some(read);
+        is_final && sent < read + SHORTEST_READING + (MAX_LIVE_LAG - reading.replicas.lag)
     }
 
     /// The standing of the reply to a request that was sent at `sent`.
@@ -224,13 +237,18 @@ impl PrimaryState {
     /// Why a reply would not count if no further answer came.
     pub(crate) fn stop(&self, sent: Instant) -> Option<Stop> {
         let silent = self.cut.silent;
-        if silent >= SILENT_REPLICAS_TO_STOP {
+        if self.is_stopped_by_cut() {
             return Some(Stop::CutOff { silent, can_read_record: !self.refuses_script });
         }
         if self.needs_confirmation() && self.is_unconfirmed(sent) {
             return Some(Stop::Unconfirmed(self.failure.clone().unwrap_or(NO_ANSWER.into())));
         }
         None
+    }
+
+    /// Whether the primary is cut off from enough replicas to stop for that alone.
+    fn is_stopped_by_cut(&self) -> bool {
+        self.cut.silent >= SILENT_REPLICAS_TO_STOP
     }
 
     /// Whether the primary is cut off, but not from enough replicas to stop for that alone.
@@ -285,7 +303,7 @@ impl PrimaryState {
         self.replaced_at = None;
         self.confirmed_until = self.confirmed_until.max(looked_up + CONFIRMED_FOR);
         // A client at a stopped primary goes on asking, or it would never find a successor.
-        let is_stopped = self.cut.silent >= SILENT_REPLICAS_TO_STOP;
+        let is_stopped = self.is_stopped_by_cut();
         if matches!(self.loss, Loss::Since(lost) if lost + ASKED_FOR <= looked_up) && !is_stopped {
             self.loss = Loss::Accepted;
         }

@@ -13,7 +13,7 @@ local info = redis.pcall('INFO', 'replication')
 local history = type(info) == 'string' and string.match(info, 'master_replid:(%x+)')
 if not history then return false end
 
-local live, silent = 0, 0
+local live, silent, least_lag = 0, 0, math.huge
 for line in string.gmatch(info, '\nslave%d+:(ip=[^\r\n]*)') do
   local lag = string.match(line, ',lag=(%d+)')
   local is_listed = lag and string.find(line, ',port=[1-9]') and string.find(line, ',state=') and string.find(line, ',offset=')
@@ -21,6 +21,7 @@ for line in string.gmatch(info, '\nslave%d+:(ip=[^\r\n]*)') do
     live = live + 1
   elseif is_listed then
     silent = silent + 1
+    least_lag = math.min(least_lag, tonumber(lag))
   end
 end
 
@@ -33,6 +34,13 @@ end
 
 -- A full server refuses these writes. Each client then relies on its own copy.
 local recorded = string.match(stored, '^' .. history .. ' (%w+)$')
+if recorded == 'ended' then
+  -- A replica that was heard after this was last written has fallen silent anew, so the stop is
+  -- another. A lag is in whole seconds.
+  local left = redis.pcall('PTTL', KEYS[1])
+  local age_ms = type(left) == 'number' and left >= 0 and tonumber(ARGV[2]) - left or 0
+  if (least_lag + 1) * 1000 < age_ms then recorded = nil end
+end
 if recorded == 'ended' then
   if silent > 0 then redis.pcall('SET', KEYS[1], stored, 'PX', ARGV[2]) end
 elseif silent > (tonumber(recorded or '0') or 0) then

@@ -17,7 +17,13 @@ fn connected(live: u32) -> PrimaryState {
 }
 
 impl PrimaryState {
+    /// Takes two equal readings, because the first sight of a cut decides nothing.
     fn read(&mut self, second: u64, replicas: ListedReplicas, record: CutRecord) -> Standing {
+        self.on_reading(Reading { replicas, record }, at(second).earlier(Duration::from_nanos(1)));
+        self.read_once(second, replicas, record)
+    }
+
+    fn read_once(&mut self, second: u64, replicas: ListedReplicas, record: CutRecord) -> Standing {
         self.on_reading(Reading { replicas, record }, at(second));
         self.standing(at(second))
     }
@@ -163,4 +169,14 @@ fn readings_resume_when_info_is_allowed_again() {
     assert_eq!(state.reading_form(), ReadingForm::Script);
     state.read(30, listed(0, 2), Absent);
     assert_eq!(state.ask(30, Answer::Confirmed(at(30))), cut_off(2));
+}
+
+/// A primary that has stalled answers before it reads what its replicas have sent meanwhile.
+#[test]
+fn first_sight_of_a_cut_needs_another_reading() {
+    let mut state = connected(2);
+    for _sharer in 0..2 {
+        assert_eq!(state.read_once(10, listed(0, 2), Absent), Standing::NeedsReading);
+    }
+    assert_eq!(state.read_once(11, listed(2, 0), Absent), Standing::Counts);
 }
