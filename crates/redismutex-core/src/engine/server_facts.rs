@@ -87,8 +87,13 @@ pub enum RecordState {
     Quiet,
     /// The ACL denies this user the record.
     Denied,
-    /// Its pause began this long ago, and is over for the client that has recorded it.
-    PausedAgo(Duration),
+    /// Its pause is over for the client that has recorded it.
+    Paused {
+        /// How long ago the pause began.
+        age: Duration,
+        /// The longest lease that it has covered.
+        longest: Duration,
+    },
     /// It shows a failover pause, or was written before the server's start.
     Unsettled,
 }

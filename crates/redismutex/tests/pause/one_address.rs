@@ -67,3 +67,56 @@ fn new_client_pauses_if_the_address_moves_well_after_the_promotion() {
     old.kill9();
     assert!(assert_paused(&connect(new.url(), SHORT_LEASE)) > SHORT_LEASE);
 }
+
+/// A client with a short lease has begun the pause, and that is over. The pause has not covered the
+/// lost lock, whose lease is longer.
+#[test]
+fn longer_lease_resumes_a_pause_that_a_shorter_one_has_begun() {
+    let old = Server::start();
+    let [first, second] = [(); 2].map(|()| Server::replica_of(&old));
+    first.fall_behind();
+    second.fall_behind();
+    connect(old.url(), LONG_LEASE).acquire("key").unwrap().leak();
+    old.kill9();
+    let [connected, _] = [&first, &second].map(|promoted| {
+        promoted.promote();
+        let mutex = connect(promoted.url(), SHORT_LEASE);
+        assert_paused(&mutex);
+        mutex
+    });
+    for promoted in [connected.clone(), connect(second.url(), SHORT_LEASE)] {
+        eventually(|| promoted.try_acquire("other").is_ok());
+    }
+    assert_paused(&connected.with_expiry(LONG_LEASE));
+    assert_paused(&connect(second.url(), LONG_LEASE));
+}
+
+/// The former primary may still run, and grant the lock there once its key has expired.
+#[test]
+fn restored_lock_does_not_pass_on_in_the_pause_of_a_promotion() {
+    let old = Server::start();
+    let (new, address) = (Server::replica_of(&old), Proxy::start(old.address()));
+    new.fall_behind();
+    let guard = connect(address.url(), LONG_LEASE).acquire("key").unwrap();
+    old.kill9();
+    new.promote();
+    address.turn_to(new.address());
+    eventually(|| new.admin().get("key").as_deref() == Some(guard.value()));
+    guard.release().unwrap();
+    assert_paused(&connect(new.url(), LONG_LEASE));
+}
+
+#[test]
+fn client_with_acknowledged_by_does_not_shorten_the_pause_of_a_promotion() {
+    let old = Server::start();
+    let new = Server::replica_of(&old);
+    new.promote();
+    let _replica = Server::replica_of(&new);
+    let plain = connect(new.url(), LONG_LEASE);
+    assert_paused(&plain);
+    let end = || new.admin().get("redismutex:{0}:era").unwrap().split(' ').nth(1).map(String::from);
+    let before = end();
+    let strict = RedisMutex::builder(new.url()).acknowledged_by(1).connect().unwrap();
+    strict.try_until_answered("key").expect_err("two holders");
+    assert!(end() >= before, "{:?} {before:?}", end());
+}

@@ -16,7 +16,7 @@ use crate::engine::failover_state::server_state::{ServerRun, ServerState, Server
 use crate::engine::failover_state::young::{self, YoungWatch};
 use crate::engine::shared_reply::SharedReply;
 use crate::protocol::failover::{EraCall, EraScope, ReplicaConfirmation, ScriptForm};
-use crate::protocol::{Gate, LockKeys, Request, slot_of};
+use crate::protocol::{Effect, Gate, LockKeys, Request, slot_of};
 use crate::sync::{Mutex, lock};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -201,6 +201,14 @@ impl EraTracker {
     /// their record at once, and so notice that themselves.
     pub(crate) fn denies_record(&self) -> bool {
         self.server.denies_record() && self.protection.gate == GateUse::WhenSuspect
+    }
+
+    /// Takes a `request` that is about to be sent.
+    pub(crate) fn on_request(&self, request: &Request, now: Instant) {
+        if self.protection.is_single && request.effect() == Effect::Takes {
+            let horizon = self.protection.pause_for(request.lease_length());
+            self.server.on_acquire(horizon, self.protection.longest, now);
+        }
     }
 
     /// Takes the era record of a young server, from a GET that was sent at `sent`.

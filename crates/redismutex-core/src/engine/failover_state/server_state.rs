@@ -7,6 +7,7 @@
 //! | The first handshake finds the server loading. | any | `Restarted` |
 //! | The first handshake finds an era record with a pause, or from before the server's start. | `Intact` | `Suspect` |
 //! | A handshake finds a recent or undated promotion that has no pause yet. | `Intact` | `Suspect` |
+//! | An acquire expects longer leases than a recent pause has covered. | `Intact` | `Suspect` |
 //! | `check_era.lua` reports a pause. | any | `Suspect` |
 //! | It reports none, or is refused, of which the client warns. | any | `Intact` |
 //!
@@ -73,6 +74,24 @@ pub(crate) struct ServerWatch {
     writes_as_replica: AtomicBool,
     /// Whether the last handshake was denied the era record.
     denies_record: AtomicBool,
+    /// Whether there is a [`Knowledge::recent_pause`]. Each acquire reads this without a lock.
+    has_recent_pause: AtomicBool,
+}
+
+/// A pause that may have been recorded by clients with short leases only.
+#[derive(Clone, Copy)]
+struct RecentPause {
+    /// The latest time at which it can have begun.
+    since: Instant,
+    /// The longest lease that it covers.
+    longest: Duration,
+}
+
+impl RecentPause {
+    /// Whether a `lease` that the server has forgotten could run at `now`.
+    fn is_outlasted_by(self, lease: Duration, now: Instant) -> bool {
+        lease > self.longest && now <= self.since + lease + ADDRESS_MOVE
+    }
 }
 
 /// The state, and what the next handshake is compared with.
@@ -93,6 +112,8 @@ struct Knowledge {
     former_close: Option<Instant>,
     /// The earliest end of this run's pause, as `check_era.lua` has last reported it.
     pause_end: Option<Instant>,
+    /// The last pause, for as long as a longer lease would resume it.
+    recent_pause: Option<RecentPause>,
 }
 
 impl Knowledge {
@@ -132,7 +153,7 @@ impl Knowledge {
         });
         let is_in_own_pause = match facts.record {
             // Other clients may have recorded a shorter pause than this one has declared.
-            RecordState::PausedAgo(age) => longest.is_declared && age <= longest.length,
+            RecordState::Paused { age, .. } => longest.is_declared && age <= longest.length,
             RecordState::Quiet | RecordState::Denied | RecordState::Unsettled => false,
         };
         let is_unsettled = facts.record == RecordState::Unsettled;
@@ -204,6 +225,9 @@ impl ServerWatch {
         let known = &mut *lock(&self.known);
         let state = known.judge(sighting, longest).max(known.state);
         known.down_since = None;
+        if let (RecordState::Paused { age, longest }, None) = (facts.record, &known.run_id) {
+            self.set_pause(known, Some(RecentPause { since: facts.read.earlier(age), longest }));
+        }
         if known.is_later(run) {
             known.former_close = Some(sighting.last_close);
             known.pause_end = None;
@@ -246,6 +270,9 @@ impl ServerWatch {
             known.former_close = None;
             known.pause_end = Some((era.asked + report.left).earlier(ROUNDING_MARGIN));
         }
+        let longest = era.longest();
+        let pause = RecentPause { since: era.paused_until.earlier(longest), longest };
+        self.set_pause(known, era.covers_lost_grants().then_some(pause));
         let state = if era.was_granting() { ServerState::Intact } else { ServerState::Suspect };
         self.set(known, state);
     }
@@ -254,6 +281,25 @@ impl ServerWatch {
     pub(super) fn on_recorded_pause(&self) {
         let known = &mut *lock(&self.known);
         self.set(known, known.state.max(ServerState::Suspect));
+    }
+
+    /// Takes an acquire that has to expect leases of up to `horizon`. If the last pause was too
+    /// short for those, the acquire has to wait for `check_era.lua`, which resumes it.
+    pub(super) fn on_acquire(&self, horizon: Duration, longest: LongestLease, now: Instant) {
+        if !self.has_recent_pause.load(Ordering::Relaxed) {
+            return;
+        }
+        let known = &mut *lock(&self.known);
+        let pause = known.recent_pause.filter(|it| it.is_outlasted_by(longest.length, now));
+        self.set_pause(known, pause);
+        if pause.is_some_and(|it| it.is_outlasted_by(horizon, now)) {
+            self.set(known, known.state.max(ServerState::Suspect));
+        }
+    }
+
+    fn set_pause(&self, known: &mut Knowledge, pause: Option<RecentPause>) {
+        known.recent_pause = pause;
+        self.has_recent_pause.store(pause.is_some(), Ordering::Relaxed);
     }
 
     fn set(&self, known: &mut Knowledge, state: ServerState) {

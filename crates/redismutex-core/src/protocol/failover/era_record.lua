@@ -8,3 +8,9 @@
 local function parse_era(text)
   return string.match(text, '^(%x+) (%d+) (%d+) (%d+) ([012])$')
 end
+
+-- Whether a pause that has begun outlasts its longest lease, because the former primary may still
+-- have clients behind the same address.
+local function awaits_address(over, since, longest)
+  return over - since > (longest + 1) * 1000
+end
