@@ -56,12 +56,13 @@ impl AddressWatch {
     /// is locked. A request that waits for a question about a former process hears its end.
     pub(super) fn on_handshake(&self, connection: &impl Connection, dialled: Instant) {
         let watched = &mut *lock(&self.watched);
+        let replicas = connection.facts().replication.replicas();
         if !watched.is_at(connection) {
             watched.number += 1;
             watched.run_id = connection.server().map(Into::into);
-            watched.state = watched.state.for_next_process();
+            watched.state = watched.state.for_next_process(replicas);
         }
-        watched.state.on_handshake(connection.facts().replication.replicas(), dialled);
+        watched.state.on_handshake(replicas, dialled);
     }
 
     /// Calls `change` under the mutex. `None` if `connection` leads to a former process.

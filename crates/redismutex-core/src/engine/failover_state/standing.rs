@@ -114,10 +114,13 @@ pub(crate) struct PrimaryState {
 }
 
 impl PrimaryState {
-    /// The state of the next server process behind the address. A primary that has restarted lists
-    /// no replica, although one of them may have replaced it.
-    pub(super) fn for_next_process(&self) -> Self {
-        Self { most_listed: self.most_listed, ..Self::default() }
+    /// The state of the next server process behind the address, whose handshake lists `replicas`. A
+    /// primary that has restarted lists none, although one of them may have replaced it. A
+    /// successor starts afresh, or a stale look-up could lead the client back to the former
+    /// primary.
+    pub(super) fn for_next_process(&self, replicas: Option<ListedReplicas>) -> Self {
+        let is_successor = self.replaced_at.is_some() || replicas.is_some_and(|it| it.live > 0);
+        Self { most_listed: if is_successor { 0 } else { self.most_listed }, ..Self::default() }
     }
 
     /// Takes a handshake that began at `dialled`. It is a reading, and a question too.

@@ -180,3 +180,20 @@ fn first_sight_of_a_cut_needs_another_reading() {
     }
     assert_eq!(state.read_once(11, listed(2, 0), Absent), Standing::Counts);
 }
+
+/// A client that asked the address at a successor could be led back to the former primary.
+#[test]
+fn only_a_process_that_may_have_restarted_inherits_the_missing_replicas() {
+    let mut replaced = connected(2);
+    replaced.read(10, listed(0, 0), Absent);
+    replaced.ask(10, Answer::OtherPrimary);
+    for (former, live, expected) in [
+        (connected(2), 0, Standing::NeedsAnswer),
+        (connected(2), 1, Standing::Counts),
+        (replaced, 0, Standing::Counts),
+    ] {
+        let mut state = former.for_next_process(Some(listed(live, 0)));
+        state.on_handshake(Some(listed(live, 0)), at(20));
+        assert_eq!(state.read(30, listed(live, 0), Absent), expected, "{live}");
+    }
+}
