@@ -307,13 +307,13 @@ async def order(session, database):
     engine.dispose()
 
 
-async def test_transaction_lock_reads_old_rows_again_and_keeps_changes(session, order, mutex, key, database):
+async def test_transaction_lock_reads_old_rows_again_and_keeps_changes(session, kind, order, mutex, key, database):
     queries = []
     engine = sync_session(session).bind
     event.listen(engine, "before_cursor_execute", lambda *arguments: queries.append(arguments[2]))
     order.items[0].count = 5
     await done(transaction_lock(session, mutex, key))
-    assert len(queries) == 2, queries
+    assert len(queries) == (0 if kind == "blocking" else 2), queries
     assert await done(session.get(Order, 1)) is order
     assert (order.total, order.note, order.rank) == (10, 10, 7)
     assert [(item.count, item.price) for item in order.items] == [(5, 10), (1, 10), (1, 10)]
@@ -324,8 +324,13 @@ async def test_transaction_lock_reads_old_rows_again_and_keeps_changes(session, 
     assert database.execute("SELECT count FROM item WHERE line = 0") == [(5,)]
 
 
-async def test_old_rows_can_be_read_after_the_session_has_closed(session, order, mutex, key):
+def test_transaction_lock_takes_a_mock_of_a_session(server, key):
+    transaction_lock(mock.MagicMock(spec=Session), RedisMutex(server.url), key).release()
+
+
+async def test_old_rows_can_be_read_after_a_refresh_and_the_end_of_the_session(session, order, mutex, key):
     await done(transaction_lock(session, mutex, key))
+    await done(session.refresh(order))
     await done(session.close())
     assert order.total == 10
 

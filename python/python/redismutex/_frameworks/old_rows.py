@@ -15,19 +15,15 @@ _MOST_PARAMETERS = 30_000
 Expired = dict[Mapper[Any], dict[InstanceState[Any], list[str]]]
 
 
-def read_again(session: Session) -> None:
-    """Takes one query for each class. Columns that were only expired would take one for each object,
-    and could not be read in an `AsyncSession`, or after the session has closed."""
-    _reload_columns(session, _expire_old_columns(session))
-
-
-def _expire_old_columns(session: Session) -> Expired:
+def expire_old_columns(session: Session) -> Expired:
     """Expires the loaded columns that the program has not changed. It names them, because to expire
     a whole object would cascade to its children, and discard their changes."""
     expired: Expired = defaultdict(dict)
     columns: dict[Mapper[Any], list[str]] = {}
-    for instance in session.identity_map.values():
+    for instance in session:
         state = inspect(instance)
+        if not state.persistent:
+            continue
         mapper = state.mapper
         if mapper not in columns:
             columns[mapper] = _reloadable_columns(mapper)
@@ -41,8 +37,9 @@ def _expire_old_columns(session: Session) -> Expired:
     return expired
 
 
-def _reload_columns(session: Session, expired: Expired) -> None:
-    """A query fills in the expired columns of the objects that it finds, and leaves the others."""
+def reload_columns(session: Session, expired: Expired) -> None:
+    """Only for an `AsyncSession`, in which reading an expired attribute fails. Any other reads its
+    rows when they are used, because the program may yet choose a schema or take another lock."""
     for mapper, states in expired.items():
         names = {name for names in states.values() for name in names}
         query = select(mapper).options(*(undefer(mapper.attrs[name].class_attribute) for name in sorted(names)))
