@@ -114,6 +114,40 @@ def test_renewal_goes_to_the_client_that_a_wrapper_chose_for_the_holder(server, 
     assert not conn.exists(key)
 
 
+def test_release_goes_to_the_client_that_a_wrapper_has_by_then(server, conn, key):
+    first = server.client()
+
+    class Rotating:
+        client = first
+
+        def __getattr__(self, name):
+            return getattr(self.client, name)
+
+    with RedisMutex(Rotating(), expiry=60).acquire(key):
+        Rotating.client = conn
+        first.execute_command = mock.Mock(side_effect=redis.AuthenticationError)
+    assert not conn.exists(key)
+
+
+JOINS_AFTER_RENEWALS = """
+import sys, threading, time, redis
+from redismutex import RedisMutex
+
+mutex = RedisMutex(redis.Redis.from_url(sys.argv[1]), transport="client", renew=True)
+for expiry, work in (60, 0), (1.5, 2), (60, 0), (4.5, 5):
+    with mutex.acquire(sys.argv[2], expiry=expiry):
+        time.sleep(work)
+    for thread in set(threading.enumerate()) - {threading.current_thread()}:
+        thread.join()
+"""
+
+
+@pytest.mark.timed
+def test_thread_of_renewals_ends_with_the_last_lock_and_comes_back(server, key):
+    ended = run_script(JOINS_AFTER_RENEWALS, server.url, key)
+    assert ended.returncode == 0, ended.stderr
+
+
 JOINS_ALL_THREADS = """
 import logging, sys, threading, time
 from redismutex import RedisMutex

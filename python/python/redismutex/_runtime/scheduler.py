@@ -8,6 +8,7 @@ import itertools
 import queue
 import threading
 from collections import deque
+from collections.abc import Iterable
 from functools import partial
 from math import inf
 from typing import Any, Callable, Optional
@@ -22,7 +23,8 @@ Work = Callable[[], Optional[float]]
 
 # `drain` gives up after this time, because a client without a timeout may hang.
 _DRAIN_TIMEOUT_SECONDS = 1.0
-# An idle worker thread exits after this time, since a program may make a client per request.
+# An idle thread exits after this time, since a program may make a client per request, or join all
+# threads.
 _IDLE_SECONDS = 1.0
 # The timer heap is compacted when its outdated entries outnumber the live jobs by this many.
 _MAX_CANCELLED = 64
@@ -50,6 +52,12 @@ class Job:
         self._scheduler.cancel(self)
 
 
+class _Timer:
+    """The state of one timer thread."""
+
+    is_running = True
+
+
 class Scheduler:
     """A lazily started timer thread, plus a worker thread for each server with due jobs. An
     unresponsive server therefore blocks only its own jobs."""
@@ -58,7 +66,7 @@ class Scheduler:
         cpython.check_child_hooks()
         # Carries jobs and their due times to the timer thread. Its `put` is safe in a finalizer.
         self._new: queue.SimpleQueue[tuple[float, Job]] = new_queue()
-        self._started = False
+        self._timer: Optional[_Timer] = None
         self._far_ahead: deque[tuple[float, Job]] = deque()
         # A job that enters `_far_ahead` before this time has a collection to come.
         self._collects_after = 0.0
@@ -77,14 +85,26 @@ class Scheduler:
             self.reschedule(job, delay)
         else:
             self._plan_later(job, delay)
-        if not self._started:
+        if not self._has_timer():
             # `start` raises during interpreter shutdown; the lease is then left to expire.
             with contextlib.suppress(RuntimeError):
-                start(self._run, "redismutex-background")
-                # `_started` is set last, because a signal handler may raise before the thread
+                timer = _Timer()
+                start(partial(self._run, timer), "redismutex-background")
+                # `_timer` is set last, because a signal handler may raise before the thread
                 # starts. A second timer thread is harmless.
-                self._started = True
+                self._timer = timer
         return job
+
+    def _has_timer(self) -> bool:
+        return self._timer is not None and self._timer.is_running
+
+    def _stop_if_idle(self, timer: _Timer, planned: Iterable[Job]) -> bool:
+        if self._live or any(job.work is not None for job in planned):
+            return False
+        timer.is_running = False
+        # A job that has come since the first look has relied on this thread.
+        timer.is_running = bool(self._live)
+        return not timer.is_running
 
     def _plan_later(self, job: Job, delay: float) -> None:
         self._far_ahead.append((now() + delay, job))
@@ -112,10 +132,10 @@ class Scheduler:
     def drain(self) -> None:
         """Waits briefly until all jobs have ended."""
         until = now() + _DRAIN_TIMEOUT_SECONDS
-        while self._live and self._started and now() < until:
+        while self._live and self._has_timer() and now() < until:
             sleep(0.001)
 
-    def _run(self) -> None:
+    def _run(self, timer: _Timer) -> None:
         number = itertools.count()
         waiting: list[tuple[float, int, Job]] = []
         # The next run of each job, by `_log.now`. Only this thread compares a job's times, so the
@@ -123,8 +143,7 @@ class Scheduler:
         planned: dict[Job, float] = {}
         while True:
             try:
-                # On Windows, `TIMEOUT_MAX` is 49 days, and a lease may be longer.
-                wait = min(max(waiting[0][0] - now(), 0.0), threading.TIMEOUT_MAX) if waiting else None
+                wait = min(max(waiting[0][0] - now(), 0.0), _IDLE_SECONDS) if waiting else _IDLE_SECONDS
                 due, job = self._new.get(timeout=wait)
                 if due < planned.get(job, inf):
                     planned[job] = due
@@ -134,7 +153,9 @@ class Scheduler:
                     waiting = [(at, next(number), one) for one, at in planned.items()]
                     heapq.heapify(waiting)
             except queue.Empty:
-                if wait == threading.TIMEOUT_MAX:
+                if wait == _IDLE_SECONDS:
+                    if self._stop_if_idle(timer, planned):
+                        return
                     continue
                 due, _, job = heapq.heappop(waiting)
                 if planned.get(job) != due:
