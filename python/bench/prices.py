@@ -7,6 +7,7 @@ table is in docs/reference/comparison.md.
 from __future__ import annotations
 
 import argparse
+import os
 import statistics
 import subprocess
 import sys
@@ -67,7 +68,7 @@ class Scene(ExitStack):
         return client
 
     def server(self, *options: str, young: bool = False) -> Server:
-        server = Server(*REMOTE_OPTIONS, *PRIMARY_OPTIONS, *options, young=young)
+        server = Server(*REMOTE_OPTIONS, *PRIMARY_OPTIONS, "--logfile", os.devnull, *options, young=young)
         self.callback(server.end)
         return server
 
