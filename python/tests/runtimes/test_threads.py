@@ -9,11 +9,13 @@ import threading
 import time
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any, Callable
 
 import pytest
 import redis
 
+import redismutex
 from redismutex import Guard, LockLost, MutexUnavailableError, MutexUnlockError, RedisMutex
 from redismutex._runtime.scheduler import Scheduler
 from redismutex._runtime.threads import ProcessLocal
@@ -239,7 +241,7 @@ def test_nothing_is_kept_of_a_released_lock(conn: redis.StrictRedis, key: str) -
     mutex = RedisMutex(conn, expiry=3600, renew=True, transport="client")
 
     def kept() -> int:
-        ours = tracemalloc.Filter(True, "*/redismutex/*")
+        ours = tracemalloc.Filter(True, str(Path(redismutex.__file__).with_name("*")))
         return sum(trace.size for trace in tracemalloc.take_snapshot().filter_traces([ours]).traces)
 
     tracemalloc.start()

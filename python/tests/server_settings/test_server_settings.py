@@ -85,7 +85,7 @@ def test_names_are_unique():
 
 
 def test_each_production_url_is_a_deployment():
-    pages = ("production", "managed-services", "sentinel", "cluster", "quorum")
+    pages = ("production", "topologies")
     text = "".join((ROOT / f"docs/operations/{page}.md").read_text(encoding="utf-8") for page in pages)
     urls = set(re.findall(r"(redis[+\w]*)://\S+\?expiry=\d+&longest_lease=\d+&([\w=&]+)", text))
     assert urls
