@@ -2,7 +2,7 @@
 //! in which that server was promoted over a minute ago.
 
 use crate::TryUntilAnswered;
-use redismutex::blocking::RedisMutex;
+use redismutex::blocking::{Guard, RedisMutex};
 use redismutex_testkit::{LONG_LEASE, Proxy, Server, eventually};
 use std::thread::sleep;
 use std::time::Duration;
@@ -22,14 +22,21 @@ fn assert_paused(mutex: &RedisMutex) -> Duration {
     error.retry_after().unwrap_or_else(|| panic!("{error}"))
 }
 
-#[test]
-fn longer_holder_that_returns_late_keeps_a_lock_that_a_promotion_has_lost() {
+/// Returns the promoted server, which lacks the lock, the address, which has not moved yet, and the
+/// holder's guard.
+fn lose_lock_in_promotion() -> (Server, Proxy, Guard) {
     let old = Server::start();
     let (new, address) = (Server::replica_of(&old), Proxy::start(old.address()));
     new.fall_behind();
     let guard = connect(address.url(), LONG_LEASE).acquire("key").unwrap();
     old.kill9();
     new.promote();
+    (new, address, guard)
+}
+
+#[test]
+fn longer_holder_that_returns_late_keeps_a_lock_that_a_promotion_has_lost() {
+    let (new, address, guard) = lose_lock_in_promotion();
     let rival = connect(new.url(), SHORT_LEASE);
     assert_paused(&rival);
     sleep(SHORT_LEASE * 2);
@@ -94,12 +101,7 @@ fn longer_lease_resumes_a_pause_that_a_shorter_one_has_begun() {
 /// The former primary may still run, and grant the lock there once its key has expired.
 #[test]
 fn restored_lock_does_not_pass_on_in_the_pause_of_a_promotion() {
-    let old = Server::start();
-    let (new, address) = (Server::replica_of(&old), Proxy::start(old.address()));
-    new.fall_behind();
-    let guard = connect(address.url(), LONG_LEASE).acquire("key").unwrap();
-    old.kill9();
-    new.promote();
+    let (new, address, guard) = lose_lock_in_promotion();
     address.turn_to(new.address());
     eventually(|| new.admin().get("key").as_deref() == Some(guard.value()));
     guard.release().unwrap();
