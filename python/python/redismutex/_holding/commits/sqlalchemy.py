@@ -26,7 +26,7 @@ from .deferred import Transaction, Wait
 from .statements import is_write
 
 _TAKE_STATEMENTS = ("execute", "scalar", "scalars")
-# What the program does with a session's connection cannot be seen.
+# Statements that run through `Session.connection` bypass the wrappers.
 _COUNT_AS_WRITES = ("connection", "delete")
 # The logs to which this context reports. Only locks keep them alive.
 _logs: ContextVar[tuple[weakref.ref[SessionLog], ...]] = ContextVar("redismutex_session_logs", default=())

@@ -8,7 +8,7 @@ use crate::tools::doctor::host::{Evidence, Host};
 pub(super) struct Requirement {
     /// The field `requirement` in JSON, which must not change. For a setting, it is that name.
     pub(super) name: &'static str,
-    /// What is needed, as a sentence of the help without its full stop.
+    /// The required setting or state, as a sentence of the help without its full stop.
     pub(super) wanted: &'static str,
     pub(super) harm: &'static str,
     pub(super) checks: &'static [Check],
@@ -64,7 +64,7 @@ impl Check {
 }
 
 impl Requirement {
-    /// What is needed, what happens otherwise, and the row that reports it.
+    /// The entry in the help: the requirement, the harm of breaking it, and its row.
     pub(super) fn description(&self) -> String {
         let Self { wanted, harm, checks, .. } = self;
         format!("{wanted}. Otherwise, {harm}. Its row is `{}`.", checks[0].row)
