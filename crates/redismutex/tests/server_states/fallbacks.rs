@@ -21,12 +21,16 @@ fn url_without(server: &Server, denied: &str) -> String {
     format!("redis://app:secret@{}/0", server.address())
 }
 
-/// A server whose pause after a restart has just begun.
-fn paused_server() -> Server {
-    let server = Server::start();
+/// Records that a pause of a minute has just begun after a restart.
+fn begin_pause(server: &Server) {
     let now_us = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros();
     let record = format!("{} {} {now_us} 60000 1", server.history(), now_us + 60_000_000);
     server.admin().cmd(&[b"SET".as_slice(), ERA, record.as_bytes()]);
+}
+
+fn paused_server() -> Server {
+    let server = Server::start();
+    begin_pause(&server);
     server
 }
 
@@ -86,8 +90,13 @@ fn restart_warns_once_of_two_holders_where_several_slots_are_refused() {
         let proxy = refusing_several_slots(&server);
         warnings::collect();
         let mutex = crate::builder(proxy.url()).expiry(ms(3000)).build().unwrap();
-        let guard = is_held.then_some(mutex.acquire("k").unwrap());
+        let mut guard = Some(mutex.acquire("k").unwrap());
+        if let Some(guard) = guard.take_if(|_| !is_held) {
+            guard.release().unwrap();
+        }
         server.restart_empty();
+        // A pause that ends before the server's youth is waited out, and so needs no warning.
+        begin_pause(&server);
         assert!(guard.is_none_or(|guard| guard.lost_within(PATIENCE)));
         for _ in 0..2 {
             mutex.acquire("k").unwrap().release().unwrap();
