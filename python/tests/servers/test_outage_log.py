@@ -56,9 +56,42 @@ async def test_wait_for_several_keys_that_times_out_is_no_recovery(
     mutex = kind(library.from_url(server.url, retry=None), transport=transport, block_time=block_time)
     with pytest.raises(redismutex.MutexUnavailableError):
         await done(mutex.acquire_all(["a", "b", "c"]))
-    await asyncio.sleep(0.2)
+    await asyncio.sleep(wait_log._GRACE_SECONDS + 0.2)
     await end_other_tasks()
     assert not [line for line in caplog.messages if "available again" in line]
+
+
+class Waiter:
+    lock = ("redis://server", b"k")
+
+    def __init__(self):
+        self.log = wait_log.WaitLog()
+        self.log.set_fault(self, self.lock, "refused")
+
+    def logs_recovery(self, caplog):
+        for _ in range(3):
+            self.log._poll()
+        return any("available again" in line for line in caplog.messages)
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_poll_between_the_end_of_a_fault_and_the_error_of_its_wait_is_no_recovery(caplog, fails):
+    waiter = Waiter()
+    waiter.log._poll()
+    waiter.log.clear_fault(waiter)
+    waiter.log._poll()
+    if fails:
+        waiter.log.failed([waiter.lock])
+    assert waiter.logs_recovery(caplog) is not fails
+
+
+def test_wait_that_fails_during_a_poll_is_no_recovery(caplog):
+    waiter = Waiter()
+    found = waiter.log.current()
+    waiter.log.clear_fault(waiter)
+    waiter.log.failed([waiter.lock])
+    waiter.log._log_changes(found)
+    assert not waiter.logs_recovery(caplog)
 
 
 def ours(caplog):

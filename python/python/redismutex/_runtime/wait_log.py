@@ -20,6 +20,8 @@ LockId = tuple[object, bytes]
 #: A shorter wait reports its fault soon enough, by raising it.
 LONG_BLOCK_SECONDS = 10.0
 _POLL_SECONDS = 2.0
+#: A wait that fails ends its fault a moment before it tells `WaitLog.failed`.
+_GRACE_SECONDS = 0.5
 _REMINDER_SECONDS = 300.0
 
 
@@ -45,6 +47,8 @@ class WaitLog:
         # When the outage of each server was last logged, and the locks that it has delayed.
         self._warned_at: dict[object, float] = {}
         self._delayed: dict[LockId, _Delay] = {}
+        # The polled locks whose fault was gone at the last poll, and whose wait may yet fail.
+        self._undecided: set[LockId] = set()
         self._scheduler = Scheduler()
         self._is_polling = False
 
@@ -105,17 +109,32 @@ class WaitLog:
         self._log_changes(faults)
         # Cleared first, so that a wait which begins just now starts a poll of its own.
         self._is_polling = False
-        if not (self._waits or faults):
+        if not (self._waits or faults or self._undecided):
             return None
         self._is_polling = True
-        return _POLL_SECONDS
+        return _GRACE_SECONDS if self._undecided else _POLL_SECONDS
+
+    def _take_recovered(self, faults: dict[LockId, str]) -> list[LockId]:
+        """Forgets the locks whose fault has ended, and returns those whose server has answered."""
+        gone = {lock: delay for lock, delay in self._delayed.copy().items() if lock not in faults}
+        self._undecided = {lock for lock, delay in gone.items() if delay is _Delay.POLLED} - self._undecided
+        ended = {lock: self._delayed.pop(lock, None) for lock in gone.keys() - self._undecided}
+        return [lock for lock, delay in ended.items() if delay in (_Delay.POLLED, _Delay.RECOVERED)]
+
+    def _note_polled(self, faults: dict[LockId, str]) -> list[LockId]:
+        """Notes the new `faults`, and returns the locks whose fault no waiter has logged."""
+        if new := faults.keys() - self._delayed.copy().keys():
+            for lock in new:
+                self._delayed.setdefault(lock, _Delay.POLLED)
+            # A wait that has failed since `faults` was read has found no note to remove.
+            self.failed(lock for lock in new if self._delayed.get(lock) is _Delay.POLLED)
+        return [lock for lock in faults if self._delayed.get(lock) is _Delay.POLLED]
 
     def _log_changes(self, faults: dict[LockId, str]) -> None:
         """Logs the start and the end of each server's outage, however many waits come and go."""
         now = _log.now()
-        ended = {lock: self._delayed.pop(lock, None) for lock in self._delayed.copy().keys() - faults.keys()}
-        recovered = [lock for lock, delay in ended.items() if delay in (_Delay.POLLED, _Delay.RECOVERED)]
-        polled = [lock for lock in faults if self._delayed.setdefault(lock, _Delay.POLLED) is _Delay.POLLED]
+        recovered = self._take_recovered(faults)
+        polled = self._note_polled(faults)
         places = {place for place, _ in faults}
         for place in places:
             locks = [lock for lock in polled if lock[0] == place]
