@@ -55,6 +55,7 @@ pub(super) fn play_all(mutant: Option<&'static Mutant>) -> Vec<(&'static str, Ou
         ("a server that vanished grants early", frozen(plan(), vanish)),
         ("a server that ran beside the old one grants early", frozen(plan(), roll_over)),
         ("longest_lease grants early", frozen(strict(1), |it| it.restart_alone(OldData))),
+        ("a new client misses a recorded pause", play(plan(), new_client_comes_in_a_pause)),
         ("a pause fails the default wait", play(plan(), |it| crowd_waits(it, ms(4_000)))),
         ("a waiter loses its place in the pause", play(plan(), |it| crowd_waits(it, ms(2_500)))),
         ("a pause adds to a block time", play(plan(), waits_in_a_pause)),
@@ -166,6 +167,19 @@ async fn holder_is_frozen(workers: [Worker; 3], fault: fn(&mut World)) {
     });
     rival.sleeps(4).await;
     rival.rivals().await;
+    finish(&workers, held).await;
+}
+
+/// The server is too old for any wait, so only the record can tell the new client of the pause.
+async fn new_client_comes_in_a_pause(workers: [Worker; 3]) {
+    let ([holder, rival, newcomer], held) = (&workers, begin(&workers).await);
+    holder.with(|world| {
+        world.pause_for(holder.env.process, FROZEN);
+        roll_over(world);
+    });
+    rival.sleeps(1).await;
+    rival.releases(rival.takes(OTHER, LEASE, ms(1_000)).await).await;
+    newcomer.rivals().await;
     finish(&workers, held).await;
 }
 
