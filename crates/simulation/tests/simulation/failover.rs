@@ -85,6 +85,18 @@ fn simulated_partitions_keep_locks_exclusive_with_default_settings() {
     assert!(all.released_scripts > 10, "{all:?}");
 }
 
+/// In these runs, the server is demoted and promoted again while the Sentinels are asked.
+#[test]
+fn failback_confirms_no_grant_from_before_the_demotion() {
+    sound(FaultMix::Failovers, [1519, 2952]);
+}
+
+/// In this run, a handshake with the former primary ends after the client has moved on.
+#[test]
+fn late_handshake_does_not_lead_back_to_the_former_primary() {
+    sound(FaultMix::Failovers, [9249]);
+}
+
 #[test]
 fn simulated_late_clients_keep_locks_exclusive() {
     let is_late = |seed: &u64| Plan::of(*seed).under(FaultMix::Failovers).has_late_clients();

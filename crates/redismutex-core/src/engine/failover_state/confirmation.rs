@@ -35,6 +35,11 @@ impl Confirmation {
             return true;
         }
         let Some(readings) = connection.sentinel_readings() else { return true };
+        // A demotion closes the connection. The Sentinels may since have promoted the server again,
+        // without the write that the reply is about.
+        if connection.is_closed() {
+            return false;
+        }
         let until = sentinels_confirm_until(&readings, now);
         now < self.extend(lane, connection, until)
     }

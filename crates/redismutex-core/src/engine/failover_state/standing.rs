@@ -12,6 +12,7 @@
 //! |---|---|
 //! | The server shows no replication id. | counts |
 //! | A question has reached another primary. | stopped |
+//! | The replication id has changed since, while the primary was cut off. | stopped |
 //! | No reading covers the request, or only the first that shows two silent replicas. | needs a reading |
 //! | A replica is missing, and a question is due or has just begun. | needs an answer |
 //! | Two or more replicas were silent, and none is live. | stopped |
@@ -42,6 +43,7 @@ const ASKED_FOR: Duration = Duration::from_secs(300);
 /// The interval of readings at a server that has answered them before, and now refuses INFO.
 const REFUSED_INTERVAL: Duration = Duration::from_secs(5);
 const NO_ANSWER: &str = "it got no answer in time";
+pub(crate) const NEW_HISTORY: &str = "the replication id of the server has changed";
 
 /// Whether a reply counts, as in the table above.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,6 +106,9 @@ pub(crate) struct PrimaryState {
     /// When the reading was sent that has first listed enough silent replicas for a stop. A primary
     /// that has stalled answers it before it reads what its replicas have sent meanwhile.
     cut_sighted: Option<Instant>,
+    /// When the reading was sent that has shown another replication id during a cut. The server may
+    /// have been demoted and promoted again, and so have lost all earlier writes.
+    history_changed: Instant,
     loss: Loss,
     question: Question,
     /// Why the last question has neither confirmed the server nor found another.
@@ -144,6 +149,9 @@ impl PrimaryState {
         let now = reading.replicas;
         let before = self.last.replace((reading, sent)).map_or(now, |(it, _)| it.replicas);
         let cut_before = self.cut.silent;
+        if now.history != before.history && cut_before > 0 {
+            self.history_changed = sent;
+        }
         if now.history != before.history || self.cut.until <= sent {
             self.cut = Cut::default();
         }
@@ -222,6 +230,9 @@ impl PrimaryState {
         }
         if self.replaced_at.is_some() {
             return Standing::Stopped(Stop::Replaced);
+        }
+        if sent < self.history_changed {
+            return Standing::Stopped(Stop::Unconfirmed(NEW_HISTORY.into()));
         }
         if !self.is_covered(sent) {
             return Standing::NeedsReading;

@@ -3,7 +3,7 @@
 use crate::engine::connection::{CloseOnDrop, Connection};
 use crate::engine::env::{ConnectOptions, Env};
 use crate::engine::failover_state::address_watch::AskedServer;
-use crate::engine::failover_state::standing::{ANSWER_AWAITED_FOR, Answer};
+use crate::engine::failover_state::standing::{ANSWER_AWAITED_FOR, Answer, NEW_HISTORY};
 use crate::engine::handshake::replies::{sent, text};
 use crate::engine::timeout::within;
 use crate::engine::transport::node::Node;
@@ -35,7 +35,10 @@ async fn ask<E: Env>(env: &E, asked: &AskedServer) -> Result<Answer, Fault> {
     let CloseOnDrop(connection) = &CloseOnDrop((&mut dial).await?);
     let confirmed = Answer::Confirmed(E::looked_up(&dial).unwrap_or(begun));
     if asked.run_id.is_some() && connection.server() == asked.run_id.as_deref() {
-        return Ok(confirmed);
+        // After a failback, the same process lacks the writes whose replies wait for this answer.
+        let histories = connection.facts().replication.history().zip(asked.history);
+        let is_failback = histories.is_some_and(|(now, before)| now != before);
+        return if is_failback { Err(Fault::not_sent(NEW_HISTORY)) } else { Ok(confirmed) };
     }
     let silent = || Fault::not_sent("INFO got no reply in time");
     let reply = connection.send(&[ReadingForm::Info.command()]).pop().ok_or_else(silent)?;

@@ -115,6 +115,15 @@ fn own_copy_of_a_cut_ends_as_the_record_would() {
 }
 
 #[test]
+fn failback_confirms_no_reply_from_before_the_demotion() {
+    let mut state = connected(1);
+    assert_eq!(state.read(10, listed(0, 1), Absent), Standing::NeedsAnswer);
+    let promoted = ListedReplicas { history: 8, ..listed(1, 0) };
+    assert_eq!(state.read_once(11, promoted, Absent), Standing::Counts);
+    assert!(matches!(state.standing(at(10)), Standing::Stopped(Stop::Unconfirmed(_))));
+}
+
+#[test]
 fn new_process_obeys_the_record_only_until_that_expires() {
     let mut state = connected(0);
     let record = CutRecord::Silent { count: 2, left: Duration::from_secs(3) };
