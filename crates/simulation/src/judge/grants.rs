@@ -172,7 +172,9 @@ impl Judge {
             Command::Release { token, .. } if token.as_bytes() != holder => Some(token),
             _ => None,
         };
-        let new = queue.iter().find(|(waiter, _)| waiter.token.as_bytes() == holder);
+        // A waiter whose block time a pause has lengthened may have an overdue entry and a new one.
+        let entries = || queue.iter().filter(|(waiter, _)| waiter.token.as_bytes() == holder);
+        let new = entries().find(|(_, is_alive)| *is_alive).or(entries().next());
         if let Some((waiter, false)) = new
             && !asks
         {

@@ -97,6 +97,12 @@ fn late_handshake_does_not_lead_back_to_the_former_primary() {
     sound(FaultMix::Failovers, [9249]);
 }
 
+/// In this run, the release passes over a waiter's overdue entry, and serves its new one.
+#[test]
+fn waiter_with_two_entries_is_alive() {
+    sound(FaultMix::Failovers, [21945]);
+}
+
 #[test]
 fn simulated_late_clients_keep_locks_exclusive() {
     let is_late = |seed: &u64| Plan::of(*seed).under(FaultMix::Failovers).has_late_clients();
