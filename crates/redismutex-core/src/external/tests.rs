@@ -64,6 +64,28 @@ fn refused_login_is_no_proof_that_nothing_was_granted() {
     }
 }
 
+/// Each denied call leaves such a release behind, so they would pile up.
+#[test]
+fn release_slows_down_if_the_acl_has_denied_the_request_with_a_queue_entry() {
+    let denied = || Err(Fault::of_server("NOPERM No permissions to access a key"));
+    let settings = Settings { expiry: Duration::from_hours(1), ..Settings::default() };
+    let mut acquisition = acquisition(&settings);
+    acquisition.subscribed(START, Subscription::Impossible);
+    let Ok(Step::Ask(request)) = acquisition.step(START, true) else { panic!("no request") };
+    assert!(matches!(request.command, Command::Acquire { entry: Some(_), .. }));
+    acquisition.answered(START, denied());
+    let mut cleanup = acquisition.cleanup(START).unwrap();
+    let (mut now, mut longest) = (START, Duration::ZERO);
+    while now < START + SECOND * 90 {
+        match cleanup.step(now) {
+            Step::Ask(_) => cleanup.answered(now, denied()),
+            Step::Wait(sleep) => (now, longest) = (now + sleep, longest.max(sleep)),
+            Step::Done(()) => panic!("the release was given up"),
+        }
+    }
+    assert_eq!(longest, SECOND * 30);
+}
+
 #[test]
 fn refused_login_is_no_proof_that_a_lease_was_not_shortened() {
     let grant = grant();
