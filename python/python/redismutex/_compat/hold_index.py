@@ -22,6 +22,14 @@ class HoldIndex(Generic[H]):
     def add(self, group: Hashable, reference: weakref.ref[H]) -> None:
         self._groups.setdefault(group, []).append(reference)
 
+    def only(self, kept: Container[weakref.ref[H]]) -> HoldIndex[H]:
+        """A new index with the entries that are in `kept`."""
+        index = HoldIndex(self._live)
+        for group, entries in self._groups.copy().items():
+            if left := list(filter(kept.__contains__, entries)):
+                index._groups[group] = left
+        return index
+
     def newest_first(self, group: Hashable) -> Iterator[H]:
         entries = self._groups.get(group, [])
         position = len(entries)
