@@ -72,7 +72,7 @@ def command_line(row, service, role):
     address = f"{host_of(row)}:{service.nodes[0].tls_port}?{QUERY}"
     if row.recipe == PRIVATE_AUTHORITY:
         page = (ROOT / "docs" / PAGE).read_text()
-        address += "&" + re.search(r"For Memorystore, append `\?(.*?=)", page)[1] + "ca.pem"
+        address += "&" + re.search(r"For Memorystore, add the parameter `(.*?=)", page)[1] + "ca.pem"
     if option == "--password-file":
         login = ["--url", f"{scheme}://{user}@{address}", option, "token"]
     elif user.startswith("v-"):
