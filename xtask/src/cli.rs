@@ -114,7 +114,7 @@ pub(crate) enum Task {
     },
     /// Check the alerts with a real Prometheus and real exporters
     Alerts,
-    /// Run real Python software on our locks, and redis-py's own tests
+    /// Run real Python software on our locks, and redis-py's own tests (Linux)
     Frameworks {
         /// Run one step
         #[arg(long, value_name = "STEP", value_parser = names(frameworks::STEPS))]

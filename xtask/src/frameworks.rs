@@ -1,12 +1,15 @@
 //! `cargo xtask frameworks`: tests with other people's Python software that are too slow for the
 //! gate, or need packages that it does not install.
 
+mod isolated;
+
+use self::isolated::Isolated;
 use crate::python::Venv;
 use crate::run::{self, Result};
 use crate::servers;
 use crate::test::Suite;
 
-type Step = fn(&Venv) -> Result;
+type Step = fn(&Isolated) -> Result;
 
 pub(crate) const STEPS: &[(&str, Step)] = &[
     ("queues", job_queues),
@@ -69,13 +72,13 @@ const OLDER_SQLALCHEMY: &str = "sqlalchemy==2.0.59";
 const OLDEST_ASGIREF: &[&str] = &["django==4.2.30", "asgiref==3.6.0"];
 
 pub(crate) fn command(only: Option<&str>) -> Result {
-    let venv = Venv::with_package(Suite::Rest)?;
+    let venv = Isolated::new(Venv::with_package(Suite::Rest)?)?;
     run::each_step(STEPS, only, |step| step(&venv))
 }
 
 /// Runs Celery's recipes with up to 200 tasks and through outages, and each other job queue's
 /// recipe in its worker.
-fn job_queues(venv: &Venv) -> Result {
+fn job_queues(venv: &Isolated) -> Result {
     let mut rate = venv.command("pytest -q -s python/tests/integrations/test_celery_rate.py");
     run::run(rate.env("REDISMUTEX_TEST_JOBS", "200"))?;
     run::run(&mut venv.command("pytest -q -n 3 python/tests/slow/celery_outages.py"))?;
@@ -86,7 +89,7 @@ fn job_queues(venv: &Venv) -> Result {
 }
 
 /// Runs packages on `patch_redis_py`, and Django sites through a kill and through restarts.
-fn packages(venv: &Venv) -> Result {
+fn packages(venv: &Isolated) -> Result {
     venv.test_with(PACKAGES, "pytest -q -n 3 python/tests/slow/packages.py")?;
     venv.test_with(&[DASK], "pytest -q python/tests/slow/dask_lock.py")?;
     run::run(&mut venv.command("pytest -q -n 4 -rP python/tests/slow/django_dead_holder.py"))?;
@@ -95,13 +98,14 @@ fn packages(venv: &Venv) -> Result {
 
 /// Runs clients under tracing agents and socket watchers, and the lock tests of the newest redis-py
 /// and valkey-py. Those of valkey-py need a Valkey server.
-fn clients(venv: &Venv) -> Result {
+fn clients(venv: &Isolated) -> Result {
     // ddtrace's pytest plugin would start the agent in pytest itself, where telemetry is not off.
     let line = "pytest -q --disable-plugin-autoload -p timeout -p asyncio \
                 python/tests/slow/tracing_agents.py";
     venv.test_with(AGENTS, line)?;
     venv.test_with(SOCKET_WATCHERS, "pytest -q -n 3 python/tests/slow/socket_watchers.py")?;
     let mut pytest = venv.command("pytest -q -s python/tests/slow/client_suites.py");
+    pytest.env("REDISMUTEX_TEST_SOURCES", venv.download_sources(&["redis", "valkey"])?);
     Suite::Main.choose_server(&mut pytest)?;
     run::run(&mut pytest)
 }
@@ -109,7 +113,7 @@ fn clients(venv: &Venv) -> Result {
 /// Runs the tests of transactions on each version, because `atomic=` reads Django's private
 /// attributes and `transaction_lock` hooks SQLAlchemy's private `Session._is_clean`. The tests of
 /// Django's tenants run on each version too.
-fn transactions(venv: &Venv) -> Result {
+fn transactions(venv: &Isolated) -> Result {
     let tests =
         |prefix| format!("pytest -q -n 3 -o python_files={prefix}*.py python/tests/integrations");
     servers::fetch_postgres()?;
@@ -120,18 +124,19 @@ fn transactions(venv: &Venv) -> Result {
     let prefix = servers::fetch_tools("python-for-django", "python=3.13", None)?;
     let venv = Venv::create(&prefix.join("bin/python3"), prefix.join("venv"))?;
     venv.install(Suite::Rest)?;
+    let venv = Isolated::new(venv)?;
     NEWER_DJANGO.iter().try_for_each(|version| venv.test_with(&[version], &django))
 }
 
 /// Runs Django sites with tenants, two databases and ORM caches, under gunicorn and uvicorn.
-fn neighbours(venv: &Venv) -> Result {
+fn neighbours(venv: &Isolated) -> Result {
     servers::fetch_postgres()?;
     venv.test_with(DJANGO_NEIGHBOURS, "pytest -q -s python/tests/slow/django_neighbours.py")
 }
 
 /// Runs the whole table of Django's tenants, with the newest asgiref and the oldest, and Celery's
 /// tasks in the schemas of django-tenants.
-fn tenants(venv: &Venv) -> Result {
+fn tenants(venv: &Isolated) -> Result {
     servers::fetch_postgres()?;
     venv.test_with(CELERY_TENANTS, "pytest -q python/tests/slow/celery_tenants.py")?;
     let line = "pytest -q -n 2 -rP python/tests/slow/django_tenants.py";
@@ -141,7 +146,7 @@ fn tenants(venv: &Venv) -> Result {
 
 /// Runs the fault tests of Celery and APScheduler with 1 000 jobs each, and those of single flight
 /// in web servers with 30 s of load after each recovery.
-fn faults(venv: &Venv) -> Result {
+fn faults(venv: &Isolated) -> Result {
     let mut pytest = venv.command(
         "pytest -q -s python/tests/integrations/test_frameworks_under_faults.py \
          python/tests/patterns/test_flight_in_web_servers.py",
@@ -150,16 +155,17 @@ fn faults(venv: &Venv) -> Result {
 }
 
 /// Runs the examples of a rate limit for axum and FastAPI through outages of their server.
-fn rates(venv: &Venv) -> Result {
+fn rates(venv: &Isolated) -> Result {
     run_with_axum_service(venv, "pytest -q -n 2 -rP python/tests/slow/rate_limits.py")
 }
 
 /// `cargo xtask bench --frameworks`: prints how long the recipes for rate limits delay other work.
 pub(crate) fn benchmark() -> Result {
-    run_with_axum_service(&Venv::with_package(Suite::Rest)?, "python python/bench/frameworks.py")
+    let venv = Isolated::new(Venv::with_package(Suite::Rest)?)?;
+    run_with_axum_service(&venv, "python python/bench/frameworks.py")
 }
 
-fn run_with_axum_service(venv: &Venv, line: &str) -> Result {
+fn run_with_axum_service(venv: &Isolated, line: &str) -> Result {
     let example = ["build", "--quiet", "-p", "redismutex-tower", "--example", "rate_limit"];
     run::run(run::cargo().args(example))?;
     let service = run::built()?.join("debug/examples/rate_limit");
@@ -167,7 +173,7 @@ fn run_with_axum_service(venv: &Venv, line: &str) -> Result {
 }
 
 /// Runs the recipes for web requests through outages, and those for streams behind a middleware.
-fn web(venv: &Venv) -> Result {
+fn web(venv: &Isolated) -> Result {
     let line = "pytest -q -n 4 python/tests/slow/web_outages.py \
                 python/tests/integrations/test_web_streams.py";
     run::run(&mut venv.command(line))?;
@@ -176,6 +182,6 @@ fn web(venv: &Venv) -> Result {
 }
 
 /// Runs the settings of `docs/operations/production.md` through a restart and an outage.
-fn production(venv: &Venv) -> Result {
+fn production(venv: &Isolated) -> Result {
     run::run(&mut venv.command("pytest -q -n 8 python/tests/slow/production_settings.py"))
 }

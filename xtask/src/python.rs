@@ -348,9 +348,14 @@ impl Venv {
 
     /// Runs the command `line` with `packages` (such as `redis==3.5.3`) first on `PYTHONPATH`.
     pub(crate) fn test_with(&self, packages: &[&str], line: &str) -> Result {
+        self.test_by(self.command(line), packages, line)
+    }
+
+    /// As [`test_with`](Self::test_with), where `command` runs `line`.
+    pub(crate) fn test_by(&self, mut command: Command, packages: &[&str], line: &str) -> Result {
         let place = self.install_apart(packages)?;
         println!("  {line}, with {}", packages.join(", "));
-        pytest(self.command(line).env("PYTHONPATH", &place), false)
+        pytest(command.env("PYTHONPATH", &place), false)
     }
 
     /// The command `line`, whose first word is a program of the environment.

@@ -1,8 +1,9 @@
-"""The lock tests of the newest redis-py and valkey-py, run on our classes. They are fetched into a
-temporary directory. `cargo xtask frameworks` names this file; the gate does not collect it."""
+"""The lock tests of the newest redis-py and valkey-py, run on our classes. `cargo xtask frameworks`
+fetches their sources and names this file; the gate does not collect it."""
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 from typing import Callable, NamedTuple
@@ -66,12 +67,9 @@ DIFFERENCES = [
 ]
 
 
-def fetch(library: str, directory: Path) -> Path:
+def unpack(library: str, directory: Path) -> Path:
     """Unpacks the newest source distribution, which has the tests."""
-    download = f"-m pip download --quiet --disable-pip-version-check --no-deps --no-binary {library} {library}"
-    ended = run_program([sys.executable, *download.split()], cwd=directory)
-    assert ended.returncode == 0, ended.stderr
-    (archive,) = directory.glob("*.tar.gz")
+    (archive,) = Path(os.environ["REDISMUTEX_TEST_SOURCES"]).glob(f"{library}-*.tar.gz")
     ended = run_program(["tar", "-xzf", archive], cwd=directory)
     assert ended.returncode == 0, ended.stderr
     return directory / archive.name.removesuffix(".tar.gz")
@@ -93,7 +91,7 @@ def reason(case: ElementTree.Element) -> str:
 @pytest.mark.timed
 @pytest.mark.parametrize("library", URL_OPTIONS)
 def test_only_listed_tests_fail(own_server: Callable[..., Server], tmp_path: Path, library: str) -> None:
-    source, report = fetch(library, tmp_path), tmp_path / "report.xml"
+    source, report = unpack(library, tmp_path), tmp_path / "report.xml"
     (source / "switch_locks.py").write_text(PLUGIN.format(library=library))
     url = f"{library}://127.0.0.1:{own_server(patient=False).port}/0"
     urls = [f"{option}={url}" for option in URL_OPTIONS[library]]
