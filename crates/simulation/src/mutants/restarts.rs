@@ -43,7 +43,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "longest_lease trusts a shorter recorded pause",
         Restarts,
         "engine/failover_state/server_state.rs",
-        "age <= longest.length",
+        "lease > self.longest",
         "false",
     ),
     source(

@@ -151,18 +151,13 @@ impl Knowledge {
             Promotion::Before(age) => age < recent,
             Promotion::Undated => true,
         });
-        let is_in_own_pause = match facts.record {
-            // Other clients may have recorded a shorter pause than this one has declared.
-            RecordState::Paused { age, .. } => longest.is_declared && age <= longest.length,
-            RecordState::Quiet | RecordState::Denied | RecordState::Unsettled => false,
-        };
         let is_unsettled = facts.record == RecordState::Unsettled;
         let is_loading = facts.dataset == Dataset::Loading;
         match self.run_id.as_deref().zip(sighting.run.id) {
             _ if self.is_later(sighting.run) => ServerState::Restarted,
             None if self.run_id.is_none() && is_loading => ServerState::Restarted,
             // Without two run ids to compare, trust what other clients have stored.
-            None if is_unsettled || is_in_own_pause => ServerState::Suspect,
+            None if is_unsettled => ServerState::Suspect,
             _ if is_promotion_recent => ServerState::Suspect,
             _ => ServerState::Intact,
         }
