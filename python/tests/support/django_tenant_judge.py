@@ -112,7 +112,9 @@ def judge_flight(evidence: Evidence, key: str) -> tuple[Verdict, object]:
     if results[2] == "a0" and evidence.expected in stored:
         return Verdict.RIGHT, seen
     has_shared_nothing = results == ["a0", "b1", "a2"] and not stored
-    has_reason = site.row.runner.outlives_view or not evidence.is_clear
+    # The other task could have replaced a tenant that is kept on a thread.
+    may_be_replaced = site.row.runner.has_other_task and site.row.store in site.STORES_ON_A_THREAD
+    has_reason = site.row.runner.outlives_view or may_be_replaced or not evidence.is_clear
     return Verdict.UNSHARED if has_shared_nothing and has_reason else Verdict.WRONG_KEY, seen
 
 

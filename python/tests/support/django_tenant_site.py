@@ -89,6 +89,8 @@ class Runner:
     forks: bool = False
     #: Whether an `async_to_sync` runs inside a `sync_to_async`.
     is_nested: bool = False
+    #: Whether another task runs on the job's event loop, outside a request.
+    has_other_task: bool = False
 
 
 @dataclass(frozen=True)
@@ -416,10 +418,11 @@ RUNNERS = [
     Runner("asyncio.run after a fork", partial(script, by_run_in_fork), CALLER, has_aget=False, forks=True),
     Runner("async_to_sync", partial(script, by_async_to_sync), IN_JOB + CALLER),
     sharing("run_until_complete", reused_loop, IN_JOB + CALLER),
-    sharing("worker with a task for each job", partial(worker, asyncio.create_task), IN_JOB),
+    sharing("worker with a task for each job", partial(worker, asyncio.create_task), IN_JOB, has_other_task=True),
     sharing("worker with one task", partial(worker, lambda job: job), IN_JOB),
     sharing("run_coroutine_threadsafe", background_loop, IN_JOB + CALLER),
 ]
+STORES_ON_A_THREAD = [Store.CONNECTION, Store.THREAD_LOCAL, Store.REQUIRED, Store.BESIDE_LANGUAGE]
 PLAIN_STORES = [Store.CONNECTION, Store.THREAD_LOCAL, Store.CONTEXT_VARIABLE, Store.ASGIREF_LOCAL]
 
 

@@ -24,7 +24,7 @@ from support.processes import run_program
 
 class Verdict(Enum):
     RIGHT = "right"
-    #: A single flight computed each time: two tenants were in sight or its request had ended.
+    #: A single flight computed each time, because its tenant was in doubt or its request had ended.
     UNSHARED = "unshared"
     #: The key function raised, as it did for every witness.
     REFUSED = "refused"
