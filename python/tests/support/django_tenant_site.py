@@ -422,13 +422,17 @@ RUNNERS = [
     sharing("worker with one task", partial(worker, lambda job: job), IN_JOB),
     sharing("run_coroutine_threadsafe", background_loop, IN_JOB + CALLER),
 ]
+ASGIREF_VERSION = tuple(map(int, asgiref.__version__.split(".")[:2]))
 STORES_ON_A_THREAD = [Store.CONNECTION, Store.THREAD_LOCAL, Store.REQUIRED, Store.BESIDE_LANGUAGE]
+if ASGIREF_VERSION < (3, 7):
+    # Such a `Local` uses no context variable, so it cannot be told from a thread's.
+    STORES_ON_A_THREAD.append(Store.ASGIREF_LOCAL)
 PLAIN_STORES = [Store.CONNECTION, Store.THREAD_LOCAL, Store.CONTEXT_VARIABLE, Store.ASGIREF_LOCAL]
 
 
 def is_in_table(candidate: Row) -> bool:
     runner = candidate.runner
-    is_old_asgiref = tuple(map(int, asgiref.__version__.split(".")[:2])) < (3, 8)
+    is_old_asgiref = ASGIREF_VERSION < (3, 8)
     if is_old_asgiref and runner.is_nested and candidate.setter is Setter.SUBTASK:
         # The program itself hangs.
         return False
