@@ -75,10 +75,17 @@ def test_signal_at_the_start_of_a_wait_does_not_silence_later_waits(key, caplog)
 def test_outage_is_logged_for_each_server_while_waits_come_and_go(key, caplog):
     log = WaitLog()
     one, other = f"{key}-one", f"{key}-other"
+    faults = {}
+    log.current = faults.copy
     for number in range(3):
-        log._log_changes({(place, b"%d" % number): f"{place} is down" for place in (one, other)})
+        faults.clear()
+        faults.update({(place, b"%d" % number): f"{place} is down" for place in (one, other)})
+        log._poll()
     assert len(logged(caplog, one)) == len(logged(caplog, other)) == 1
-    log._log_changes({(other, b"2"): f"{other} is down"})
+    del faults[one, b"2"]
+    # The first poll leaves the wait time to fail.
+    log._poll()
+    log._poll()
     assert len(logged(caplog, f"available again on {one}")) == len(logged(caplog, other)) == 1
 
 

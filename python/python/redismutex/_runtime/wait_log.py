@@ -141,7 +141,8 @@ class WaitLog:
             if locks and now > self._warned_at.get(place, -inf) + _REMINDER_SECONDS:
                 self._warned_at[place] = now
                 _log.logger.warning("still waiting for %s, and retrying: %s", _named(locks), faults[locks[0]])
-        for place in {*self._warned_at, *(place for place, _ in recovered)} - places:
+        undecided = {place for place, _ in self._undecided}
+        for place in {*self._warned_at, *(place for place, _ in recovered)} - places - undecided:
             self._warned_at.pop(place, None)
             if locks := [lock for lock in recovered if lock[0] == place]:
                 server = f" on {place}" if isinstance(place, str) else ""
