@@ -11,8 +11,8 @@ use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Server, eventually};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// By then everybody who waited has had a turn.
-const DRAINED: Duration = Duration::from_millis(400);
+/// The least time without a disturbance.
+const CALM: Duration = Duration::from_millis(400);
 
 /// What happens to them. All of it passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +109,9 @@ impl Crowd {
             }
             // Its consequences shall be over before the next one, so that a wait bears one at most.
             self.until_it_goes_on(&watch, &members, end_ns);
-            std::thread::sleep(DRAINED + Duration::from_millis(dice.below(200)));
+            let calm_until = Instant::now() + CALM + Duration::from_millis(dice.below(200));
+            self.until_waiters_have_had_a_turn(&watch, end_ns);
+            std::thread::sleep(calm_until.saturating_duration_since(Instant::now()));
         }
         for member in &members {
             let end = member.wait(PATIENCE).expect("it ends by itself");
@@ -204,6 +206,17 @@ impl Crowd {
             while goes_on() && self.holder(watch, members, key).is_none() {
                 let seen = || watch.inspect(key);
                 assert!(Instant::now() < until, "nobody gets {key:?} any more: {:?}", seen());
+            }
+        }
+    }
+
+    /// On a busy machine, one round of the queue can outlast any fixed time.
+    fn until_waiters_have_had_a_turn(&self, watch: &RedisMutex, end_ns: u64) {
+        for key in &self.keys {
+            let queue = || watch.inspect(key).map(|it| it.waiters).unwrap_or_default();
+            let earlier: Vec<_> = queue().into_iter().map(|it| it.value).collect();
+            while now_ns() < end_ns && queue().iter().any(|it| earlier.contains(&it.value)) {
+                std::thread::sleep(Duration::from_millis(20));
             }
         }
     }
