@@ -162,6 +162,54 @@ fn a_released_client_obeys_the_pause_that_a_current_one_began() {
     assert_eq!(ReleasedClient::connect(&server, "old").acquire(None), None);
 }
 
+/// A promoted server behind one address, whose pause a current client has begun.
+fn promoted_in_pause() -> Server {
+    let old = Server::start();
+    let new = Server::replica_of(&old);
+    new.promote();
+    meet_pause(&new);
+    new
+}
+
+fn meet_pause(server: &Server) {
+    let current = RedisMutex::builder(server.url()).longest_lease(LONG_LEASE).connect().unwrap();
+    eventually(|| current.try_acquire(KEY).expect_err("two holders").retry_after().is_some());
+}
+
+fn end_of_pause_us(server: &Server) -> u64 {
+    server.admin().get(ERA).unwrap().split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_released_client_keeps_the_time_for_the_move_of_an_address() {
+    let server = promoted_in_pause();
+    let end_us = end_of_pause_us(&server);
+    ReleasedClient::connect(&server, "old");
+    assert_eq!(end_of_pause_us(&server), end_us);
+}
+
+#[test]
+fn a_released_client_that_comes_first_adds_that_time_if_the_former_primary_had_a_record() {
+    let old = Server::start();
+    let new = Server::replica_of(&old);
+    let former_id = old.history();
+    ReleasedClient::new(&old, "old").check_era("an earlier id");
+    meet_pause(&old);
+    eventually(|| new.admin().get(ERA) == old.admin().get(ERA));
+    new.promote();
+    let left_ms = ReleasedClient::new(&new, "old").check_era(&former_id).1;
+    assert!(left_ms >= LONG_LEASE.as_millis() as i64 + 10_000, "{left_ms}");
+}
+
+#[test]
+fn a_current_client_does_not_add_that_time_again_after_a_released_one() {
+    let server = promoted_in_pause();
+    let record = server.admin().get(ERA);
+    ReleasedClient::connect(&server, "old");
+    meet_pause(&server);
+    assert_eq!(server.admin().get(ERA), record);
+}
+
 #[test]
 fn a_released_client_obeys_the_wait_that_a_current_one_recorded() {
     let server = Server::builder().young().start();

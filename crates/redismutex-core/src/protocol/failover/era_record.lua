@@ -3,10 +3,20 @@
 -- "<history> <over> <since> <longest lease in ms> <state>". <history> is a replication id. The
 -- pause lasts from <since> to <over>, in us of server time. State 0: too few replicas have
 -- confirmed that id; 1: the pause has begun; 2: no client knew an earlier id, so there is no pause.
+--
+-- A length with a leading zero is padded: it is the longest lease and ADDRESS_MOVE_MS. Version 2.11
+-- computes <over> anew from the length, and so would remove that time if only <over> had it.
 
--- The five fields as text, or nil if `text` is no era record.
+-- After a promotion behind one address, a pause is this much longer. The former primary can count
+-- for 5 s after a client's cache of the address, which lasts for 5 s, has expired.
+local ADDRESS_MOVE_MS = '$ADDRESS_MOVE_MS'
+
+-- The five fields, or nil if `text` is no era record. All but the longest lease are text.
 local function parse_era(text)
-  return string.match(text, '^(%x+) (%d+) (%d+) (%d+) ([012])$')
+  local history, over, since, length, state = string.match(text, '^(%x+) (%d+) (%d+) (%d+) ([012])$')
+  if not history then return end
+  local padding_ms = string.find(length, '^0%d') and ADDRESS_MOVE_MS or 0
+  return history, over, since, length - padding_ms, state
 end
 
 -- Whether a pause that has begun outlasts its longest lease, because the former primary may still

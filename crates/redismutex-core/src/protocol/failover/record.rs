@@ -34,6 +34,13 @@ pub(super) fn covers_lost_grants(state: EraState, since: &str) -> bool {
     state != EraState::Pristine && !is_young_wait(state, since)
 }
 
+/// The longest lease that a stored length stands for. One with a leading zero is padded.
+fn longest_lease(length: &str) -> Option<Duration> {
+    let is_padded = length.len() > 1 && length.starts_with('0');
+    let padding = if is_padded { ADDRESS_MOVE } else { Duration::ZERO };
+    Duration::from_millis(length.parse().ok()?).checked_sub(padding)
+}
+
 /// An era record as it is stored, which may be from before a failover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EraRecord {
@@ -57,7 +64,7 @@ impl EraRecord {
             history: fields.next()?.to_owned(),
             over_us: fields.next()?.parse().ok()?,
             since_us: fields.next()?.parse().ok()?,
-            longest: Duration::from_millis(fields.next()?.parse().ok()?),
+            longest: longest_lease(fields.next()?)?,
             state: EraState::parse(fields.next()?.as_bytes())?,
         })
     }
@@ -136,6 +143,13 @@ mod tests {
         assert!(!record.is_unsettled(now, 60, &same), "its pause is over");
         assert!(!record.is_unsettled(now, 60, ""), "its pause is over");
         assert_eq!(EraRecord::parse(b"something else"), None);
+    }
+
+    #[test]
+    fn padded_length_stands_for_the_longest_lease() {
+        let longest = |length| EraRecord::parse(format!("a 2 1 {length} 1").as_bytes()).unwrap();
+        let seconds = ["17000", "017000", "0"].map(|it| longest(it).longest.as_secs());
+        assert_eq!(seconds, [17, 7, 0]);
     }
 
     #[test]
