@@ -157,6 +157,14 @@ fn short_pause_is_obeyed_and_made_full() {
     assert_eq!(ReleasedClient::connect(&server, "old").acquire(None), None);
 }
 
+#[test]
+fn padded_length_is_read_as_the_longest_lease() {
+    let server = Server::start();
+    load_pause(&server, "7-padded");
+    let status = Primary::all(&current_client(&server), None).unwrap()[0].status().unwrap();
+    assert!(status.left > PAUSE / 2 && status.length == Some(PAUSE), "{status:?}");
+}
+
 /// A primary whose replica has gone, and which so can have a cut record.
 fn primary_without_its_replica() -> Server {
     let server = Server::start();
