@@ -22,6 +22,7 @@ pytest.register_assert_rewrite("support")
 
 import redismutex
 from redismutex._runtime import dropped
+from redismutex._runtime.wait_log import wait_log
 from support.dropped_guards import forbid_dropped_guards
 from support.postgres import Database, Postgres
 from support.servers import Server, follows, knows, port_of, promoted, running_sentinel
@@ -60,6 +61,11 @@ def pytest_sessionstart() -> None:
     # redis-py parses its package's metadata for each new client, which is most of a client's cost.
     if hasattr(redis.utils, "get_lib_version"):
         redis.utils.get_lib_version = functools.cache(redis.utils.get_lib_version)
+
+
+def pytest_runtest_setup() -> None:
+    # A poll logs the end of an outage seconds later, which would be in a later test's `caplog`.
+    wait_log()._delayed.clear()
 
 
 def pytest_collection_finish() -> None:
