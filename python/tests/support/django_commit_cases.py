@@ -194,6 +194,7 @@ def test_raw_write_is_seen(sql):
 
 
 @pytest.mark.usefixtures("patient")
+@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 def test_forked_child_does_not_release_the_lock():
     with transaction.atomic():
         with through_client.acquire("a"):
