@@ -168,6 +168,38 @@ def dropped_guard():
     assert logged.wait(45)
 
 
+def tested_guard():
+    """A function that C code has called drops its variables when no frame of its own is left."""
+    mutex = redismutex.RedisMutex(URL, **PATIENT)
+    aio_mutex = redismutex.aio.RedisMutex(URL, **PATIENT)
+
+    def one_key(key):
+        if guard := mutex.try_acquire(key):
+            guard.release()
+
+    def several_keys(key):
+        if guard := mutex.acquire_all([key]):
+            guard.release()
+
+    def drops_its_lock(key):
+        guard = mutex.try_acquire(key)
+        assert guard
+
+    async def task(key):
+        if guard := await aio_mutex.try_acquire(key):
+            await guard.release()
+
+    logging.getLogger("redismutex.dropped").disabled = True
+    for work in one_key, several_keys, drops_its_lock, lambda key: asyncio.run(task(key)):
+        keys = [new_key() for _ in range(20)]
+        list(map(work, keys))
+        mutex.acquire_all(keys).release()
+
+    # The test itself drops this guard, so its lock stays.
+    assert mutex.try_acquire(key := new_key())
+    assert mutex.try_acquire(key) is None
+
+
 def credential_provider():
     provider = redis.UsernamePasswordCredentialProvider("default", "any")
     client = redis.from_url(URL, credential_provider=provider)

@@ -19,6 +19,7 @@ PARTS = [
     "busy_lock",
     "unavailable_server",
     "dropped_guard",
+    "tested_guard",
     "credential_provider",
     "exit_stacks",
     "django_decorators",

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Generic, Literal, NoReturn, Optional, TypeVar, cast
 
+from .. import _core
 from .._holding.blocks import enter_block
-from .._holding.frames import truth_test
 from .._holding.guard_inner import GuardInner
 from .._holding.lease_log import lease_log
 from .._holding.truth_tests import leak_callback
@@ -119,7 +119,7 @@ class Holding:
     def __bool__(self) -> Literal[True]:
         inner = self._guard_inner
         if inner.outlasts_truth_test:
-            inner.truth_test = truth_test(leak_callback(inner))
+            inner.truth_test = _core.TruthTest(leak_callback(inner))
         return True
 
     def __reduce__(self) -> NoReturn:
