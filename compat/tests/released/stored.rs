@@ -3,6 +3,7 @@
 use crate::client::ReleasedClient;
 use crate::once::PERIOD;
 use crate::{ERA, KEY, companion, connect, current_client};
+use redismutex::blocking::RedisMutex;
 use redismutex::unstable::pause::Primary;
 use redismutex::{Error, Once};
 use redismutex_testkit::{LONG_LEASE, ManualSentinel, Server, eventually};
@@ -14,6 +15,14 @@ const CUT: &str = "redismutex:{0}:cut";
 const FORMATS: [&str; 6] = ["1", "2", "3", "4", "5", "6"];
 /// The length of the recorded failover pauses.
 const PAUSE: Duration = Duration::from_secs(600);
+
+/// The primary of `client`, once the background connection is open. That handshake has 3 s whatever
+/// the `reply_timeout`, so a stall can fail it. `status` only reads.
+fn primary_of(client: &RedisMutex) -> Primary {
+    let primary = Primary::all(client, None).unwrap().remove(0);
+    eventually(|| primary.status().is_ok());
+    primary
+}
 
 fn record(format: &str, key: &str) -> Option<&'static str> {
     let head = format!("{format} {key} ");
@@ -131,7 +140,7 @@ fn failover_pause_goes_on_with_all_that_its_records_say() {
             admin.pttl(ERA) > 0 && admin.pttl(LINEAGE) > 0
         });
         assert_eq!(admin.get(ERA).unwrap(), era);
-        let status = Primary::all(&current, None).unwrap()[0].status().unwrap();
+        let status = primary_of(&current).status().unwrap();
         assert!(status.left > PAUSE / 2 && status.length == Some(PAUSE), "{status:?}");
 
         let Some(lineage) = lineage else { continue };
@@ -161,7 +170,7 @@ fn short_pause_is_obeyed_and_made_full() {
 fn padded_length_is_read_as_the_longest_lease() {
     let server = Server::start();
     load_pause(&server, "7-padded");
-    let status = Primary::all(&current_client(&server), None).unwrap()[0].status().unwrap();
+    let status = primary_of(&current_client(&server)).status().unwrap();
     assert!(status.left > PAUSE / 2 && status.length == Some(PAUSE), "{status:?}");
 }
 
@@ -193,7 +202,7 @@ fn cut_record_stops_locks_under_its_replication_id_until_it_is_ended() {
     let current = current_client(&server);
     let error = current.try_acquire(KEY).unwrap_err();
     assert!(error.to_string().contains("cut off from 2 replicas"), "{error}");
-    let primary = &Primary::all(&current, None).unwrap()[0];
+    let primary = primary_of(&current);
     assert!(primary.stop().unwrap().is_some());
 
     // The client has its own copy by now, so a record that it cannot read would not end the stop.
