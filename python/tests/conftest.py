@@ -21,13 +21,21 @@ import redis
 pytest.register_assert_rewrite("support")
 
 import redismutex
-from redismutex._runtime import dropped
-from redismutex._runtime.wait_log import wait_log
+from redismutex import _log
 from support.dropped_guards import forbid_dropped_guards
 from support.postgres import Database, Postgres
 from support.servers import Server, follows, knows, port_of, promoted, running_sentinel
 from support.tls import Encrypted
 from support.waiting import PATIENT, eventually
+
+
+@pytest.fixture(autouse=True)
+def log_state() -> _log.LogState:
+    """Each test logs as a new process does, except for dropped guards. Those of earlier tests may be
+    collected at any time, so a test of that line first collects them, and then turns it on."""
+    _log.state = _log.LogState()
+    _log.state.has_logged_drop = True
+    return _log.state
 
 
 @pytest.fixture
@@ -48,9 +56,6 @@ def no_dropped_guard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
 
 
 def pytest_sessionstart() -> None:
-    # The one line of a process would land in the `caplog` of whichever test collects the first
-    # guard. The tests of that line turn it on again.
-    dropped.is_logged = True
     # Background releases outlive a test's servers. The errors that their clients then log would
     # land in the `caplog` of a later test.
     for library in ("redis", "valkey"):
@@ -61,11 +66,6 @@ def pytest_sessionstart() -> None:
     # redis-py parses its package's metadata for each new client, which is most of a client's cost.
     if hasattr(redis.utils, "get_lib_version"):
         redis.utils.get_lib_version = functools.cache(redis.utils.get_lib_version)
-
-
-def pytest_runtest_setup() -> None:
-    # A poll logs the end of an outage seconds later, which would be in a later test's `caplog`.
-    wait_log()._delayed.clear()
 
 
 def pytest_collection_finish() -> None:

@@ -53,8 +53,7 @@ def test_text_that_is_no_url_is_not_echoed(text):
     assert "S3cret" not in str(caught.value)
 
 
-def test_weaker_guarantees_are_logged_once(own_server, key, caplog, monkeypatch):
-    monkeypatch.setattr("redismutex._log._logged", {})
+def test_weaker_guarantees_are_logged_once(own_server, key, caplog):
     server = own_server()
     server.client().execute_command("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-@scripting")
     client = server.client(username="app", password="secret", single_connection_client=True)
@@ -77,7 +76,6 @@ class AwaitedProvider(redis.CredentialProvider):
         ({"credential_provider": AwaitedProvider()}, "get_credentials"),
     ],
 )
-def test_warning_about_a_login_names_a_remedy_that_can_log_in(server, caplog, monkeypatch, settings, remedy):
-    monkeypatch.setattr("redismutex._log._logged", {})
+def test_warning_about_a_login_names_a_remedy_that_can_log_in(server, caplog, settings, remedy):
     assert RedisMutex(server.client(**settings)).transport == "client"
     assert remedy in caplog.text.partition("For that protection")[2] and "URL" not in caplog.text

@@ -14,15 +14,14 @@ import redis
 import redis.asyncio
 from werkzeug.local import LocalProxy
 
-from redismutex import Lock, MutexConfigError, RedisMutex, _log, aio
+from redismutex import Lock, MutexConfigError, RedisMutex, aio
 from support.processes import run_program
 from support.waiting import LONG_LEASE, PATIENT
 
 
 @pytest.fixture
-def warned(caplog, monkeypatch):
-    """The warnings of this thread, as in a new process."""
-    monkeypatch.setattr(_log, "_logged", weakref.WeakKeyDictionary())
+def warned(caplog):
+    """The warnings of this thread."""
     return lambda: [
         it.getMessage()
         for it in caplog.records

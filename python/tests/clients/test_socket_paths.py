@@ -19,7 +19,6 @@ SETTINGS = {"db": 1, "socket_timeout": PATIENCE}
 @pytest.fixture(autouse=True)
 def beside_the_socket(server, monkeypatch):
     monkeypatch.chdir(server.dir)
-    monkeypatch.setattr("redismutex._log._logged", {})
 
 
 @pytest.mark.parametrize("kind", [redis.Redis, valkey.Valkey])

@@ -29,7 +29,6 @@ from redismutex import (
     single_flight,
 )
 from redismutex._borrowed import sqlalchemy as borrowed
-from redismutex._frameworks.transactions import warn_of_snapshot
 from redismutex._mutex.blocking_inner import BlockingInner
 from redismutex.sqlalchemy import transaction_lock
 from support.accounts import Account, balance
@@ -266,7 +265,6 @@ async def test_commit_that_lands_after_its_connection_broke(kind, mutex, key, co
 
 
 async def test_repeatable_read_warns_once_of_a_late_lock(kind, mutex, key, database, caplog):
-    warn_of_snapshot.cache_clear()
     async with open_session(kind, database, isolation_level="REPEATABLE READ") as session:
         await done(session.begin())
         for number, warnings in enumerate([0, 1, 1]):

@@ -5,7 +5,6 @@
 
 import asyncio
 import contextvars
-import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from unittest import mock
@@ -253,8 +252,7 @@ def test_lock_waits_and_may_be_taken_again_on_other_servers(session, own_server,
 
 
 @blocking_only
-def test_late_commit_warns(session, mutex, server, key, caplog, monkeypatch):
-    monkeypatch.setattr(commits.deferred, "_warned", threading.Lock())
+def test_late_commit_warns(session, mutex, server, key, caplog):
     with mutex.acquire(key):
         session.execute(INCREMENT)
     contextvars.Context().run(mutex.acquire, key).release()

@@ -392,8 +392,7 @@ def test_transport(conn, key, transport):
 
 
 @pytest.mark.parametrize("settings", [{}, {"acknowledged_by": 1, "longest_lease": 15, "transport": "native"}])
-async def test_own_token_warns_once(server, key, kind, settings, caplog, monkeypatch):
-    monkeypatch.setattr("redismutex._log._logged", {})
+async def test_own_token_warns_once(server, key, kind, settings, caplog):
     for _ in range(2):
         client = (redis if kind is Lock else redis.asyncio).from_url(server.url)
         await done(kind(client, key, HOUR, **settings).acquire(blocking=False, token="secret"))

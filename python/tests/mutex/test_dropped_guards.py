@@ -10,17 +10,16 @@ import pytest
 import redis.asyncio
 
 from redismutex import RedisMutex, aio
-from redismutex._runtime import dropped
 from support.processes import run_script
 from support.waiting import LONG_LEASE, PATIENT, eventually
 
 
 @pytest.fixture
-def logged(monkeypatch, caplog):
+def logged(log_state, caplog):
     """Returns the records of dropped guards, in a process that has logged none yet."""
     gc.collect()
     caplog.clear()
-    monkeypatch.setattr(dropped, "is_logged", False)
+    log_state.has_logged_drop = False
     return lambda: [record for record in caplog.records if record.name == "redismutex.dropped"]
 
 

@@ -7,16 +7,10 @@ import celery
 import pytest
 import redis
 
-from redismutex import Lock, MutexConfigError, RedisMutex, _log, aio, single_flight, with_redismutex
+from redismutex import Lock, MutexConfigError, RedisMutex, aio, single_flight, with_redismutex
 from redismutex.celery import MutexTask
 
 URL = "redis://:secret@127.0.0.1:1/0?longest_lese=15"
-
-
-@pytest.fixture(autouse=True)
-def _new_process(monkeypatch):
-    monkeypatch.setattr(_log, "_logged", {})
-    monkeypatch.setattr("redismutex._settings.urls._checked", {})
 
 
 def job():

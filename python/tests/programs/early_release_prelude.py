@@ -18,9 +18,9 @@ import redis
 from django.conf import settings
 from django.db import connection, connections
 from django.db.transaction import atomic, on_commit, set_rollback
-from redismutex import Lock, LockLost, RedisMutex, with_redismutex
+from redismutex import Lock, LockLost, RedisMutex, _log, with_redismutex
 from redismutex._borrowed import django as django_internals
-from redismutex._holding.commits import deferred, watch
+from redismutex._holding.commits import watch
 from redismutex.django import cache_lock
 
 from __main__ import DATABASE, KEY, PATIENT, URL
@@ -56,7 +56,7 @@ def in_thread(work):
 
 @contextmanager
 def warns(count, remedy="atomic=True"):
-    deferred._warned = threading.Lock()
+    _log.state = _log.LogState()
     log.flush()
     yield
     found = [one.getMessage() for one in log.buffer if "before its transaction" in one.msg]

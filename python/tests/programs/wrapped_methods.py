@@ -90,7 +90,7 @@ async def main(server):
                         # Such a constructor never reaches the patch, so its lock is redis-py's.
                         continue
                     key, calls = f"{library} {name} {way.__name__}", []
-                    _log._logged.clear()
+                    _log.state = _log.LogState()
                     logged.clear()
                     lock = way(importlib.reload(module).Lock, name, calls)(client, key, 10 * LONG_LEASE)
                     await done(lock.__aenter__() if is_async else lock.__enter__())

@@ -15,7 +15,6 @@ from redismutex import (
     MutexConfigError,
     MutexPausedError,
     RedisMutex,
-    _log,
     aio,
     single_flight,
     with_redismutex,
@@ -66,8 +65,7 @@ def test_value_is_refused_where_it_cannot_work(conn, key):
         RedisMutex(conn, after_restart="always")
 
 
-def test_lock_with_its_own_token_warns_that_it_ignores_the_value(conn, key, caplog, monkeypatch):
-    monkeypatch.setattr(_log, "_logged", {})
+def test_lock_with_its_own_token_warns_that_it_ignores_the_value(conn, key, caplog):
     assert Lock(conn, key, LONG_LEASE, after_restart="always_pause").acquire(token="mine")
     assert warnings_with(caplog, 'ignores after_restart="always_pause"')
 

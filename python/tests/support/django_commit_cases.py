@@ -12,7 +12,7 @@ import django.test
 import pytest
 from django.db import connection, connections, transaction
 
-from redismutex import Lock, RedisMutex, with_redismutex
+from redismutex import Lock, RedisMutex, _log, with_redismutex
 from redismutex._holding.commits import deferred, watch
 from redismutex.django import cache_lock, with_cache_lock
 from support.django_shop import URL, Order, client
@@ -42,9 +42,9 @@ each_lock = pytest.mark.parametrize("lock", LOCKS.values(), ids=LOCKS)
 
 
 @pytest.fixture(autouse=True)
-def _fresh(monkeypatch):
+def _fresh():
     gc.disable()
-    monkeypatch.setattr(deferred, "_warned", threading.Lock())
+    _log.state = _log.LogState()
     Order.objects.update(paid=0)
     yield
     connections.close_all()

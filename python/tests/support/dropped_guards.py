@@ -43,8 +43,7 @@ def forbid_dropped_guards(folder: Path) -> Iterator[None]:
         try:
             logger.addHandler(handler)
             patch.setenv("PYTHONPATH", str(folder), prepend=os.pathsep)
-            # `pytest_sessionstart` has used up the one line of this process.
-            patch.setattr("redismutex._runtime.dropped.is_logged", False)
+            patch.setattr("redismutex._log.state.has_logged_drop", False)
             yield
             gc.collect()
         finally:

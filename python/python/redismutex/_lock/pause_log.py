@@ -3,24 +3,23 @@ of `LockError` takes the pause for a busy lock, and so does a caller that gets `
 
 from __future__ import annotations
 
+import os
+
 from .. import _log
 from .._keys import quoted
-from .._runtime.threads import ProcessLocal
 from ..errors import MutexPausedError
 from .protocols import AnyLock
 from .state import inner_mutex, key_of
 
 # Two replies name the end of one pause with less than this difference, in seconds.
 _SAME_END = 1.5
-# The ends of the pauses that were logged, by server.
-_logged: ProcessLocal[dict[object, list[float]]] = ProcessLocal(dict)
 
 
 def report(lock: AnyLock, pause: MutexPausedError) -> None:
     now = _log.now()
     end = now + pause.retry_after
     server, _ = inner_mutex(lock).lock_id(key_of(lock))
-    ends = _logged().setdefault(server, [])
+    ends = _log.state.pause_ends.setdefault((os.getpid(), server), [])
     if any(abs(end - known) < _SAME_END for known in ends):
         return
     ends[:] = [*(known for known in ends if known > now), end]

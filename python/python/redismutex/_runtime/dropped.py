@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import logging
 
+from .. import _log
 from .._interpreter import once_per_interpreter
 from .._keys import Key, Name, quoted
 from .threads import after_fork_in_child
@@ -29,9 +30,6 @@ _HINT = (
     f"asyncio), or call result.release() afterwards. This is logged once, by the logger {_LOGGER}"
 )
 
-#: Later guards are then not watched, because a finalizer swallows a signal handler's exception.
-is_logged = False
-
 
 @once_per_interpreter
 def log_dropped_guard(key: Name) -> None:
@@ -44,9 +42,8 @@ def log_expiring_guard(key: Key) -> None:
 
 
 def _log_once(fact: str, key: Key) -> None:
-    global is_logged
-    if not is_logged:
-        is_logged = True
+    if not _log.state.has_logged_drop:
+        _log.state.has_logged_drop = True
         # Where warnings are errors, a handler's exception in a finalizer would fail the program.
         with contextlib.suppress(Exception):
             logging.getLogger(_LOGGER).warning(fact + _HINT, quoted(key))
@@ -54,5 +51,4 @@ def _log_once(fact: str, key: Key) -> None:
 
 @after_fork_in_child
 def _forget() -> None:
-    global is_logged
-    is_logged = False
+    _log.state.has_logged_drop = False

@@ -36,6 +36,17 @@ class _Delay(Enum):
     RECOVERED = auto()
 
 
+class _Outages:
+    """What a `WaitLog` has logged."""
+
+    def __init__(self) -> None:
+        #: When the outage of each server was last logged.
+        self.warned_at: dict[object, float] = {}
+        self.delayed: dict[LockId, _Delay] = {}
+        #: The polled locks whose fault was gone at the last poll, and whose wait may yet fail.
+        self.undecided: set[LockId] = set()
+
+
 class WaitLog:
     """The waits of this process. Each change of a container is atomic, so it needs no lock."""
 
@@ -44,13 +55,13 @@ class WaitLog:
         self._faults: weakref.WeakKeyDictionary[object, tuple[LockId, str]] = weakref.WeakKeyDictionary()
         self._connections: dict[_core.WaitFaults, object] = {}
         self._waits: set[int] = set()
-        # When the outage of each server was last logged, and the locks that it has delayed.
-        self._warned_at: dict[object, float] = {}
-        self._delayed: dict[LockId, _Delay] = {}
-        # The polled locks whose fault was gone at the last poll, and whose wait may yet fail.
-        self._undecided: set[LockId] = set()
         self._scheduler = Scheduler()
         self._is_polling = False
+
+    @property
+    def _outages(self) -> _Outages:
+        outages: _Outages = _log.state.wait_outages.setdefault(self, _Outages())
+        return outages
 
     def watching(self, mutex: M, place: object) -> M:
         # This also forgets the connections that have ended.
@@ -68,13 +79,13 @@ class WaitLog:
     def reported(self, waiter: object, lock: LockId, fault: str) -> None:
         """Like `set_fault`, for a waiter that has logged the fault itself."""
         # Noted first, so that a poll which finds the fault does not log it too.
-        self._delayed[lock] = _Delay.REPORTED
+        self._outages.delayed[lock] = _Delay.REPORTED
         self.set_fault(waiter, lock, fault)
 
     def recovered(self, waiter: object, lock: LockId) -> None:
         """Ends a fault that was `reported`, because the server has answered."""
-        if self._delayed.get(lock) is _Delay.REPORTED:
-            self._delayed[lock] = _Delay.RECOVERED
+        if self._outages.delayed.get(lock) is _Delay.REPORTED:
+            self._outages.delayed[lock] = _Delay.RECOVERED
         self.clear_fault(waiter)
 
     def current(self) -> dict[LockId, str]:
@@ -100,50 +111,53 @@ class WaitLog:
     def failed(self, locks: Iterable[LockId]) -> None:
         """Notes that a wait for `locks` has ended without them, so the end of its fault is no
         recovery. Any wait counts, because a poll logs the faults of short ones too."""
-        if self._delayed:
+        if delayed := self._outages.delayed:
             for lock in set(locks) - self.current().keys():
-                self._delayed.pop(lock, None)
+                delayed.pop(lock, None)
 
     def _poll(self) -> Optional[float]:
         faults = self.current()
         self._log_changes(faults)
         # Cleared first, so that a wait which begins just now starts a poll of its own.
         self._is_polling = False
-        if not (self._waits or faults or self._undecided):
+        if not (self._waits or faults or self._outages.undecided):
             return None
         self._is_polling = True
-        return _GRACE_SECONDS if self._undecided else _POLL_SECONDS
+        return _GRACE_SECONDS if self._outages.undecided else _POLL_SECONDS
 
     def _take_recovered(self, faults: dict[LockId, str]) -> list[LockId]:
         """Forgets the locks whose fault has ended, and returns those whose server has answered."""
-        gone = {lock: delay for lock, delay in self._delayed.copy().items() if lock not in faults}
-        self._undecided = {lock for lock, delay in gone.items() if delay is _Delay.POLLED} - self._undecided
-        ended = {lock: self._delayed.pop(lock, None) for lock in gone.keys() - self._undecided}
+        outages = self._outages
+        gone = {lock: delay for lock, delay in outages.delayed.copy().items() if lock not in faults}
+        outages.undecided = {lock for lock, delay in gone.items() if delay is _Delay.POLLED} - outages.undecided
+        ended = {lock: outages.delayed.pop(lock, None) for lock in gone.keys() - outages.undecided}
         return [lock for lock, delay in ended.items() if delay in (_Delay.POLLED, _Delay.RECOVERED)]
 
     def _note_polled(self, faults: dict[LockId, str]) -> list[LockId]:
         """Notes the new `faults`, and returns the locks whose fault no waiter has logged."""
-        if new := faults.keys() - self._delayed.copy().keys():
+        delayed = self._outages.delayed
+        if new := faults.keys() - delayed.copy().keys():
             for lock in new:
-                self._delayed.setdefault(lock, _Delay.POLLED)
+                delayed.setdefault(lock, _Delay.POLLED)
             # A wait that has failed since `faults` was read has found no note to remove.
-            self.failed(lock for lock in new if self._delayed.get(lock) is _Delay.POLLED)
-        return [lock for lock in faults if self._delayed.get(lock) is _Delay.POLLED]
+            self.failed(lock for lock in new if delayed.get(lock) is _Delay.POLLED)
+        return [lock for lock in faults if delayed.get(lock) is _Delay.POLLED]
 
     def _log_changes(self, faults: dict[LockId, str]) -> None:
         """Logs the start and the end of each server's outage, however many waits come and go."""
         now = _log.now()
+        warned_at = self._outages.warned_at
         recovered = self._take_recovered(faults)
         polled = self._note_polled(faults)
         places = {place for place, _ in faults}
         for place in places:
             locks = [lock for lock in polled if lock[0] == place]
-            if locks and now > self._warned_at.get(place, -inf) + _REMINDER_SECONDS:
-                self._warned_at[place] = now
+            if locks and now > warned_at.get(place, -inf) + _REMINDER_SECONDS:
+                warned_at[place] = now
                 _log.logger.warning("still waiting for %s, and retrying: %s", _named(locks), faults[locks[0]])
-        undecided = {place for place, _ in self._undecided}
-        for place in {*self._warned_at, *(place for place, _ in recovered)} - places - undecided:
-            self._warned_at.pop(place, None)
+        undecided = {place for place, _ in self._outages.undecided}
+        for place in {*warned_at, *(place for place, _ in recovered)} - places - undecided:
+            warned_at.pop(place, None)
             if locks := [lock for lock in recovered if lock[0] == place]:
                 server = f" on {place}" if isinstance(place, str) else ""
                 _log.logger.warning(

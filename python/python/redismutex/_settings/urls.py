@@ -9,8 +9,6 @@ from .. import _core, _log
 from .._types import NativeSettings, ServerConfig
 from .cache import remember
 
-_checked: dict[object, bool] = {}
-
 
 def plain_urls(conn: object) -> list[str]:
     """The URLs in `conn`. It avoids `isinstance`, which would resolve a lazy proxy."""
@@ -33,9 +31,9 @@ def log_if_unusable(server: ServerConfig, settings: Callable[[], NativeSettings]
     urls = [server["url"], *server["others"]]
     # A hash, so that no password is kept.
     key = hash((*urls, *server["failover"].values()))
-    if key in _checked:
+    if key in _log.state.checked_urls:
         return
-    remember(_checked, key, True)
+    remember(_log.state.checked_urls, key, True)
     if sys.platform == "darwin" and any(map(_may_use_tls, urls)):
         # The whole check reads Apple's keychain, which is not safe around a fork.
         log_if_invalid(urls)

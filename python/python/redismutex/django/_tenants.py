@@ -27,12 +27,11 @@ from __future__ import annotations
 
 import asyncio
 from enum import Enum, IntEnum, auto
-from functools import cache
 from typing import Callable, NamedTuple, Optional, Union
 
 from .._borrowed import asgiref as asgiref_internals
 from .._keys import KeyLike
-from .._log import logger
+from .._log import once
 from .._runtime.interrupts import raise_if_interrupt
 from . import _threads
 from ._threads import SyncThread
@@ -118,7 +117,7 @@ async def find_candidates(make: Callable[[], Keys], shares_result: bool) -> Cand
     elif has_other_tasks and thread is not SyncThread.OWN and await _has_thread_a_tenant(outcomes, attempt):
         doubt = Doubt.SHARED_BY_TASKS
     if doubt is not None:
-        _warn_once(doubt)
+        once(Doubt, doubt.value)
     return Candidates(keys, doubt)
 
 
@@ -158,8 +157,3 @@ async def _has_thread_a_tenant(outcomes: dict[Place, Outcome], attempt: Callable
     thread or of its database connection."""
     in_new_thread = await _threads.call_in_new_thread(attempt)
     return any(isinstance(outcome, list) and outcome != in_new_thread for outcome in outcomes.values())
-
-
-@cache
-def _warn_once(doubt: Doubt) -> None:
-    logger.warning("%s", doubt.value)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import threading
 from collections import OrderedDict, deque
 from collections.abc import Awaitable
 from contextlib import suppress
@@ -35,8 +34,6 @@ deferred_releases: ContextVar[Optional[OrderedDict[bytes, DeferredRelease]]] = C
 )
 # The event loop refers to its tasks only weakly.
 _tasks: set[object] = set()
-# The first warning takes this lock and keeps it.
-_warned = threading.Lock()
 
 
 class Mutex(Protocol):
@@ -91,7 +88,7 @@ class Transaction:
             if not release.transactions:
                 release.run(wait)
         outlasted, self._outlasted = self._outlasted, None
-        if is_committed and outlasted is not None and _warned.acquire(blocking=False):
+        if is_committed and outlasted is not None and _log.is_first(Transaction, "late commit"):
             _log.logger.warning(
                 "lock %r was released before its transaction committed, so the next holder may have read old "
                 "rows (logged once per process); hint: %s",
