@@ -29,9 +29,10 @@
 //!   messages. Deadly, for the first live waiter: 1.3 s, 1 % of the lease and eight messages,
 //!   which count from the end of the lease if a plain DEL has freed the lock. No
 //!   waiter is blocked by its own lock. After a proof, the primary reports no pause but the rest of
-//!   its predecessor's; in a cluster, only a fixed scene checks this. Where the server keeps its
-//!   data, the same bounds hold for a first waiter that fits beside the holders (calm: as deadly),
-//!   and no script of a share leaves such a waiter in the queue, unless the clock was set back.
+//!   its predecessor's, or the wait after its own start; in a cluster, only a fixed scene checks
+//!   this. Where the server keeps its data, the same bounds hold for a first waiter that fits
+//!   beside the holders (calm: as deadly), and no script of a share leaves such a waiter in the
+//!   queue, unless the clock was set back.
 //!   Without `acknowledged_by`, no pause begins at a server that has neither restarted nor failed
 //!   over, apart from the recorded wait at its first start. Behind one address, locks stop only
 //!   after a primary was cut off or replaced (see `gaps.rs`).

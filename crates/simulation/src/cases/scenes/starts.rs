@@ -54,7 +54,7 @@ pub(super) fn play_frozen_local_holder() -> Outcome {
 }
 
 /// As [`play_all`], but with Sentinel.
-pub(super) fn play_failovers(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 2] {
+pub(super) fn play_failovers(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 3] {
     let plan = Plan {
         keys: 2,
         longest_expiry: LEASE,
@@ -62,9 +62,12 @@ pub(super) fn play_failovers(mutant: Option<&'static Mutant>) -> [(&'static str,
         ..quiet_plan(FaultMix::Failovers, mutant)
     };
     let young = Plan { starts_young: true, ..plan.clone() };
+    let defaults =
+        Plan { fleet: Fleet { has_defaults: true, ..Fleet::default() }, ..young.clone() };
     [
         ("a planned failover escapes the wait", play(plan, fails_over_in_the_wait)),
         ("a rolling restart repeats the first wait", play(young, rolls_long_after_the_wait)),
+        ("a successor's own wait counts as needless", play(defaults, waits_at_a_young_successor)),
     ]
 }
 
@@ -151,6 +154,24 @@ async fn rolls_long_after_the_wait(workers: [Worker; 3]) {
         let text = "a client has waited at a successor that has lost nothing";
         new.env.judge(|judge, world| judge.report(world, NO_NEEDLESS_PAUSE, text));
     }
+    finish(&workers, None).await;
+}
+
+/// A planned failover comes during the first wait of a service. The successor is young too, and a
+/// client with a longer lease records a wait there that outlasts the one of the former primary.
+async fn waits_at_a_young_successor(workers: [Worker; 3]) {
+    let [first, long, late] = &workers;
+    let lengthens_the_wait = async {
+        pause(&long.env, ms(3_000)).await;
+        long.with(|world| world.switch_over(1));
+        pause(&long.env, ms(3_000)).await;
+        long.releases(long.takes(KEY, LONG_LEASE, Duration::ZERO).await).await;
+    };
+    let comes_between_both_ends = async {
+        pause(&late.env, LEASE + ms(4_000)).await;
+        late.must_get_within(ms(1_000)).await;
+    };
+    both(first.must_get_a_free_lock(), both(lengthens_the_wait, comes_between_both_ends)).await;
     finish(&workers, None).await;
 }
 
