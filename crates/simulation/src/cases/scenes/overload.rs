@@ -9,6 +9,7 @@
 //! |---|--:|
 //! | A fast server stalls for 3 s, and calls are cancelled after exactly one second. | 1 s |
 //! | A server that takes 10 ms for a message stalls for 3 s. | 9 s |
+//! | A cluster whose nodes take 7 ms for a message stalls for 3 s. | 9 s |
 //! | A cluster stalls for 3 s while its busiest node works at half of its capacity. | 9 s |
 //! | The calls grow from half of the capacity to twice the capacity for 4 s. | 14 s |
 //! | One node is silent for 10 s. No call may fail unless it needs that node. | 6 s |
@@ -16,15 +17,18 @@
 //! | The server takes 400 ms for a message. Releases must be given up although it keeps answering. | 1 s |
 //!
 //! The judge demands that every held lease survives. It excuses only the leases on a cluster's
-//! silent node, those of the third scene, and those of the last, whose server cannot renew them.
-//! `judge/overload.rs` bounds the requests of a call. One whose connection has closed may cost
-//! more, because its release is then repeated until the lease is over.
+//! silent node, those on a stalled cluster whose nodes take 10 ms or more for a message, and those
+//! of the last scene, whose server cannot renew them. `judge/overload.rs` bounds the requests of a
+//! call. One whose connection has closed may cost more, because its release is then repeated until
+//! the lease is over.
 //!
-//! The third scene shows a limit that `docs/reference/limits.md` states. If a cluster's nodes take
-//! 13 ms or more for a message, its stall costs held leases, and their holders are told so. The
-//! client has closed the silent connection, and the new one shares the node with the backlog. Its
-//! handshake and the checks of the slots then outlast the leases. Holding back the releases of
-//! cancelled calls does not suffice.
+//! The stalled cluster shows a limit that `docs/reference/limits.md` states. The client has closed
+//! the silent connection, and the new one shares the node with the backlog. After its handshake, a
+//! renewal takes three round trips: the check of the node, the check of the slot, and the renewal
+//! itself. Each waits behind the releases of cancelled calls. So the busiest node handles about 200
+//! messages before the last renewal, and the leases have 2 s left. At 10 ms for a message, the
+//! clocks and latencies decide whether that is enough. Holding back the repeated releases would
+//! only move the limit to about 12 ms.
 
 use super::{both, quiet_plan};
 use crate::clients::crowd::Crowd;
@@ -41,13 +45,14 @@ use redismutex_core::engine::{HeldLock, Lane};
 use redismutex_core::{DEFAULT_EXPIRY, DEFAULT_REPLY_TIMEOUT, Settings};
 use std::time::Duration;
 
-/// Chooses the clocks and latencies. A cluster's `Stall` is close to the limit above, and costs a
-/// lease with 6 of the first 120 seeds.
+/// Chooses the clocks and latencies. No scene may depend on it.
 const SEED: u64 = 1;
 const HELD_LOCKS: usize = 20;
 const CALLS_PER_SECOND: u32 = 25;
 /// The service time of a server that is far from its capacity.
 const FAST: Nanos = MILLISECOND / 10;
+/// The service time at which a stalled cluster renews its leases with time to spare.
+const MODERATE: Nanos = 7 * MILLISECOND;
 /// The service time at which the crowd takes half of the capacity.
 const SLOW: Nanos = 10 * MILLISECOND;
 /// The service time that just suffices for three renewals of each held lock in a lease.
@@ -70,6 +75,8 @@ enum Overload {
     StallAtDeadline,
     /// Slow servers stall.
     Stall,
+    /// A cluster stalls whose nodes are fast enough to keep the leases.
+    ModerateClusterStall,
     /// A cluster stalls whose busiest node is as loaded as the single server of `Stall`.
     LoadedClusterStall,
     /// The crowd grows to twice the capacity.
@@ -85,16 +92,20 @@ enum Overload {
 /// Plays each overload on each topology. Returns the name and the outcome of each scene.
 pub fn play_overloads(mutant: Option<&'static Mutant>) -> Vec<(String, Outcome)> {
     use Overload::{
-        Burst, DeathAfterBacklog, LoadedClusterStall, SilentNode, Stall, StallAtDeadline, Trickle,
+        Burst, DeathAfterBacklog, LoadedClusterStall, ModerateClusterStall, SilentNode, Stall,
+        StallAtDeadline, Trickle,
     };
     // These cover one interval between renewals.
     let deaths = [0, 600, 1_200, 1_800].map(|it| DeathAfterBacklog(ms(it)));
     let mut played = Vec::new();
     for topology in [Topology::Single, Topology::Cluster, Topology::Quorum] {
         let silence = (topology != Topology::Single).then_some(SilentNode);
-        let loaded = (topology == Topology::Cluster).then_some(LoadedClusterStall);
+        let cluster_stalls =
+            (topology == Topology::Cluster).then_some([ModerateClusterStall, LoadedClusterStall]);
         let overloads = [StallAtDeadline, Stall, Burst, Trickle].into_iter();
-        for overload in overloads.chain(silence).chain(loaded).chain(deaths) {
+        for overload in
+            overloads.chain(silence).chain(cluster_stalls.into_iter().flatten()).chain(deaths)
+        {
             let name = format!("{topology:?}, {overload:?}");
             let scene = |workers, run| overloads_service(workers, run, topology, overload);
             played.push((name, play_with(Trace::default(), topology.plan(mutant), scene)));
@@ -133,8 +144,16 @@ impl Overload {
     }
 
     /// Whether "Many locks over a slow link" in `limits.md` says that held leases can be lost.
-    fn may_cost_leases(self) -> bool {
-        matches!(self, Self::Trickle | Self::LoadedClusterStall)
+    fn may_cost_leases(self, topology: Topology) -> bool {
+        match self {
+            Self::Stall => topology == Topology::Cluster,
+            Self::LoadedClusterStall | Self::Trickle => true,
+            Self::StallAtDeadline
+            | Self::ModerateClusterStall
+            | Self::Burst
+            | Self::SilentNode
+            | Self::DeathAfterBacklog(_) => false,
+        }
     }
 
     /// How long after its end a call may still fail.
@@ -144,7 +163,9 @@ impl Overload {
             // This is the bound of P17.
             Self::SilentNode => 2 * DEFAULT_REPLY_TIMEOUT,
             // The releases in doubt take the spare capacity for a lease.
-            Self::Stall | Self::LoadedClusterStall => DEFAULT_EXPIRY + ms(2_000),
+            Self::Stall | Self::ModerateClusterStall | Self::LoadedClusterStall => {
+                DEFAULT_EXPIRY + ms(2_000)
+            }
             // The spare capacity needs 11 s for the acquires and releases of the burst alone.
             Self::Burst => ms(14_000),
         }
@@ -157,6 +178,7 @@ impl Overload {
         match self {
             Self::StallAtDeadline => stalls(crowd, FAST).await,
             Self::Stall => stalls(crowd, SLOW).await,
+            Self::ModerateClusterStall => stalls(crowd, MODERATE).await,
             Self::LoadedClusterStall => stalls(crowd, slow).await,
             Self::Burst => {
                 service.with(|world| world.limit_rate(slow));
@@ -203,7 +225,7 @@ async fn overloads_service(
             overload == Overload::SilentNode && is_sharded && world.owner_of(slot) == SILENT_NODE
         };
         for (keys, held) in world.keys.iter().zip(&held) {
-            if !overload.may_cost_leases() && !is_silent(keys.slot()) {
+            if !overload.may_cost_leases(topology) && !is_silent(keys.slot()) {
                 judge.check_survival(world, env.process, &Guard::Engine(held.lease().clone()));
             }
         }
