@@ -17,10 +17,10 @@ mod repeat;
 mod round_trip;
 mod skip_log;
 
-pub(crate) use acquire::BlockTime;
 pub use acquire::{
     Acquisition, Failure, GrantedLease, Message, Requester, Step, Subscription, WaiterId,
 };
+pub(crate) use acquire::{BlockTime, PausesMet};
 pub use acquire_all::{AcquireAll, AcquireAllStep};
 pub use call_timer::CallTimer;
 pub(crate) use cleanup::AFTER_LEASE;

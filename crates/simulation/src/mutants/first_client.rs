@@ -25,7 +25,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "wait counts against the block time",
         Restarts,
         "machine/acquire/block_time.rs",
-        "self.starts <= MOST_STARTS",
+        "self.met.starts <= MOST_STARTS",
         "false",
     ),
     source(

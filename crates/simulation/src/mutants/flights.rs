@@ -1,7 +1,7 @@
 //! Mistakes in single flight.
 
 use crate::mutant::{Mutant, script, source};
-use crate::plan::FaultMix::{Calm, Rough};
+use crate::plan::FaultMix::{Calm, Failovers, Rough};
 
 pub(super) const MUTANTS: &[Mutant] = &[
     script(
@@ -42,6 +42,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "engine/waiting/flights.rs",
         "it.started < current_until",
         "true",
+    )
+    .in_flights(),
+    source(
+        "follower leaves a pause out of its wait twice",
+        Failovers,
+        "engine/acquire/flight.rs",
+        "Some(Box::new(block_time.pauses_met()))",
+        "None",
     )
     .in_flights(),
 ];

@@ -38,18 +38,18 @@ pub async fn join_flight<E: Env>(
 ) -> Result<Flight<HeldLock<E>>, AcquireError> {
     let env = servers.env();
     let started = env.now();
-    let caller = servers.flights.join(&keys.lock, started, settings);
-    let mut resumes_at = started;
+    let pause_allowance = servers.pause_allowance(settings);
+    let caller = servers.flights.join(&keys.lock, started, settings, pause_allowance);
     let mut role = within(env, started + settings.block_time, caller.role()).await;
     // The leader may have met a pause that does not count as block time.
     while role.is_none() && !settings.block_time.is_zero() {
-        resumes_at = resumes_at.max(caller.resumes_at());
-        if resumes_at + settings.block_time <= env.now() {
+        let end = caller.block_time().end();
+        if end <= env.now() {
             break;
         }
-        role = within(env, resumes_at + settings.block_time, caller.role()).await;
+        role = within(env, end, caller.role()).await;
     }
-    let resumes_at = resumes_at.max(caller.resumes_at()).min(env.now());
+    let block_time = caller.block_time();
     let leader = match role {
         Some(Role::Served(result)) => return Ok(Flight::Ready(result)),
         Some(Role::Computing(held)) => return Ok(Flight::Compute(held)),
@@ -62,7 +62,8 @@ pub async fn join_flight<E: Env>(
     };
     let skips_outage = settings.on_unavailable == OnUnavailable::Compute;
     let mut joined = AcquireCall::new(servers, keys, settings, started);
-    joined.resumes_at = resumes_at;
+    joined.resumes_at = block_time.resumes_at().min(env.now());
+    joined.pauses_met = Some(Box::new(block_time.pauses_met()));
     joined.leader = leader;
     joined.skips_outage = skips_outage;
     let call = &mut joined;

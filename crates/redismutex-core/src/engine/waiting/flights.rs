@@ -3,13 +3,15 @@
 //! Otherwise each caller would fetch its own copy, and a server closes a subscribed connection
 //! whose unsent replies exceed its output buffer limit.
 
-use crate::protocol::Key;
+use crate::machine::BlockTime;
+use crate::protocol::{Fault, Key};
 use crate::sync::{Mutex, lock, wake};
 use crate::{Instant, Settings};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 /// The callers of each key. `L` is the lock that a leader may pass to a follower.
 pub struct LocalFlights<L>(Mutex<BTreeMap<Key, LocalFlight<L>>>);
@@ -20,12 +22,16 @@ struct LocalFlight<L> {
     leader: Option<u64>,
     /// The first invalidation since the leader began to lead.
     invalidated_at: Instant,
+    /// Whether the last reply to a leader has reported a pause.
+    is_paused: bool,
 }
 
 struct CallerState<L> {
     started: Instant,
-    /// From when the caller's block time counts, as far as a leader has found out.
-    resumes_at: Instant,
+    /// Leaves out the pauses of which a leader has told the caller.
+    block_time: BlockTime,
+    /// For how long the caller does not count a failover pause as block time.
+    pause_allowance: Duration,
     settings: Settings,
     /// Whether no role has been assigned yet.
     follows: bool,
@@ -60,26 +66,38 @@ impl<L> Default for LocalFlights<L> {
 }
 
 impl<L> LocalFlights<L> {
-    /// Adds a caller whose call began at `started`.
+    /// Adds a caller whose call began at `started`. It does not count a failover pause as block
+    /// time for up to `pause_allowance`.
     pub fn join<'a>(
         &'a self,
         key: &'a Key,
         started: Instant,
         settings: &Settings,
+        pause_allowance: Duration,
     ) -> LocalCaller<'a, L> {
         let mut flights = lock(&self.0);
         let flight = flights.entry(key.clone()).or_insert_with(|| LocalFlight {
             callers: BTreeMap::new(),
             leader: None,
             invalidated_at: Instant::NEVER,
+            is_paused: false,
         });
         let id = flight.callers.last_key_value().map_or(0, |(id, _)| id + 1);
         let role = (*flight.leader.get_or_insert(id) == id).then_some(Role::Leader);
+        let block_time = BlockTime::new(started, settings.block_time);
         let settings = settings.clone();
         let follows = role.is_none();
         flight.callers.insert(
             id,
-            CallerState { started, resumes_at: started, settings, follows, role, waker: None },
+            CallerState {
+                started,
+                block_time,
+                pause_allowance,
+                settings,
+                follows,
+                role,
+                waker: None,
+            },
         );
         let leader = flight.leader.and_then(|id| flight.callers.get_mut(&id)?.waker.take());
         drop(flights);
@@ -131,20 +149,30 @@ impl<L> LocalCaller<'_, L> {
         .await
     }
 
-    /// From when this caller's block time counts.
-    pub(crate) fn resumes_at(&self) -> Instant {
-        self.with_flight(|flight| flight.callers[&self.id].resumes_at)
+    /// This caller's block time, without the pauses of which a leader has told it.
+    pub(crate) fn block_time(&self) -> BlockTime {
+        self.with_flight(|flight| flight.callers[&self.id].block_time)
     }
 
-    /// Tells the followers that a pause which does not count as block time ends at `resumes_at`. A
-    /// leader with the default wait leaves out pauses that count for a caller with a limit.
-    pub(crate) fn set_resumes_at(&self, resumes_at: Instant) {
+    /// Tells the followers of a `fault` that may be a pause. Each has an allowance of its own, so a
+    /// new leader does not make it wait for longer.
+    pub(crate) fn tell_pause(&self, now: Instant, fault: &Fault) {
+        if fault.pause_left().is_none() {
+            return;
+        }
         self.with_flight(|flight| {
-            let is_for_all = flight.callers[&self.id].settings.has_block_time;
+            flight.is_paused = true;
             for (_, follower) in flight.followers() {
-                if is_for_all || !follower.settings.has_block_time {
-                    follower.resumes_at = resumes_at.max(follower.started);
-                }
+                follower.block_time.on_pause(now, fault, follower.pause_allowance);
+            }
+        });
+    }
+
+    /// Tells the followers that a request which was `sent` then has met no pause.
+    pub(crate) fn tell_no_pause(&self, sent: Instant) {
+        self.with_flight(|flight| {
+            if std::mem::take(&mut flight.is_paused) {
+                flight.followers().for_each(|(_, follower)| follower.block_time.resume(sent));
             }
         });
     }

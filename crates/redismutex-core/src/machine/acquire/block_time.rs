@@ -14,12 +14,18 @@ const MOST_STARTS: u8 = 2;
 
 /// The time for which a call waits for a busy lock. It begins anew after a pause that does not
 /// count, because all calls that the pause has held up may want the same lock.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct BlockTime {
     started: Instant,
     length: Duration,
     /// The end of the last pause that does not count, or else `started`.
     resumes_at: Instant,
+    met: PausesMet,
+}
+
+/// The pauses that a call has met, which limit how much of the next one it leaves out.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PausesMet {
     /// When the call first met a pause for lost grants.
     first_paused: Option<Instant>,
     /// The end of the wait at the last young server, as the call first heard it.
@@ -30,14 +36,17 @@ pub(crate) struct BlockTime {
 
 impl BlockTime {
     pub(crate) fn new(started: Instant, length: Duration) -> Self {
-        Self {
-            started,
-            length,
-            resumes_at: started,
-            first_paused: None,
-            young_until: Instant(0),
-            starts: 0,
-        }
+        let met = PausesMet { first_paused: None, young_until: Instant(0), starts: 0 };
+        Self { started, length, resumes_at: started, met }
+    }
+
+    pub(crate) fn pauses_met(&self) -> PausesMet {
+        self.met
+    }
+
+    /// Takes the pauses that the same call has met before this block time began.
+    pub(super) fn set_pauses_met(&mut self, met: PausesMet) {
+        self.met = met;
     }
 
     /// Whether the call waits for a busy lock at all. A try does not.
@@ -67,7 +76,8 @@ impl BlockTime {
 
     /// Takes a reply that shows no pause, which may have ended early.
     pub(crate) fn resume(&mut self, now: Instant) {
-        self.resumes_at = self.resumes_at.min(now);
+        // The leader of a single flight may have sent its request before this call began.
+        self.resumes_at = self.resumes_at.min(now).max(self.started);
     }
 
     /// Takes the `pause` that a request has met. The wait at a young server never counts. Another
@@ -77,15 +87,15 @@ impl BlockTime {
         let until = now + left + AFTER_EXPIRY;
         self.resume(now);
         if pause.is_young_wait() {
-            if until > self.young_until + SAME_START {
-                self.young_until = until;
-                self.starts = self.starts.saturating_add(1);
+            if until > self.met.young_until + SAME_START {
+                self.met.young_until = until;
+                self.met.starts = self.met.starts.saturating_add(1);
             }
-            if self.starts <= MOST_STARTS {
+            if self.met.starts <= MOST_STARTS {
                 self.resumes_at = until;
             }
         } else if !allowance.is_zero() {
-            let latest = *self.first_paused.get_or_insert(now) + allowance;
+            let latest = *self.met.first_paused.get_or_insert(now) + allowance;
             self.resumes_at = self.resumes_at.max(until.min(latest));
         }
     }
