@@ -58,8 +58,8 @@ impl Once {
         when.schedule(py).map(drop)
     }
 
-    fn step<'py>(&self, py: Python<'py>, is_first: bool) -> PyResult<Bound<'py, PyAny>> {
-        let step = lock(&self.0).step(clock::now(), is_first);
+    fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        let step = lock(&self.0).step(clock::now());
         let end = lock(&self.0).period_end();
         let started = map(step, |started| match started {
             OnceOutcome::Run { grant, due } => {

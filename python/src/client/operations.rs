@@ -73,13 +73,12 @@ impl Acquisition {
         lock(&self.0).token().to_owned()
     }
 
-    #[pyo3(signature = (is_first=true))]
-    fn step<'py>(&self, py: Python<'py>, is_first: bool) -> PyResult<Bound<'py, PyAny>> {
+    fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let result = lock(&self.0).result().cloned();
         if let Some(result) = result {
             return step_object(py, Ok(external::Step::Done(&*result)));
         }
-        let step = lock(&self.0).step(clock::now(), is_first);
+        let step = lock(&self.0).step(clock::now());
         step_object(py, map(step, |grant| Grant::new(grant, None)))
     }
 

@@ -32,8 +32,8 @@ def acquisition(key: str) -> _core.Acquisition:
 
 def grant(conn: redis.StrictRedis, key: str) -> _core.Grant:
     begun = acquisition(key)
-    begun.answered(drive(Dialect(conn).ask(begun.step(True))))
-    granted: _core.Grant = begun.step(True).value
+    begun.answered(drive(Dialect(conn).ask(begun.step())))
+    granted: _core.Grant = begun.step().value
     return granted
 
 
@@ -62,11 +62,11 @@ def outcome(conn: redis.StrictRedis, key: str, name: str, record: Any, has_scrip
         conn.set(key, record[0], px=record[1])
     dialect = Dialect(conn)
     dialect._known = _core.Dialect(has_scripts)
-    step = operation.step(True) if name == "acquire" else operation.step()
+    step = operation.step()
     operation.answered(drive(dialect.ask(step)))
     assert dialect.has_queue is has_scripts
     try:
-        step = operation.step(True) if name == "acquire" else operation.step()
+        step = operation.step()
         said = type(getattr(step, "value", step)).__name__
     except Exception as error:
         said = type(error).__name__

@@ -183,11 +183,11 @@ impl Acquisition {
         }
     }
 
-    /// Returns the next action. `_is_first` is ignored: the server's queue decides the order.
+    /// Returns the next action.
     ///
     /// # Errors
     /// Why the lock was not acquired. Call [`cleanup`](Self::cleanup) then.
-    pub fn step(&mut self, now: Instant, _is_first: bool) -> Result<Step<Grant>, Error> {
+    pub fn step(&mut self, now: Instant) -> Result<Step<Grant>, Error> {
         loop {
             match self.machine.step(now) {
                 machine::Step::Subscribe(_) => self.look(now),

@@ -140,26 +140,22 @@ impl Once {
     ///
     /// # Errors
     /// The run could not be checked or recorded, or the lock was not acquired.
-    pub fn step(&mut self, now: Instant, is_first: bool) -> Result<Step<OnceOutcome>, Error> {
+    pub fn step(&mut self, now: Instant) -> Result<Step<OnceOutcome>, Error> {
         loop {
             if let Some(error) = &self.error {
                 return Err(error.clone());
             }
-            if let Some(step) = self.advance(now, is_first)? {
+            if let Some(step) = self.advance(now)? {
                 return Ok(step);
             }
         }
     }
 
     /// Takes one step of the machine. `None` if that needs nothing of the driver.
-    fn advance(
-        &mut self,
-        now: Instant,
-        is_first: bool,
-    ) -> Result<Option<Step<OnceOutcome>>, Error> {
+    fn advance(&mut self, now: Instant) -> Result<Option<Step<OnceOutcome>>, Error> {
         self.asked_by = AskedBy::Lock;
         let step = match self.machine.step(now) {
-            OnceStep::Acquire { check_at } => return self.acquire(now, is_first, check_at),
+            OnceStep::Acquire { check_at } => return self.acquire(now, check_at),
             OnceStep::Release { .. } => return self.release(now),
             OnceStep::Send(command) => {
                 self.asked_by = AskedBy::Machine;
@@ -189,11 +185,10 @@ impl Once {
     fn acquire(
         &mut self,
         now: Instant,
-        is_first: bool,
         check_at: Instant,
     ) -> Result<Option<Step<OnceOutcome>>, Error> {
         let LockState::Acquiring(acquisition) = &mut self.lock else { return Err(self.spent()) };
-        match acquisition.step(now, is_first) {
+        match acquisition.step(now) {
             Ok(Step::Ask(request)) => Ok(Some(Step::Ask(request))),
             Ok(Step::Wait(sleep)) => Ok(Some(Step::Wait(sleep.min(now.until(check_at))))),
             Ok(Step::Done(grant)) => {
@@ -316,7 +311,7 @@ mod tests {
 
     /// Asserts the next request and answers it.
     fn asked(once: &mut Once, now: Instant, what: &str, reply: Reply) {
-        match once.step(now, true) {
+        match once.step(now) {
             Ok(Step::Ask(request)) => {
                 let request = format!("{:?}", request.command);
                 assert!(request.starts_with(what), "{request} instead of {what}");
@@ -335,9 +330,9 @@ mod tests {
         asked(&mut once, START, "Acquire", GRANTED);
         let silence = Err(Fault::unknown("connection reset"));
         asked(&mut once, START, "OnceBegin { token: \"token\"", silence);
-        assert!(matches!(once.step(START, true), Ok(Step::Wait(ONCE_BACKOFF))));
+        assert!(matches!(once.step(START), Ok(Step::Wait(ONCE_BACKOFF))));
         asked(&mut once, START + ONCE_BACKOFF, "OnceBegin { token: \"token\"", told("run"));
-        let Ok(Step::Done(OnceOutcome::Run { grant, due })) = once.step(START, true) else {
+        let Ok(Step::Done(OnceOutcome::Run { grant, due })) = once.step(START) else {
             panic!("no run")
         };
         assert!(grant.is_valid(START) && due.since_ms == 1000);
@@ -351,7 +346,7 @@ mod tests {
         asked(&mut once, START, "Acquire", GRANTED);
         asked(&mut once, START, "OnceBegin", told("done"));
         asked(&mut once, START, "Release", Ok(Value::Int(1)));
-        let done = once.step(START, true);
+        let done = once.step(START);
         assert!(
             matches!(done, Ok(Step::Done(OnceOutcome::Done { last, .. })) if last.label == "host")
         );
@@ -367,7 +362,7 @@ mod tests {
         asked(&mut once, START, "Release { token: \"token\"", Ok(Value::Int(0)));
         asked(&mut once, START, "Acquire { token: \"token.2\"", GRANTED);
         asked(&mut once, START, "OnceBegin { token: \"token.2\"", told("run"));
-        let Ok(Step::Done(OnceOutcome::Run { grant, .. })) = once.step(START, true) else {
+        let Ok(Step::Done(OnceOutcome::Run { grant, .. })) = once.step(START) else {
             panic!("no run")
         };
         assert_eq!(grant.token(), "token.2");
@@ -380,7 +375,7 @@ mod tests {
         asked(&mut once, START, "Acquire", BUSY);
         let later = START + Duration::from_secs(1);
         asked(&mut once, later, "OnceBegin", told("done"));
-        assert!(matches!(once.step(later, true), Ok(Step::Done(OnceOutcome::Done { .. }))));
+        assert!(matches!(once.step(later), Ok(Step::Done(OnceOutcome::Done { .. }))));
         assert!(once.cleanup(later).is_some(), "its acquisition may still take the lock");
     }
 
@@ -390,6 +385,6 @@ mod tests {
         asked(&mut once, START, "OnceBegin", told("wait"));
         asked(&mut once, START, "Acquire", BUSY);
         asked(&mut once, START, "OnceBegin", told("wait"));
-        assert!(matches!(once.step(START, true), Err(Error::Busy { .. })));
+        assert!(matches!(once.step(START), Err(Error::Busy { .. })));
     }
 }

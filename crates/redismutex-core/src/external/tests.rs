@@ -21,9 +21,9 @@ fn acquisition(settings: &Settings) -> Acquisition {
 
 fn grant() -> Grant {
     let mut acquisition = acquisition(&Settings::default());
-    assert!(matches!(acquisition.step(START, true), Ok(Step::Ask(_))));
+    assert!(matches!(acquisition.step(START), Ok(Step::Ask(_))));
     acquisition.answered(START, GRANTED);
-    match acquisition.step(START, true) {
+    match acquisition.step(START) {
         Ok(Step::Done(grant)) => grant,
         step => panic!("{:?}", step.map(|_| "no grant")),
     }
@@ -32,10 +32,10 @@ fn grant() -> Grant {
 #[test]
 fn grant_counts_from_when_its_request_was_handed_out() {
     let mut acquisition = acquisition(&Settings::default());
-    assert!(matches!(acquisition.step(START, true), Ok(Step::Ask(_))));
+    assert!(matches!(acquisition.step(START), Ok(Step::Ask(_))));
     let late = START + SECOND * 3;
     acquisition.answered(late, GRANTED);
-    let Ok(Step::Done(grant)) = acquisition.step(late, true) else { panic!("no grant") };
+    let Ok(Step::Done(grant)) = acquisition.step(late) else { panic!("no grant") };
     assert_eq!(grant.fence(), Some(Fence(1_700_000_000_000_000)));
     assert!(grant.remaining(late) < SECOND * 4);
     assert!(grant.loss(late).is_none() && grant.loss(late + SECOND * 4).is_some());
@@ -44,9 +44,9 @@ fn grant_counts_from_when_its_request_was_handed_out() {
 #[test]
 fn grant_that_reaches_nobody_is_given_back_and_not_renewed() {
     let mut acquisition = acquisition(&Settings::default());
-    assert!(matches!(acquisition.step(START, true), Ok(Step::Ask(_))));
+    assert!(matches!(acquisition.step(START), Ok(Step::Ask(_))));
     acquisition.answered(START, GRANTED);
-    let Ok(Step::Done(grant)) = acquisition.step(START, true) else { panic!("no grant") };
+    let Ok(Step::Done(grant)) = acquisition.step(START) else { panic!("no grant") };
     let mut cleanup = acquisition.cleanup(START).unwrap();
     assert!(matches!(cleanup.step(START), Step::Ask(_)) && !cleanup.is_in_doubt());
     assert!(matches!(grant.renew().step(START), Ok(Step::Done(None))));
@@ -57,9 +57,9 @@ fn grant_that_reaches_nobody_is_given_back_and_not_renewed() {
 fn refused_login_is_no_proof_that_nothing_was_granted() {
     for refusal in ["WRONGPASS invalid username-password pair", "NOAUTH Authentication required."] {
         let mut acquisition = acquisition(&Settings::default());
-        assert!(matches!(acquisition.step(START, true), Ok(Step::Ask(_))));
+        assert!(matches!(acquisition.step(START), Ok(Step::Ask(_))));
         acquisition.answered(START, Err(Fault::of_server(refusal)));
-        assert!(matches!(acquisition.step(START, true), Err(Error::Fault { .. })));
+        assert!(matches!(acquisition.step(START), Err(Error::Fault { .. })));
         assert!(acquisition.cleanup(START).unwrap().is_in_doubt());
     }
 }
@@ -71,7 +71,7 @@ fn release_slows_down_if_the_acl_has_denied_the_request_with_a_queue_entry() {
     let settings = Settings { expiry: Duration::from_hours(1), ..Settings::default() };
     let mut acquisition = acquisition(&settings);
     acquisition.subscribed(START, Subscription::Impossible);
-    let Ok(Step::Ask(request)) = acquisition.step(START, true) else { panic!("no request") };
+    let Ok(Step::Ask(request)) = acquisition.step(START) else { panic!("no request") };
     assert!(matches!(request.command, Command::Acquire { entry: Some(_), .. }));
     acquisition.answered(START, denied());
     let mut cleanup = acquisition.cleanup(START).unwrap();
@@ -100,7 +100,7 @@ fn busy_waiter_queues_at_once_and_gives_up_in_time() {
     let mut acquisition = acquisition(&Settings::default());
     let (mut now, mut queued_at) = (START, None);
     let failure = loop {
-        match acquisition.step(now, true) {
+        match acquisition.step(now) {
             Ok(Step::Ask(Request { command: Command::Acquire { entry, .. }, .. })) => {
                 queued_at = queued_at.or(entry.map(|_| now));
                 acquisition.answered(now, BUSY);
@@ -121,7 +121,7 @@ fn waiter_that_subscribes_late_sends_no_ticket_with_its_first_entry() {
     let mut asked = |subscription| {
         acquisition.subscribed(START, subscription);
         acquisition.look(START);
-        let Ok(Step::Ask(request)) = acquisition.step(START, true) else { panic!("no request") };
+        let Ok(Step::Ask(request)) = acquisition.step(START) else { panic!("no request") };
         acquisition.answered(START, BUSY);
         let Command::Acquire { entry, ticket, .. } = request.command else { panic!("no acquire") };
         (entry, ticket)
@@ -138,17 +138,17 @@ fn waiter_that_subscribes_late_sends_no_ticket_with_its_first_entry() {
 fn adoption_never_takes_a_lock_anew() {
     let settings = Settings::default();
     let mut adoption = Acquisition::adopt(b"key", "giver", "me", &settings, true, START).unwrap();
-    let Ok(Step::Ask(request)) = adoption.step(START, true) else { panic!("no request") };
+    let Ok(Step::Ask(request)) = adoption.step(START) else { panic!("no request") };
     assert_eq!(request.script(), Script::Adopt(Gate::Off));
     adoption.answered(START, BUSY);
-    assert!(matches!(adoption.step(START, true), Err(Error::Lost { .. })));
+    assert!(matches!(adoption.step(START), Err(Error::Lost { .. })));
 }
 
 #[test]
 fn unanswered_acquisition_is_released_until_its_lease_ends() {
     let mut acquisition =
         acquisition(&Settings { block_time: Duration::ZERO, ..Settings::default() });
-    assert!(matches!(acquisition.step(START, true), Ok(Step::Ask(_))));
+    assert!(matches!(acquisition.step(START), Ok(Step::Ask(_))));
     let mut cleanup = acquisition.cleanup(START).unwrap();
     assert!(cleanup.is_in_doubt());
     let mut now = START;
@@ -191,7 +191,7 @@ fn later_reply_rules_out_no_unanswered_extension() {
 fn later_reply_rules_out_no_unanswered_acquire() {
     let mut acquisition = acquisition(&Settings::default());
     for reply in [silence(), BUSY] {
-        assert!(matches!(acquisition.step(START, true), Ok(Step::Ask(_))));
+        assert!(matches!(acquisition.step(START), Ok(Step::Ask(_))));
         acquisition.answered(START, reply);
     }
     assert!(acquisition.cleanup(START).unwrap().is_in_doubt());
@@ -225,10 +225,10 @@ fn downgrade_ends_the_writer_and_adopts_its_lock_as_a_reader() {
     let left = writer.remaining(now);
     let mut downgrade = writer.downgrade(now, false).unwrap();
     assert!(!writer.is_valid(now) && writer.loss(now).is_none());
-    let Ok(Step::Ask(request)) = downgrade.step(now, true) else { panic!("no request") };
+    let Ok(Step::Ask(request)) = downgrade.step(now) else { panic!("no request") };
     assert_eq!(request.script(), Script::AdoptShare(Gate::Off));
     downgrade.answered(now, GRANTED);
-    let Ok(Step::Done(reader)) = downgrade.step(now, true) else { panic!("no grant") };
+    let Ok(Step::Done(reader)) = downgrade.step(now) else { panic!("no grant") };
     assert!(reader.remaining(now).abs_diff(left) < SECOND / 1000, "the lease does not start again");
     assert!(matches!(reader.downgrade(now, true), Err(Error::Invalid { .. })));
     assert!(reader.is_valid(now));

@@ -33,12 +33,12 @@ trait Operation {
 }
 
 macro_rules! operation {
-    ($type:ty, $output:ty, $step:expr) => {
+    ($type:ty, $output:ty) => {
         impl Operation for $type {
             type Output = $output;
 
             fn next(&mut self, now: Instant) -> Result<Step<$output>, Error> {
-                $step(self, now)
+                self.step(now)
             }
 
             fn on_reply(&mut self, now: Instant, reply: Reply) {
@@ -48,9 +48,9 @@ macro_rules! operation {
     };
 }
 
-operation!(Acquisition, Grant, |it: &mut Self, now| it.step(now, true));
-operation!(Extension, Option<Duration>, Self::step);
-operation!(Release, (), Self::step);
+operation!(Acquisition, Grant);
+operation!(Extension, Option<Duration>);
+operation!(Release, ());
 
 /// A task that takes random locks through `redismutex_core::external`.
 #[derive(Clone)]
