@@ -1,4 +1,4 @@
-"""Locks that 2.11.0 has pickled load with their settings. The data is stored, so never write it anew."""
+"""Locks that a release has pickled load with their settings. The data is stored, so never write it anew."""
 
 import base64
 import pickle
@@ -7,6 +7,7 @@ import pytest
 
 from redismutex import Lock, MutexPausedError, RedisMutex, aio
 
+# Pickled by 2.11.0:
 # Lock("redis://stored.invalid", "report", 3600, blocking=False, renew=True, prefix="app:",
 #      label="stored")
 RENEWED = """
@@ -23,6 +24,7 @@ ZXBseV90aW1lb3V0lE51jAZfc2hhcmWUjBFyZWRpc211dGV4Ll90eXBlc5SMDFNoYXJlT3B0aW9uc5ST
 EV93YWl0X2Zvcl9yZWxlYXNllIiMCV9taW5faG9sZJRHAAAAAAAAAACMD19vbl91bmF2YWlsYWJsZZRoPYwIX2lzX2xvY2uUiIwLX2ZhbGxzX2Jh
 Y2uUiXVijAZfbXV0ZXiUaCiMCV9vbl9wYXVzZZRoEYwQX3JlbmV3c19pbl9ibG9ja5SIdYWUUpRiLg==
 """
+# Pickled by 2.11.0:
 # aio.Lock("redis://stored.invalid", "report", 60, blocking=False, on_pause="raise",
 #          after_restart="always_pause", longest_lease=600)
 ALWAYS_PAUSING = """
@@ -39,6 +41,23 @@ ZWRnZWRfYnmUTowLc2tpcHNfcGF1c2WUTowPZmVuY2VfcmV0ZW50aW9ulE6MDXJlcGx5X3RpbWVvdXSU
 X3R5cGVzlIwMU2hhcmVPcHRpb25zlJOUTksBiYeUgZSMCl9yZWVudHJhbnSUiYwRX3dhaXRfZm9yX3JlbGVhc2WUiIwJX21pbl9ob2xklEcAAAAA
 AAAAAIwPX29uX3VuYXZhaWxhYmxllGgRjAhfaXNfbG9ja5SIjAtfZmFsbHNfYmFja5SJdWKMBl9tdXRleJRoJ4wJX29uX3BhdXNllGgRjBBfcmVu
 ZXdzX2luX2Jsb2NrlIl1hZRSlGIu
+"""
+# Pickled by 3.0.0:
+# aio.Lock("redis://stored.invalid", "report", 60, blocking=False, after_restart="always_pause",
+#          longest_lease=600)
+ALWAYS_PAUSING_BY_NAME = """
+gASVqwMAAAAAAACMDnJlZGlzbXV0ZXguYWlvlIwETG9ja5STlCmBlIwIYnVpbHRpbnOUjARkaWN0lJOUfZQojARuYW1llIwGcmVwb3J0lIwHdGlt
+ZW91dJRLPIwFc2xlZXCURz+5mZmZmZmajAhibG9ja2luZ5SJjBBibG9ja2luZ190aW1lb3V0lE6MDHRocmVhZF9sb2NhbJSIjBZyYWlzZV9vbl9y
+ZWxlYXNlX2Vycm9ylIiMFF9yZWRpc211dGV4X29uX3BhdXNllIwFcmFpc2WUjBJfcmVkaXNtdXRleF9yZW5ld3OUiYwFbG9jYWyUjAhvcGVyYXRv
+cpSMDG1ldGhvZGNhbGxlcpSTlGgThZRSlIwJaW1wb3J0bGlilIwNaW1wb3J0X21vZHVsZZSTlIwJdGhyZWFkaW5nlIWUUpSFlFKUTn2UjAV0b2tl
+bpROc4aUYowRX3JlZGlzbXV0ZXhfbXV0ZXiUaACMClJlZGlzTXV0ZXiUk5QpgZR9lCiMCF9sYXN0X2lklE6MBl9yZWRpc5SMFnJlZGlzOi8vc3Rv
+cmVkLmludmFsaWSUjAlfYmxvY2tpbmeUiIwLX2Jsb2NrX3RpbWWUTowGX2RlbGF5lEc/uZmZmZmZmowHX2V4cGlyeZSMFHJlZGlzbXV0ZXguX3Nl
+dHRpbmdzlIwIVW5zZXRJbnSUk5RLB4WUgZSMBl9yZW5ld5SJjAlfbWF4X2hvbGSUTowHX3ByZWZpeJSMAJSMBl9sYWJlbJRoOIwIX29uX2xvc3SU
+aBGMB193YW50ZWSUjARhdXRvlIwJX2ZhaWxvdmVylH2UKIwNbG9uZ2VzdF9sZWFzZZRHQILAAAAAAACMDWFmdGVyX3Jlc3RhcnSUjAxhbHdheXNf
+cGF1c2WUjA9hY2tub3dsZWRnZWRfYnmUTowLc2tpcHNfcGF1c2WUTowPZmVuY2VfcmV0ZW50aW9ulE6MDXJlcGx5X3RpbWVvdXSUTowOZ3JhbnRz
+X2F0X29uY2WUiYwNYWx3YXlzX3BhdXNlc5SIdYwGX3NoYXJllIwRcmVkaXNtdXRleC5fdHlwZXOUjAxTaGFyZU9wdGlvbnOUk5ROSwGJh5SBlIwK
+X3JlZW50cmFudJSJjBFfd2FpdF9mb3JfcmVsZWFzZZSIjAlfbWluX2hvbGSURwAAAAAAAAAAjA9fb25fdW5hdmFpbGFibGWUaBGMCF9pc19sb2Nr
+lIiMC19mYWxsc19iYWNrlIl1YnWFlFKUYi4=
 """
 
 
@@ -60,8 +79,9 @@ def test_stored_lock_excludes_with_its_settings(quiet_server, quiet_conn):
     assert not quiet_conn.exists("app:report")
 
 
-async def test_stored_lock_still_pauses_at_a_young_server(own_server):
-    lock = load(ALWAYS_PAUSING, own_server(young=True))
+@pytest.mark.parametrize("stored", [ALWAYS_PAUSING, ALWAYS_PAUSING_BY_NAME], ids=["2.11.0", "3.0.0"])
+async def test_stored_lock_still_pauses_at_a_young_server(own_server, stored):
+    lock = load(stored, own_server(young=True))
     assert type(lock) is aio.Lock
     with pytest.raises(MutexPausedError) as paused:
         await lock.acquire()
@@ -69,18 +89,25 @@ async def test_stored_lock_still_pauses_at_a_young_server(own_server):
 
 
 @pytest.mark.parametrize(
-    ("after_restart", "flags"),
+    ("flags", "after_restart"),
     [
-        ("always_pause", (True, False)),
-        ("grant_at_once", (None, True)),
-        ("pause", (None, False)),
-        (None, (None, None)),
+        ({"always_pauses": True, "grants_at_once": False}, "always_pause"),
+        ({"grants_at_once": True}, "grant_at_once"),
+        ({"grants_at_once": False}, "pause"),
+        ({"grants_at_once": None}, None),
     ],
 )
-def test_pickle_has_after_restart_as_the_last_release_reads_it(after_restart, flags):
+def test_stored_flags_are_read_as_after_restart(flags, after_restart):
+    state = RedisMutex("redis://stored.invalid").__getstate__()
+    loaded = RedisMutex.__new__(RedisMutex)
+    loaded.__setstate__({**state, "_failover": flags})
+    assert loaded._mutex_inner.options.failover["after_restart"] == after_restart
+
+
+@pytest.mark.parametrize("after_restart", ["always_pause", "grant_at_once", "pause", "local", None])
+def test_pickle_has_after_restart_as_the_last_release_reads_it(after_restart):
     mutex = RedisMutex("redis://stored.invalid", after_restart=after_restart)
-    stored = mutex.__getstate__()["_failover"]
-    assert (stored.get("always_pauses"), stored.get("grants_at_once")) == flags
+    assert mutex.__getstate__()["_failover"]["after_restart"] == after_restart
 
 
 @pytest.mark.parametrize("after_restart", ["always_pause", "grant_at_once", "pause", "local", None])

@@ -13,13 +13,7 @@ _PICKLED_AS = {"skips_failover_pause": "skips_pause"}
 
 
 def to_pickled(settings: FailoverSettings) -> dict[str, object]:
-    stored: dict[str, object] = {_PICKLED_AS.get(name, name): value for name, value in settings.items()}
-    # Version 2.11 reads only these flags, and would otherwise take locks without the protection.
-    if (after_restart := settings["after_restart"]) is not None:
-        stored["grants_at_once"] = after_restart == "grant_at_once"
-    if after_restart == "always_pause":
-        stored["always_pauses"] = True
-    return stored
+    return {_PICKLED_AS.get(name, name): value for name, value in settings.items()}
 
 
 def from_pickled(stored: Mapping[str, object]) -> FailoverSettings:
