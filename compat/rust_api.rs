@@ -487,7 +487,8 @@ mod enums {
         }
     }
     fn after_failover() -> [AfterFailover; 2] { [AfterFailover::Pause, AfterFailover::GrantAtOnce] }
-    fn after_restart() -> [AfterRestart; 2] { [AfterRestart::Pause, AfterRestart::GrantAtOnce] }
+    fn after_restart() -> [AfterRestart; 4] { [AfterRestart::Pause, AfterRestart::Local, AfterRestart::AlwaysPause, AfterRestart::GrantAtOnce] }
+    fn after_restart_from_text(a: &str) -> Result<AfterRestart, String> { a.parse() }
     fn loss() -> [Loss; 3] { [Loss::Expired(Some(String::new())), Loss::MaxHold, Loss::TakenAway] }
     fn on_unavailable() -> [OnUnavailable; 2] { [OnUnavailable::Fail, OnUnavailable::Compute] }
 

@@ -8,7 +8,7 @@
 -- ARGV[4] client   the operator's name, stored with a new length
 -- returns 1 done, 0 the replication id has changed, or a pause prevents a new length
 
--- The start of an ended pause, in 2001. Older clients reopen a pause in state 2, or one whose end
+-- The start of an ended pause, in 2001. A client may reopen a pause in state 2, or one whose end
 -- alone was moved. No longer lease revives a pause that began this long ago, and no slot move does.
 local LONG_AGO = '1000000000000000'
 
@@ -61,10 +61,9 @@ return 1
 -- ARGV[5] scope     what the era record describes, which decides what follows:
 --
 -- 'server'   a server that no replica replaces. Only a single server's client adds more:
---   ARGV[6]   the pause that it accepts: 'short'; 'untold' for a short one that another client has
---             begun; or 'whole', for the full pause
---   ARGV[7]   'recorded' if a missing era record is to begin no pause
---   ARGV[8]   and on: seven arguments for each of its writes (see `read_write`)
+--   ARGV[6]   'single'
+--   ARGV[7]   the ms since its connection to the server's former process closed, or ''
+--   ARGV[8]   'recorded' if a missing era record is to begin no pause
 -- 'service'  a primary that may have replaced another. The client may add:
 --   ARGV[6]   a replication id
 --   ARGV[7]   the ms for which no primary before that id's can have granted a lock
@@ -74,36 +73,15 @@ return 1
 --   ARGV[6]   to ARGV[10]: the node's history, since, state, ancestors and lifted (see records.lua)
 -- 'home'     as 'slot', and the slot is the node's new home slot
 --
--- Except at a single server, the last argument may be 'replicas=<n>,<ms>': the client's
--- `acknowledged_by`, and for how long all replicas have been connected.
+-- The last argument may be one of these:
+--   'replicas=<n>,<ms>'  the client's `acknowledged_by`, and for how long all replicas have been
+--                        connected
+--   'young=<ms>'         the rest of the client's wait at a young server (see young.lua)
 
-local ARGS_OF_WRITE = 7
-
--- A grant or an extension that a restarted server must still have.
-local function read_write(args, at)
-  local needed_ms, needed_end = string.match(args[at + 6], '^(%d+)@?(%d*)$')
-  return {
-    grant_key = args[at],
-    fence = tonumber(args[at + 1]),
-    -- Whether the grant record cannot have expired yet.
-    has_record = args[at + 2] == '1',
-    lock_key = args[at + 3],
-    shares_key = args[at + 4],
-    token = args[at + 5],
-    -- The ms that an extended lease has left, or 0.
-    needed_ms = tonumber(needed_ms),
-    -- The end of that lease in ms of the server's time, if the client knows it.
-    needed_end = tonumber(needed_end),
-  }
-end
-
-local function read_short_pause(given, args)
-  given.may_begin_short = args[6] == 'short'
-  given.accepts_short = given.may_begin_short or args[6] == 'untold'
-  given.only_if_recorded = args[7] == 'recorded'
-  -- The greatest fence comes first.
-  given.writes = {}
-  for at = 8, #args, ARGS_OF_WRITE do given.writes[#given.writes + 1] = read_write(args, at) end
+local function read_single_server(given, args)
+  given.is_single = args[6] == 'single'
+  given.former_closed_ms = given.is_single and tonumber(args[7])
+  given.only_if_recorded = args[8] == 'recorded'
 end
 
 local function read_node(given, args)
@@ -120,10 +98,11 @@ end
 local function read_call(args)
   local given = { longest = args[1], known = args[2], followed = args[3], name = args[4], scope = args[5] }
   local replicas, linked_ms = string.match(args[#args], '^replicas=(%d+),(%d+)$')
+  given.young_ms = tonumber(string.match(args[#args], '^young=(%d+)$') or '')
   given.replicas = tonumber(replicas or 0)
   given.linked_ms = tonumber(linked_ms or 0)
   if given.scope == 'server' then
-    read_short_pause(given, args)
+    read_single_server(given, args)
   elseif given.scope == 'service' then
     given.dated_history = args[6]
     given.sole_for_ms = args[7]
@@ -142,8 +121,7 @@ end
 -- KEYS[1] era  the era record (see era_record.lua); absent: the server has no slot to keep one in
 -- ARGV         see call.lua
 -- returns {history, rest of the pause in ms, longest lease in ms, since, state, lineage record};
---         history is empty if scripts get no replication id from INFO. For a short pause, the rest
---         of the full pause follows
+--         history is empty if scripts get no replication id from INFO
 
 -- The expiry of a slot's era record. A slot that was unused for an hour has no lease, and its old
 -- record could start a needless pause on the server that the slot moves to.
@@ -157,7 +135,7 @@ local SLOT_KEPT_MS = 3600000
 --#include lineage.lua
 --#include decide.lua
 --#include marks.lua
---#include short_pause.lua
+--#include young.lua
 
 local info, refusal = read_replication()
 if refusal then return refusal end
@@ -180,11 +158,24 @@ if given.only_if_recorded and not facts.record then -- 19
 end
 
 local lineage, is_same_primary = next_lineage(facts)
-local decided = decide(facts, lineage, is_same_primary)
+local decided = with_young_wait(decide(facts, lineage, is_same_primary), facts)
 local pause, marks, is_early = move_early_pause(facts, decided, mark_start(facts, decided, is_same_primary))
 record_marks(lineage, marks, facts.replicas)
+-- Row 22. ADDRESS_MOVE_MS counts from the pause's first start, even if row 18 moves `since`.
+local record = facts.record
+local is_recorded = record and record.history == facts.history and record.state == BEGUN
+if facts.has_predecessor and is_recorded and awaits_address(record.over, record.since, record.longest) then
+  local added_ms = math.ceil((record.over - pause.since) / US_PER_MS) - record.longest - 1
+  pause.added_ms = math.max(0, math.min(added_ms, ADDRESS_MOVE_MS))
+elseif given.is_single and facts.has_predecessor then
+  pause.added_ms = ADDRESS_MOVE_MS
+end
+-- A replica inherits this record, and a client of 2.11 may come first after its promotion.
+local may_be_replaced = given.is_single and string.find(info, 'repl_backlog_active:1', 1, true)
+-- Once 2.11 has rewritten a padded length, only the lineage tells it from a longer lease.
+local is_in_lineage = tonumber(lineage.longest) == longest
+pause.is_padded = (pause.added_ms or may_be_replaced) and is_in_lineage
 local left = pause_left(pause, longest, now_us)
-pause.short_end = short_pause_end(facts, pause, is_same_primary, given)
 
 -- Always write, which renews the records' expiry. Every client calls this at least once a day.
 local lineage_record = ''
@@ -199,10 +190,6 @@ if pause.replaces and left > 0 then
   write_inherited(key, facts.history, pause, pause.state == UNCONFIRMED and SLOT_KEPT_MS or left)
 end
 if is_early then return { facts.history, longest, longest, pause.since, UNCONFIRMED, lineage_record } end
-if pause.short_end then
-  local short_left = math.max(0, math.ceil((pause.short_end - now_us) / 1000))
-  return { facts.history, short_left, longest, pause.since, pause.state, lineage_record, left }
-end
 return { facts.history, left, longest, pause.since, pause.state, lineage_record }
 --#file decide.lua
 -- decide.lua: the failover decision, without I/O. The first row that fits decides. Each is named
@@ -231,6 +218,7 @@ end
 -- Whether a later fact may still show that a pause is needed for what happened at `pause.since`.
 local function is_provisional(pause, facts)
   if pause.state == UNCONFIRMED then return true end
+  if is_young_wait(pause) then return is_recent_wait(pause, facts.longest, facts.now) end
   return pause.state == PRISTINE and leases_left(pause.since, facts.longest, facts.now) > 0
 end
 
@@ -265,6 +253,7 @@ local function decide_in_same_history(facts, lineage, recorded)
     return { since = confirmed_start(facts, lineage), state = BEGUN }
   end
 
+  -- In the rest, the wait at a young server counts as pristine.
   -- Row 5, pristine, but the caller has `acknowledged_by`: an unknown primary may still grant.
   if facts.needs_replicas then
     return { since = pause.since, state = UNCONFIRMED, cause = 'replicas' }
@@ -295,8 +284,12 @@ local function last_lost_grant(facts)
   local record = facts.record
   -- Row 15, nothing dates that grant.
   local since = facts.now
-  -- Row 13, a mere restart: nothing was granted while the server was down.
-  if facts.is_restart then since = facts.started end
+  -- Row 13, a mere restart: nothing was granted since the former process has ended. That is before
+  -- this one started, unless both ran side by side.
+  if facts.is_restart then
+    local has_overlapped = facts.former_closed and facts.former_closed > facts.started
+    since = has_overlapped and facts.former_closed or facts.started
+  end
   -- Row 14, a promotion that the caller can date.
   local follows_record = record and record.history == facts.previous
   if follows_record and facts.sole_since then since = facts.sole_since end
@@ -322,9 +315,8 @@ local function decide(facts, lineage, is_same_primary)
   end
 
   -- Row 7, the same primary has only got a new id: no write is lost, so its pause goes on.
-  if is_same_primary then
-    return decide_in_same_history(facts, lineage, carried_over(record, facts.longest, facts.now))
-  end
+  -- A pristine one stays pristine, or a slot that moves would take it for a pause that has begun.
+  if is_same_primary then return decide_in_same_history(facts, lineage, record) end
 
   -- Rows 8 to 10, a slot takes its node's pause, unless it came from a server in its own.
   if facts.node then
@@ -371,7 +363,9 @@ local function server_pause(key, now_us)
   local left, pause = math.ceil((over - now_us) / 1000), history .. ' ' .. since
   -- In state 0 the pause has not begun, and a restore must not end it: until replicas follow this
   -- server, the previous primary may still grant a lock that its holder releases here.
-  if state == '0' then left, pause = tonumber(longest), nil end
+  if state == '0' then left, pause = longest, nil end
+  -- So may a primary whose clients have yet to notice that their address has moved.
+  if state == '1' and awaits_address(over, since, longest) then pause = nil end
   return left, pause, history
 end
 --#file era_record.lua
@@ -380,10 +374,26 @@ end
 -- "<history> <over> <since> <longest lease in ms> <state>". <history> is a replication id. The
 -- pause lasts from <since> to <over>, in us of server time. State 0: too few replicas have
 -- confirmed that id; 1: the pause has begun; 2: no client knew an earlier id, so there is no pause.
+--
+-- A length with a leading zero is padded: it is the longest lease and ADDRESS_MOVE_MS. Version 2.11
+-- computes <over> anew from the length, and so would remove that time if only <over> had it.
 
--- The five fields as text, or nil if `text` is no era record.
+-- After a promotion behind one address, a pause is this much longer. The former primary can count
+-- for 5 s after a client's cache of the address, which lasts for 5 s, has expired.
+local ADDRESS_MOVE_MS = '$ADDRESS_MOVE_MS'
+
+-- The five fields, or nil if `text` is no era record. All but the longest lease are text.
 local function parse_era(text)
-  return string.match(text, '^(%x+) (%d+) (%d+) (%d+) ([012])$')
+  local history, over, since, length, state = string.match(text, '^(%x+) (%d+) (%d+) (%d+) ([012])$')
+  if not history then return end
+  local padding_ms = string.find(length, '^0%d') and ADDRESS_MOVE_MS or 0
+  return history, over, since, length - padding_ms, state
+end
+
+-- Whether a pause that has begun outlasts its longest lease, because the former primary may still
+-- have clients behind the same address.
+local function awaits_address(over, since, longest)
+  return over - since > (longest + 1) * 1000
 end
 --#file facts.lua
 -- facts.lua: reads all that check_era.lua needs to decide. Times are in us of the server's clock.
@@ -411,6 +421,8 @@ end
 --   lineage          the lineage record as stored
 --   run, bytes_read  run_id, and total_net_repl_input_bytes
 --   has_evicted, has_flushed   whether the statistics show that data was lost in this way
+--   former_closed    when the caller's connection to a single server's former process closed
+--   young_until      when the caller's wait at this young server ends
 --   started          the latest time at which the server's process can have started
 --   is_restart       whether `history` surely comes from a restart, and not from a failover
 
@@ -431,11 +443,11 @@ local function search_former_homes(keys, facts)
   for key in string.gmatch(keys, '%S+') do
     local other = read_era(key)
     if other and other.history == facts.history then
-      local counts = other.state == BEGUN
-        or (other.state == PRISTINE and facts.caller.is_new and not facts.needs_replicas)
+      local is_final = other.state == BEGUN and not is_young_wait(other)
+      local counts = is_final or (is_unsuspected(other) and facts.caller.is_new and not facts.needs_replicas)
       if counts and other.since <= facts.now then
         node = other
-        if other.state == BEGUN then break end
+        if is_final then break end
       end
     elseif other then
       local began = other.state == PRISTINE and '' or other.state == BEGUN and other.since or facts.now
@@ -462,7 +474,12 @@ local function gather_facts(key, given, replication, now)
   local known, scope = given.known, given.scope
   local history = string.match(replication, 'master_replid:(%x+)')
   local record = read_era(key)
-  local facts = { now = now, scope = scope, history = history, record = record }
+  local lineage = given.node_history ~= history and read_lineage(key) or nil
+  -- Version 2.11 rewrites a padded length without its leading zero (see era_record.lua).
+  local may_be_padded = record and lineage and scope ~= 'shard'
+  local is_padded = may_be_padded and tonumber(lineage.longest) == record.longest - ADDRESS_MOVE_MS
+  if is_padded then record.longest = record.longest - ADDRESS_MOVE_MS end
+  local facts = { now = now, scope = scope, history = history, record = record, lineage = lineage }
   local recorded = record and record.longest or 0
   facts.longest = math.max(recorded, tonumber(given.longest))
   if not history then return facts end
@@ -483,16 +500,14 @@ local function gather_facts(key, given, replication, now)
   }
 
   if given.dated_history == history then facts.sole_since = digits(now - given.sole_for_ms * 1000) end
+  if given.former_closed_ms then facts.former_closed = digits(now - given.former_closed_ms * 1000) end
 
   local is_recorded = record and record.history == history
   if given.node_history == history then
     facts.node = given.node
     facts.is_lock_slot = scope == 'slot'
-  else
-    facts.lineage = read_lineage(key)
-    if scope == 'shard' and not is_recorded and not facts.caller.knew_this then
-      facts.node, facts.earlier_since = search_former_homes(given.former_homes, facts)
-    end
+  elseif scope == 'shard' and not is_recorded and not facts.caller.knew_this then
+    facts.node, facts.earlier_since = search_former_homes(given.former_homes, facts)
   end
   facts.marks = string.match((facts.lineage or facts.node).ancestors or '', '!.*;') or ''
   if facts.node and record and record.state ~= PRISTINE then facts.own_pause = read_inherited(key, record) end
@@ -502,14 +517,17 @@ local function gather_facts(key, given, replication, now)
   local server, stats = info_section('server'), info_section('stats')
   facts.run = string.match(server, 'run_id:(%x+)')
   facts.bytes_read = string.match(stats, 'total_net_repl_input_bytes:(%d+)')
+  local seconds = tonumber(string.match(server, 'uptime_in_seconds:(%d+)') or 0)
+  -- A call that the network has delayed must not begin a wait at a server that is old by now.
+  local may_be_young = seconds <= math.max(math.ceil(facts.longest / 1000), 2)
+  if given.young_ms and may_be_young then facts.young_until = now + given.young_ms * 1000 end
   if is_recorded then return facts end
 
   facts.has_evicted = string.find(stats, 'evicted_keys:[1-9]')
   -- A flush deletes the records too, so a new client finds its only trace in the statistics.
   facts.has_flushed = string.find(info_section('commandstats'), 'cmdstat_flush%a+:calls=[1-9]')
   -- The uptime may be rounded up.
-  local seconds = string.match(server, 'uptime_in_seconds:(%d+)')
-  facts.started = digits(now - math.max(0, (seconds or 0) - 1) * 1000000)
+  facts.started = digits(now - math.max(0, seconds - 1) * 1000000)
   facts.is_restart = is_restart(facts, replication)
   return facts
 end
@@ -601,7 +619,7 @@ local function pause_from_node(facts, was_here)
   if recorded.state == PRISTINE or is_over then
     -- Either the slot came with all its locks, or this node has restarted with old data. To cover
     -- the restart, the slot takes the node's pause, or else one that began at the node's start.
-    if node.state ~= PRISTINE then return inherit(node, nil, node) end
+    if not is_unsuspected(node) then return inherit(node, nil, node) end
     return inherit({ since = facts.started, state = BEGUN }, nil, node)
   end
 end
@@ -647,7 +665,7 @@ local function succeed(stored, facts, is_same_process)
   local all = stored.history .. (stored.ancestors and ',' .. stored.ancestors or '')
   local ids, counts = string.match(all, '^([%x,]*%x)(.*)$')
   lineage.ancestors = string.sub(ids, 1, 41 * MAX_ANCESTORS - 1) .. counts
-  -- If an older client has replaced the era record, the previous pause is no longer known.
+  -- If the era record is lost or names another id, the previous pause is no longer known.
   if record and record.history == stored.history and record.state ~= UNCONFIRMED and not facts.node then
     lineage.former_run, lineage.former_since, lineage.former_state = stored.run, record.since, record.state
   end
@@ -676,7 +694,8 @@ local function next_lineage(facts)
     lineage.former_run = nil
   end
   local is_same_primary = is_new_id and is_same_process and lineage.former_run ~= nil
-  if is_same_primary then lineage.former_run, cause = nil, nil end
+  -- The pause of the same primary goes on, and so keeps its cause.
+  if is_same_primary then lineage.former_run, cause = nil, stored.cause end
 
   lineage.ancestors = with_counts(lineage.ancestors or '', facts)
   lineage.history, lineage.run, lineage.cause = facts.history, facts.run, cause or lineage.cause
@@ -789,21 +808,79 @@ if tonumber(ARGV[3]) < math.max(tonumber(ARGV[4]), marked) then return -1 end
 
 lineage.former_run, lineage.lifted = nil, record.since
 local former = { since = lineage.former_since, state = lineage.former_state }
-write_era(key, history, carried_over(former, record.longest, now_us), record.longest, KEPT_MS)
+local pause = carried_over(former, record.longest, now_us)
+if is_young_wait(former) then
+  -- Its start may have moved, and its mark moves with it (see marks.lua).
+  lineage.ancestors = lineage.ancestors and string.gsub(lineage.ancestors, '!' .. former.since, '!' .. pause.since)
+end
+write_era(key, history, pause, record.longest, KEPT_MS)
 write_lineage(key, lineage)
 return 1
+--#file read_replicas.lua
+-- read_replicas.lua: returns the primary's list of replicas, and keeps its cut record up to date.
+--
+-- A primary drops its silent replicas after a minute, and then looks like one that has none. The
+-- record remembers them: "<replication id> <greatest number of silent replicas>", or
+-- "<replication id> ended" after `redismutex pause --end`. It counts only under the same id.
+--
+-- KEYS[1] cut   the cut record
+-- ARGV[1] lag   a replica with a greater lag, in seconds, is silent
+-- ARGV[2] kept  the record's expiry in ms
+-- returns {INFO replication, the record or '', its rest in ms}; nil if scripts get no such INFO
+
+local info = redis.pcall('INFO', 'replication')
+local history = type(info) == 'string' and string.match(info, 'master_replid:(%x+)')
+if not history then return false end
+
+local live, silent, least_lag = 0, 0, math.huge
+for line in string.gmatch(info, '\nslave%d+:(ip=[^\r\n]*)') do
+  local lag = string.match(line, ',lag=(%d+)')
+  local is_listed = lag and string.find(line, ',port=[1-9]') and string.find(line, ',state=') and string.find(line, ',offset=')
+  if is_listed and tonumber(lag) <= tonumber(ARGV[1]) then
+    live = live + 1
+  elseif is_listed then
+    silent = silent + 1
+    least_lag = math.min(least_lag, tonumber(lag))
+  end
+end
+
+local stored = redis.pcall('GET', KEYS[1])
+if type(stored) ~= 'string' then stored = '' end
+if live > 0 then
+  if stored ~= '' then redis.pcall('DEL', KEYS[1]) end
+  return { info, '', 0 }
+end
+
+-- A full server refuses these writes. Each client then relies on its own copy.
+local recorded = string.match(stored, '^' .. history .. ' (%w+)$')
+if recorded == 'ended' then
+  -- A replica that was heard after this was last written has fallen silent anew, so the stop is
+  -- another. A lag is in whole seconds.
+  local left = redis.pcall('PTTL', KEYS[1])
+  local age_ms = type(left) == 'number' and left >= 0 and tonumber(ARGV[2]) - left or 0
+  if (least_lag + 1) * 1000 < age_ms then recorded = nil end
+end
+if recorded == 'ended' then
+  if silent > 0 then redis.pcall('SET', KEYS[1], stored, 'PX', ARGV[2]) end
+elseif silent > (tonumber(recorded or '0') or 0) then
+  stored = string.format('%s %d', history, silent)
+  redis.pcall('SET', KEYS[1], stored, 'PX', ARGV[2])
+end
+if stored == '' then return { info, '', 0 } end
+local left = redis.pcall('PTTL', KEYS[1])
+return { info, stored, type(left) == 'number' and left or 0 }
 --#file records.lua
 -- records.lua: reads and writes an era record (see era_record.lua), and the two records beside it.
--- A pause is a table { since, state }, with the field `short_end` if it ends early (see
--- short_pause.lua).
+-- A pause is a table { since, state }, with the field `added_ms` if it outlasts the longest lease,
+-- and `is_padded` if its stored length is.
 --
 -- A lineage record is "<history> <run> <ancestors> <cause> <former run> <former since> <former
 -- state> <lifted> <longest> <setter>", with "-" for an empty field:
 --   history, run  the server's replication id and run_id
 --   ancestors     its earlier replication ids, newest first, separated by commas. Byte counts
 --                 follow as further items, "#<last 16 digits of an id>=<bytes>;": how much
---                 the primary with that id had read as a replica. Older clients copy this list and
---                 may cut it short, so each count names its id and ends with ';'. The last item
+--                 the primary with that id had read as a replica. A stored list may be cut
+--                 short, so each count names its id and ends with ';'. The last item
 --                 holds the marks of marks.lua
 --   cause         why its last failover pause began
 --   former ...    while a proof may still end the pause: the run_id of the previous primary, and
@@ -840,7 +917,7 @@ local function beside(key, name) return key and string.sub(key, 1, -4) .. name e
 -- Returns { history, over, since, longest, state }, which is a pause too, or nil without a record.
 local function read_era(key)
   local history, over, since, longest, state = parse_era(get(key))
-  return history and { history = history, over = tonumber(over), since = since, longest = tonumber(longest), state = state }
+  return history and { history = history, over = tonumber(over), since = since, longest = longest, state = state }
 end
 
 local function write_era(key, history, pause, longest, record_ttl)
@@ -848,9 +925,10 @@ local function write_era(key, history, pause, longest, record_ttl)
   if pause.state == UNCONFIRMED then
     over = string.rep('9', 16)
   elseif pause.state == BEGUN then
-    over = pause.short_end or digits(pause.since + (longest + 1) * US_PER_MS)
+    over = digits(pause.since + (longest + (pause.added_ms or 0) + 1) * US_PER_MS)
   end
-  local record = table.concat({ history, over, pause.since, digits(longest), pause.state }, ' ')
+  local length = pause.is_padded and '0' .. digits(longest + ADDRESS_MOVE_MS) or digits(longest)
+  local record = table.concat({ history, over, pause.since, length, pause.state }, ' ')
   -- A server at maxmemory accepts SET only from a script that has already written.
   redis.call('PEXPIRE', key, digits(record_ttl))
   redis.call('SET', key, record, 'PX', digits(record_ttl))
@@ -873,8 +951,8 @@ local function write_lineage(key, lineage)
   return text
 end
 
--- The slot's own pause, if the one in its era `record` is inherited. An older client may keep no
--- such record, and then the inherited pause stays.
+-- The slot's own pause, if the one in its era `record` is inherited. An ACL may refuse that
+-- record, and then the inherited pause stays.
 local function read_inherited(key, record)
   local pattern = '^' .. record.history .. ' ' .. record.since .. ' (%d+) ([012])$'
   local since, state = string.match(get(beside(key, 'inherited')), pattern)
@@ -894,13 +972,30 @@ end
 -- The ms for which `pause` still keeps free locks from being granted.
 local function pause_left(pause, longest, now)
   if pause.state == PRISTINE then return 0 end
-  return pause.state == UNCONFIRMED and longest or leases_left(pause.since, longest, now)
+  if pause.state == UNCONFIRMED then return longest end
+  return leases_left(pause.since, longest + (pause.added_ms or 0), now)
 end
 
--- The pause after a change of replication id that lost no write. An unfinished pause goes on.
+-- Whether `pause` is only the wait at a young server (see young.lua).
+local function is_young_wait(pause)
+  return pause.state == BEGUN and string.sub(pause.since, -6) == '$YOUNG_WAIT_SUFFIX'
+end
+
+-- Whether a returning client may still turn the wait `pause` into a pause for lost grants. Its
+-- start was moved back by up to the longest lease.
+local function is_recent_wait(pause, longest, now) return leases_left(pause.since, 2 * longest, now) > 0 end
+
+-- Whether no client has known of a lost grant when `pause` was recorded.
+local function is_unsuspected(pause) return pause.state == PRISTINE or is_young_wait(pause) end
+
+-- The pause after a failover that lost no write. An unfinished pause goes on.
 -- PRISTINE is kept only while a returning client may still turn it into a pause, because it also
 -- makes a slot from another server pause.
+-- So is the wait at a young server, or clients would wait at each young successor too.
 local function carried_over(pause, longest, now)
+  if is_young_wait(pause) and not is_recent_wait(pause, longest, now) then
+    return { since = digits(pause.since + 1), state = BEGUN }
+  end
   local since = pause.since > now and now or pause.since
   return { since = since, state = now - since > (longest + 1) * US_PER_MS and BEGUN or pause.state }
 end
@@ -954,7 +1049,8 @@ local votes = is_voter or is_owed
 local lacks_vote = votes and left == 0 and not holder and (is_owed or granted ~= token)
 
 if holder == token then
-  if call('PTTL', lock) < tonumber(expiry) then call('PEXPIRE', lock, expiry) end
+  -- Always write, as renew.lua does.
+  call('PEXPIRE', lock, string.format('%.0f', math.max(call('PTTL', lock), tonumber(expiry))))
 elseif not (is_paused or lacks_vote) or (has_shown and not holder) then
   -- Nothing may be restored, or the lock was restored in this pause and has been released since.
   return 0
@@ -980,121 +1076,6 @@ if is_paused and pause and is_alone then
   if not has_shown then hint_first(call('PTTL', lock)) end
 end
 return 1
---#file short_pause.lua
--- short_pause.lua: ends the pause of a single server early, if the server has restarted with its
--- data and no client finds a write missing. In doubt, the pause is full.
---
--- Only <over> of the era record changes. <since> and <longest> stay those of the full pause, so a
--- caller that does not ask for the short pause writes the full one again, as older clients do.
--- This is rows 20 to 28 of the table in docs/internals/protocol.md.
---
--- The times of a record and fences are us of the server's clock. Leases and <longest> are ms.
-
---#include facts.lua
-
-local US_PER_S = 1000000
-local SHORT_PAUSE_US = '$SHORT_PAUSE_US'
--- No default lease is longer, so a server of this age has lost none that still runs.
-local OLD_SERVER_US = 60 * US_PER_S
--- In place of the end of a short pause.
-local FULL_PAUSE = nil
-
--- The rest of the lease of `write`, or 0 if its token does not hold the lock.
-local function lease_left_ms(write, now_ms)
-  local holder = get(write.lock_key)
-  if holder == write.token then return redis.call('PTTL', write.lock_key) end
-  local end_ms = string.find(holder, '^~group:') and redis.pcall('ZSCORE', write.shares_key, write.token)
-  return type(end_ms) == 'string' and end_ms - now_ms or 0
-end
-
--- Whether the lease of `write` lacks its last extension.
-local function lacks_extension(write, now_ms)
-  if write.needed_ms == 0 then return false end
-  local left_ms = lease_left_ms(write, now_ms)
-  local gap_ms = write.needed_ms - left_ms
-  if gap_ms <= 0 then return false end
-  -- A lease also looks too short if this request has waited. Only its end on the server's clock
-  -- tells the two apart.
-  if not write.needed_end then return true end
-  local may_be_clock_jump = gap_ms * US_PER_MS > SHORT_PAUSE_US
-  return now_ms + left_ms < write.needed_end or may_be_clock_jump
-end
-
-local function has_lost_write(writes, now_us)
-  if not writes[1] then return false end
-  -- Without an uptime, no record counts as written before the start.
-  local uptime_s = string.match(info_section('server'), 'uptime_in_seconds:(%d+)') or now_us
-  local before_start_us = now_us - (uptime_s + 1) * US_PER_S
-  local newest_kept = 0
-  for _, write in ipairs(writes) do
-    local fence = write.fence
-    local recorded = tonumber(string.match(get(write.grant_key), '^%d+') or '')
-    local is_lower = recorded and recorded < fence or not recorded and write.has_record
-    -- A file has all writes up to some point, so a grant that it has kept vouches for earlier ones.
-    -- Their records may be gone because another client has released the lock by its token.
-    if is_lower and fence > newest_kept then return true end
-    local is_from_file = recorded and (recorded == fence or recorded < before_start_us)
-    if is_from_file then newest_kept = math.max(newest_kept, recorded) end
-    if lacks_extension(write, now_us / US_PER_MS) then return true end
-  end
-  return false
-end
-
--- Whether the server's process has loaded data from its own disk, and has never been a replica.
-local function has_reloaded(facts)
-  if facts.has_predecessor or (facts.bytes_read or '0') ~= '0' then return false end
-  if string.find(info_section('server'), '_mode:cluster', 1, true) then return false end
-  local persistence = info_section('persistence')
-  -- An emptied server has an append-only file too, but its size counts only after a rewrite.
-  local has_read_aof = string.find(persistence, 'aof_base_size:[1-9]')
-    and string.find(persistence, 'aof_last_rewrite_time_sec:-1', 1, true)
-  return has_read_aof or string.find(persistence, 'rdb_last_load_keys_%a+:[1-9]')
-end
-
--- A short pause ends before the longest lease does, which is how the record shows that it is short.
-local function latest_end_us(since_us, longest_ms) return since_us + longest_ms * US_PER_MS - 1 end
-
--- The end of the pause that another call has recorded.
-local function recorded_end_us(record, pause, now_us)
-  local latest_us = latest_end_us(record.since, record.longest)
-  local has_new_start = record.state ~= BEGUN or record.since ~= pause.since
-  -- No client shortens another's pause.
-  if has_new_start or record.over > latest_us then return FULL_PAUSE end
-  -- The short leases of earlier callers have cut the pause. This caller's may be longer.
-  local was_cut = record.over >= latest_us
-  if was_cut then return now_us + SHORT_PAUSE_US end
-  return record.over
-end
-
--- The end of the pause that this call begins.
-local function new_end_us(facts, given, now_us)
-  -- Holders may not know of the restart, and so would report no lost write.
-  if not given.may_begin_short then return FULL_PAUSE end
-  local has_lost_data = facts.caller.knew_this or not has_reloaded(facts)
-  if has_lost_data then return FULL_PAUSE end
-  local is_old_server = now_us - facts.started > OLD_SERVER_US
-  local over_us = is_old_server and now_us or now_us + SHORT_PAUSE_US
-  local has_unfinished_pause = facts.record and facts.record.over > over_us
-  if has_unfinished_pause then return FULL_PAUSE end
-  return over_us
-end
-
--- Returns <over> of a short pause, or FULL_PAUSE.
-local function short_pause_end(facts, pause, is_same_primary, given)
-  if not given.accepts_short or pause.state ~= BEGUN then return FULL_PAUSE end
-  local now_us = tonumber(facts.now)
-  -- The server's file is old, so other holders' locks may be missing too.
-  if has_lost_write(given.writes, now_us) then return FULL_PAUSE end
-  local over_us
-  local is_recorded = facts.record and (facts.record.history == facts.history or is_same_primary)
-  if is_recorded then
-    over_us = recorded_end_us(facts.record, pause, now_us)
-  else
-    over_us = new_end_us(facts, given, now_us)
-  end
-  if over_us == FULL_PAUSE then return FULL_PAUSE end
-  return digits(math.min(over_us, latest_end_us(pause.since, facts.longest)))
-end
 --#file stale_entries.lua
 -- stale_entries.lua: the queue of a server that has missed writes may list a holder as a waiter.
 
@@ -1155,6 +1136,43 @@ if giver then is_available = holder == giver end
 if is_available or holder == token then return false end
 local left = redis.call('PTTL', KEYS[1])
 return { now_us, left >= 0 and math.min(left, poll) or poll, 0, 1 }
+--#file young.lua
+-- young.lua: records the wait at a young primary of Sentinel or a cluster, because a planned
+-- failover to an older replica would escape a wait that only the clients know. No I/O. The numbers
+-- are the rows of the table in docs/internals/protocol.md.
+--
+-- The wait is stored as a pause that has begun. It is shorter than the longest lease, so its start
+-- is moved back. That start is the last microsecond of a second, which tells it from a pause for
+-- lost grants wherever it is copied: to a slot, to a replica, or into the lineage record.
+
+--#include records.lua
+
+local US_PER_S = 1000000
+
+-- When the recorded wait ends, or 0 if `pause` is none. A longer lease does not move that end.
+local function recorded_end_us(pause, facts)
+  if not is_young_wait(pause) then return 0 end
+  local is_recorded = facts.record and facts.record.since == pause.since
+  return pause.since + 1 + (is_recorded and facts.record.longest or facts.longest) * US_PER_MS
+end
+
+-- The pause to store in place of the `decided` one.
+local function with_young_wait(decided, facts)
+  -- Row 20, a pause for lost grants takes the place of the wait.
+  if not is_unsuspected(decided) then return decided end
+  local now_us = tonumber(facts.now)
+  local end_us = recorded_end_us(decided, facts)
+  -- An uptime grows at whole seconds, so rounding down gives all clients the same end.
+  local asked_us = math.floor((facts.young_until or 0) / US_PER_S) * US_PER_S
+  if asked_us > now_us then end_us = math.max(end_us, asked_us) end
+  if end_us == 0 then return decided end
+  -- Row 21, the wait lasts until the latest end that a client has asked for.
+  local start_s = math.ceil((end_us - facts.longest * US_PER_MS) / US_PER_S)
+  -- A start in the future would look like a clock that was set back. A later call completes it.
+  local since = digits(math.min(start_s, math.floor(now_us / US_PER_S)) * US_PER_S - 1)
+  if since == decided.since then return decided end
+  return { since = since, state = BEGUN }
+end
 --#file flight/acquire.lua
 -- flight/acquire.lua: return the stored result. If there is none, take the mutex or wait for it.
 --
@@ -1242,6 +1260,10 @@ local deleted = try('DEL', result)
 if type(deleted) == 'table' then return deleted end
 if type(holder) == 'string' and string.find(holder, '^~flight:') then
   call('SET', result, '!' .. holder, 'PX', ARGV[1])
+elseif deleted == 0 then
+  -- WAIT covers only the writes of its connection, and a replica may lack an earlier DEL.
+  call('SET', result, '!', 'PX', ARGV[1])
+  call('DEL', result)
 end
 return 1
 --#file flight/newest.lua
@@ -1286,7 +1308,8 @@ end
 -- ARGV[1] token   owner token of the holder
 -- ARGV[2] ttl     ms for which new callers get the result
 -- ARGV[3] result
--- returns 1 stored or overtaken, 0 not ours
+-- ARGV[4] record_ttl  optional: release the lock too (see release_unawaited.lua)
+-- returns 2 stored and released, 1 stored or overtaken, 0 not ours
 
 --#include keys.lua
 --#include clock.lua
@@ -1340,7 +1363,8 @@ if served[1] then
   -- The remaining waiters have moved up, so the first of them must now watch the holder's lease.
   hint_first(1)
 end
-return 1
+--#include release_unawaited.lua
+return release_unawaited(lock, queue, grant, holder, ARGV[4])
 --#file acquire.lua
 -- acquire.lua: take the lock, or wait for it in the queue. Idempotent by owner token.
 --
@@ -1519,11 +1543,8 @@ return fence
 -- ARGV[3] record_ttl  ms for which the grant record is kept
 -- ARGV[4] seen_end    optional: the condition for shortening the lease (see stale_cut.lua)
 -- ARGV[5] fence       of a quorum's holder (see raise_fence.lua); `seen_end` may then be empty
--- ARGV[6] reports_time  optional: see extended.lua; `seen_end` and `fence` may then be empty
--- returns 1 or -server time ms: it lasts for expiry; 0 not ours; or the end of a lease that was not
---         shortened
+-- returns 1 it lasts for expiry, 0 not ours, or the end of a lease that was not shortened
 
---#include extended.lua
 --#include keys.lua
 --#include role.lua
 --#include stale_cut.lua
@@ -1537,19 +1558,17 @@ if holder ~= ARGV[1] then return 0 end
 local before = call('PTTL', lock)
 local lease_end = unseen_end(ARGV[4] ~= '' and ARGV[4], before, ARGV[2])
 if lease_end then return lease_end end
-local carried = ARGV[5] ~= '' and ARGV[5]
-if carried then
+if ARGV[5] then
   --#include raise_fence.lua
-  raise_fence(grant, carried)
+  raise_fence(grant, ARGV[5])
 end
-local reply = extended_reply(ARGV[6])
 call('PEXPIRE', lock, ARGV[2])
-if before >= 0 and before <= tonumber(ARGV[2]) then return reply end
+if before >= 0 and before <= tonumber(ARGV[2]) then return 1 end
 
 --#include watchers.lua
 -- The lease now ends earlier than the waiters expect.
 hint_first(ARGV[2])
-return reply
+return 1
 --#file hand_to.lua
 -- hand_to.lua: grants the lock to a waiter that has just been removed from the queue.
 
@@ -1992,6 +2011,7 @@ end
 -- ARGV[5] record_ttl  ms that the record is kept
 -- ARGV[6] owner       " <length of token> <token><label>"
 -- ARGV[7] max_delay   ms from a recorded failure until the next attempt; optional
+-- ARGV[8] lasting     1: the record is to outlast evictions (see store_run.lua); optional
 -- returns {turn, server time ms, last run or nil, 1 if that run is in progress, else 0}; turn is
 --         run     the run has begun
 --         done    the period has had its run, or the next attempt is delayed until the server time
@@ -2041,7 +2061,11 @@ local tries_in_period = 0
 if has_begun and last_due == due then
   tries_in_period = tonumber(last_tries)
   -- If this token has already begun the run, this is a retry after a lost reply.
-  if runner == token and not only_reads then return answer('run') end
+  if runner == token and not only_reads then
+    --#include replace_run.lua
+    replace_run(last_key, record)
+    return answer('run')
+  end
   local has_succeeded = has_finished and exit_code == '0'
   if has_succeeded or tries_in_period >= max_tries then return answer('done') end
   if has_finished then
@@ -2054,21 +2078,23 @@ end
 if only_reads or holder ~= token then return answer('wait') end
 
 local new_record = string.format('%s %.0f 0 %.0f 0', due, now, tries_in_period + 1) .. owner
--- A server at maxmemory accepts SET only from a script that has already written.
-call('PEXPIRE', last_key, record_ttl)
-call('SET', last_key, new_record, 'PX', record_ttl)
+--#include store_run.lua
+store_run(last_key, new_record, record_ttl, ARGV[8])
 return { 'run', now, new_record, 1 }
 --#file once_end.lua
 -- once_end.lua: record the end time and exit code of a run, if it is still the last run. A run that
 -- never started does not count as an attempt. If a failover or a restart has lost the start, the
 -- holder of the lock writes the whole record, so that the run is not repeated.
 --
--- KEYS[1] lock, KEYS[2] last (see once_begin.lua)
+-- KEYS[1] lock, KEYS[2] last (see once_begin.lua); with ARGV[10] also KEYS[3] queue, KEYS[4] grant
 -- ARGV[1] token   owner token under which the run began
 -- ARGV[2] code    exit code; 0: success; empty: the run never started
--- ARGV[3] due, ARGV[4] started, ARGV[5] tries, ARGV[6] kept, ARGV[7] owner
+-- ARGV[3] due, ARGV[4] started, ARGV[5] tries, ARGV[6] kept, ARGV[7] owner, ARGV[8] lasting
 --                 as once_begin.lua has recorded them; optional, and only with an exit code
--- returns 1 recorded, 0 another run has begun since
+-- ARGV[9] releasing    optional: the holder has begun its release. It may no longer restore its
+--                      lock, so a free lock counts as its own
+-- ARGV[10] record_ttl  optional: release the lock too (see release_unawaited.lua)
+-- returns 2 recorded and released, 1 recorded, 0 another run has begun since
 
 if redis.replicate_commands then redis.replicate_commands() end
 local record = redis.call('GET', KEYS[2])
@@ -2080,21 +2106,30 @@ local function now_ms()
   return string.format('%.0f', time[1] * 1000 + math.floor(time[2] / 1000))
 end
 
+--#include release_unawaited.lua
+local function recorded()
+  return release_unawaited(KEYS[1], KEYS[3], KEYS[4], ARGV[1], ARGV[10])
+end
+
 local function restore()
   local has_succeeded = finished ~= '0' and last_code == '0'
   local is_earlier_attempt = due == ARGV[3] and tries + 0 < ARGV[5] + 0 and not has_succeeded
   if due and not is_earlier_attempt and due + 0 >= ARGV[3] + 0 then return 0 end
-  if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
+  local holder = redis.call('GET', KEYS[1]) or (ARGV[9] and ARGV[1])
+  if holder ~= ARGV[1] then return 0 end
   local whole = table.concat({ ARGV[3], ARGV[4], now_ms(), ARGV[5], ARGV[2] }, ' ') .. ARGV[7]
-  -- A server at maxmemory accepts SET only from a script that has already written.
-  redis.call('PEXPIRE', KEYS[2], ARGV[6])
-  redis.call('SET', KEYS[2], whole, 'PX', ARGV[6])
-  return 1
+  --#include store_run.lua
+  store_run(KEYS[2], whole, ARGV[6], ARGV[8])
+  return recorded()
 end
 
 if not due or string.sub(record, start, start + length - 1) ~= ARGV[1] then return ARGV[3] and restore() or 0 end
+--#include replace_run.lua
 -- If the end is already recorded, this is a retry after a lost reply.
-if finished ~= '0' then return 1 end
+if finished ~= '0' then
+  replace_run(KEYS[2], record)
+  return recorded()
+end
 local code, rest = ARGV[2], string.sub(record, start)
 if code == '' then
   -- Undo the attempt. Remove the token too, so that a repeated request cannot undo another one.
@@ -2103,11 +2138,43 @@ else
   finished = now_ms()
 end
 local head = table.concat({ due, started, finished, tries, code, length }, ' ')
--- For maxmemory, as above.
-local left = redis.call('PTTL', KEYS[2])
-if left > 0 then redis.call('PEXPIRE', KEYS[2], string.format('%.0f', left)) end
-redis.call('SET', KEYS[2], head .. ' ' .. rest, 'KEEPTTL')
-return 1
+replace_run(KEYS[2], head .. ' ' .. rest)
+return recorded()
+--#file replace_run.lua
+-- replace_run.lua: replaces the record of the last run (see once_begin.lua), and keeps its expiry.
+--
+-- A repeated request stores the same record again, because WAIT covers only the writes of its own
+-- connection.
+
+local function replace_run(key, record)
+  -- A server at maxmemory accepts SET only from a script that has already written.
+  local left = redis.call('PTTL', key)
+  if left > 0 then redis.call('PEXPIRE', key, string.format('%.0f', left)) end
+  if left == -1 then redis.call('DEL', key) end
+  redis.call('SET', key, record, 'KEEPTTL')
+end
+--#file store_run.lua
+-- store_run.lua: writes the record of the last run (see once_begin.lua).
+
+-- Whether a full server evicts only keys that have an expiry.
+local function evicts_only_volatile()
+  local info = redis.pcall('INFO', 'memory')
+  if type(info) ~= 'string' then return false end
+  -- Some managed services have a limit, and show no `maxmemory`.
+  return string.find(info, 'maxmemory_policy:volatile-', 1, true) and not string.find(info, '\nmaxmemory:0\r', 1, true)
+end
+
+-- A `lasting` record gets no expiry where that keeps it from being evicted: it is read so seldom
+-- that it would go first, and the run would be repeated.
+local function store_run(key, record, ttl, lasting)
+  -- A server at maxmemory accepts SET only from a script that has already written.
+  redis.call('PEXPIRE', key, ttl)
+  if lasting == '1' and evicts_only_volatile() then
+    redis.call('SET', key, record)
+  else
+    redis.call('SET', key, record, 'PX', ttl)
+  end
+end
 --#file share/acquire.lua
 -- share/acquire.lua: take a share of the lock, or wait for it in the mutex's queue. Idempotent by
 -- owner token.
@@ -2265,30 +2332,44 @@ end
 save(group, queue_exists)
 return fence
 --#file share/group.lua
--- group.lua: the holders of a shared lock. A script calls `load_group`, changes the group with the
--- functions here, and must call `save` before it returns.
+-- group.lua: the holders of a shared lock.
 --
--- A share's owner token is "~share:<weight>:<limit>:<unique>". A sole share is stored like a mutex.
--- From the second share on, the lock key holds "~group:<time>" and expires with the longest lease.
+-- A share's owner token is "~share:<weight>:<limit>:<unique>". A share may join if the weights of
+-- all holders, with its own, stay within the least of their limits. So the holders need not agree
+-- on a limit, and none ever has more company than it has allowed.
 --
--- The last two KEYS are
--- shares  sorted set: token -> server time in ms at which its lease ends, and for each distinct
---         limit: limit -> the sum of those holders' weights, negated. It counts only while the lock
---         key names a group
--- labels  hash: token -> "<fence> <label>", for holders with a label
+-- A sole share is stored like a mutex. From the second share on, the lock key holds
+-- "~group:<time>" and expires with the longest lease, so a mutex sees one holder. The shares are in
+-- the last two KEYS:
+--   shares  sorted set: token -> server time in ms at which its lease ends, and for each distinct
+--           limit: limit -> the sum of those holders' weights, negated. It counts only while the
+--           lock key names a group
+--   labels  hash: token -> "<fence> <label>", for holders with a label
 --
--- A group is a table:
---   holder, is_group          the value of the lock key, and whether that names a group
---   now_us, now              the server's time, as text in us and as a number in ms
---   weights, stored_weights  the sum of weights for each limit: now, and as `shares` has it
---   ends, stored_end         when the longest lease ends: now (nil: to be read again), and as the
---                            lock key has it (nil: the key has to be written)
---   fence, new_owner         the last fence, and the rest of the grant record if that is new
---   retention                the ms by which the grant record outlives the longest lease
---   covered_end              after a renewal, the end of the lease that the record was kept for
---   messages                 the arguments of each `publish` that `save` has to make
---   needs_hint               whether the first waiters may sleep past the end of a lease
---   former_first             the argument for `hint_first`, or nil
+-- A script works in three steps, so that it writes the lock key and the grant record only once:
+--   1. `load_group` reads the sums, and drops the shares whose leases have ended.
+--   2. `give`, `leave`, `lengthen` and `replace_lease` change single shares, and note in the group
+--      what else has to change.
+--   3. `save` makes those changes, and then tells the waiters. No script may return without it.
+--
+-- The group is a table. These fields say how the lock stands:
+--   now_us, now     the server's time, as text in us and as a number in ms
+--   holder          the value of the lock key; false if the lock is free
+--   is_group        whether `holder` names a group
+--   weights         limit -> the sum of the weights of the shares with that limit
+--   ends            when the longest lease ends; nil if `save` has to read that from `shares`
+-- These say what is stored, so that `save` writes only what differs:
+--   stored_weights  `weights` as `shares` has them
+--   stored_end      when the lock key expires; nil if `save` has to write the key in any case
+-- These describe the grant record:
+--   retention       the ms by which the record outlives the longest lease
+--   fence           the fence of this script's last grant; nil before its first
+--   new_owner       the rest of a new record; nil if the record stays
+--   covered_end     the end of the lease for which a renewal has kept it; nil without a renewal
+-- These are for the waiters:
+--   messages        the arguments of each `publish` of a grant
+--   needs_hint      whether the first waiters may sleep past the end of a lease
+--   former_first    the argument of `hint_first`; nil if both of the first waiters need the hint
 
 --#include clock.lua
 --#include keys.lua
@@ -2438,7 +2519,12 @@ end
 -- Keeps the grant record for `record_ttl` ms, for a holder that renews `lease` ms. `save` keeps it
 -- for longer if another holder has a longer lease.
 local function keep_record(group, record_ttl, lease)
-  call('PEXPIRE', grant, record_ttl)
+  if call('PEXPIRE', grant, record_ttl) == 0 then
+    -- A renewal must write, because WAIT covers only the writes of its own connection.
+    local key = group.is_group and shares or lock
+    local left = call('PTTL', key)
+    if left > 0 then call('PEXPIRE', key, text(left)) end
+  end
   group.covered_end, group.retention = group.now + lease + 1, record_ttl - lease
 end
 
@@ -2630,18 +2716,14 @@ return was_ours and 1 or 0
 -- ARGV[3] record_ttl  ms for which the grant record is kept
 -- ARGV[4] replaces    present: the lease lasts for expiry even if that shortens it
 -- ARGV[5] seen_end    optional: the condition for shortening the lease (see stale_cut.lua)
--- ARGV[6] reports_time  optional: see extended.lua; `seen_end` may then be empty
--- returns 1 or -server time ms: it lasts for expiry at least; 0 not ours; or the end of a lease
---         that was not shortened
+-- returns 1 it lasts for expiry at least, 0 not ours, or the end of a lease that was not shortened
 
 --#include clock.lua
---#include extended.lua
 --#include group.lua
 --#include role.lua
 --#include touch.lua
 local token, expiry, record_ttl = ARGV[1], ARGV[2], ARGV[3]
 
-local reply = extended_reply(ARGV[6])
 local now_us, failure = read_clock()
 failure = failure or touch_record(grant, record_ttl, false) or select(2, read_replication())
 if failure then return failure end
@@ -2662,7 +2744,7 @@ if is_ours and not ARGV[4] then
 elseif is_ours then
   --#include stale_cut.lua
   local left = group.is_group and call('ZSCORE', shares, token) - group.now - 1 or call('PTTL', lock)
-  lease_end = unseen_end(ARGV[5] ~= '' and ARGV[5], left, expiry)
+  lease_end = unseen_end(ARGV[5], left, expiry)
   if not lease_end then replace_lease(group, token, expiry) end
 end
 if queue_exists and not pause_left then
@@ -2670,7 +2752,7 @@ if queue_exists and not pause_left then
   admit(group)
 end
 save(group, queue_exists)
-return lease_end or is_ours and reply or 0
+return lease_end or is_ours and 1 or 0
 --#file share/restore.lua
 -- share/restore.lua: a valid holder restores its share during the failover pause, whatever the
 -- limit. It proves nothing about other holders, so it never ends the pause for the lock.
@@ -2744,6 +2826,47 @@ if type(group) == 'string' and string.sub(group, 1, 7) == '~group:' and ARGV[1] 
   return set.err and set or 1
 end
 --#script lock_only.lua
+--#file share/skip_pause.lua
+-- share/skip_pause.lua: takes or adopts a share during the failover pause, for
+-- after_failover=grant_at_once. The holders that the server shows still count. It overtakes the
+-- waiters and admits none, because those may want the pause.
+--
+-- KEYS    lock, queue, seen, grant (see keys.lua), then shares, labels (see group.lua)
+-- ARGV[1] to ARGV[4] as in the mutex's acquire.lua
+-- ARGV[5] waiter  this acquisition's entry in the queue; empty: it has none
+-- ARGV[6] giver   the owner token whose place it takes; absent: it takes a new share
+-- returns what lock_only.lua returns for `acquire`
+
+--#include clock.lua
+--#include group.lua
+--#include role.lua
+local token, expiry, record_ttl = ARGV[1], ARGV[2], ARGV[4]
+local own_entry, giver = ARGV[5], ARGV[6]
+
+local now_us, failure = read_clock()
+failure = failure or select(2, read_replication())
+if failure then return failure end
+local holder = try('GET', lock)
+if type(holder) == 'table' then return holder end
+
+local group = load_group(holder, now_us)
+group.retention = record_ttl - expiry
+local has_room
+if giver then has_room = holds(group, giver) else has_room = fits(group, token) end
+if not (has_room or holds(group, token)) then
+  save(group, false)
+  return { now_us, first_lease_left(group), 0, 1 }
+end
+
+if group.holder == giver then group.holder = false end
+-- The new token enters first, so that the group is never empty.
+local fence = give(group, token, label_of(ARGV[3], token), expiry)
+if giver and giver ~= token then leave(group, giver) end
+-- Otherwise the entry would get a second grant after the pause.
+call('ZREM', queue, own_entry)
+call('ZREM', seen, own_entry)
+save(group, false)
+return fence
 --#file calls.lua
 -- calls.lua: the two ways to run a command. `call` ends the script on an error, and `try` returns
 -- the error as a table. A function that can fail returns that table as its last value, `failure`.
@@ -2792,17 +2915,6 @@ local function begin_waiting(own_entry, window, queue_has_ttl, pause_left, now_u
   if failure then return failure end
   if own_entry and not queue_has_ttl then call('PEXPIRE', queue, QUEUE_KEPT_MS) end
   return pause_left and { now_us, pause_left, 0, 0, pause_left } or '-' .. now_us
-end
---#file extended.lua
--- extended.lua: the reply to an extension that has succeeded.
-
--- 1, or the negated server time in ms if the client asks for that. Call this before the write, so
--- that the lease lasts for its whole length from that time on.
-local function extended_reply(reports_time)
-  if not reports_time then return 1 end
-  --#include clock.lua
-  local now_us = read_clock()
-  return now_us and -tonumber(string.sub(now_us, 1, -4)) or 1
 end
 --#file fence.lua
 -- fence.lua: records a grant, and chooses its fencing token.
@@ -3086,6 +3198,18 @@ local function raise_fence(key, fence)
   try('PEXPIRE', key, ttl)
   try('SET', key, fence .. string.sub(record, #recorded + 1), 'PX', ttl)
 end
+--#file release_unawaited.lua
+-- release_unawaited.lua: lets a holder's last record release its lock too, unless somebody waits.
+-- A hand-off needs the failover check of release.lua, so the holder then sends that script next.
+
+-- Returns the reply of a script that has written its record: 2 if the lock is released, else 1.
+-- `record_ttl` is as in release.lua. Without it, the holder has not asked for the release.
+local function release_unawaited(lock, queue, grant, token, record_ttl)
+  if not record_ttl or redis.pcall('GET', lock) ~= token then return 1 end
+  if redis.pcall('ZCARD', queue) ~= 0 then return 1 end
+  redis.pcall('PEXPIRE', grant, record_ttl)
+  return redis.pcall('DEL', lock) == 1 and 2 or 1
+end
 --#file requeue.lua
 -- requeue.lua: a waiter that queues again, as after a failover, keeps its position.
 
@@ -3149,8 +3273,8 @@ end
 -- One process may have thousands of waiters at the head, so the search leaves a bookmark in `seen`:
 -- all entries with a ticket below the score of "~bookmark" belong to one process. Removing entries
 -- keeps that true, and a waiter that queues with an old ticket lowers the score (requeue.lua).
--- Scripts of 2.1 do not, but they then set the queue's usual TTL. So the search doubles the TTL,
--- and the bookmark counts only while it is longer than usual.
+-- The search doubles the queue's TTL, and the bookmark counts only while that is longer than usual.
+-- The scripts of 2.11 expect the same.
 
 --#include keys.lua
 --#include channel_of.lua

@@ -11,18 +11,18 @@ const FENCE_RETENTION_MS: u128 = 600_000;
 pub(crate) struct ReleasedClient {
     pub(crate) connection: Admin,
     token: &'static str,
-    /// The argument `scope` of `check_era.lua`.
-    scope: &'static str,
+    /// The arguments of `check_era.lua` from `scope` on.
+    scope: &'static [&'static str],
 }
 
 impl ReleasedClient {
     /// A client that has sent nothing yet.
     pub(crate) fn new(server: &Server, token: &'static str) -> Self {
-        Self { connection: server.admin(), token, scope: "server" }
+        Self { connection: server.admin(), token, scope: &["server", "single", "", ""] }
     }
 
     pub(crate) fn behind_sentinel(self) -> Self {
-        Self { scope: "service", ..self }
+        Self { scope: &["service"], ..self }
     }
 
     pub(crate) fn connect(server: &Server, token: &'static str) -> Self {
@@ -58,7 +58,7 @@ impl ReleasedClient {
     /// Returns the server's replication id, and for how many ms it grants no free lock.
     pub(crate) fn check_era(&self, known_id: &str) -> (String, i64) {
         let [lease, _] = lease_and_retention();
-        let args = [&lease, known_id, "-", "released", self.scope];
+        let args = [&[&*lease, known_id, "-", "released"], self.scope].concat();
         let reply = self.eval("check_era.lua", &[ERA.to_owned()], &args);
         (reply.parts()[0].text().unwrap(), reply.parts()[1].int().unwrap())
     }

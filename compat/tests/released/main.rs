@@ -186,10 +186,24 @@ fn a_released_client_keeps_the_time_for_the_move_of_an_address() {
     let end_us = end_of_pause_us(&server);
     ReleasedClient::connect(&server, "old");
     assert_eq!(end_of_pause_us(&server), end_us);
+    ReleasedClient::new(&server, "old").behind_sentinel().check_era("");
+    assert_eq!(end_of_pause_us(&server), end_us);
 }
 
 #[test]
-fn a_released_client_that_comes_first_adds_that_time_if_the_former_primary_had_a_record() {
+fn a_current_client_keeps_the_time_for_the_move_of_an_address() {
+    let old = Server::start();
+    let server = Server::replica_of(&old);
+    server.promote();
+    let (_, left_ms) = ReleasedClient::new(&server, "old").check_era(&old.history());
+    assert!(left_ms >= LONG_LEASE.as_millis() as i64 + 10_000, "{left_ms}");
+    let end_us = end_of_pause_us(&server);
+    meet_pause(&server);
+    assert_eq!(end_of_pause_us(&server), end_us);
+}
+
+#[test]
+fn a_released_client_that_comes_first_adds_that_time_to_the_record_of_a_current_one() {
     let old = Server::start();
     let new = Server::replica_of(&old);
     let former_id = old.history();

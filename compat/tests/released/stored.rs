@@ -3,16 +3,19 @@
 use crate::client::ReleasedClient;
 use crate::once::PERIOD;
 use crate::{ERA, KEY, companion, connect, current_client};
-use redismutex::blocking::RedisMutex;
+use redismutex::blocking::{RedisMutex, interruptible};
 use redismutex::unstable::pause::Primary;
 use redismutex::{Error, Once};
+use redismutex_core::protocol::failover::ReplicaConfirmation::NotNeeded;
+use redismutex_core::protocol::failover::{EraScope, check_era};
 use redismutex_testkit::{LONG_LEASE, ManualSentinel, Server, eventually};
 use std::time::{Duration, UNIX_EPOCH};
 
 const LINEAGE: &str = "redismutex:{0}:lineage";
+const INHERITED: &str = "redismutex:{0}:inherited";
 const CUT: &str = "redismutex:{0}:cut";
 /// The formats that have records of their own for a lock or a pause.
-const FORMATS: [&str; 6] = ["1", "2", "3", "4", "5", "6"];
+const FORMATS: [&str; 7] = ["1", "2", "3", "4", "5", "6", "7"];
 /// The length of the recorded failover pauses.
 const PAUSE: Duration = Duration::from_secs(600);
 
@@ -53,7 +56,9 @@ fn load_pause(server: &Server, format: &str) -> (String, Option<String>) {
     let (admin, era) = (server.admin(), record(format, "era").unwrap());
     let time = admin.cmd(&["TIME"]);
     let [seconds, micros] = [0, 1].map(|it| number(&time.parts()[it].text().unwrap(), 0));
-    let since = seconds * 1_000_000 + micros;
+    // The last digits of its start mark a pause as the wait at a young server.
+    let is_wait = field(era, 2).ends_with("999999");
+    let since = if is_wait { seconds * 1_000_000 - 1 } else { seconds * 1_000_000 + micros };
     let over = since + number(era, 1) - number(era, 2);
     let mut replaced = vec![
         (field(era, 0), server.history()),
@@ -127,9 +132,7 @@ fn stored_result_is_not_computed_again() {
 #[test]
 fn failover_pause_goes_on_with_all_that_its_records_say() {
     for (format, _) in records("era", 2) {
-        let former = Server::start();
-        let server = Server::replica_of(&former);
-        server.promote();
+        let server = promoted_server();
         let (admin, sentinel) = (server.admin(), ManualSentinel::start(server.address()));
         let (era, lineage) = load_pause(&server, format);
         let current = connect(sentinel.url());
@@ -160,18 +163,91 @@ fn failover_pause_goes_on_with_all_that_its_records_say() {
 #[test]
 fn short_pause_is_obeyed_and_made_full() {
     let server = Server::start();
-    load_pause(&server, "6-short");
-    let error = current_client(&server).try_acquire(KEY).unwrap_err();
-    assert!(error.retry_after().is_some_and(|left| left > PAUSE / 2), "{error}");
+    // The pause lasts for 3 s, so a stall can end it before the client comes.
+    eventually(|| {
+        load_pause(&server, "6-short");
+        let error = current_client(&server).try_acquire(KEY).err();
+        error.and_then(|it| it.retry_after()).is_some_and(|left| left > PAUSE / 2)
+    });
     assert_eq!(ReleasedClient::connect(&server, "old").acquire(None), None);
+}
+
+/// A server that was a replica, as the pauses of a promotion need it.
+fn promoted_server() -> Server {
+    let former = Server::start();
+    let server = Server::replica_of(&former);
+    server.promote();
+    server
 }
 
 #[test]
 fn padded_length_is_read_as_the_longest_lease() {
+    for format in ["7-padded", "7-address"] {
+        let server = Server::start();
+        load_pause(&server, format);
+        let status = primary_of(&current_client(&server)).status().unwrap();
+        assert!(status.left > PAUSE / 2 && status.length == Some(PAUSE), "{format}: {status:?}");
+    }
+}
+
+#[test]
+fn padded_length_is_written_again_without_its_padding_and_keeps_its_end() {
+    for format in ["7-padded", "7-address", "7-rewritten"] {
+        let server = promoted_server();
+        let (era, _) = load_pause(&server, format);
+        meet_stored_pause(&server, &current_client(&server));
+        let unpadded = format!("{} {} {} 600000 1", field(&era, 0), field(&era, 1), field(&era, 2));
+        assert_eq!(server.admin().get(ERA), Some(unpadded), "{format}");
+
+        ReleasedClient::connect(&server, "old");
+        assert_eq!(field(&server.admin().get(ERA).unwrap(), 1), field(&era, 1), "{format}");
+    }
+}
+
+/// Lets `client` be refused until it has written the era record again, which gives that an expiry.
+fn meet_stored_pause(server: &Server, client: &RedisMutex) {
+    eventually(|| {
+        assert!(matches!(client.try_acquire(KEY), Err(Error::Unavailable { .. })));
+        server.admin().pttl(ERA) > 0
+    });
+}
+
+#[test]
+fn recorded_wait_goes_on_as_a_wait() {
     let server = Server::start();
-    load_pause(&server, "7-padded");
-    let status = primary_of(&current_client(&server)).status().unwrap();
-    assert!(status.left > PAUSE / 2 && status.length == Some(PAUSE), "{status:?}");
+    let (admin, sentinel) = (server.admin(), ManualSentinel::start(server.address()));
+    let (era, _) = load_pause(&server, "7-young");
+    let current = connect(sentinel.url());
+
+    // A failover pause would fail this call at once.
+    let is_rewritten = move || admin.pttl(ERA) > 0;
+    let tried = interruptible(is_rewritten, || current.try_acquire(KEY));
+    assert!(matches!(tried, Err(Error::Interrupted)), "{tried:?}");
+    assert_eq!(server.admin().get(ERA), Some(era));
+}
+
+/// A slot has the pause of its node, which a proof has ended since. Only `inherited` shows that the
+/// slot has no pause of its own. Returns the rest of the slot's pause in ms.
+fn pause_of_slot_after_proof(inherited: Option<&str>) -> i64 {
+    let server = Server::start();
+    let (era, _) = load_pause(&server, "7-slot");
+    let (history, since) = (field(&era, 0), field(&era, 2));
+    if let Some(stored) = inherited {
+        let moved = stored.replace(field(stored, 0), history).replace(field(stored, 1), since);
+        server.admin().cmd(&["SET", INHERITED, &moved]);
+    }
+    let command = check_era(ERA.as_bytes(), PAUSE, "", NotNeeded, EraScope::Server);
+    let script = std::str::from_utf8(&command[1]).unwrap();
+    let call = ["EVAL", script, "1", ERA, "600000", "", "-", "current", "slot"];
+    // The node is pristine again, and its pause from `since` is lifted.
+    let node = [history, "1000000000000000", "2", "", since];
+    server.admin().cmd(&[&call[..], &node].concat()).parts()[1].int().unwrap()
+}
+
+#[test]
+fn inherited_record_lets_a_proof_end_the_pause_of_a_slot() {
+    assert!(pause_of_slot_after_proof(None) > 0);
+    assert_eq!(pause_of_slot_after_proof(record("7-slot", "inherited")), 0);
 }
 
 /// A primary whose replica has gone, and which so can have a cut record.
@@ -214,7 +290,7 @@ fn cut_record_stops_locks_under_its_replication_id_until_it_is_ended() {
     assert_eq!(server.admin().get(CUT), Some(cut_record(&server, "7-ended")));
 }
 
-/// The last release does not know the record, and so goes on locking.
+/// A client with `acknowledged_by=0` does not read the record, and so goes on locking.
 #[test]
 fn released_and_current_clients_exclude_each_other_beside_a_cut_record() {
     let server = primary_without_its_replica();

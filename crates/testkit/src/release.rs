@@ -6,11 +6,12 @@
 const FILES: &str = include_str!("../../../compat/scripts/released.lua");
 
 /// The placeholders in the release's scripts, and their values.
-const CONSTANTS: [(&str, &str); 4] = [
+const CONSTANTS: [(&str, &str); 5] = [
     ("$FENCE_RETENTION_MS", "600000"),
     ("$QUEUE_ENTRY", "^(%d+) (%d+) (%d+) (%S+) (%d+) "),
     ("$GRANT_RECORD", "^(%d+) (%d+) "),
-    ("'$SHORT_PAUSE_US'", "3000000"),
+    ("'$ADDRESS_MOVE_MS'", "10000"),
+    ("$YOUNG_WAIT_SUFFIX", "999999"),
 ];
 
 /// The last release's code of a script such as `share/acquire.lua`, with or without its failover

@@ -14,7 +14,7 @@ pub(crate) const NO_NEEDLESS_PAUSE: &str = "P10 (a proved failover costs no paus
 const NO_PAUSE_WITHOUT_CAUSE: &str = "P10 (only a restart or a failover causes a pause)";
 /// What a client without `acknowledged_by` adds to any pause of a promoted server behind one
 /// address, also to the one that a proof has left.
-pub(super) const ADDRESS_MOVE_US: u64 = 10_000_000;
+const ADDRESS_MOVE_US: u64 = 10_000_000;
 /// The last digits of `since` in the era record of a wait at a young server.
 const RECORDED_WAIT_SUFFIX: &[u8] = b"999999";
 

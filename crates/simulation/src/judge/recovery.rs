@@ -13,7 +13,6 @@
 //! - A server has crashed. A first try may fail, because one call learns of the change. A rollout
 //!   is no crash.
 
-use super::pauses::ADDRESS_MOVE_US;
 use super::{Judge, seconds};
 use crate::time::{Nanos, nanos};
 use crate::world::World;
@@ -33,12 +32,7 @@ fn bound() -> Nanos {
 /// The longest failover pause by a slow clock. A lease above `longest_lease` lengthens it.
 fn full_pause(world: &World) -> Nanos {
     let plan = &world.plan;
-    // A plain client pads the stored length, and the scripts of 2.11 count all of it for a client
-    // with `acknowledged_by`, which begins the pause anew.
-    let counts_padding =
-        plan.is_behind_address && plan.mixes_replicas() && plan.fleet.has_released_scripts;
-    let padding = if counts_padding { ADDRESS_MOVE_US * 1_000 } else { 0 };
-    (nanos(plan.longest_pause().max(plan.longest_expiry)) + padding) * 101 / 100
+    nanos(plan.longest_pause().max(plan.longest_expiry)) * 101 / 100
 }
 
 /// The age of a probe's process, and its pattern of calls.

@@ -9,13 +9,8 @@ use std::collections::BTreeMap;
 pub(crate) struct ReleasedScripts(BTreeMap<(&'static str, bool), LoadedScript>);
 
 impl ReleasedScripts {
-    /// The released version of `script`, which takes the same keys and arguments. Returns `None`
-    /// if the release has no such script.
-    pub(crate) fn of(
-        &mut self,
-        machine: &mut SimulatedServer,
-        script: Script,
-    ) -> Option<LoadedScript> {
+    /// The released version of `script`, which takes the same keys and arguments.
+    pub(crate) fn of(&mut self, machine: &mut SimulatedServer, script: Script) -> LoadedScript {
         let (name, gate) = match script {
             Script::Acquire(gate) => ("acquire.lua", gate),
             Script::Adopt(gate) => ("adopt.lua", gate),
@@ -36,9 +31,9 @@ impl ReleasedScripts {
             Script::AcquireSmallFlight(gate) => ("flight/acquire_small.lua", gate),
             Script::StoreResult => ("flight/store.lua", Gate::Off),
             Script::Invalidate => ("flight/invalidate.lua", Gate::Off),
-            Script::SkipPauseShare => return None,
+            Script::SkipPauseShare => ("share/skip_pause.lua", Gate::Off),
         };
-        Some(self.load(machine, name, gate != Gate::Off))
+        self.load(machine, name, gate != Gate::Off)
     }
 
     /// Runs a released script of failovers, such as `check_era.lua`, in place of the command
@@ -63,13 +58,6 @@ impl ReleasedScripts {
             _ => "restore.lua",
         };
         let script = self.load(machine, name, false);
-        if let ([common @ .., single, _, only_if_recorded], "check_era.lua") = (args, name)
-            && single == b"single"
-        {
-            // As a released client that accepts no short pause.
-            let args = [common, &[b"whole".into(), only_if_recorded.clone()]].concat();
-            return Some(machine.run(script, keys, &args));
-        }
         Some(machine.run(script, keys, args))
     }
 

@@ -4,8 +4,8 @@
 -- pause lasts from <since> to <over>, in us of server time. State 0: too few replicas have
 -- confirmed that id; 1: the pause has begun; 2: no client knew an earlier id, so there is no pause.
 --
--- A length with a leading zero is padded: it is the longest lease and ADDRESS_MOVE_MS. Version 2.11
--- computes <over> anew from the length, and so would remove that time if only <over> had it.
+-- A length with a leading zero is padded: it is the longest lease and ADDRESS_MOVE_MS. Only stored
+-- format 7 has such lengths, and no script here writes one.
 
 -- After a promotion behind one address, a pause is this much longer. The former primary can count
 -- for 5 s after a client's cache of the address, which lasts for 5 s, has expired.

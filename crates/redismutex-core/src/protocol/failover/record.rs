@@ -34,7 +34,8 @@ pub(super) fn covers_lost_grants(state: EraState, since: &str) -> bool {
     state != EraState::Pristine && !is_young_wait(state, since)
 }
 
-/// The longest lease that a stored length stands for. One with a leading zero is padded.
+/// The longest lease that a stored length stands for. In stored format 7, one with a leading zero
+/// is padded.
 fn longest_lease(length: &str) -> Option<Duration> {
     let is_padded = length.len() > 1 && length.starts_with('0');
     let padding = if is_padded { ADDRESS_MOVE } else { Duration::ZERO };
@@ -103,8 +104,6 @@ impl EraRecord {
     /// `now_us` and `uptime` are the server's time in microseconds and its uptime in seconds.
     /// `history` is its replication id, or empty if unknown.
     pub(crate) fn is_unsettled(&self, now_us: u64, uptime: u64, history: &str) -> bool {
-        // Version 2.11 may have stored an earlier end, which `check_era.lua` undoes.
-        let may_resume = self.pause_age(now_us).is_some_and(|age| age < self.longest);
         let started = now_us.saturating_sub(uptime.saturating_mul(MICROS_PER_SECOND));
         // The uptime may be off by a second, so the replication id decides close cases. A new id
         // alone does not prove a restart, because a server that loses its replicas also gets one.
@@ -113,7 +112,7 @@ impl EraRecord {
             _ if history == self.history => 0,
             _ => started.saturating_add(MICROS_PER_SECOND),
         };
-        self.left(now_us).is_some() || may_resume || self.since_us < started
+        self.left(now_us).is_some() || self.since_us < started
     }
 }
 

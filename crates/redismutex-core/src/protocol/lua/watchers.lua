@@ -5,7 +5,7 @@
 -- all entries with a ticket below the score of "~bookmark" belong to one process. Removing entries
 -- keeps that true, and a waiter that queues with an old ticket lowers the score (requeue.lua).
 -- The search doubles the queue's TTL, and the bookmark counts only while that is longer than usual.
--- The scripts of 2.11 expect the same.
+-- The scripts of the last release expect the same.
 
 --#include keys.lua
 --#include channel_of.lua

@@ -55,8 +55,6 @@ const REFUSALS: &[(&[&str], &str)] = &[
     (&["SET", "ZADD", "HSET"], "OOM"),
     (&["SET", "ZADD", "ZREM", "ZPOPMIN", "DEL", "PEXPIRE"], "MISCONF"),
 ];
-const ALWAYS_WRITE: [&str; 3] =
-    ["kinds/once/once_begin", "kinds/once/once_end", "kinds/flight/invalidate"];
 const CLIENTS: usize = 30;
 
 fn token(kind: &str, client: usize) -> String {
@@ -214,12 +212,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
                 server.change_replication(|it| it.is_primary = true);
                 (reply, data(server), messages(server))
             });
-            // These scripts now write even if they change nothing, so a server can refuse them.
-            let is_refused_repeat = ALWAYS_WRITE.contains(&file)
-                && (refusal.is_some() || !is_primary)
-                && after.0.is_error()
-                && (&before.1, &before.2) == (&after.1, &after.2);
-            if before != after && !is_refused_repeat {
+            if before != after {
                 let args = String::from_utf8(args.join(&b'|')).unwrap();
                 return Some(format!(
                     "seed {seed}, step {step}: {file} {args} {refusal:?}\n{before:?}\n{after:?}"

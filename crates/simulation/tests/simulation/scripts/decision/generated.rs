@@ -11,11 +11,9 @@ fn state_count() -> u64 {
 }
 
 /// The intended changes since the last release, each as the old text and the new.
-const CHANGES: [[&str; 2]; 2] = [
-    // In row 7, a pristine pause stays pristine.
-    ["carried_over(record, facts.longest, facts.now)", "record"],
-    // The pause of the same primary keeps its cause.
-    ["lineage.former_run, cause = nil, nil", "lineage.former_run, cause = nil, stored.cause"],
+const CHANGES: [[&str; 2]; 1] = [
+    // No length is padded.
+    ["pause.is_padded and '0'", "false and '0'"],
 ];
 
 fn released_source() -> String {
@@ -107,7 +105,7 @@ fn with_marks(mut state: State, rng: &mut Rng) -> State {
     }
 }
 
-/// A single server that has restarted, perhaps with a short pause of the last release.
+/// A single server that has restarted, perhaps with a short pause of stored format 6.
 fn generate_restart(rng: &mut Rng) -> State {
     let restarted = format!("{UNRELATED} restarted");
     let known = ["", THIS, UNRELATED, " restarted", &restarted];
@@ -126,14 +124,14 @@ fn generate_restart(rng: &mut Rng) -> State {
 }
 
 #[test]
-fn restarts_get_the_full_pause_of_the_last_release() {
+fn restarts_are_decided_as_in_the_last_release() {
     let mut machine = SimulatedServer::new();
     let (released, current) = (machine.load(&released_source()), machine.load(&current_source()));
     for seed in 0..state_count() / 2 {
         let rng = &mut Rng::new(seed);
         let (state, recorded) = (generate_restart(rng), *rng.pick(&["", "", "recorded"]));
-        let expected = state.clone().more_args(&["whole", recorded]).run(&machine, released);
-        let actual = state.clone().more_args(&["single", "", recorded]).run(&machine, current);
+        let state = state.more_args(&["single", "", recorded]);
+        let (expected, actual) = (state.run(&machine, released), state.run(&machine, current));
         assert!(expected == actual, "{seed}: {state:#?}\nthen: {expected:#?}\nnow: {actual:#?}");
     }
 }
@@ -156,4 +154,74 @@ fn marks_are_decided_as_in_the_last_release() {
         early_pauses += u64::from(is_early);
     }
     assert!(early_pauses > state_count() / 500, "only {early_pauses} pauses were early");
+}
+
+/// A single server, whose record may have the time for the move of an address, and a padded length.
+fn generate_behind_address(rng: &mut Rng) -> State {
+    let mut state = generate(rng);
+    state.has_key = true;
+    for (_, record) in state.keys.iter_mut().filter(|(key, _)| *key == ERA) {
+        let mut fields: Vec<_> = record.split(' ').map(String::from).collect();
+        let added = rng.pick(&[0, 10 * SECOND]);
+        fields[1] = (fields[1].parse::<u64>().unwrap() + added).to_string();
+        // The lineage has 60000, so the last is a padded length that has lost its zero.
+        fields[3] = (*rng.pick(&["60000", "070000", "70000"])).into();
+        *record = fields.join(" ");
+    }
+    state
+}
+
+/// The arguments of a single server's client, which may have `acknowledged_by`.
+fn call_behind_address(rng: &mut Rng) -> Vec<String> {
+    let longest = *rng.pick(&["7000", "60000", "70000", "90000"]);
+    let known = *rng.pick(&["", THIS, PREVIOUS, UNRELATED]);
+    let rest: &[&str] = match rng.chance(0.7) {
+        true => &["-", "client", "server", "single", "", ""],
+        false => &[*rng.pick(&["", THIS]), "client", "service", "replicas=1,10000"],
+    };
+    [&[longest, known], rest].concat().into_iter().map(String::from).collect()
+}
+
+/// The first state in which a second call gets another reply than in a fleet of the last release,
+/// if either call runs `source` instead. The released script is unchanged here.
+fn difference_in_mixed_fleet(source: &str) -> Option<String> {
+    let mut machine = SimulatedServer::new();
+    let released = machine.load(&(MORE_INFO.to_owned() + &released_script("check_era.lua", true)));
+    let current = machine.load(source);
+    for seed in 0..state_count() / 10 {
+        let rng = &mut Rng::new(seed);
+        let state = State { args: call_behind_address(rng), ..generate_behind_address(rng) };
+        let second_args = call_behind_address(rng);
+        let second_reply = |first, second| {
+            state.run(&machine, first);
+            let stored = |key: &'static str| {
+                let (value, _) = machine.peek(key.as_bytes())?;
+                Some((key, String::from_utf8(value).unwrap()))
+            };
+            let keys = [ERA, LINEAGE].into_iter().filter_map(stored).collect();
+            State { keys, args: second_args.clone(), ..state.clone() }.run(&machine, second).0
+        };
+        let expected = second_reply(released, released);
+        for actual in [second_reply(current, released), second_reply(released, current)] {
+            if actual != expected {
+                return Some(format!(
+                    "{seed}: {state:#?}\n{second_args:?}\n{expected:?}\n{actual:?}"
+                ));
+            }
+        }
+    }
+    None
+}
+
+#[test]
+fn each_version_gets_the_same_pause_from_the_records_of_the_other() {
+    if let Some(difference) = difference_in_mixed_fleet(&current_source()) {
+        panic!("{difference}");
+    }
+}
+
+#[test]
+fn comparison_of_mixed_fleets_finds_a_padded_length_that_is_not_recognized() {
+    let source = current_source().replace("if is_padded then", "if false then");
+    assert!(difference_in_mixed_fleet(&source).is_some());
 }
