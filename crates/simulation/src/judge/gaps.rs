@@ -9,9 +9,11 @@
 //! | `RestoredLock` | had one, keeps one, or shows no trace | moves after a holder has moved |
 //! | `NoTrace` | shows no trace of the cut | leads no connection to the successor |
 //! | `NewProcess` | shows no trace of the cut | moves after a new process has connected |
+//! | `FreedBacklog` | still counts | moves after a client of 3.0.0 has shortened the pause |
 //!
 //! A cut leaves no trace if it resets the links, or if no client comes in the minute for which the
-//! silent replicas are listed.
+//! silent replicas are listed. A client of 3.0.0 drops the 10 s that the pause has for the move of
+//! the address, if the successor frees its backlog meanwhile.
 
 use super::Judge;
 use crate::time::{Nanos, SECOND};
@@ -34,6 +36,7 @@ pub enum Gap {
     RestoredLock,
     NoTrace,
     NewProcess,
+    FreedBacklog,
 }
 
 #[derive(Default)]
@@ -71,11 +74,32 @@ impl Judge {
         self.gaps.met
     }
 
-    /// Excuses the guards that the present partition puts into a gap.
+    /// Excuses the guards that are in a gap.
     pub(super) fn update_gaps(&mut self, world: &World) {
         if world.plan.excuses_nothing {
             return;
         }
+        self.excuse_partition(world);
+        self.excuse_freed_backlog(world);
+    }
+
+    /// Excuses the former primary's guards for the rest of a pause that a client of the last
+    /// release may shorten.
+    fn excuse_freed_backlog(&mut self, world: &World) {
+        let may_be_shortened = world.now < world.pause_without_backlog_until;
+        if !(may_be_shortened && world.plan.fleet.has_released_scripts) {
+            return;
+        }
+        for holder in self.holders.values().filter(|it| it.guard.is_held()) {
+            let token = holder.guard.token();
+            if self.gaps.of_former_primary.contains(token) {
+                self.gaps.excused.entry(token.clone()).or_insert(Gap::FreedBacklog);
+            }
+        }
+    }
+
+    /// Excuses the guards that the present partition puts into a gap.
+    fn excuse_partition(&mut self, world: &World) {
         let Some(it) = &world.isolation else { return };
         let goes_on = world.plan.replicas == 1 || it.keeps_replica || it.is_traceless(world.now);
         let Gaps { of_former_primary, excused, .. } = &mut self.gaps;

@@ -143,6 +143,8 @@ pub(crate) struct World {
     pub(crate) restarts: Vec<Restart>,
     /// Counts the promotions of a server to which a client behind an address is still connected.
     pub(crate) unnoticed_failbacks: u64,
+    /// The end of the last pause during which a primary has freed its backlog.
+    pub(crate) pause_without_backlog_until: Nanos,
     /// The starts of all pauses that a server has reported, by its own clock.
     pub(crate) pause_starts: HashSet<u64>,
     /// The owner tokens whose release a replica has answered without the failover check.
@@ -199,6 +201,7 @@ impl World {
             promoted_at: 0,
             restarts: Vec::new(),
             unnoticed_failbacks: 0,
+            pause_without_backlog_until: 0,
             pause_starts: HashSet::new(),
             released_at_replica: HashSet::new(),
             inherited_histories: HashSet::new(),

@@ -2,7 +2,7 @@
 //! After these, the old primary can often prove that no write was lost.
 
 use crate::plan::{Condition, FaultMix};
-use crate::time::{SECOND, nanos};
+use crate::time::{Nanos, SECOND, nanos};
 use crate::world::faults::SILENCE;
 use crate::world::{Event, World};
 use redismutex_core::protocol::failover::ERA;
@@ -137,9 +137,22 @@ impl World {
     /// changes its replication id, and so does the first replica that returns.
     pub(crate) fn free_backlog(&mut self) {
         self.note(|world| format!("** server {} frees its backlog", world.primary + 1));
+        if let Some(until) = self.end_of_running_pause() {
+            self.pause_without_backlog_until = until;
+        }
         let history = self.new_id();
         self.server().machine.change_replication(|it| it.reset_backlog(history, false));
         self.relink(self.primary);
         self.replicate_later(self.primary, &[]);
+    }
+
+    /// When the pause in the primary's era record ends, if it has begun and is not over.
+    fn end_of_running_pause(&self) -> Option<Nanos> {
+        let server = self.server();
+        let record = String::from_utf8(server.machine.peek(ERA)?.0).ok()?;
+        let fields: Vec<_> = record.split(' ').collect();
+        let [_, over_us, _, _, "1", ..] = fields[..] else { return None };
+        let over_us: u64 = over_us.parse().ok()?;
+        (server.script_us(self.now) < over_us).then(|| server.when_ms(over_us.div_ceil(1_000)))
     }
 }

@@ -1,8 +1,8 @@
 //! A primary behind one address that is cut off or replaced, with a plain URL.
 
 use redismutex_simulation::{
-    Caller, Clients, FaultMix, Gap, Links, Name, Partition, Plan, Replicas, Tally, mutant,
-    play_ordinary_events, play_proof_behind_address, run, wrong_steps,
+    Caller, Clients, FaultMix, FreedBacklog, Gap, Links, Name, Partition, Plan, Replicas, Tally,
+    mutant, play_ordinary_events, play_proof_behind_address, run, wrong_steps,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -122,4 +122,24 @@ fn pause_without_the_time_for_the_move_grants_twice() {
 fn proof_does_not_shorten_the_pause_of_an_earlier_failover() {
     let verdict = |seconds| play_proof_behind_address(Duration::from_secs(seconds)).verdict;
     assert_eq!((0..5).filter_map(verdict).collect::<Vec<_>>(), [""; 0]);
+}
+
+/// The verdicts of runs in which the holder's renewals and questions have different phases.
+fn verdicts_of_freed_backlog(has_released_scripts: bool, excuses_nothing: bool) -> Vec<String> {
+    let scene = |held_for| FreedBacklog { held_for, has_released_scripts, excuses_nothing };
+    (0..5).map(Duration::from_secs).filter_map(|it| scene(it).play().verdict).collect()
+}
+
+#[test]
+fn freed_backlog_does_not_shorten_the_pause() {
+    let (has_released_scripts, excuses_nothing) = (false, true);
+    assert_eq!(verdicts_of_freed_backlog(has_released_scripts, excuses_nothing), [""; 0]);
+}
+
+#[test]
+fn freed_backlog_needs_its_excuse_with_the_last_release() {
+    let verdicts = |excuses_nothing| verdicts_of_freed_backlog(true, excuses_nothing);
+    let has_two_holders = verdicts(true).iter().any(|it| it.starts_with("P15"));
+    assert!(has_two_holders, "delete `Gap::FreedBacklog`, and its sentence in the manual");
+    assert_eq!(verdicts(false), [""; 0]);
 }

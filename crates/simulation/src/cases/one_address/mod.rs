@@ -2,12 +2,14 @@
 //!
 //! `table.rs` replaces the primary and leaves it running, in every combination of a few
 //! circumstances. `ordinary.rs` has the events that must stop no lock. `proof.rs` shows why no
-//! proof may end a pause here.
+//! proof may end a pause here, and `backlog.rs` why no new replication id may shorten it.
 
+mod backlog;
 mod ordinary;
 mod proof;
 mod table;
 
+pub use backlog::FreedBacklog;
 pub use ordinary::play_ordinary_events;
 pub use proof::play_proof_behind_address;
 pub use table::{Caller, Clients, Links, Name, Partition, Replicas};

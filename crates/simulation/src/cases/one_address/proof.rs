@@ -70,7 +70,7 @@ async fn proves(workers: [Worker; 3], run: Run, held_for: Duration) {
 
 /// Cuts the primary off from its replicas. The links are reset, because two silent replicas would
 /// stop the holder sooner. For the holder, the address moves as late as it may.
-fn isolate_primary(world: &mut World) {
+pub(super) fn isolate_primary(world: &mut World) {
     let split = world.split_of(&[PRIMARY], 40 * SECOND);
     // The scene itself promotes.
     let split = Split { side: Some(0), failover: split.until, resets_links: true, ..split };

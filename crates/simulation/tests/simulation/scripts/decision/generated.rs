@@ -11,9 +11,15 @@ fn state_count() -> u64 {
 }
 
 /// The intended changes since the last release, each as the old text and the new.
-const CHANGES: [[&str; 2]; 1] = [
+const CHANGES: [[&str; 2]; 3] = [
     // No length is padded.
     ["pause.is_padded and '0'", "false and '0'"],
+    // A pause keeps its added time after the server has freed its backlog.
+    ["if facts.has_predecessor and is_recorded and", "if is_recorded and"],
+    [
+        "record.history == facts.history and record.state == BEGUN",
+        "(record.history == facts.history or is_same_primary) and record.state == BEGUN",
+    ],
 ];
 
 fn released_source() -> String {

@@ -1,6 +1,8 @@
 //! The rows of the table that decide when the pause of a single server or a recorded wait ends.
 
-use super::{BEGUN, ERA, PREVIOUS, PRISTINE, State, THIS, UNRELATED, ago, current_source};
+use super::{
+    BEGUN, ERA, LINEAGE, PREVIOUS, PRISTINE, RUN, State, THIS, UNRELATED, ago, current_source,
+};
 use crate::scripts::{SECOND, START};
 use redismutex_testkit::SimulatedServer;
 
@@ -15,6 +17,16 @@ fn waiting(seconds: u64) -> State {
     let since = START + seconds * SECOND - 60 * SECOND - 1;
     let over = since + 60_001_000;
     State::of("service").key(ERA, format!("{THIS} {over} {since} 60000 {BEGUN}"))
+}
+
+/// A promoted server that has freed its backlog, and so has no `master_replid2`. Its pause has 5 s
+/// of the added 10 s left, and was last recorded under `history`.
+fn without_backlog(history: &str) -> State {
+    let since = START - 65 * SECOND;
+    let over = since + 70_001_000;
+    let state = State::of("server").knew(history).more_args(&["single", "", ""]);
+    let state = state.key(LINEAGE, format!("{history} {RUN} - - - - - - - "));
+    state.key(ERA, format!("{history} {over} {since} 60000 {BEGUN}"))
 }
 
 /// The row, a state, and the ms that its pause must have left. A pause for lost grants has 1 ms
@@ -44,6 +56,8 @@ pub(super) fn rows() -> Vec<(u32, State, i64)> {
         (21, young(new(), 61_000), 60_000),
         (22, restarted().promoted(), 70_001),
         (22, restarted().promoted().record(THIS, 65, BEGUN), 5_001),
+        (22, without_backlog(PREVIOUS), 5_001),
+        (22, without_backlog(THIS), 5_001),
         (15, new().promoted().knew(PREVIOUS), 60_001),
     ]
 }
