@@ -1,4 +1,5 @@
 use super::*;
+use crate::engine::connection::Connection as _;
 use crate::engine::inbox::Inbox;
 use crate::engine::test_env::TestEnv;
 use crate::engine::transport::route::Route;
@@ -37,6 +38,32 @@ fn loss_blames_the_server_if_the_renewal_could_not_time_out_or_be_sent() {
     assert!(blames_server(&losses[MAX_IN_FLIGHT]), "{}", losses[MAX_IN_FLIGHT]);
     // This renewal would have timed out, had the process not stalled.
     assert!(losses[0].contains("this process was stalled"), "{}", losses[0]);
+}
+
+/// A second timeout on the same connection would leave a short lease no time to reconnect.
+#[test]
+fn first_timeout_closes_a_silent_connection_although_the_renewal_was_written_a_moment_late() {
+    let (env, inbox) = (TestEnv::default(), Arc::<Inbox>::default());
+    let route = Route::server(env.clone(), inbox.clone());
+    let servers = Servers::new(env.clone(), inbox.clone(), || "process".into(), vec![route]);
+    let keys = Arc::new(LockKeys::of(b"key").unwrap());
+    let expiry = Duration::from_secs(3);
+    let due = Instant(0) + Duration::from_secs(5);
+    let state = LeaseState::new(due + expiry, expiry, None);
+    let lease = Arc::new(Lease::new(keys, "token".into(), "".into(), None, state));
+    inbox.background.schedule(Job::Renew(lease), due);
+    let mut watchdog = Watchdog::new(Arc::new(servers));
+    let mut cx = Context::from_waker(Waker::noop());
+
+    env.set_time(due);
+    watchdog.start_due_jobs(due);
+    env.set_time(due + Duration::from_millis(20));
+    watchdog.poll_in_flight(due, &mut cx);
+    let silent = env.last_connection();
+
+    env.set_time(due + watchdog.in_flight[0].timeout);
+    assert!(watchdog.poll_in_flight(env.now(), &mut cx));
+    assert!(silent.is_closed());
 }
 
 /// The thread that polls the watchdog may be the one that reads the replies.
