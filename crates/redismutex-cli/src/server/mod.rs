@@ -14,7 +14,7 @@ use crate::args::ServerArgs;
 use crate::exit::Failure;
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
-use redismutex::unstable::{Pem, PublicUrl, UrlSummary};
+use redismutex::unstable::{Pem, PublicUrl, UrlSummary, for_inspection};
 use redismutex_core::{AfterFailover, Deployment};
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -56,7 +56,7 @@ pub(crate) fn builder(args: &ServerArgs, expiry: Duration) -> Result<Builder, Fa
 
 /// The builder for commands that only inspect locks.
 pub(crate) fn inspection_builder(args: &ServerArgs) -> Result<Builder, Failure> {
-    configured(&ServerUrls::of(args)?, args)
+    configured(&ServerUrls::of(args)?, args).map(for_inspection)
 }
 
 /// The URL of each voter, without its secrets.
@@ -86,7 +86,8 @@ pub(crate) fn is_pause_skipped(args: &ServerArgs) -> bool {
 
 pub(crate) fn voters(args: &ServerArgs) -> Result<Vec<Builder>, Failure> {
     let ServerUrls { origin, urls, .. } = ServerUrls::of(args)?;
-    urls.into_iter().map(|url| configured(&ServerUrls::parse(origin, vec![url])?, args)).collect()
+    let voter = |url| configured(&ServerUrls::parse(origin, vec![url])?, args).map(for_inspection);
+    urls.into_iter().map(voter).collect()
 }
 
 /// Like [`connect_quietly`], but warns if the URL reaches only a part of the locks.

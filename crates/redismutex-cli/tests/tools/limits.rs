@@ -1,6 +1,7 @@
 //! Limits of size and length: on what users pass in, and on what a broken server sends.
 
 use crate::support::{CommandOutput, call, client, held, program_at, until};
+use redismutex_core::DEFAULT_REPLY_TIMEOUT;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Proxy, Server};
 use std::io::{BufRead, BufReader, Write as _};
@@ -8,6 +9,7 @@ use std::net::TcpListener;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
+use std::time::Duration;
 
 /// How many SCANs all mocks have answered.
 static SCANS: AtomicU64 = AtomicU64::new(0);
@@ -126,4 +128,21 @@ fn key_and_label_beyond_their_limits_are_refused() {
     assert!(busy.len() < 1000 && busy.contains("524288 bytes"), "{busy:.1000}");
     let error = mutex.acquire(longest + "k").unwrap_err().to_string();
     assert!(error.len() < 200 && error.contains("more than 524288"), "{error:.200}");
+}
+
+/// The tools read a pause on their second connection, which is the one for renewals in a holder.
+#[test]
+fn reply_timeout_covers_the_handshake_of_each_connection_of_a_tool() {
+    let server = Server::start();
+    let outlasts_a_stall = |tool| {
+        let proxy = Proxy::start(server.address());
+        let stall = Action::DelayReply(DEFAULT_REPLY_TIMEOUT + Duration::from_millis(500));
+        proxy.rule(Rule::when(Matcher::command("HELLO")).then(stall));
+        let output = call(&proxy.url(), &[tool]);
+        assert!(output.code == 0 && !output.stdout.contains("handshake"), "{tool}: {output:?}");
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| outlasts_a_stall("pause"));
+        scope.spawn(|| outlasts_a_stall("doctor"));
+    });
 }

@@ -1,5 +1,6 @@
 //! The state of the network path to the servers, shared by the connections of one mutex.
 
+use redismutex_core::engine::Lane;
 use redismutex_core::{DEFAULT_REPLY_TIMEOUT, TimeLimits};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
@@ -9,6 +10,8 @@ use std::time::Duration;
 #[derive(Default)]
 pub(crate) struct Link {
     reply_timeout: Option<Duration>,
+    /// Whether no lease depends on the background connections.
+    is_for_inspection: bool,
     round_trip_us: AtomicU32,
     takes_long_passwords: AtomicBool,
 }
@@ -16,6 +19,18 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn new(reply_timeout: Option<Duration>) -> Self {
         Self { reply_timeout, ..Self::default() }
+    }
+
+    pub(crate) fn for_inspection(self, is_for_inspection: bool) -> Self {
+        Self { is_for_inspection, ..self }
+    }
+
+    /// The limits for opening a connection of `lane`.
+    pub(crate) fn connect_limits(&self, lane: Lane) -> TimeLimits {
+        match lane {
+            Lane::Background if !self.is_for_inspection => self.limits().for_leases(),
+            Lane::Background | Lane::Callers => self.limits().for_connecting(),
+        }
     }
 
     pub(crate) fn limits(&self) -> TimeLimits {
