@@ -118,10 +118,7 @@ impl Case<'_> {
         assert!(becomes_true(|| has_begun() || holder.0.try_wait().unwrap().is_some()));
         assert!(has_begun(), "{:?} {:?}: {:?}", self.subcommand, self.ending, holder.end());
         let all = self.topology.servers.len();
-        assert!(
-            self.ending == Ending::MaxHold
-                || becomes_true(|| self.topology.holders(&self.key).len() == all)
-        );
+        assert!(becomes_true(|| self.topology.holders(&self.key).len() == all));
         holder
     }
 
@@ -153,7 +150,9 @@ impl Case<'_> {
                 holder.end();
             }
             Ending::MaxHold => {
-                self.holding(&["--max-hold", "3"], "true").end();
+                // On a busy machine, the limit can come before the job has begun.
+                let ended = start(self.job(&["--max-hold", "3"], "true")).end();
+                assert!(ended.stderr.contains("held for all of --max-hold"), "{ended:?}");
                 if self.subcommand == ["hold"] {
                     // The background run has ended the shell, and releases the lock after that.
                     assert!(
