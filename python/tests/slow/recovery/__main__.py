@@ -63,6 +63,12 @@ def missing_requirement():
     return None
 
 
+def lease_of(row):
+    """With 3 s, `hold` has only 1.7 s to renew. The TLS handshakes of all clients can take a busy
+    machine that long, so a row that judges its holders cannot have both."""
+    return SHORT_LEASE if row.tls and row.keeps_locks else LEASE_SECONDS
+
+
 def play(name, arguments):
     with tempfile.TemporaryDirectory(prefix="recovery-") as folder:
         settings = {
@@ -70,7 +76,7 @@ def play(name, arguments):
             "folder": folder,
             "server": arguments.valkey if ROWS[name].valkey else arguments.redis,
             "rust_program": arguments.rust_clients,
-            "lease": SHORT_LEASE if arguments.gate else LEASE_SECONDS,
+            "lease": SHORT_LEASE if arguments.gate else lease_of(ROWS[name]),
             "patience": arguments.patience or (PATIENCE if arguments.gate else 10),
         }
         command = isolated([sys.executable, "-m", f"{__package__}.row", json.dumps(settings)])

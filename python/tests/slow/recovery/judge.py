@@ -116,8 +116,12 @@ def level(site, clients, earlier, patience):
 
 
 def kept_locks(clients, since):
-    losers = [name for name, column in clients.columns.items() if column.all("lost", since)]
-    return Cell("LOST", " ".join(losers)) if losers else Cell("ok")
+    losses = [
+        f"{name} after {[it.detail for it in column.all('failed')[-2:]]}"
+        for name, column in clients.columns.items()
+        if column.all("lost", since)
+    ]
+    return Cell("LOST", "; ".join(losses)) if losses else Cell("ok")
 
 
 def foreign_locks(strangers, clients):
