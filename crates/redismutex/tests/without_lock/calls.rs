@@ -142,7 +142,7 @@ impl Caller {
     }
 
     /// Connects with a lock that is not optional, so that a stall leaves no outage behind.
-    pub(crate) async fn warm_up(self: Arc<Self>) {
+    pub(crate) async fn warm_up(&self) {
         if self.warms_up {
             let mutex = self.mutex.clone().with_block_time(PATIENCE);
             mutex.acquire(self.key(Lock::Free)).await.unwrap().leak();

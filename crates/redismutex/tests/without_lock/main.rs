@@ -44,7 +44,11 @@ fn for_each<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
 
 fn play(runtime: &Runtime, deployment: &Deployment, state: State) -> (Vec<Cell>, Stalls) {
     let callers = Caller::all(deployment, state);
-    for_each(runtime, &callers, Caller::warm_up);
+    // The callers have the default time limits. On a busy machine, their TLS handshakes would make
+    // each other time out, again and again.
+    for caller in &callers {
+        runtime.block_on(caller.warm_up());
+    }
     let mut entered = state.enter(deployment);
     if state.is_return() {
         for_each(runtime, &callers, Caller::meet_outage);
