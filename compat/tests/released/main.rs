@@ -18,6 +18,14 @@ use redismutex_testkit::{Admin, LONG_LEASE, ManualSentinel, PATIENCE, Server, ev
 
 const KEY: &str = "job";
 const ERA: &str = "redismutex:{0}:era";
+/// What a later release may append to a record.
+const UNKNOWN_FIELDS: &str = " kind=lost extra=10000";
+
+/// Returns the record as it is stored now.
+fn append_unknown_fields(server: &Server, key: &str) -> String {
+    server.admin().cmd(&["APPEND", key, UNKNOWN_FIELDS]);
+    server.admin().get(key).unwrap()
+}
 
 fn companion(name: &str) -> String {
     format!("redismutex:{{{KEY}}}:{name}")
@@ -316,6 +324,19 @@ fn a_current_client_ends_the_pause_that_a_released_one_began_by_a_proof() {
         .release()
         .unwrap();
     assert!(released.acquire(None).is_some());
+}
+
+#[test]
+fn proof_keeps_the_unknown_fields_of_an_era_record() {
+    let service = Service::start();
+    let released = service.fail_over();
+    assert!(released.check_era(&service.first_id).1 > 0);
+    let paused = append_unknown_fields(&service.new, ERA);
+
+    let current = service.current_client().with_block_time(LONG_LEASE / 2);
+    current.acquire(KEY).unwrap().release().unwrap();
+    let proved = released.connection.get(ERA).unwrap();
+    assert!(proved != paused && proved.ends_with(UNKNOWN_FIELDS), "{proved}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::client::ReleasedClient;
 use crate::once::PERIOD;
-use crate::{ERA, KEY, companion, connect, current_client};
+use crate::{ERA, KEY, UNKNOWN_FIELDS, append_unknown_fields, companion, connect, current_client};
 use redismutex::blocking::{RedisMutex, interruptible};
 use redismutex::unstable::pause::Primary;
 use redismutex::{Error, Once};
@@ -306,4 +306,66 @@ fn released_and_current_clients_exclude_each_other_beside_a_cut_record() {
     assert!(stopped.try_acquire(KEY).unwrap().is_none());
     assert!(released.renew() && released.release());
     assert_eq!(server.admin().get(CUT), Some(cut_record(&server, "7")));
+}
+
+#[test]
+fn running_pause_with_unknown_fields_stays_a_pause_and_keeps_them() {
+    for has_sentinel in [false, true] {
+        let server = Server::start();
+        let sentinel = ManualSentinel::start(server.address());
+        load_pause(&server, "7-slot");
+        let era = append_unknown_fields(&server, ERA);
+        let current = connect(if has_sentinel { sentinel.url() } else { server.url() });
+
+        meet_stored_pause(&server, &current);
+        assert_eq!(server.admin().get(ERA), Some(era));
+        assert!(current.inspect(KEY).unwrap().settles.is_some_and(|left| left > PAUSE / 2));
+        let status = primary_of(&current).status().unwrap();
+        assert!(status.left > PAUSE / 2 && status.length == Some(PAUSE), "{status:?}");
+    }
+}
+
+#[test]
+fn operator_keeps_the_unknown_fields_of_an_era_record() {
+    let server = Server::start();
+    load_pause(&server, "7-slot");
+    append_unknown_fields(&server, ERA);
+    let current = current_client(&server);
+    let (admin, primary) = (server.admin(), primary_of(&current));
+
+    assert!(primary.end_pause(&primary.status().unwrap()).unwrap());
+    let ended = admin.get(ERA).unwrap();
+    assert!(ended.ends_with(&format!(" 1000000000000000 600000 1{UNKNOWN_FIELDS}")), "{ended}");
+
+    assert!(primary.set_length(&primary.status().unwrap(), 2 * PAUSE).unwrap());
+    let longer = admin.get(ERA).unwrap();
+    assert!(longer.ends_with(&format!(" 1200000 1{UNKNOWN_FIELDS}")), "{longer}");
+    current.acquire(KEY).unwrap().release().unwrap();
+}
+
+#[test]
+fn inherited_record_with_unknown_fields_still_lets_a_proof_end_the_pause() {
+    let inherited = record("7-slot", "inherited").unwrap().to_owned() + UNKNOWN_FIELDS;
+    assert_eq!(pause_of_slot_after_proof(Some(&inherited)), 0);
+}
+
+#[test]
+fn cut_record_with_unknown_fields_stops_locks_and_keeps_them_when_it_is_ended() {
+    let server = primary_without_its_replica();
+    store_cut_record(&server, &(cut_record(&server, "7") + UNKNOWN_FIELDS));
+    let current = current_client(&server);
+    let error = current.try_acquire(KEY).unwrap_err();
+    assert!(error.to_string().contains("cut off from 2 replicas"), "{error}");
+    let primary = primary_of(&current);
+    assert!(primary.stop().unwrap().is_some());
+
+    primary.end_stop().unwrap();
+    assert_eq!(server.admin().get(CUT), Some(cut_record(&server, "7-ended") + UNKNOWN_FIELDS));
+    current.acquire(KEY).unwrap().release().unwrap();
+    assert!(primary.stop().unwrap().is_none());
+
+    // The fields of another replication id say nothing about this one.
+    store_cut_record(&server, &(record("7", "cut").unwrap().to_owned() + UNKNOWN_FIELDS));
+    primary.end_stop().unwrap();
+    assert_eq!(server.admin().get(CUT), Some(cut_record(&server, "7-ended")));
 }

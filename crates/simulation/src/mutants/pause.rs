@@ -373,4 +373,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "node_pauses()",
         "false",
     ),
+    script(
+        "era record with an unknown field counts as missing",
+        Failovers,
+        "protocol/failover/era_record.lua",
+        "string.find(unknown, '^[^ ]') then return end",
+        "unknown ~= '' then return end",
+    ),
+    script(
+        "rewritten record loses its unknown fields",
+        Failovers,
+        "protocol/failover/records.lua",
+        "and former.unknown or ''",
+        "and '' or ''",
+    ),
 ];

@@ -96,6 +96,8 @@ fn server_that_may_have_forgotten_grants_takes_the_right_steps() {
         "longer wait does not extend the recorded one",
         "shorter wait cuts the recorded one",
         "recorded wait never becomes a full pause",
+        "era record with an unknown field counts as missing",
+        "rewritten record loses its unknown fields",
     ];
     for name in seldom_met {
         assert!(!wrong_steps(mutant(name)).is_empty(), "`{name}` shows in no step");

@@ -288,7 +288,9 @@ impl<E: Env> Primary<E> {
     /// The server does not answer, or refuses the cut record.
     pub async fn end_stop(&self) -> Result<(), Fault> {
         let Some((history, _)) = self.without_live_replica().await? else { return Ok(()) };
-        self.ask(CutRecord::end(&history)).await.map(drop)
+        let stored = unless_refused(self.ask(CutRecord::get()).await)?;
+        let stored = stored.as_ref().and_then(Value::bytes).unwrap_or_default();
+        self.ask(CutRecord::end(&history, stored)).await.map(drop)
     }
 
     /// The replication id and the listed replicas, if clients with the operator's URL watch this

@@ -44,6 +44,6 @@ else
   longest, lineage.longest, lineage.setter = new, ARGV[3], ARGV[4]
 end
 local record_ttl = math.max(redis.call('PTTL', KEYS[1]), 2 * longest)
-write_era(KEYS[1], history, { since = since, state = state }, longest, record_ttl)
+write_era(KEYS[1], record, history, { since = since, state = state }, longest, record_ttl)
 if lineage.history == history then write_lineage(KEYS[1], lineage) end
 return 1

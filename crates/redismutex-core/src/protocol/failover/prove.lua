@@ -37,6 +37,6 @@ if is_young_wait(former) then
   -- Its start may have moved, and its mark moves with it (see marks.lua).
   lineage.ancestors = lineage.ancestors and string.gsub(lineage.ancestors, '!' .. former.since, '!' .. pause.since)
 end
-write_era(key, history, pause, record.longest, KEPT_MS)
+write_era(key, record, history, pause, record.longest, KEPT_MS)
 write_lineage(key, lineage)
 return 1

@@ -3,6 +3,7 @@
 -- A primary drops its silent replicas after a minute, and then looks like one that has none. The
 -- record remembers them: "<replication id> <greatest number of silent replicas>", or
 -- "<replication id> ended" after `redismutex pause --end`. It counts only under the same id.
+-- Unknown fields may follow, which a rewrite under that id keeps (see era_record.lua).
 --
 -- KEYS[1] cut   the cut record
 -- ARGV[1] lag   a replica with a greater lag, in seconds, is silent
@@ -33,7 +34,8 @@ if live > 0 then
 end
 
 -- A full server refuses these writes. Each client then relies on its own copy.
-local recorded = string.match(stored, '^' .. history .. ' (%w+)$')
+local recorded, unknown = string.match(stored, '^' .. history .. ' (%w+)(.*)$')
+if not recorded or string.find(unknown, '^[^ ]') then recorded, unknown = nil, '' end
 if recorded == 'ended' then
   -- A replica that was heard after this was last written has fallen silent anew, so the stop is
   -- another. A lag is in whole seconds.
@@ -44,7 +46,7 @@ end
 if recorded == 'ended' then
   if silent > 0 then redis.pcall('SET', KEYS[1], stored, 'PX', ARGV[2]) end
 elseif silent > (tonumber(recorded or '0') or 0) then
-  stored = string.format('%s %d', history, silent)
+  stored = string.format('%s %d', history, silent) .. unknown
   redis.pcall('SET', KEYS[1], stored, 'PX', ARGV[2])
 end
 if stored == '' then return { info, '', 0 } end

@@ -83,12 +83,14 @@ pub(crate) enum CutRecord {
 impl CutRecord {
     pub(crate) fn parse(stored: &[u8], history: u64, left: Duration) -> Self {
         let stored = String::from_utf8_lossy(stored);
-        match stored.split_once(' ') {
-            Some((id, _)) if history_number(id) != Some(history) => Self::Absent,
-            Some((_, ENDED)) => Self::Ended,
-            Some((_, count)) => {
-                count.parse().map_or(Self::Absent, |count| Self::Silent { count, left })
-            }
+        // Fields after the second are ignored.
+        let mut fields = stored.split(' ');
+        if fields.next().and_then(history_number) != Some(history) {
+            return Self::Absent;
+        }
+        match fields.next() {
+            Some(ENDED) => Self::Ended,
+            Some(count) => count.parse().map_or(Self::Absent, |count| Self::Silent { count, left }),
             None => Self::Absent,
         }
     }
@@ -98,10 +100,18 @@ impl CutRecord {
         words(&[b"GET", CUT])
     }
 
-    /// The command that ends the stop of the server with the replication id `history`.
-    pub(crate) fn end(history: &str) -> RawCommand {
-        let record = format!("{history} {ENDED}");
-        words(&[b"SET", CUT, record.as_bytes(), b"PX", &millis(CUT_KEPT_FOR)])
+    /// The command that ends the stop of the server with the replication id `history`. It keeps the
+    /// unknown fields of the record `stored`, if that has the same id.
+    pub(crate) fn end(history: &str, stored: &[u8]) -> RawCommand {
+        let mut record = format!("{history} {ENDED}").into_bytes();
+        let fields: Vec<_> = stored.splitn(3, |byte| *byte == b' ').collect();
+        if let [id, _, unknown] = fields[..]
+            && id == history.as_bytes()
+        {
+            record.push(b' ');
+            record.extend(unknown);
+        }
+        words(&[b"SET", CUT, &record, b"PX", &millis(CUT_KEPT_FOR)])
     }
 }
 
@@ -183,6 +193,8 @@ mod tests {
             |text: &str, id| CutRecord::parse(format!("{:040x} {text}", 7).as_bytes(), id, left);
         assert_eq!(parse("2", 7), CutRecord::Silent { count: 2, left });
         assert_eq!(parse("ended", 7), CutRecord::Ended);
+        assert_eq!(parse("2 new=1", 7), CutRecord::Silent { count: 2, left });
+        assert_eq!(parse("ended new=1", 7), CutRecord::Ended);
         for (text, id) in [("2", 8), ("ended", 8), ("other", 7)] {
             assert_eq!(parse(text, id), CutRecord::Absent);
         }

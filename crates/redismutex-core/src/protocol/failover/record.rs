@@ -58,9 +58,10 @@ pub struct EraRecord {
 }
 
 impl EraRecord {
-    /// `None` if `record` is no era record.
+    /// `None` if `record` is no era record. Fields after the fifth are ignored.
     pub fn parse(record: &[u8]) -> Option<Self> {
-        let mut fields = std::str::from_utf8(record).ok()?.split(' ');
+        let record = String::from_utf8_lossy(record);
+        let mut fields = record.split(' ');
         Some(Self {
             history: fields.next()?.to_owned(),
             over_us: fields.next()?.parse().ok()?,
@@ -142,6 +143,13 @@ mod tests {
         assert!(!record.is_unsettled(now, 60, &same), "its pause is over");
         assert!(!record.is_unsettled(now, 60, ""), "its pause is over");
         assert_eq!(EraRecord::parse(b"something else"), None);
+    }
+
+    #[test]
+    fn unknown_fields_are_ignored() {
+        let plain = EraRecord::parse(b"a 2 1 7000 1").unwrap();
+        assert_eq!(EraRecord::parse(b"a 2 1 7000 1 new=1 name=\xff"), Some(plain));
+        assert_eq!(EraRecord::parse(b"a 2 1 7000 1new"), None);
     }
 
     #[test]

@@ -231,3 +231,41 @@ fn comparison_of_mixed_fleets_finds_a_padded_length_that_is_not_recognized() {
     let source = current_source().replace("if is_padded then", "if false then");
     assert!(difference_in_mixed_fleet(&source).is_some());
 }
+
+#[test]
+fn unknown_fields_change_no_decision_and_stay_in_their_history() {
+    const UNKNOWN: &str = " kind=lost extra=10000";
+    let mut machine = SimulatedServer::new();
+    let script = machine.load(&current_source());
+    let mut kept_in_inherited = 0;
+    for seed in 0..state_count() / 4 {
+        let rng = &mut Rng::new(seed);
+        let plain = with_marks(generate(rng), rng);
+        let mut extended = plain.clone();
+        for (key, value) in &mut extended.keys {
+            if key.ends_with(":era") || *key == INHERITED {
+                *value += UNKNOWN;
+            }
+        }
+        let (expected, plain_records) = plain.run(&machine, script);
+        let (reply, records) = extended.run(&machine, script);
+        assert_eq!(reply, expected, "{seed}: {extended:#?}");
+        let known: Vec<_> = records.iter().map(|it| it.replace(UNKNOWN, "")).collect();
+        assert_eq!(known, plain_records, "{seed}: {extended:#?}");
+
+        for key in [ERA, INHERITED] {
+            let Some((after, _)) = machine.peek(key.as_bytes()) else { continue };
+            let history = &after[..THIS.len()];
+            let mut before = plain.keys.iter().filter(|it| it.0 == key);
+            let is_same_history = before.any(|it| it.1.as_bytes().starts_with(history));
+            let has_them = after.ends_with(UNKNOWN.as_bytes());
+            assert_eq!(has_them, is_same_history, "{seed}, {key}: {extended:#?}");
+        }
+        // Only a rewrite gives a generated record an expiry.
+        let inherited = machine.peek(INHERITED.as_bytes());
+        if inherited.is_some_and(|(it, end)| end.is_some() && it.ends_with(UNKNOWN.as_bytes())) {
+            kept_in_inherited += 1;
+        }
+    }
+    assert!(kept_in_inherited > 0, "no call has written `inherited` again");
+}
