@@ -68,7 +68,7 @@ jobs:
       - uses: ./.github/actions/setup
       - uses: Swatinem/rust-cache@v2
       - run: sudo apt-get update
-      - run: sudo -E env "PATH=$PATH" cargo xtask platforms
+      - run: sudo -E env "PATH=$PATH" cargo xtask slow platforms
 
   # The lowest versions that we declare, in an application with a TLS connection of its own.
   lowest-versions:
@@ -79,7 +79,7 @@ jobs:
       - uses: ./.github/actions/setup
       - uses: Swatinem/rust-cache@v2
       - run: sudo apt-get update && sudo apt-get install -y redis-server
-      - run: cargo xtask lowest
+      - run: cargo xtask slow lowest
 
   # The Windows build with Microsoft's toolchain. No Redis server runs there, so `wine` tests it.
   windows:
@@ -116,7 +116,7 @@ jobs:
       - run: sudo apt-get update
       - run: sudo apt-get install --yes gcc-mingw-w64-x86-64-posix redis-server wine wine64
       - run: rustup target add x86_64-pc-windows-gnu
-      - run: cargo xtask windows
+      - run: cargo xtask slow windows
 
   # What a release would publish.
   packages:

@@ -17,6 +17,7 @@ jobs:
         # The fuzzer and the tests with real servers draw their own seeds.
         command:
           - simulate --from "$FIRST_SEED"
+          - simulate --weather failovers --seeds 1500
           - simulate --from "$FIRST_SEED" --failovers 100000
           - simulate --arrivals
           - mutants --from "$FIRST_SEED"
@@ -45,7 +46,7 @@ jobs:
         run: cargo install --locked cargo-fuzz
       - if: startsWith(matrix.command, 'failovers') || startsWith(matrix.command, 'chaos')
         run: sudo apt-get update && sudo apt-get install -y faketime gdb redis-server && cargo xtask servers
-      - run: set -x; cargo xtask ${{ matrix.command }}
+      - run: set -x; cargo xtask slow ${{ matrix.command }}
       - if: failure() && matrix.command == 'fuzz'
         uses: actions/upload-artifact@v7
         with:
@@ -63,11 +64,12 @@ jobs:
           - growth
           - habits
           - installs
+          - matrix
+          - newest
           - partitions
           - recovery
           - settings
           - stress
-          - test --matrix
           - tokens
     runs-on: ubuntu-24.04
     timeout-minutes: 180
@@ -80,4 +82,4 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: sudo apt-get update && sudo apt-get install -y faketime nftables nutcracker redis-server
       - run: sudo -E env "PATH=$PATH" cargo xtask servers
-      - run: sudo -E env "PATH=$PATH" cargo xtask ${{ matrix.command }}
+      - run: sudo -E env "PATH=$PATH" cargo xtask slow ${{ matrix.command }}

@@ -3,11 +3,10 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::builder::PossibleValuesParser;
-use clap::{Args, Parser};
+use clap::Parser;
 
 use crate::test::{self, Suite};
-use crate::{demo, frameworks, platforms, windows};
+use crate::{demo, slow};
 
 /// The development commands of redismutex. The gate is `test` and `ci`
 #[derive(Parser)]
@@ -20,9 +19,6 @@ pub(crate) enum Task {
         /// Run one step
         #[arg(long, value_name = "STEP", value_parser = test::step_names(Suite::Main))]
         only: Option<String>,
-        /// Instead, test every topology on every server version
-        #[arg(long, conflicts_with = "only")]
-        matrix: bool,
     },
     /// Run the rest of the gate. As root, this installs Debian's tools for the tests
     Ci {
@@ -32,8 +28,11 @@ pub(crate) enum Task {
     },
     /// Run one part of the gate, or list the parts for a workflow
     Job { job: Option<test::jobs::Job> },
-    /// Repeat `test`, or any tests, under load, with random stops and delays
-    Stress(test::StressOptions),
+    /// Run one slow check, or else all that this machine can. Those resume after an interruption
+    Slow {
+        #[command(subcommand)]
+        check: Option<slow::Check>,
+    },
     /// Check the format, links and imports, and run ruff, mypy, ShellCheck, clippy and rustdoc
     Check,
     /// Fetch the test servers into target/servers/
@@ -41,13 +40,6 @@ pub(crate) enum Task {
         /// Also fetch Redis 7.2 and 8.8 and Valkey 9.0, which the gate does not need
         #[arg(long)]
         more: bool,
-    },
-
-    /// Link for a Mac, test musl and other Pythons, lock on ARM, and lint the workflows
-    Platforms {
-        /// Run one step
-        #[arg(long, value_name = "STEP", value_parser = names(platforms::STEPS))]
-        only: Option<String>,
     },
     /// Run a program with the last release and with today's code
     Released {
@@ -57,82 +49,6 @@ pub(crate) enum Task {
         /// The program and its arguments
         #[arg(last = true)]
         program: Vec<OsString>,
-    },
-    /// Compile each feature of the published crates alone
-    Features,
-    /// Build an application with our lowest dependencies, and try TLS with each provider
-    Lowest,
-    /// Run all tests of Python with the newest Python, libraries and Redis
-    Newest,
-    /// Lint for Windows, then test under Wine against Linux servers
-    Windows {
-        /// Run one step
-        #[arg(long, value_name = "STEP", value_parser = names(windows::STEPS))]
-        only: Option<String>,
-    },
-
-    /// Kill holders at random, and check the history
-    Chaos(Chaos),
-    /// Let real servers fail over, and compare with a plain lock
-    Failovers(Failovers),
-    /// Cut real networks, and compare with a plain lock (needs root, ip and nft)
-    Partitions,
-    /// Check that running clients recover from each fault (needs root or user namespaces)
-    Recovery(Recovery),
-    /// Check that each plausible way to write a lock is protected, or its author is told
-    Habits {
-        /// Run only the cells that match
-        #[arg(long, value_name = "REGEX")]
-        only: Option<String>,
-        /// Also print each program and its output
-        #[arg(long)]
-        show: bool,
-    },
-    /// Check that repeated calls leave no growing number of objects, connections or keys (Linux)
-    Growth {
-        /// Run only the rows that match, such as 'asyncio . native.*denied'
-        #[arg(long, value_name = "REGEX")]
-        only: Option<String>,
-    },
-    /// Check that locks survive expiring tokens, also with the recipes and real SDKs (Linux)
-    Tokens {
-        /// Run only the rows that match, such as 'recipe for Azure' or 'cluster . asyncio'
-        #[arg(long, value_name = "REGEX")]
-        only: Option<String>,
-    },
-    /// Check that no setting, ACL or renamed command of a server allows two holders in silence
-    Settings {
-        /// Run only the cells that match, such as 'renamed EVAL .*cluster.*valkey'
-        #[arg(long, value_name = "REGEX")]
-        only: Option<String>,
-        /// Also print what happened in each cell
-        #[arg(long)]
-        show: bool,
-        /// The most cells that run at once [default: 48]
-        #[arg(long)]
-        jobs: Option<u32>,
-    },
-    /// Check the alerts with a real Prometheus and real exporters
-    Alerts,
-    /// Run real Python software on our locks, and redis-py's own tests (Linux)
-    Frameworks {
-        /// Run one step
-        #[arg(long, value_name = "STEP", value_parser = names(frameworks::STEPS))]
-        only: Option<String>,
-    },
-    /// Simulate every kind of fault in virtual time, and check every promise
-    Simulate(Simulate),
-    /// Check that the simulation detects each deliberate bug
-    Mutants {
-        /// The first seed
-        #[arg(long, value_name = "SEED", default_value_t = 0)]
-        from: u64,
-    },
-    /// Fuzz the parsers under a memory limit (needs cargo-fuzz)
-    Fuzz {
-        /// How long to run
-        #[arg(long, default_value_t = 300)]
-        seconds: u64,
     },
 
     /// Measure, and write docs/internals/benchmarks.md
@@ -168,145 +84,10 @@ pub(crate) enum Task {
     },
     /// Build the sdist and a manylinux wheel of the last commit in target/dist/
     Wheel,
-    /// Install the last commit with pip, uvx, pipx and cargo, and lock with each
-    Installs {
-        /// Use debug builds
-        #[arg(long)]
-        quick: bool,
-    },
     /// Build and verify all release artifacts
     Release,
 
     /// Run the demo's server until standard input ends
     #[command(hide = true)]
     KeepServer { binary: PathBuf, directory: PathBuf },
-}
-
-#[derive(Args)]
-pub(crate) struct Chaos {
-    /// How long to run
-    #[arg(long, default_value_t = 60)]
-    pub(crate) seconds: u64,
-    /// Also let the servers of a sentinel, cluster or quorum set-up fail over, die and stall
-    #[arg(long)]
-    pub(crate) topology: Option<String>,
-    /// Instead, check that no thread of a shared mutex hangs. --topology may then be `server`
-    #[arg(long)]
-    pub(crate) threads: bool,
-    /// The faults of a run with --threads [default: random]
-    #[arg(long, requires = "threads")]
-    pub(crate) seed: Option<u64>,
-    /// Instead, lose locks among 1 500 idle and 16 busy processes
-    #[arg(long, exclusive = true)]
-    pub(crate) busy_host: bool,
-}
-
-#[derive(Args)]
-pub(crate) struct Failovers {
-    /// The number of failovers
-    #[arg(long, default_value_t = 30, conflicts_with = "shares")]
-    pub(crate) count: u64,
-    /// Instead, do planned maintenance with the default settings
-    #[arg(long, exclusive = true)]
-    pub(crate) planned: bool,
-    /// Instead, check when locks must stop or pause, and when not
-    #[arg(long, exclusive = true)]
-    pub(crate) rules: bool,
-    /// Instead, use semaphores and read-write locks, with restarts and slot moves
-    #[arg(long)]
-    pub(crate) shares: bool,
-    /// The length of each of the four runs of --shares
-    #[arg(long, default_value_t = 45, requires = "shares")]
-    pub(crate) seconds: u64,
-}
-
-#[derive(Args)]
-pub(crate) struct Recovery {
-    /// Run only the rows that match
-    #[arg(long, value_name = "REGEX")]
-    only: Option<String>,
-    /// Print the rows instead
-    #[arg(long)]
-    list: bool,
-    /// The time that a client has to recover [default: 10]
-    #[arg(long, value_name = "SECONDS")]
-    patience: Option<f64>,
-    /// The number of rows that run at once [default: 3]
-    #[arg(long)]
-    jobs: Option<u32>,
-    /// Also write all cells to a file
-    #[arg(long, value_name = "FILE")]
-    json: Option<String>,
-    /// Also print the errors of excused cells
-    #[arg(long)]
-    verbose: bool,
-}
-
-#[derive(Args)]
-pub(crate) struct Simulate {
-    /// The number of runs [default: 1000]
-    #[arg(long, value_name = "N")]
-    seeds: Option<u64>,
-    /// The first seed [default: 0]
-    #[arg(long, value_name = "SEED")]
-    from: Option<u64>,
-    /// Replay one run, with a trace
-    #[arg(long)]
-    seed: Option<u64>,
-    /// Make only runs with failovers, until there were this many
-    #[arg(long, value_name = "N")]
-    failovers: Option<u64>,
-    /// Play the table of arrivals, with single events and with pairs
-    #[arg(long)]
-    arrivals: bool,
-    /// Play only the cells that contain this text, and trace a single one
-    #[arg(long, value_name = "TEXT", requires = "arrivals")]
-    cell: Option<String>,
-    /// Use only this mix of faults (crates/simulation/src/fault_mix.rs)
-    #[arg(long, value_name = "NAME")]
-    weather: Option<String>,
-    /// Give every run semaphores and read locks, instead of one in three
-    #[arg(long)]
-    shares: bool,
-    /// Give every run single flights, instead of one in four
-    #[arg(long)]
-    flights: bool,
-    /// Give every run timed locks, instead of one in four
-    #[arg(long)]
-    timed: bool,
-}
-
-/// The words after the command, for [`Recovery`], [`Task::Settings`] and [`Simulate`]. xtask only
-/// checks their options, so that a mistake shows before the build, and another program uses them.
-pub(crate) fn forwarded_options() -> Vec<String> {
-    // The simulation takes a value only as a separate word.
-    let split = |word: String| match word.split_once('=') {
-        Some((name, value)) if name.starts_with("--") => vec![name.to_owned(), value.to_owned()],
-        _ => vec![word],
-    };
-    std::env::args().skip(2).flat_map(split).collect()
-}
-
-fn names<T>(steps: &[(&'static str, T)]) -> PossibleValuesParser {
-    steps.iter().map(|(name, _)| *name).into()
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser as _;
-
-    use super::Task;
-
-    #[test]
-    fn each_command_of_the_nightly_workflow_parses() {
-        let workflow = include_str!("../../.github/workflows/nightly.yml");
-        let items = workflow.lines().filter_map(|line| line.strip_prefix("          - "));
-        let commands: Vec<_> = items.map(|it| it.replace("\"$FIRST_SEED\"", "1")).collect();
-        assert!(commands.len() > 20, "the workflow has another layout: {commands:?}");
-        for command in commands {
-            if let Err(error) = Task::try_parse_from(format!("xtask {command}").split(' ')) {
-                panic!("{command}: {error}");
-            }
-        }
-    }
 }

@@ -38,7 +38,7 @@ mod windows;
 use std::process::ExitCode;
 
 use clap::Parser as _;
-use cli::{Chaos, Failovers, Task};
+use cli::Task;
 use run::Result;
 use test::Suite;
 
@@ -59,45 +59,16 @@ fn main() -> ExitCode {
 fn perform(task: Task) -> Result {
     match task {
         Task::Demo(options) => demo::command(&options),
-        Task::Test { matrix: true, .. } => matrix::command(),
-        Task::Test { only, .. } => test::command(Suite::Main, only.as_deref()),
+        Task::Test { only } => test::command(Suite::Main, only.as_deref()),
         Task::Ci { only } => test::command(Suite::Rest, only.as_deref()),
         Task::Job { job } => test::jobs::command(job),
-        Task::Stress(options) => test::stress(&options),
+        Task::Slow { check } => slow::command(check),
         Task::Check => check::lint().and_then(|()| check::analyze()),
         Task::Servers { more: false } => servers::command(),
         Task::Servers { more: true } => servers::command().and_then(|()| servers::more()),
-
-        Task::Platforms { only } => platforms::command(only.as_deref()),
         Task::Released { packages, program } => {
             released::command(&released::Trial { packages, words: program })
         }
-        Task::Features => features::command(),
-        Task::Lowest => lowest::command(),
-        Task::Newest => newest::command(),
-        Task::Windows { only } => windows::command(only.as_deref()),
-
-        Task::Chaos(Chaos { busy_host: true, .. }) => slow::busy_host(),
-        Task::Chaos(Chaos { threads: true, topology, seconds, seed, .. }) => {
-            slow::chaos_of_threads(topology.as_deref(), seconds, seed)
-        }
-        Task::Chaos(Chaos { topology: Some(name), seconds, .. }) => slow::chaos_at(&name, seconds),
-        Task::Chaos(Chaos { seconds, .. }) => slow::chaos(seconds),
-        Task::Failovers(Failovers { planned: true, .. }) => slow::planned_failovers(),
-        Task::Failovers(Failovers { rules: true, .. }) => slow::failover_rules(),
-        Task::Failovers(Failovers { shares: true, seconds, .. }) => slow::share_failovers(seconds),
-        Task::Failovers(Failovers { count, .. }) => slow::failovers(count),
-        Task::Partitions => slow::partitions(),
-        Task::Recovery(_) => recovery::command(&cli::forwarded_options()),
-        Task::Growth { only } => slow::growth(only.as_deref()),
-        Task::Habits { only, show } => slow::habits(only.as_deref(), show),
-        Task::Settings { .. } => slow::settings(&cli::forwarded_options()),
-        Task::Tokens { only } => slow::tokens(only.as_deref()),
-        Task::Alerts => slow::alerts(),
-        Task::Frameworks { only } => frameworks::command(only.as_deref()),
-        Task::Simulate(_) => slow::simulate(&cli::forwarded_options()),
-        Task::Mutants { from } => slow::mutants(from),
-        Task::Fuzz { seconds } => slow::fuzz(seconds),
 
         Task::Bench { frameworks: true, .. } => frameworks::benchmark(),
         Task::Bench { quick, page, .. } => bench::command(quick, page),
@@ -108,7 +79,6 @@ fn perform(task: Task) -> Result {
         Task::Notices => notices::command(),
         Task::Package { target } => package::command(target),
         Task::Wheel => release::wheel(),
-        Task::Installs { quick } => installs::command(if quick { "dev" } else { "release" }),
         Task::Release => release::command(),
         Task::KeepServer { binary, directory } => demo::keep(&binary, &directory),
     }

@@ -29,6 +29,17 @@ pub(crate) fn command(only: Option<&str>) -> Result {
     run::each_step(STEPS, only, |step| step())
 }
 
+/// Fails if `step` needs a compiler that is neither installed nor to be fetched.
+pub(crate) fn require_toolchain(step: &str) -> Result {
+    let toolchain = match step {
+        "mac" | "mac-link" => mac::toolchain(),
+        "musl" | "musl-link" => musl::toolchain(),
+        "arm" => arm::toolchain(),
+        _ => return Ok(()),
+    };
+    toolchain.map(drop).map_err(|why| format!("needs Rust for its target: {why}"))
+}
+
 /// Security advisories change daily, so only the workflow itself checks those.
 fn workflows() -> Result {
     let bin = servers::fetch_tools("linters", "actionlint=1.7 cargo-deny=0.19", None)?.join("bin");

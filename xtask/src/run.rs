@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, ExitStatus, Output, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::time::{Instant, UNIX_EPOCH};
@@ -123,9 +123,14 @@ fn with_pipes(command: &mut Command) -> &mut Command {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped())
 }
 
+/// Runs the command with inherited output, and returns how it ended.
+pub(crate) fn status(command: &mut Command) -> Result<ExitStatus> {
+    Ok(finish(command)?.status)
+}
+
 /// Runs the command with inherited output.
 pub(crate) fn run(command: &mut Command) -> Result {
-    let status = finish(command)?.status;
+    let status = status(command)?;
     if status.success() {
         return Ok(());
     }

@@ -21,7 +21,7 @@ pub(crate) use signals::reset_for_children as reset_signals_for_children;
 pub(crate) use stress::{Options as StressOptions, command as stress};
 
 use crate::run::{self, Result, THREAD_MODELS_PACKAGE, WORKSPACE, cargo};
-use crate::{check, demo, generics, python, recovery, servers, site, slow, toolchain};
+use crate::{check, demo, generics, python, recovery, servers, site, slow};
 use binaries::{Batch, TestBinary};
 use partition::Load;
 use steps::Lane::{self, Background, Foreground};
@@ -40,7 +40,7 @@ static PREPARE_CI: Stage =
 static BUSY: Stage = &[
     Foreground(&[&PYTHON]),
     Background(&[&BUILD, &CHECK, &GENERICS, &DOC]),
-    Background(&[&SIMULATION, &THREAD_MODELS, &OLDEST_RUST]),
+    Background(&[&SIMULATION, &THREAD_MODELS]),
 ];
 /// The steps with short leases or time limits. Each has the machine to itself.
 static QUIET: Stage = &[Foreground(&[&RUST, &RUST_HEAVY, &PYTHON_TIMED, &CHAOS, &DEMO, &RECOVERY])];
@@ -111,12 +111,6 @@ static GENERICS: Step =
     Step::new("generics", "a user's crate does not compile the engine again", &[], generics::check);
 static DOC: Step =
     Step::new("doc", "examples in the documentation, and its site", &[&SERVERS], documents);
-static OLDEST_RUST: Step = Step::new(
-    "oldest-rust",
-    "compile everything with the oldest Rust",
-    &[],
-    toolchain::check_oldest,
-);
 
 /// Runs the steps of `suite`, or only the one that `only` names and those that it needs.
 pub(crate) fn command(suite: Suite, only: Option<&str>) -> Result {

@@ -1,4 +1,4 @@
-//! Rust compilers other than the developer's own.
+//! Rust compilers for other targets.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,12 +7,7 @@ use crate::run::{self, Result, program};
 use crate::servers;
 
 /// The workspace's `rust-version`.
-pub(crate) const OLDEST: &str = env!("CARGO_PKG_RUST_VERSION");
-
-/// Everything that a user builds: the libraries, the command line, the extension, xtask and the
-/// tests.
-pub(crate) const EVERYTHING: &str =
-    "--quiet --locked --workspace --exclude redismutex-fuzz --all-features --all-targets";
+const VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
 
 pub(crate) struct Toolchain {
     bin: PathBuf,
@@ -21,35 +16,28 @@ pub(crate) struct Toolchain {
 }
 
 impl Toolchain {
-    /// Rust `version`, with the standard library for `target`: rustup's if that is installed, or
+    /// Rust [`VERSION`], with the standard library for `target`: rustup's if that is installed, or
     /// else a download.
-    pub(crate) fn find(version: &str, target: Option<&str>) -> Result<Self> {
-        let std = target.map(|it| format!("rust-std-{it}"));
-        Self::find_or_fetch(version, target, std.as_deref())
+    pub(crate) fn find(target: &str) -> Result<Self> {
+        Self::find_or_fetch(target, &format!("rust-std-{target}"))
     }
 
     /// Like [`Self::find`], for a `target` that conda-forge lacks. A download then has the source
     /// of the standard library, which the caller must let Cargo build.
-    pub(crate) fn find_or_source(version: &str, target: &str) -> Result<Self> {
-        Self::find_or_fetch(version, Some(target), Some("rust-src"))
+    pub(crate) fn find_or_source(target: &str) -> Result<Self> {
+        Self::find_or_fetch(target, "rust-src")
     }
 
-    fn find_or_fetch(
-        version: &str,
-        target: Option<&str>,
-        std_package: Option<&str>,
-    ) -> Result<Self> {
-        let name = [&["rust", version], target.as_slice()].concat().join("-");
+    fn find_or_fetch(target: &str, std_package: &str) -> Result<Self> {
+        let name = format!("rust-{VERSION}-{target}");
         let fetch = || {
-            let std = std_package.map(|it| format!(" {it}={version}")).unwrap_or_default();
-            servers::fetch_tools(&name, &format!("rust={version}{std}"), None).map_err(|why| {
-                let target = target.map(|it| format!(" --target {it}")).unwrap_or_default();
-                format!("{why}. This installs it: rustup toolchain install {version}{target}")
-            })
+            let packages = format!("rust={VERSION} {std_package}={VERSION}");
+            let remedy = format!("rustup toolchain install {VERSION} --target {target}");
+            servers::fetch_tools(&name, &packages, None)
+                .map_err(|why| format!("{why}. This installs it: {remedy}"))
         };
-        let sysroot = rustup_sysroot(version)
-            .filter(|sysroot| target.is_none_or(|target| has_std(sysroot, target)))
-            .map_or_else(fetch, Ok)?;
+        let installed = rustup_sysroot(VERSION).filter(|sysroot| has_std(sysroot, target));
+        let sysroot = installed.map_or_else(fetch, Ok)?;
         Ok(Self { bin: sysroot.join("bin"), target_dir: run::built()?.join(name) })
     }
 
@@ -76,13 +64,6 @@ impl Toolchain {
         self.activate(command.args(words));
         command
     }
-}
-
-/// Compiles [`EVERYTHING`] with the oldest Rust that the manual promises.
-pub(crate) fn check_oldest() -> Result {
-    let toolchain = Toolchain::find(OLDEST, None)?;
-    print!("  {}", run::quietly(&mut toolchain.command("rustc --version"))?);
-    run::run(&mut toolchain.command(&format!("cargo check --keep-going {EVERYTHING}")))
 }
 
 fn has_std(sysroot: &Path, target: &str) -> bool {

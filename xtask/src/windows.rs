@@ -5,6 +5,7 @@ mod python;
 mod toolchain;
 
 use toolchain::Toolchain;
+pub(crate) use toolchain::require_std;
 
 use crate::run::{self, Result, root};
 use crate::servers;

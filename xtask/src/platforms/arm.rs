@@ -9,7 +9,7 @@ use crate::python::Venv;
 use crate::release::{MANYLINUX, MANYLINUX_TOOLS};
 use crate::run::{self, Result, program, root};
 use crate::servers;
-use crate::toolchain::{OLDEST, Toolchain};
+use crate::toolchain::Toolchain;
 
 const TARGET: &str = "aarch64-unknown-linux-gnu";
 const PYTHON: &str = "3.12";
@@ -22,6 +22,10 @@ const WITH_BINFMT: &str = r#"
 binfmt=/proc/sys/fs/binfmt_misc
 mount -t binfmt_misc none $binfmt || { echo 'this step needs Linux 6.7 or newer' >&2; exit 1; }
 printf %s ':arm64:M:18:\xb7\x00::'"$0:F" > $binfmt/register && exec "$@""#;
+
+pub(super) fn toolchain() -> Result<Toolchain> {
+    Toolchain::find(TARGET)
+}
 
 pub(super) fn take_lock() -> Result {
     let debian = root().join(run::UNPACKED).join("usr");
@@ -46,7 +50,7 @@ pub(super) fn take_lock() -> Result {
 fn install_wheel() -> Result<PathBuf> {
     let venv = Venv::create(Path::new("python3"), root().join("target/arm/venv"))?;
     run::run(venv.pip_install().args(MANYLINUX_TOOLS))?;
-    let toolchain = Toolchain::find(OLDEST, Some(TARGET))?;
+    let toolchain = toolchain()?;
     let wheel =
         venv.build_wheel(&format!("{MANYLINUX} --target {TARGET}"), |pip| toolchain.activate(pip))?;
     let site = root().join("target/arm/site");

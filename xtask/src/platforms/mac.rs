@@ -5,25 +5,34 @@ use std::path::{Path, PathBuf};
 
 use super::zig::Zig;
 use crate::run::{self, Result, program};
-use crate::toolchain::{EVERYTHING, OLDEST, Toolchain};
+use crate::toolchain::Toolchain;
 
 const TARGET: &str = "aarch64-apple-darwin";
+
+/// Everything that a user builds: the libraries, the command line, the extension, xtask and the
+/// tests.
+const EVERYTHING: &str =
+    "--quiet --locked --workspace --exclude redismutex-fuzz --all-features --all-targets";
 
 /// Apple's frameworks that the programs link, each with the crate that declares its symbols.
 const FRAMEWORKS: [(&str, &str); 2] =
     [("Security", "security-framework-sys"), ("CoreFoundation", "core-foundation-sys")];
 
+pub(super) fn toolchain() -> Result<Toolchain> {
+    Toolchain::find(TARGET)
+}
+
 /// The linter needs no compiled C code, so `true` stands in for the C compiler.
 pub(super) fn lint() -> Result {
     let line = format!("cargo-clippy clippy --keep-going --target {TARGET} {EVERYTHING}");
-    let mut clippy = Toolchain::find(OLDEST, Some(TARGET))?.command(&line);
+    let mut clippy = toolchain()?.command(&line);
     clippy.envs(["CC", "AR"].map(|tool| (format!("{tool}_{TARGET}"), "true")));
     run::run(clippy.args(["--", "-D", "warnings"]))
 }
 
 /// Links the command line and the Python extension.
 pub(super) fn link() -> Result {
-    let toolchain = Toolchain::find(OLDEST, Some(TARGET))?;
+    let toolchain = toolchain()?;
     let search_stubs = format!("-Lframework={}", write_stubs(&toolchain)?.display());
     let zig = Zig::install(toolchain, TARGET)?;
     run::run(&mut zig.cargo("build -p redismutex-cli -p redismutex-python", &[&search_stubs]))?;

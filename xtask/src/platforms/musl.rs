@@ -5,13 +5,17 @@ use std::path::Path;
 use super::zig::Zig;
 use crate::demo::Server;
 use crate::run::{self, Result, program, root};
-use crate::toolchain::{OLDEST, Toolchain};
+use crate::toolchain::Toolchain;
 use crate::{servers, test};
 
 const TARGET: &str = "x86_64-unknown-linux-musl";
 
 /// The packages with the tests of the library and the command line.
 const PACKAGES: &str = "-p redismutex-core -p redismutex -p redismutex-cli -p redismutex-compat";
+
+pub(super) fn toolchain() -> Result<Toolchain> {
+    Toolchain::find_or_source(TARGET)
+}
 
 /// The tests are static programs, so they run on a host without musl.
 pub(super) fn test() -> Result {
@@ -31,7 +35,7 @@ pub(super) fn link_extension() -> Result {
 }
 
 fn zig() -> Result<Zig> {
-    Zig::install(Toolchain::find_or_source(OLDEST, TARGET)?, TARGET)
+    Zig::install(toolchain()?, TARGET)
 }
 
 fn run_as_pid_1(redismutex: &Path) -> Result {

@@ -43,7 +43,6 @@ enum Tests {
 pub(crate) fn command(options: &Options) -> Result {
     let &Options { rounds, seed: first_seed, .. } = options;
     signals::reset_for_children()?;
-    run::on_path("ps").ok_or("needs `ps`: install the package procps")?;
     let tests = Tests::prepare(options)?;
     if delays::ARE_AVAILABLE {
         delays::build()?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::check::tree;
-use crate::run::{self, Result, cargo, on_path, program, root};
+use crate::run::{self, Result, cargo, program, root};
 use crate::servers;
 
 pub(super) const TARGET: &str = "x86_64-pc-windows-gnu";
@@ -22,9 +22,7 @@ pub(crate) struct Toolchain {
 
 impl Toolchain {
     pub(super) fn new() -> Result<Self> {
-        require(GCC, "gcc-mingw-w64-x86-64-posix")?;
-        let is_installed = rustc(&["--print", "target-libdir", "--target", TARGET])?;
-        let sysroot = if Path::new(&is_installed).is_dir() { None } else { Some(build_std()?) };
+        let sysroot = if is_std_installed()? { None } else { Some(build_std()?) };
         let temp = std::env::temp_dir().join(format!("redismutex-wine-{}", std::process::id()));
         let created = DirBuilder::new().mode(0o700).create(&temp);
         created.map_err(|error| format!("{}: {error}", temp.display()))?;
@@ -49,7 +47,6 @@ impl Toolchain {
 
     /// Creates or updates the Wine prefix. Call this before running a program.
     pub(super) fn prepare_wine(&self) -> Result {
-        require("wine", "wine wine64")?;
         fs::create_dir_all(directory()).map_err(|error| format!("target/windows: {error}"))?;
         // Wine takes the temporary directory from its registry, and not from the environment.
         let temp = format!("Z:{}", self.temp.display()).replace('/', "\\");
@@ -83,9 +80,25 @@ fn with_prefix(mut command: Command) -> Command {
     command
 }
 
-fn require(tool: &str, packages: &str) -> Result {
-    let missing = || format!("there is no {tool} on PATH (on Debian, it is in {packages})");
-    on_path(tool).map(drop).ok_or_else(missing)
+/// Fails if the standard library for [`TARGET`] is not installed, and its source not to be had.
+pub(crate) fn require_std() -> Result {
+    if is_std_installed()? {
+        return Ok(());
+    }
+    std_source().map(drop).map_err(|why| format!("needs Rust for Windows: {why}"))
+}
+
+fn is_std_installed() -> Result<bool> {
+    Ok(Path::new(&rustc(&["--print", "target-libdir", "--target", TARGET])?).is_dir())
+}
+
+fn rust_version() -> Result<String> {
+    Ok(rustc(&["--version"])?.split(' ').nth(1).ok_or("rustc prints no version")?.to_owned())
+}
+
+/// Where the standard library is built for this version of the compiler.
+fn std_directory() -> Result<PathBuf> {
+    Ok(directory().join(format!("rust-{}", rust_version()?)))
 }
 
 fn rustc(args: &[&str]) -> Result<String> {
@@ -94,15 +107,13 @@ fn rustc(args: &[&str]) -> Result<String> {
 
 /// Builds the standard library once for each version of the compiler, and returns its sysroot.
 fn build_std() -> Result<PathBuf> {
-    let version = rustc(&["--version"])?;
-    let version = version.split(' ').nth(1).ok_or("rustc prints no version")?;
-    let work = directory().join(format!("rust-{version}"));
+    let work = std_directory()?;
     let sysroot = work.join("sysroot");
     if sysroot.is_dir() {
         return Ok(sysroot);
     }
     println!("  building the standard library (`rustup target add {TARGET}` is quicker)");
-    let library = std_source(version, &work)?;
+    let library = std_source()?;
     let mut build = cargo();
     build.args(["build", "--quiet", "--release", "--locked", "--features", "backtrace"]);
     build.arg("--manifest-path").arg(library.join("sysroot/Cargo.toml"));
@@ -133,13 +144,14 @@ fn build_std() -> Result<PathBuf> {
 }
 
 /// The source of the standard library: rustup's `rust-src` component, or else conda-forge's.
-fn std_source(version: &str, work: &Path) -> Result<PathBuf> {
+fn std_source() -> Result<PathBuf> {
     const LIBRARY: &str = "lib/rustlib/src/rust/library";
     let installed = Path::new(&rustc(&["--print", "sysroot"])?).join(LIBRARY);
     if installed.is_dir() {
         return Ok(installed);
     }
-    servers::install_package(&format!("rust-src=={version}"), &work.join("source"), None)
+    let source = std_directory()?.join("source");
+    servers::install_package(&format!("rust-src=={}", rust_version()?), &source, None)
         .map_err(|why| format!("cannot fetch rust-src: {why}; run `rustup target add {TARGET}`"))?;
-    Ok(work.join("source").join(LIBRARY))
+    Ok(source.join(LIBRARY))
 }
