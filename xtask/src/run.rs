@@ -51,18 +51,31 @@ pub(crate) fn each_step<T: Copy>(
     all_passed(failures.collect())
 }
 
+pub(crate) struct StepTime {
+    pub(crate) seconds: u64,
+    /// Of the step's subprocesses. Only Linux tells it.
+    pub(crate) cpu_seconds: Option<u64>,
+}
+
 /// Runs the step `name` and prints how it ended, so that a failure shows while others still run.
 pub(crate) fn report_step(name: &str, action: impl FnOnce() -> Result) -> Result {
+    timed_step(name, action).0
+}
+
+/// As [`report_step`], and also returns the time that it prints.
+pub(crate) fn timed_step(name: &str, action: impl FnOnce() -> Result) -> (Result, StepTime) {
     let start = Instant::now();
     let meter = Meter::default();
     let outcome = meter.during(action);
-    let cpu = meter.seconds().map(|seconds| format!(", {seconds} s of CPU")).unwrap_or_default();
     let seconds = start.elapsed().as_secs();
+    let cpu_seconds = meter.seconds();
+    let cpu = cpu_seconds.map(|seconds| format!(", {seconds} s of CPU")).unwrap_or_default();
     match &outcome {
         Ok(()) => println!("{name}: ok, {seconds} s{cpu}"),
         Err(error) => println!("{name}: FAILED, {seconds} s{cpu}: {error}"),
     }
-    outcome.map_err(|error| format!("{name} FAILED: {error}"))
+    let outcome = outcome.map_err(|error| format!("{name} FAILED: {error}"));
+    (outcome, StepTime { seconds, cpu_seconds })
 }
 
 pub(crate) fn root() -> PathBuf {

@@ -8,6 +8,7 @@ mod selection;
 mod signals;
 mod steps;
 mod stress;
+mod times;
 
 use std::process::Command;
 use std::sync::OnceLock;
@@ -115,10 +116,18 @@ static DOC: Step =
 /// Runs the steps of `suite`, or only the one that `only` names and those that it needs.
 pub(crate) fn command(suite: Suite, only: Option<&str>) -> Result {
     signals::reset_for_children()?;
-    if let Some(name) = only {
-        let step = steps(suite).find(|step| step.name == name).expect("clap checks the name");
-        return run_lanes(&[Foreground(&[step])]);
-    }
+    let outcome = match only {
+        Some(name) => {
+            let step = steps(suite).find(|step| step.name == name).expect("clap checks the name");
+            run_lanes(&[Foreground(&[step])])
+        }
+        None => run_whole(suite),
+    };
+    times::report(suite.command())?;
+    outcome
+}
+
+fn run_whole(suite: Suite) -> Result {
     let start = Instant::now();
     // A missing Python or server should not have to wait for minutes of compiling.
     python::check_interpreter(suite)?;

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 
 use super::steps::{Lane, Step, run_lanes};
 use super::{CHAOS, CI, DEMO, PYTHON, PYTHON_TIMED, RECOVERY, RUST, RUST_HEAVY};
-use super::{Suite, run_stages, signals};
+use super::{Suite, run_stages, signals, times};
 use crate::run::Result;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -32,7 +32,9 @@ pub(crate) fn command(job: Option<Job>) -> Result {
         Some(Job::Main) => super::command(Suite::Main, None),
         Some(job) => {
             signals::reset_for_children()?;
-            run_stages(&CI, |stage| job.run_its_part_of(stage))
+            let outcome = run_stages(&CI, |stage| job.run_its_part_of(stage));
+            times::report(Suite::Rest.command())?;
+            outcome
         }
     }
 }

@@ -93,6 +93,13 @@ impl Suite {
         if is_main_unit || is_listed(RUST, binary, test) { Self::Main } else { Self::Rest }
     }
 
+    pub(super) fn command(self) -> &'static str {
+        match self {
+            Self::Main => "cargo xtask test",
+            Self::Rest => "cargo xtask ci",
+        }
+    }
+
     /// The arguments with which Cargo builds this suite's binaries.
     pub(crate) fn cargo_targets(self) -> Vec<&'static str> {
         match self {

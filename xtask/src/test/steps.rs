@@ -5,6 +5,7 @@ use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::Duration;
 
+use super::times;
 use crate::run::{self, Result};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
@@ -52,7 +53,7 @@ impl Step {
         let name = self.name;
         println!("{name}: {}", self.about);
         RUNNING.lock().expect("no step panics").push(name);
-        let outcome = run::report_step(name, self.action);
+        let outcome = times::measure(name, self.action);
         RUNNING.lock().expect("no step panics").retain(|other| *other != name);
         outcome
     }
