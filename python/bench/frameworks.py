@@ -1,6 +1,6 @@
 """Reports how long the recipes for rate limits delay other work.
 
-The workloads are two tests of `cargo xtask frameworks`, which assert order and limits, and record
+The workloads are two tests of `cargo xtask slow frameworks`, which assert order and limits, and record
 their delays. Run it on a quiet machine, with `cargo xtask bench --frameworks`.
 """
 

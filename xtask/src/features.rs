@@ -1,5 +1,5 @@
-//! `cargo xtask features`: compiles each feature alone. The gate enables them together, which hides
-//! a feature that forgets to enable another.
+//! `cargo xtask slow features`: compiles each feature alone. The gate enables them together, which
+//! hides a feature that forgets to enable another.
 
 use crate::run::{self, Result, cargo, root};
 

@@ -1,5 +1,5 @@
-//! `cargo xtask frameworks`: tests with other people's Python software that are too slow for the
-//! gate, or need packages that it does not install.
+//! `cargo xtask slow frameworks`: tests with other people's Python software that are too slow for
+//! the gate, or need packages that it does not install.
 
 mod isolated;
 

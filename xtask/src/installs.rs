@@ -1,5 +1,5 @@
-//! `cargo xtask installs`: installs the last commit in every supported way, and takes a lock with
-//! each installation.
+//! `cargo xtask slow installs`: installs the last commit in every supported way, and takes a lock
+//! with each installation.
 
 mod sandbox;
 

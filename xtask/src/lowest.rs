@@ -1,5 +1,5 @@
-//! `cargo xtask lowest`: builds an application outside the workspace with the lowest version that
-//! we declare of each dependency, and runs it with each provider of rustls.
+//! `cargo xtask slow lowest`: builds an application outside the workspace with the lowest version
+//! that we declare of each dependency, and runs it with each provider of rustls.
 
 use std::collections::BTreeSet;
 

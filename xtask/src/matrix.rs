@@ -1,4 +1,4 @@
-//! `cargo xtask test --matrix`: tests every topology on every server version, and writes the
+//! `cargo xtask slow matrix`: tests every topology on every server version, and writes the
 //! results into `docs/internals/testing.md`.
 
 use std::collections::{BTreeSet, HashMap};
@@ -37,7 +37,7 @@ pub(crate) fn command() -> Result {
     let copies = run::built()?.join(format!("matrix-{}", std::process::id()));
     let table = copied_tests(&copies).and_then(|tests| table(&tests));
     let _ = fs::remove_dir_all(&copies);
-    run::publish("internals/testing.md", "test --matrix", &table?)
+    run::publish("internals/testing.md", "slow matrix", &table?)
 }
 
 fn table(tests: &Binaries) -> Result<String> {

@@ -1,5 +1,5 @@
-//! `cargo xtask newest`: all tests of Python with the newest Python, libraries and Redis. The gate
-//! pins its versions, and users upgrade before we do.
+//! `cargo xtask slow newest`: all tests of Python with the newest Python, libraries and Redis. The
+//! gate pins its versions, and users upgrade before we do.
 
 use crate::python::{self, Venv};
 use crate::run::{self, Result};

@@ -1,5 +1,5 @@
-//! `cargo xtask platforms`: checks the systems of `docs/reference/platforms.md` from one x86-64
-//! Linux machine.
+//! `cargo xtask slow platforms`: checks the systems of `docs/reference/platforms.md` from one
+//! x86-64 Linux machine.
 
 mod arm;
 mod mac;

@@ -1,4 +1,4 @@
-//! `cargo xtask windows`: checks the Windows build from Linux, and tests it under Wine.
+//! `cargo xtask slow windows`: checks the Windows build from Linux, and tests it under Wine.
 
 mod launcher;
 mod python;

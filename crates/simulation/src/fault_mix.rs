@@ -20,9 +20,9 @@
 //! first), or caused by the loss of the primary. In a cluster, a node keeps its clock through a
 //! failover. If the URL has names, half of the failovers change the node's address.
 //!
-//! `cargo xtask simulate --failovers N` uses lean runs of *failovers* and, one in four, of *slots*:
-//! two or three workers, leases of at least 0.3 s, and a failover after most grants. It prints how
-//! many failovers were planned and how many were proved.
+//! `cargo xtask slow simulate --failovers N` uses lean runs of *failovers* and, one in four, of
+//! *slots*: two or three workers, leases of at least 0.3 s, and a failover after most grants. It
+//! prints how many failovers were planned and how many were proved.
 
 /// The faults of a run, which also determine the promises to check. `--weather` selects a mix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,5 @@
-//! The Rust columns of `cargo xtask recovery`: long-lived clients of the blocking and the async
-//! API, each with its own connections and key.
+//! The Rust columns of `cargo xtask slow recovery`: long-lived clients of the blocking and the
+//! async API, each with its own connections and key.
 //!
 //! `python/tests/slow/recovery/clients.py` describes the lines that it reads and writes. It is an
 //! example target so that `cargo test` builds it with the dependencies of the tests.
@@ -36,7 +36,7 @@ const ROLES: [(&str, Role); 5] = [
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let [tag, lease_seconds, url, other_voters @ ..] = words.as_slice() else {
-        return Err("started by `cargo xtask recovery`: HASH_TAG LEASE_SECONDS URL...".into());
+        return Err("started by `cargo xtask slow recovery`: HASH_TAG LEASE_SECONDS URL...".into());
     };
     let lease = Duration::from_secs(lease_seconds.parse()?);
     let runtime =

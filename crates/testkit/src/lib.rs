@@ -18,8 +18,8 @@
 //! - [`own_threads`] lists the threads of this process.
 //! - [`is_installed`] and [`has_procfs`] let a test skip itself if a tool or /proc is missing.
 //!
-//! A Windows build works only under `cargo xtask windows`, which starts its servers on the Linux
-//! host. It has no child processes, histories, real proxies or simulated server.
+//! A Windows build works only under `cargo xtask slow windows`, which starts its servers on the
+//! Linux host. It has no child processes, histories, real proxies or simulated server.
 
 #![allow(missing_docs, reason = "not published: an item has a comment only if its name needs one")]
 #![allow(clippy::missing_panics_doc, reason = "helpers panic in order to fail the test")]

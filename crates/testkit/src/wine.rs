@@ -1,7 +1,7 @@
 //! Servers for a test program that runs under Wine.
 //!
-//! A Windows program cannot control a Linux process, so the launcher of `cargo xtask windows` does
-//! that on its behalf. `xtask/src/windows/launcher.rs` describes the protocol.
+//! A Windows program cannot control a Linux process, so the launcher of `cargo xtask slow windows`
+//! does that on its behalf. `xtask/src/windows/launcher.rs` describes the protocol.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -26,8 +26,9 @@ pub(crate) struct Child {
 
 /// Starts the command's program on the host. Its output goes to the launcher's.
 pub(crate) fn spawn(command: Command) -> io::Result<Child> {
-    let address = std::env::var("REDISMUTEX_LAUNCHER")
-        .map_err(|_| io::Error::other("on Windows, run the tests with `cargo xtask windows`"))?;
+    let address = std::env::var("REDISMUTEX_LAUNCHER").map_err(|_| {
+        io::Error::other("on Windows, run the tests with `cargo xtask slow windows`")
+    })?;
     let mut file = tempfile::NamedTempFile::new()?;
     writeln!(file, "{}", host_path(Path::new(command.get_program())))?;
     for arg in command.get_args() {

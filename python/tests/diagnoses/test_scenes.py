@@ -1,4 +1,4 @@
-"""Checks that the scenes keep up with the requirements of `doctor`. `cargo xtask settings` plays them."""
+"""Checks that the scenes keep up with the requirements of `doctor`. `cargo xtask slow settings` plays them."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""A sample of the table of habits, and checks of the table itself. `cargo xtask habits` runs it all."""
+"""A sample of the table of habits, and checks of the table itself. `cargo xtask slow habits` runs it all."""
 
 import pytest
 

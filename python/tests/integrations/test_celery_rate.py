@@ -1,5 +1,5 @@
 """The example "N a second" of docs/integrations/celery.md in three worker processes, of which one is
-killed, and the recipes beside an unrelated task. `cargo xtask frameworks` has 200 and 150 tasks."""
+killed, and the recipes beside an unrelated task. `cargo xtask slow frameworks` has 200 and 150 tasks."""
 
 import collections
 import json

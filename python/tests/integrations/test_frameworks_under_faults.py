@@ -1,5 +1,5 @@
 """The promises of the Celery and APScheduler modules, with real workers, kill -9 and 40 ms of
-latency to the locks. `cargo xtask frameworks` runs them with 1 000 jobs each."""
+latency to the locks. `cargo xtask slow frameworks` runs them with 1 000 jobs each."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 load of requests with deadlines. A fault strikes while the value is computed.
 
 The gate asks only that the service recovers, because a stall makes any request miss its deadline.
-`cargo xtask frameworks` goes on for longer, and every request after `RECOVERY_SECONDS` counts.
+`cargo xtask slow frameworks` goes on for longer, and every request after `RECOVERY_SECONDS` counts.
 
 That limit is one lease and two computations (9.6 s). A request arrives every 0.1 s and has a
 deadline of 2 s. The value takes 1.3 s to compute, and is kept for 3 s.

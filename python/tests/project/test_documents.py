@@ -17,12 +17,12 @@ from support.servers import Server
 from support.waiting import LONG_LEASE, PATIENT
 
 DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-# job_queues.py runs these examples, with packages that only `cargo xtask frameworks` installs.
+# job_queues.py runs these examples, with packages that only `cargo xtask slow frameworks` installs.
 DOCUMENTS.remove(ROOT / "docs/integrations/job-queues.md")
 # test_tutorial.py runs these programs, which need terminals and each other.
 DOCUMENTS.remove(ROOT / "docs/start/tutorial.md")
 SECTIONS_TESTED_ELSEWHERE = [
-    # slow/tokens runs these examples, with SDKs that only `cargo xtask tokens` installs.
+    # slow/tokens runs these examples, with SDKs that only `cargo xtask slow tokens` installs.
     (ROOT / "docs/operations/connecting.md", "Logins by token"),
     # test_rotating_password.py runs this one, which needs a user and its file.
     (ROOT / "docs/operations/connecting.md", "A password that rotates"),

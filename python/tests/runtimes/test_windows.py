@@ -1,4 +1,4 @@
-"""What differs on Windows. `cargo xtask windows` runs these tests under Wine."""
+"""What differs on Windows. `cargo xtask slow windows` runs these tests under Wine."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from support.locks import leftovers
 from support.processes import run_script
 from support.waiting import PATIENT, eventually
 
-pytestmark = pytest.mark.skipif(sys.platform != "win32", reason="for Windows: `cargo xtask windows`")
+pytestmark = pytest.mark.skipif(sys.platform != "win32", reason="for Windows: `cargo xtask slow windows`")
 
 MUTEX = """
 import asyncio, signal, sys, threading, time, redis, redis.asyncio

@@ -1,4 +1,4 @@
-"""A sample of the table of settings, and checks of the table itself. `cargo xtask settings` runs it all."""
+"""A sample of the table of settings, and checks of the table itself. `cargo xtask slow settings` runs it all."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor

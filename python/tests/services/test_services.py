@@ -1,4 +1,4 @@
-"""Checks that the records keep up with the page. `cargo xtask settings` tries the rows."""
+"""Checks that the records keep up with the page. `cargo xtask slow settings` tries the rows."""
 
 from services import page
 from services.facts import SERVICES

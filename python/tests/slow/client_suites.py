@@ -1,4 +1,4 @@
-"""The lock tests of the newest redis-py and valkey-py, run on our classes. `cargo xtask frameworks`
+"""The lock tests of the newest redis-py and valkey-py, run on our classes. `cargo xtask slow frameworks`
 fetches their sources and names this file; the gate does not collect it."""
 
 from __future__ import annotations

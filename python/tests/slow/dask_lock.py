@@ -1,4 +1,4 @@
-"""A `Lock` as the argument `lock=` of Dask. `cargo xtask frameworks` installs Dask and names this file."""
+"""A `Lock` as the argument `lock=` of Dask. `cargo xtask slow frameworks` installs Dask and names this file."""
 
 from __future__ import annotations
 

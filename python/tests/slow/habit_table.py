@@ -1,4 +1,4 @@
-"""Runs the whole table of `python/tests/habits` for `cargo xtask habits`, and prints each verdict."""
+"""Runs the whole table of `python/tests/habits` for `cargo xtask slow habits`, and prints each verdict."""
 
 from __future__ import annotations
 

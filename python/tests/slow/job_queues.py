@@ -1,4 +1,4 @@
-"""The recipes of docs/integrations/job-queues.md, each in its real worker. `cargo xtask frameworks` installs
+"""The recipes of docs/integrations/job-queues.md, each in its real worker. `cargo xtask slow frameworks` installs
 their packages and names this file; the gate does not collect it.
 
 `-k queue_RQ` selects the tests of one queue. `-k RQ` would match arq too."""

@@ -1,5 +1,5 @@
 """Packages that use redis-py's lock, each in its real flow, switched by `patch_redis_py`.
-`cargo xtask frameworks` installs them and names this file; the gate does not collect it. The
+`cargo xtask slow frameworks` installs them and names this file; the gate does not collect it. The
 function changes redis-py for a whole process, so each package runs in a child."""
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 It takes two minutes, so it is not in the gate. `python/bench/frameworks.py` reports how long the
 requests take.
 
-`cargo xtask frameworks --only rates` sends 40 requests a second to the examples `rate_limit.rs` and
+`cargo xtask slow frameworks --only rates` sends 40 requests a second to the examples `rate_limit.rs` and
 `fastapi_rate_limit.py`. Their server is down for a minute, stalls for 10 s and restarts empty.
 Every request must get 200 or 429. A request from the first half of an outage must be answered
 before the outage and its pause end. The limit must apply again within 3 s of the server's return,

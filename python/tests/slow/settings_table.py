@@ -1,5 +1,5 @@
-"""Runs the tables of `server_settings`, `diagnoses` and `services` in `python/tests` for `cargo xtask
-settings`, and prints each verdict."""
+"""Runs the tables of `server_settings`, `diagnoses` and `services` in `python/tests` for
+`cargo xtask slow settings`, and prints each verdict."""
 
 from __future__ import annotations
 

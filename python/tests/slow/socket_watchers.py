@@ -1,4 +1,4 @@
-"""Real tools that wrap sockets, alone and stacked. `cargo xtask frameworks` installs the tools and
+"""Real tools that wrap sockets, alone and stacked. `cargo xtask slow frameworks` installs the tools and
 names this file; the gate does not collect it."""
 
 import itertools

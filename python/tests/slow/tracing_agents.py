@@ -1,4 +1,4 @@
-"""Clients that a real tracing agent watches keep the native transport. `cargo xtask frameworks`
+"""Clients that a real tracing agent watches keep the native transport. `cargo xtask slow frameworks`
 installs the agents and names this file; the gate does not collect it."""
 
 import os

@@ -12,7 +12,7 @@ class ServerProcess:
     """A server on the Linux side, with the methods of `subprocess.Popen` that the tests use."""
 
     def __init__(self, options, name):
-        assert "REDISMUTEX_LAUNCHER" in os.environ, "run the Windows tests with `cargo xtask windows`"
+        assert "REDISMUTEX_LAUNCHER" in os.environ, "run the Windows tests with `cargo xtask slow windows`"
         directory = Path(os.environ["TMP"], f"{name}.data")
         directory.mkdir(exist_ok=True)
         # Wine's drive Z: is the root directory of the host.

@@ -1,4 +1,4 @@
-/* Preloaded into the processes of `cargo xtask stress`: puts single threads to sleep at random, as a
+/* Preloaded into the processes of `cargo xtask slow stress`: puts single threads to sleep at random, as a
  * busy scheduler does. A stop of a whole process keeps the order of its threads, and these do not.
  *
  * Each thread draws its delays from its own generator. That of the first thread follows from

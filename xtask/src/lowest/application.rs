@@ -1,4 +1,4 @@
-//! The application of `cargo xtask lowest`: it opens a TLS connection of its own beside ours.
+//! The application of `cargo xtask slow lowest`: it opens a TLS connection of its own beside ours.
 
 use redismutex::{RedisMutex, TestServer, blocking};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};

@@ -195,8 +195,9 @@ pub(crate) struct Simulate {
     timed: bool,
 }
 
-/// The words after the check's name, for [`Recovery`], [`Check::Settings`] and [`Simulate`]. xtask only
-/// checks their options, so that a mistake shows before the build, and another program uses them.
+/// The words after the check's name, for [`Recovery`], [`Check::Settings`] and [`Simulate`]. xtask
+/// only checks their options, so that a mistake shows before the build, and another program uses
+/// them.
 pub(super) fn forwarded_options() -> Vec<String> {
     // The simulation takes a value only as a separate word.
     let split = |word: String| match word.split_once('=') {

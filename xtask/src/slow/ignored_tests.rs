@@ -121,7 +121,7 @@ pub(super) fn partitions() -> Result {
     let head = "| cut | servers | clients | lock | grants | two holders at once | lost locks \
                 | longest time without a new lock |\n|---|---|---|---|--:|---|--:|--:|\n";
     let rows = failover_rows("partitions::", 0)?;
-    run::publish("internals/testing.md", "partitions", &format!("{head}{rows}"))
+    run::publish("internals/testing.md", "slow partitions", &format!("{head}{rows}"))
 }
 
 /// Checks `deploy/alerts.yml` in a real Prometheus, which scrapes real exporters.

@@ -1,4 +1,4 @@
-//! The step `other-unix` of `cargo xtask platforms`: runs on Linux the branches for other Unix
+//! The step `other-unix` of `cargo xtask slow platforms`: runs on Linux the branches for other Unix
 //! systems, which `cfg(redismutex_other_unix)` selects, on a host that resembles a Mac.
 
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! The tests that `cargo xtask stress` repeats instead of the main ones, by their source files.
+//! The tests that `cargo xtask slow stress` repeats instead of the main ones, by their source
+//! files.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! `cargo xtask stress`: the main tests, or selected ones, on a machine that is busy and stalls.
+//! `cargo xtask slow stress`: the main tests, or selected ones, on a machine that is busy and
+//! stalls.
 
 use std::time::UNIX_EPOCH;
 

@@ -72,7 +72,7 @@ fn loss_leaves_no_descendant_of_a_job_that_keeps_forking() {
 }
 
 #[test]
-#[ignore = "forks thousands of processes: cargo xtask chaos --busy-host"]
+#[ignore = "forks thousands of processes: cargo xtask slow chaos --busy-host"]
 fn loss_leaves_no_descendant_of_wide_trees_and_relays() {
     for job in [XARGS, RELAY] {
         assert_eq!(losses_with_survivors(job), [""; 0], "{job}");
@@ -111,7 +111,7 @@ fn hold_signals_its_step_before_it_reads_other_processes() {
 }
 
 #[test]
-#[ignore = "starts 1 500 idle and 16 busy processes: cargo xtask chaos --busy-host"]
+#[ignore = "starts 1 500 idle and 16 busy processes: cargo xtask slow chaos --busy-host"]
 fn job_has_its_signal_before_the_next_grant_on_a_busy_host() {
     const ONE_CORE: [&str; 3] = ["taskset", "-c", "0"];
     const HOLDERS: [(&str, &str); 2] = [

@@ -315,7 +315,7 @@ fn leader_and_standby(server: &Server) -> [Running; 2] {
 }
 
 #[test]
-#[ignore = "takes five minutes: cargo xtask alerts"]
+#[ignore = "takes five minutes: cargo xtask slow alerts"]
 fn real_prometheus_raises_the_right_alerts() {
     // Only the two limits that no test can wait for are lowered.
     let rules = read("deploy/alerts.yml");

@@ -188,7 +188,7 @@ fn replicas_survive_a_failover() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask chaos"]
+#[ignore = "slow: cargo xtask slow chaos"]
 fn replicas_for_long() {
     let hand_overs = thread::scope(|scope| {
         scope.spawn(|| through_failovers(5));

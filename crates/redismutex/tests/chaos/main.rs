@@ -4,7 +4,7 @@
 //! overlapping holders, only growing fences, and no wait longer than a lease plus `GRACE`. The last
 //! two tests run misbehaving processes, to show that the check finds them.
 //!
-//! `cargo xtask chaos --seconds N` runs the long form. [`threads`] looks for calls that hang.
+//! `cargo xtask slow chaos --seconds N` runs the long form. [`threads`] looks for calls that hang.
 
 #![cfg(all(feature = "tokio", feature = "blocking"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
@@ -55,7 +55,7 @@ fn seconds() -> Duration {
 
 /// No replica knows the last grants at once, and in a cluster one may take over that does not.
 #[test]
-#[ignore = "takes CHAOS_SECONDS, a minute unless set: cargo xtask chaos --topology NAME"]
+#[ignore = "takes CHAOS_SECONDS, a minute unless set: cargo xtask slow chaos --topology NAME"]
 fn eight_processes_through_failovers() {
     let topology = std::env::var("CHAOS_TOPOLOGY").unwrap_or_else(|_| "sentinel".to_owned());
     let crowd = Crowd::through_failovers(Setup::named(&topology), 8, &["a", "b", "c"]);
@@ -64,7 +64,7 @@ fn eight_processes_through_failovers() {
 }
 
 #[test]
-#[ignore = "takes CHAOS_SECONDS, a minute unless set: cargo xtask chaos"]
+#[ignore = "takes CHAOS_SECONDS, a minute unless set: cargo xtask slow chaos"]
 fn eight_processes_for_long() {
     let half = seconds().max(Duration::from_secs(4)) / 2;
     Crowd::new(8, &["one key"], "honest").run(half, &[Disturbance::KillHolder]).assert_sound(20);

@@ -30,8 +30,8 @@ use setups::Setup;
 /// Makes a test of every behaviour for every setup, through both APIs.
 ///
 /// A behaviour with a reason in brackets does not apply to a quorum, and is ignored there. The
-/// behaviours after `timed` have an expiry as their subject, so `cargo xtask stress` does not stop
-/// them.
+/// behaviours after `timed` have an expiry as their subject, so `cargo xtask slow stress` does not
+/// stop them.
 macro_rules! contract {
     (@at $module:ident, $topology:ident, $setup:expr; $(
         $area:ident { $($behaviours:tt)* } $(timed: { $($timed:tt)* })?;

@@ -1,7 +1,7 @@
 //! Real failovers, of which many forget grants: how often two clients hold one lock at the same
 //! time, with redismutex and with what other libraries do, in the same run.
 //!
-//! `cargo xtask failovers` runs many of them, and writes its table to `target/failovers.md`.
+//! `cargo xtask slow failovers` runs many of them, and writes its table to `target/failovers.md`.
 //!
 //! Two clients contend for one lock of each kind, with leases and a `longest_lease` of 3 s. A third
 //! takes new keys, which shows the time without a new lock, the failover included. An acquire fails
@@ -68,20 +68,20 @@ fn in_each_shard(stage: &Stage, work: impl Fn(&Shard) + Sync) {
 }
 
 #[test]
-#[ignore = "takes FAILOVERS failovers, 15 unless set: cargo xtask failovers"]
+#[ignore = "takes FAILOVERS failovers, 15 unless set: cargo xtask slow failovers"]
 fn many_failovers_of_a_cluster() {
     many_failovers(&Stage::cluster());
 }
 
 #[test]
-#[ignore = "takes FAILOVERS failovers, 15 unless set: cargo xtask failovers"]
+#[ignore = "takes FAILOVERS failovers, 15 unless set: cargo xtask slow failovers"]
 fn many_failovers_with_sentinels() {
     many_failovers(&Stage::services());
 }
 
 /// Sentinels with their ordinary periods replace a primary that has been dead for 1 s.
 #[test]
-#[ignore = "takes two minutes: cargo xtask failovers"]
+#[ignore = "takes two minutes: cargo xtask slow failovers"]
 fn many_failovers_with_the_faster_settings() {
     const CRASHES: usize = 5;
     let stage = Stage::of_service(Sentinels::builder().replicas(2).start());

@@ -22,7 +22,7 @@ const LOAD: Load = Load {
 };
 
 #[test]
-#[ignore = "takes two minutes: cargo xtask failovers --planned"]
+#[ignore = "takes two minutes: cargo xtask slow failovers --planned"]
 fn planned_maintenance() {
     let cluster = Cluster::builder().flavor(Flavor::Redis70).replicas(1).start();
     let (stage, begun) = (Stage::of_cluster(cluster), Instant::now());
@@ -72,7 +72,7 @@ fn planned_maintenance() {
 }
 
 #[test]
-#[ignore = "takes two minutes: cargo xtask failovers --planned"]
+#[ignore = "takes two minutes: cargo xtask slow failovers --planned"]
 fn planned_maintenance_with_the_recommended_url() {
     const FAILOVERS: usize = 30;
     let stage = Stage::of_cluster(Cluster::builder().replicas(2).start());

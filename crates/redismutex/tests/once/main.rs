@@ -327,7 +327,7 @@ fn every_period_runs_once_under_kill_9_and_restarts() {
 }
 
 #[test]
-#[ignore = "takes two minutes: cargo xtask chaos"]
+#[ignore = "takes two minutes: cargo xtask slow chaos"]
 fn two_hundred_periods_run_once_each() {
     hosts::run_periods(200).assert_once_each();
 }

@@ -1,4 +1,5 @@
-//! The first client comes long after a promotion. `cargo xtask failovers --rules` has more cases.
+//! The first client comes long after a promotion. `cargo xtask slow failovers --rules` has more
+//! cases.
 
 #[path = "../support/late_client.rs"]
 mod stage;

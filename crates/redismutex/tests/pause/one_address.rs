@@ -1,5 +1,5 @@
-//! One address that comes to lead to another server. `cargo xtask failovers --rules` has the cases
-//! in which that server was promoted over a minute ago.
+//! One address that comes to lead to another server. `cargo xtask slow failovers --rules` has the
+//! cases in which that server was promoted over a minute ago.
 
 use crate::TryUntilAnswered;
 use redismutex::blocking::{Guard, RedisMutex};

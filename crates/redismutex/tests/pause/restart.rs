@@ -128,7 +128,7 @@ fn restart_with_old_data_keeps_locks_and_order() {
 }
 
 #[test]
-#[ignore = "the long form: cargo xtask chaos"]
+#[ignore = "the long form: cargo xtask slow chaos"]
 fn restart_keeps_a_hundred_locks_and_their_order() {
     restart(Back::Empty, 100);
     restart(Back::OldData, 100);

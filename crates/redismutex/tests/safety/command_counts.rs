@@ -85,7 +85,7 @@ fn user_who_may_not_ask_for_scripts_loads_all() {
 
 /// Beginning so many requests takes longer than the reply timeout.
 #[test]
-#[ignore = "keeps the threads busy that renew the other tests' leases: cargo xtask chaos"]
+#[ignore = "keeps the threads busy that renew the other tests' leases: cargo xtask slow chaos"]
 fn acquire_all_of_very_many_keys_does_not_time_out() {
     let server = Server::start();
     let scripts = scripts_for_acquire_all(&server, &connect(&server.url()), 100_000);

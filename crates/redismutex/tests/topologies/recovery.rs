@@ -1,6 +1,6 @@
 //! Once a fault has healed, an old mutex works as a new one does. A proxy plays a host name.
 //!
-//! `cargo xtask recovery` crosses many more events with every interface.
+//! `cargo xtask slow recovery` crosses many more events with every interface.
 
 use crate::{builder, connect, connect_impatient};
 use redismutex::Error;

@@ -2,9 +2,9 @@
 //!
 //! P10: the first live waiter enters as soon as it fits beside the holders.
 //!
-//! In about one run of three, and in every run of `cargo xtask simulate --shares`, clients take
-//! read locks and permits of semaphores beside mutexes, with different weights and limits on the
-//! same keys. Shares are adopted, and mutexes are downgraded. This applies to every weather but
+//! In about one run of three, and in every run of `cargo xtask slow simulate --shares`, clients
+//! take read locks and permits of semaphores beside mutexes, with different weights and limits on
+//! the same keys. Shares are adopted, and mutexes are downgraded. This applies to every weather but
 //! *quorum*, and to both drivers. Processes with the scripts of the release before shares take only
 //! mutexes.
 //!

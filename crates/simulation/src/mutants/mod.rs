@@ -1,7 +1,7 @@
 //! Deliberate bugs. Each must break a promise, or the simulation has a blind spot.
 //!
 //! A mutant changes a Lua script, the simulated environment, or an expression in the core. For the
-//! last kind, `cargo xtask mutants` builds a copy of the core that contains all of them, and
+//! last kind, `cargo xtask slow mutants` builds a copy of the core that contains all of them, and
 //! enables one at a time.
 
 mod confirmation;

@@ -1,4 +1,4 @@
-//! The table of arrivals with single events. `cargo xtask simulate --arrivals` adds the rest.
+//! The table of arrivals with single events. `cargo xtask slow simulate --arrivals` adds the rest.
 
 use redismutex_simulation::{Cell, Holders, LongRecord, Ruling, play_cells};
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ fn promised_cells_have_one_holder_and_the_others_their_recorded_outcome() {
     assert!(
         failures.is_empty(),
         "{} cells contradict the manual. To see the events of one, run \
-         `cargo xtask simulate --arrivals --cell 'CELL'`.\n{}",
+         `cargo xtask slow simulate --arrivals --cell 'CELL'`.\n{}",
         failures.len(),
         failures.join("\n")
     );

@@ -35,7 +35,8 @@ fn simulated_denials_reach_the_weaker_script_and_the_wait_on_each_topology() {
         let mut all = Tally::default();
         for plan in plans.filter(Plan::has_denials).take(11) {
             let outcome = run(&plan);
-            let again = format!("cargo xtask simulate --weather {weather:?} --seed {}", plan.seed);
+            let again =
+                format!("cargo xtask slow simulate --weather {weather:?} --seed {}", plan.seed);
             assert_eq!(outcome.verdict, None, "{again}");
             all.add(&outcome.tally);
         }
@@ -48,6 +49,6 @@ fn simulated_denials_reach_the_weaker_script_and_the_wait_on_each_topology() {
 #[test]
 fn extension_ends_although_only_renewals_succeed() {
     let outcome = run(&Plan::of(102).under(FaultMix::Quorum));
-    assert_eq!(outcome.verdict, None, "cargo xtask simulate --weather Quorum --seed 102");
+    assert_eq!(outcome.verdict, None, "cargo xtask slow simulate --weather Quorum --seed 102");
     assert!(outcome.tally.denied > 0);
 }

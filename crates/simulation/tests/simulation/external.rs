@@ -1,4 +1,4 @@
-//! The driver for the user's own client beside the engine. Many seeds: `cargo xtask simulate
+//! The driver for the user's own client beside the engine. Many seeds: `cargo xtask slow simulate
 //! --weather external`.
 
 use redismutex_simulation::{FaultMix, Plan, Tally, hunt, mutant, run};
@@ -8,7 +8,10 @@ fn external_driver_keeps_its_promises_beside_the_engine() {
     let mut all = Tally::default();
     for seed in 0..10 {
         let outcome = run(&Plan::of(seed).under(FaultMix::External));
-        assert_eq!(outcome.verdict, None, "cargo xtask simulate --weather external --seed {seed}");
+        assert_eq!(
+            outcome.verdict, None,
+            "cargo xtask slow simulate --weather external --seed {seed}"
+        );
         all.add(&outcome.tally);
     }
     assert!(all.external_acquisitions > 100 && all.external_renewals > 100, "{all:?}");

@@ -1,4 +1,4 @@
-//! Failovers that forget the last grants. Many: `cargo xtask simulate --failovers N`.
+//! Failovers that forget the last grants. Many: `cargo xtask slow simulate --failovers N`.
 
 use redismutex_simulation::{
     Condition, FaultMix, FiveServers, Plan, Tally, do_without, mutant, play_late_client, run,
@@ -13,7 +13,7 @@ fn sound(weather: FaultMix, seeds: impl IntoIterator<Item = u64>) -> Tally {
     let mut all = Tally::default();
     for seed in seeds {
         let outcome = run(&Plan::of(seed).under(weather));
-        let again = format!("cargo xtask simulate --weather {weather:?} --seed {seed}");
+        let again = format!("cargo xtask slow simulate --weather {weather:?} --seed {seed}");
         assert_eq!(outcome.verdict, None, "{again}");
         all.add(&outcome.tally);
     }

@@ -7,7 +7,7 @@ fn simulated_flights_return_no_invalidated_result() {
     let mut all = Tally::default();
     for seed in 76..90 {
         let outcome = run(&Plan::of(seed));
-        assert_eq!(outcome.verdict, None, "cargo xtask simulate --seed {seed}");
+        assert_eq!(outcome.verdict, None, "cargo xtask slow simulate --seed {seed}");
         all.add(&outcome.tally);
     }
     assert!(all.computations > 100 && all.results > 100 && all.passed > 10, "{all:?}");

@@ -1,4 +1,4 @@
-//! Mistakes made on purpose, a few of them. All: `cargo xtask mutants`.
+//! Mistakes made on purpose, a few of them. All: `cargo xtask slow mutants`.
 
 use redismutex_simulation::{hunt, mutant, mutants, write_copy, wrong_share_steps, wrong_steps};
 use std::path::Path;

@@ -85,7 +85,7 @@ fn simulated_partitions_behind_an_address_keep_every_promise() {
     let mut all = Tally::default();
     for plan in plans.filter(Plan::has_isolations).take(12) {
         let outcome = run(&plan);
-        let again = format!("cargo xtask simulate --weather failovers --seed {}", plan.seed);
+        let again = format!("cargo xtask slow simulate --weather failovers --seed {}", plan.seed);
         assert_eq!(outcome.verdict, None, "{again}");
         all.add(&outcome.tally);
     }
@@ -93,7 +93,7 @@ fn simulated_partitions_behind_an_address_keep_every_promise() {
     assert!(all.acquisitions > 200, "{all:?}");
 }
 
-/// The mutants of the core's source need `cargo xtask mutants`.
+/// The mutants of the core's source need `cargo xtask slow mutants`.
 #[test]
 fn mutants_of_the_rules_grant_twice_or_stop_needlessly() {
     for (name, promise) in [

@@ -1,4 +1,4 @@
-//! What the gate runs of the simulation. Many seeds: `cargo xtask simulate`.
+//! What the gate runs of the simulation. Many seeds: `cargo xtask slow simulate`.
 
 use redismutex_simulation::{FaultMix, Outcome, Plan, Tally, hold_over_slow_link, run, traced};
 use std::time::Duration;
@@ -10,7 +10,7 @@ fn sound(plan: &Plan) -> Tally {
         let Outcome { verdict, trace, .. } = traced(plan, 300);
         let verdict = verdict.unwrap_or_else(|| "a run that is not repeatable".to_owned());
         let seed = plan.seed;
-        panic!("{trace}\nseed {seed}: {verdict}\nagain: cargo xtask simulate --seed {seed}");
+        panic!("{trace}\nseed {seed}: {verdict}\nagain: cargo xtask slow simulate --seed {seed}");
     }
     tally
 }

@@ -7,7 +7,7 @@ fn recovered(weather: FaultMix, seeds: impl IntoIterator<Item = u64>) -> Tally {
     let mut all = Tally::default();
     for seed in seeds {
         let outcome = run(&Plan::of(seed).under(weather));
-        let again = format!("cargo xtask simulate --weather {weather:?} --seed {seed}");
+        let again = format!("cargo xtask slow simulate --weather {weather:?} --seed {seed}");
         assert_eq!(outcome.verdict, None, "{again}");
         all.add(&outcome.tally);
     }

@@ -27,7 +27,7 @@ pub enum Flavor {
     Redis72,
     /// Valkey 9.0: `REDISMUTEX_SERVER_VALKEY90`.
     Valkey90,
-    /// Kvrocks 2.14: `REDISMUTEX_SERVER_KVROCKS`. Downloaded by `cargo xtask test --matrix`. It has
+    /// Kvrocks 2.14: `REDISMUTEX_SERVER_KVROCKS`. Downloaded by `cargo xtask slow matrix`. It has
     /// no ACL, and runs only as a single server.
     Kvrocks,
 }

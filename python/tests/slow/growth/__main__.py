@@ -1,4 +1,4 @@
-"""Runs the check of growth for `cargo xtask growth`, and prints each row."""
+"""Runs the check of growth for `cargo xtask slow growth`, and prints each row."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs the table of tokens for `cargo xtask tokens`, in a network namespace with only loopback."""
+"""Runs the table of tokens for `cargo xtask slow tokens`, in a network namespace with only loopback."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ fn once_runs_once_in_each_period_on_hosts_with_wrong_clocks() {
 }
 
 #[test]
-#[ignore = "takes two minutes: cargo xtask chaos"]
+#[ignore = "takes two minutes: cargo xtask slow chaos"]
 fn once_runs_once_per_period_on_hosts_with_wrong_clocks() {
     create_world(200);
 }

@@ -14,8 +14,8 @@
 -- for 5 s after a client's cache of the address, which lasts for 5 s, has expired.
 local ADDRESS_MOVE_MS = '$ADDRESS_MOVE_MS'
 
--- The five fields and the unknown ones, or nil if `text` is no era record. All but the longest lease
--- are text. The unknown fields are one string, which is empty or begins with a space.
+-- The five fields and the unknown ones, or nil if `text` is no era record. All but the longest
+-- lease are text. The unknown fields are one string, which is empty or begins with a space.
 local function parse_era(text)
   local history, over, since, length, state, unknown = string.match(text, '^(%x+) (%d+) (%d+) (%d+) ([012])(.*)$')
   if not history or string.find(unknown, '^[^ ]') then return end

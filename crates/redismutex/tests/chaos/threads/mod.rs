@@ -79,7 +79,7 @@ fn no_call_hangs_while_shards_fail_over() {
 }
 
 #[test]
-#[ignore = "takes CHAOS_SECONDS, a minute unless set: cargo xtask chaos --threads"]
+#[ignore = "takes CHAOS_SECONDS, a minute unless set: cargo xtask slow chaos --threads"]
 fn no_call_hangs_for_long() {
     let topology = env::var("CHAOS_TOPOLOGY").unwrap_or_else(|_| "cluster".to_owned());
     let seed = env::var("CHAOS_SEED").map_or_else(|_| Rng::any().seed(), |it| it.parse().unwrap());

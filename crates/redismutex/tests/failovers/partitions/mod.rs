@@ -33,7 +33,7 @@ const STANDING_LOCKS: usize = 5;
 const PACE: Duration = Duration::from_millis(100);
 
 #[test]
-#[ignore = "takes five minutes, and needs root: cargo xtask partitions"]
+#[ignore = "takes five minutes, and needs root: cargo xtask slow partitions"]
 fn primary_is_isolated_with_some_clients() {
     if let Ok(role) = std::env::var(ROLE) {
         let [number, side, history] = role.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!() };

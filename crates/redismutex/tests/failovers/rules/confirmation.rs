@@ -43,7 +43,7 @@ fn locks_go_on(url: String, fault: impl FnOnce() + Send) {
 }
 
 #[test]
-#[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
+#[ignore = "waits for default timeouts: cargo xtask slow failovers --rules"]
 fn one_host_is_down() {
     let service = start();
     locks_go_on(service.bare_url(), || {
@@ -54,7 +54,7 @@ fn one_host_is_down() {
 }
 
 #[test]
-#[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
+#[ignore = "waits for default timeouts: cargo xtask slow failovers --rules"]
 fn sentinels_restart_in_turn_while_a_dead_replica_is_listed() {
     let service = start();
     service.replicas()[0].kill9();
@@ -69,7 +69,7 @@ fn sentinels_restart_in_turn_while_a_dead_replica_is_listed() {
 }
 
 #[test]
-#[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
+#[ignore = "waits for default timeouts: cargo xtask slow failovers --rules"]
 fn all_sentinels_are_down_while_the_replicas_follow() {
     let service = start();
     locks_go_on(service.bare_url(), || {
@@ -79,7 +79,7 @@ fn all_sentinels_are_down_while_the_replicas_follow() {
 }
 
 #[test]
-#[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
+#[ignore = "waits for default timeouts: cargo xtask slow failovers --rules"]
 fn first_try_after_a_stall_of_the_primary_succeeds() {
     for dead_replicas in [0, 1] {
         let service = start();
@@ -93,7 +93,7 @@ fn first_try_after_a_stall_of_the_primary_succeeds() {
 }
 
 #[test]
-#[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
+#[ignore = "waits for default timeouts: cargo xtask slow failovers --rules"]
 fn sentinels_are_600_ms_away_while_a_dead_replica_is_listed() {
     let service = start();
     let (mut url, mut links) = (service.bare_url(), Vec::new());
@@ -124,7 +124,7 @@ fn sentinels_are_600_ms_away_while_a_dead_replica_is_listed() {
 }
 
 #[test]
-#[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
+#[ignore = "waits for default timeouts: cargo xtask slow failovers --rules"]
 fn idle_client_outlives_all_sentinels_of_its_url() {
     let service = start();
     let (mutex, replica) = (connect(service.bare_url()), service.replicas()[0]);
@@ -136,7 +136,7 @@ fn idle_client_outlives_all_sentinels_of_its_url() {
 }
 
 #[test]
-#[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
+#[ignore = "waits for default timeouts: cargo xtask slow failovers --rules"]
 fn client_of_one_sentinel_outlives_a_freeze_of_the_others() {
     let service = start();
     let [reached, others @ ..] = service.sentinels() else { unreachable!() };

@@ -37,20 +37,20 @@ fn promote(sentinel: &ManualSentinel, new: &Server, replicas: &[&Server]) {
 }
 
 #[test]
-#[ignore = "sleeps for 80 s: cargo xtask failovers --rules"]
+#[ignore = "sleeps for 80 s: cargo xtask slow failovers --rules"]
 fn default_pause_is_over_80_s_after_a_promotion() {
     let defaults = |url| RedisMutex::builder(url).reply_timeout(PATIENCE);
     first_client_is_not_paused(defaults, Duration::from_secs(80));
 }
 
 #[test]
-#[ignore = "sleeps for 21 s: cargo xtask failovers --rules"]
+#[ignore = "sleeps for 21 s: cargo xtask slow failovers --rules"]
 fn promotion_of_long_ago_starts_no_pause_with_acknowledged_by() {
     first_client_is_not_paused(acknowledged, LONG_AGO);
 }
 
 #[test]
-#[ignore = "sleeps for 27 s: cargo xtask failovers --rules"]
+#[ignore = "sleeps for 27 s: cargo xtask slow failovers --rules"]
 fn holder_restores_its_lock_after_a_blue_green_migration() {
     let client = |url| client(url).expiry(RENEWED_LEASE).longest_lease(RENEWED_LEASE);
     let migration = Migration::prepare(client, LONG_AGO + RENEWED_LEASE);
@@ -66,7 +66,7 @@ fn holder_restores_its_lock_after_a_blue_green_migration() {
 
 /// The Sentinel sees no change of role, so only the replica's age shows the restart.
 #[test]
-#[ignore = "sleeps for 21 s: cargo xtask failovers --rules"]
+#[ignore = "sleeps for 21 s: cargo xtask slow failovers --rules"]
 fn restart_from_a_file_starts_a_full_pause() {
     let (sentinel, primary, [replica]) = service();
     primary.admin().cmd(&["SAVE"]);
@@ -82,7 +82,7 @@ fn restart_from_a_file_starts_a_full_pause() {
 
 /// The era record names neither the primary's replication id nor its previous one.
 #[test]
-#[ignore = "sleeps for 21 s: cargo xtask failovers --rules"]
+#[ignore = "sleeps for 21 s: cargo xtask slow failovers --rules"]
 fn two_failovers_without_a_client_between_start_a_full_pause() {
     let (sentinel, first, [second, third, replica]) = service();
     first.kill9();
@@ -94,7 +94,7 @@ fn two_failovers_without_a_client_between_start_a_full_pause() {
 }
 
 #[test]
-#[ignore = "sleeps for 21 s: cargo xtask failovers --rules"]
+#[ignore = "sleeps for 21 s: cargo xtask slow failovers --rules"]
 fn flushall_long_after_a_promotion_starts_a_full_pause() {
     let (sentinel, old, [new, replica]) = service();
     old.kill9();
@@ -108,7 +108,7 @@ fn flushall_long_after_a_promotion_starts_a_full_pause() {
 /// The old primary gets leases acknowledged until its last replica leaves, so the youngest replica
 /// of the new primary decides.
 #[test]
-#[ignore = "sleeps for 21 s: cargo xtask failovers --rules"]
+#[ignore = "sleeps for 21 s: cargo xtask slow failovers --rules"]
 fn replica_that_stayed_on_the_old_primary_starts_a_full_pause() {
     let (sentinel, old, [new, early, late]) = service();
     promote(&sentinel, &new, &[&early]);
@@ -120,7 +120,7 @@ fn replica_that_stayed_on_the_old_primary_starts_a_full_pause() {
 
 /// `CLIENT LIST` shows such a connection as an old replica, but it acknowledges nothing.
 #[test]
-#[ignore = "sleeps for 21 s: cargo xtask failovers --rules"]
+#[ignore = "sleeps for 21 s: cargo xtask slow failovers --rules"]
 fn old_connection_that_sends_sync_shortens_no_pause() {
     let (sentinel, old, [new, late]) = service();
     promote(&sentinel, &new, &[]);

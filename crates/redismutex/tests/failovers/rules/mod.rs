@@ -1,4 +1,4 @@
-//! The failover rules on real servers, slowly: `cargo xtask failovers --rules`.
+//! The failover rules on real servers, slowly: `cargo xtask slow failovers --rules`.
 
 mod confirmation;
 mod late_client;

@@ -24,7 +24,7 @@ fn promoted_copy(primary: &Server) -> (Server, Server) {
 }
 
 #[test]
-#[ignore = "sleeps for 73 s: cargo xtask failovers --rules"]
+#[ignore = "sleeps for 73 s: cargo xtask slow failovers --rules"]
 fn lock_tried_at_a_standby_does_not_use_up_the_pause_of_the_later_switch() {
     let blue = Server::start();
     let (green, _replica) = promoted_copy(&blue);
@@ -40,7 +40,7 @@ fn lock_tried_at_a_standby_does_not_use_up_the_pause_of_the_later_switch() {
 }
 
 #[test]
-#[ignore = "sleeps for 73 s: cargo xtask failovers --rules"]
+#[ignore = "sleeps for 73 s: cargo xtask slow failovers --rules"]
 fn flush_at_a_server_that_was_promoted_long_ago_pauses_no_new_client() {
     let (server, _replica) = promoted_copy(&Server::start());
     server.admin().flush_all();

@@ -1,6 +1,6 @@
 //! Semaphores and read-write locks under load, while servers fail over, restart and move slots.
 //!
-//! `cargo xtask failovers --shares` runs the long tests. Each prints a row of its table.
+//! `cargo xtask slow failovers --shares` runs the long tests. Each prints a row of its table.
 
 mod load;
 
@@ -136,19 +136,19 @@ fn fail_over_repeatedly(stage: &Stage) {
 }
 
 #[test]
-#[ignore = "takes minutes: cargo xtask failovers --shares"]
+#[ignore = "takes minutes: cargo xtask slow failovers --shares"]
 fn under_cluster_failovers() {
     fail_over_repeatedly(&Stage::cluster());
 }
 
 #[test]
-#[ignore = "takes minutes: cargo xtask failovers --shares"]
+#[ignore = "takes minutes: cargo xtask slow failovers --shares"]
 fn under_sentinel_failovers() {
     fail_over_repeatedly(&Stage::services());
 }
 
 #[test]
-#[ignore = "takes minutes: cargo xtask failovers --shares"]
+#[ignore = "takes minutes: cargo xtask slow failovers --shares"]
 fn under_restarts() {
     let server = Server::start();
     let targets = ["a", "b", "c"].map(|tag| (server.bare_url(), tag.to_owned())).into();
@@ -172,7 +172,7 @@ fn under_restarts() {
 }
 
 #[test]
-#[ignore = "takes minutes: cargo xtask failovers --shares"]
+#[ignore = "takes minutes: cargo xtask slow failovers --shares"]
 fn under_resharding() {
     let stage = Stage::of_cluster(Cluster::start());
     let cluster = stage.as_cluster();

@@ -58,7 +58,7 @@ impl fmt::Display for LongRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "# Cells outside the gate with two holders: `UPDATE=1 cargo xtask simulate --arrivals`."
+            "# Cells outside the gate with two holders: `UPDATE=1 cargo xtask slow simulate --arrivals`."
         )?;
         writeln!(f, "# Columns: each of {HOLDERS:?} as {:?}.", HolderState::ALL)?;
         writeln!(f, "# Each has the rivals that get the held lock:")?;
