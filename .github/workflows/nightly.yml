@@ -70,6 +70,7 @@ jobs:
           - recovery
           - settings
           - stress
+          - tests
           - tokens
     runs-on: ubuntu-24.04
     timeout-minutes: 180

@@ -125,14 +125,22 @@ pub(crate) fn other_tests() -> Result {
     // This writes the bytecode, which each worker would otherwise compile at the same time. The
     // run below reports any error.
     run::output(venv.command("pytest -q --collect-only").args(Suite::Rest.pytest_files()))?;
-    pytest(venv.suite_command(Suite::Rest)?.args(["-m", "not timed"]), false)?;
+    pytest(venv.suite_command(Suite::Rest)?.args(["-m", "not timed and not slow"]), false)?;
     venv.test_with(&[APSCHEDULER_4], WITH_APSCHEDULER_4)
 }
 
 pub(crate) fn other_timed_tests() -> Result {
     let venv = Venv::with_package(Suite::Rest)?;
-    pytest(venv.suite_command(Suite::Rest)?.args(["-m", "timed"]), false)?;
-    // Their files have some timed tests too.
+    pytest(venv.suite_command(Suite::Rest)?.args(["-m", "timed and not slow"]), false)
+}
+
+/// Fewer run at once than in the gate, because many are timed and have hundreds of threads.
+pub(crate) fn slow_tests() -> Result {
+    selected_tests(&["-m", "slow", "python/tests"].map(str::to_owned))
+}
+
+pub(crate) fn older_clients() -> Result {
+    let venv = Venv::with_package(Suite::Rest)?;
     OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(&[client], WITH_OLDER))
 }
 
@@ -260,7 +268,7 @@ impl Venv {
     fn suite_command(&self, suite: Suite) -> Result<Command> {
         let mut pytest = self.command("pytest -q -rs --durations=10 --dist worksteal -n");
         // There are more workers than cores, because the tests mostly wait.
-        pytest.arg(if suite == Suite::Main { "3" } else { "6" }).args(suite.pytest_files());
+        pytest.arg(if suite == Suite::Main { "4" } else { "9" }).args(suite.pytest_files());
         suite.choose_server(&mut pytest)?;
         Ok(pytest)
     }

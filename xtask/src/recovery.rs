@@ -16,25 +16,15 @@ pub(crate) fn command(options: &[String]) -> Result {
     run::run(
         cargo().args(["build", "--quiet", "--example", RUST_CLIENTS]).args(WORKSPACE.split(' ')),
     )?;
-    run::run(table(Suite::Main)?.args(options))
+    run::run(table()?.args(options))
 }
 
-/// The step of `cargo xtask ci`, which has built the examples.
-pub(crate) fn gate_rows() -> Result {
-    let (outcome, text) = run::tests("recovery", table(Suite::Rest)?.arg("--gate"), false)?;
-    print!("{text}");
-    outcome
-}
-
-fn table(suite: Suite) -> Result<Command> {
-    let mut table = Venv::with_package(suite)?.command("python -m slow.recovery");
+fn table() -> Result<Command> {
+    let mut table = Venv::with_package(Suite::Main)?.command("python -m slow.recovery");
     table.env("PYTHONPATH", root().join("python/tests"));
     table.arg("--rust-clients").arg(run::built()?.join("debug/examples").join(RUST_CLIENTS));
-    // Elsewhere the table only says that it needs Linux, which is worth no download.
-    if cfg!(target_os = "linux") {
-        table.arg("--redis").arg(redis()?);
-        table.arg("--valkey").arg(servers::fetch(&Flavor::VALKEY)?);
-    }
+    table.arg("--redis").arg(redis()?);
+    table.arg("--valkey").arg(servers::fetch(&Flavor::VALKEY)?);
     Ok(table)
 }
 

@@ -43,6 +43,7 @@ fn run(check: Check) -> Result {
         Check::Mutants { from } => simulation::mutants(from),
         Check::Fuzz { seconds } => fuzz::command(seconds),
 
+        Check::Tests => test::slow_tests(),
         Check::Stress(options) => test::stress(&options),
         Check::Matrix => matrix::command(),
         Check::Features => features::command(),

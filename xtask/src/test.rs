@@ -22,11 +22,13 @@ pub(crate) use signals::reset_for_children as reset_signals_for_children;
 pub(crate) use stress::{Options as StressOptions, command as stress};
 
 use crate::run::{self, Result, THREAD_MODELS_PACKAGE, WORKSPACE, cargo};
-use crate::{check, demo, generics, python, recovery, servers, site, slow};
+use crate::{check, demo, generics, python, servers, site, slow};
 use binaries::{Batch, TestBinary};
 use partition::Load;
 use steps::Lane::{self, Background, Foreground};
 use steps::{Step, run_lanes};
+
+const SLOW_COMMAND: &str = "cargo xtask slow tests";
 
 /// Lanes that run at the same time. The next stage begins when all of them have ended.
 type Stage = &'static [Lane<'static>];
@@ -34,17 +36,23 @@ type Stage = &'static [Lane<'static>];
 static PREPARE_TEST: Stage = &[Foreground(&[&MAIN_BUILD]), Foreground(&[&MAIN_VENV])];
 static TEST: [Stage; 2] = [PREPARE_TEST, &[Foreground(&[&MAIN_RUST]), Foreground(&[&MAIN_PYTHON])]];
 
-static CI: [Stage; 3] = [PREPARE_CI, BUSY, QUIET];
+static CI: [Stage; 3] = [PREPARE_CI, SHARED, ALONE];
 static PREPARE_CI: Stage =
-    &[Foreground(&[&LINT, &WHEEL, &TUTORIAL]), Foreground(&[&TOOLS, &SERVERS])];
-/// The steps that no load can fail, and all compiling.
-static BUSY: Stage = &[
-    Foreground(&[&PYTHON]),
-    Background(&[&BUILD, &CHECK, &GENERICS, &DOC]),
+    &[Foreground(&[&WHEEL, &TUTORIAL]), Foreground(&[&TOOLS, &SERVERS, &LINT])];
+/// The tests on real servers take turns, because together they would break their time limits. The
+/// steps that only compute use the time for which those tests wait.
+static SHARED: Stage = &[
+    Foreground(&[&PYTHON, &PYTHON_TIMED, &RUST, &CHAOS, &DEMO, &DOC]),
+    Background(&[&BUILD, &CHECK, &GENERICS, &SITE]),
     Background(&[&SIMULATION, &THREAD_MODELS]),
 ];
-/// The steps with short leases or time limits. Each has the machine to itself.
-static QUIET: Stage = &[Foreground(&[&RUST, &RUST_HEAVY, &PYTHON_TIMED, &CHAOS, &DEMO, &RECOVERY])];
+/// These tests need both cores within their time limits.
+static ALONE: Stage = &[Foreground(&[&RUST_HEAVY])];
+
+static SLOW: [Stage; 2] = [
+    &[Foreground(&[&SERVERS, &WHEEL, &BUILD])],
+    &[Foreground(&[&SLOW_RUST, &SLOW_PYTHON, &OLDER_CLIENTS])],
+];
 
 static MAIN_BUILD: Step =
     Step::new("build", "compile the Python extension and the main tests", &[], || {
@@ -74,7 +82,7 @@ static PYTHON: Step = Step::new(
 );
 static PYTHON_TIMED: Step = Step::new(
     "python-timed",
-    "Python's tests with the mark `timed`, and older clients",
+    "Python's tests with the mark `timed`",
     &[&SERVERS, &WHEEL, &TUTORIAL],
     python::other_timed_tests,
 );
@@ -100,18 +108,20 @@ static CHAOS: Step =
     Step::new("chaos", "holders killed at random, short", &[&SERVERS, &BUILD], short_chaos);
 static DEMO: Step =
     Step::new("demo", "eight processes, one key, for a second", &[&BUILD], short_demo);
-static RECOVERY: Step = Step::new(
-    "recovery",
-    "old clients lock again after a fault, a few rows",
-    &[&TOOLS, &WHEEL, &BUILD],
-    recovery::gate_rows,
-);
 static CHECK: Step =
     Step::new("check", "mypy, clippy, ShellCheck, API docs", &[&TOOLS], check::analyze);
 static GENERICS: Step =
     Step::new("generics", "a user's crate does not compile the engine again", &[], generics::check);
-static DOC: Step =
-    Step::new("doc", "examples in the documentation, and its site", &[&SERVERS], documents);
+static DOC: Step = Step::new("doc", "examples in the documentation", &[&SERVERS], doc_tests);
+static SITE: Step = Step::new("site", "build the manual's site", &[], site::command);
+
+static SLOW_RUST: Step = Step::new("rust", "the list `SLOW` of partition.rs", &[], || {
+    binaries::run_alone(&other_batches(Load::Slow)?)
+});
+static SLOW_PYTHON: Step =
+    Step::new("python", "Python's tests with the mark `slow`", &[], python::slow_tests);
+static OLDER_CLIENTS: Step =
+    Step::new("older-clients", "older versions of redis-py", &[], python::older_clients);
 
 /// Runs the steps of `suite`, or only the one that `only` names and those that it needs.
 pub(crate) fn command(suite: Suite, only: Option<&str>) -> Result {
@@ -136,11 +146,24 @@ fn run_whole(suite: Suite) -> Result {
     if outcome.is_ok() {
         println!("passed in {} s", start.elapsed().as_secs());
     }
-    if suite == Suite::Main {
-        println!("\nLeft to `cargo xtask ci`:");
-        steps(Suite::Rest).for_each(|step| println!("  {:<12} {}", step.name, step.about));
+    match suite {
+        Suite::Main => name_steps_left_to(Suite::Rest.command(), &CI),
+        Suite::Rest => name_steps_left_to(SLOW_COMMAND, &SLOW[1..]),
     }
     outcome.map_err(|failures| format!("{failures}\nTo repeat one step, add --only STEP."))
+}
+
+fn name_steps_left_to(command: &str, stages: &'static [Stage]) {
+    println!("\nLeft to `{command}`:");
+    steps_of(stages).for_each(|step| println!("  {:<14} {}", step.name, step.about));
+}
+
+/// Runs the tests that are written like those of the gate, but take too long for it.
+pub(crate) fn slow_tests() -> Result {
+    signals::reset_for_children()?;
+    let outcome = run_stages(&SLOW, run_lanes);
+    times::report(SLOW_COMMAND)?;
+    outcome
 }
 
 /// The values of `--only`.
@@ -171,7 +194,11 @@ fn run_stages(stages: &[Stage], run_stage: impl Fn(Stage) -> Result) -> Result {
 }
 
 fn steps(suite: Suite) -> impl Iterator<Item = &'static Step> {
-    stages(suite).iter().copied().flatten().flat_map(|lane| lane.steps()).copied()
+    steps_of(stages(suite))
+}
+
+fn steps_of(stages: &'static [Stage]) -> impl Iterator<Item = &'static Step> {
+    stages.iter().copied().flatten().flat_map(|lane| lane.steps()).copied()
 }
 
 fn other_batches(load: Load) -> Result<Vec<Batch>> {
@@ -204,9 +231,8 @@ fn batches_of(suite: Suite, binaries: &'static [TestBinary]) -> Result<Vec<Batch
     Ok(binaries.iter().map(batch).collect())
 }
 
-fn documents() -> Result {
-    run::run(cargo_test().arg("--doc"))?;
-    site::command()
+fn doc_tests() -> Result {
+    run::run(cargo_test().arg("--doc"))
 }
 
 fn thread_models() -> Result {

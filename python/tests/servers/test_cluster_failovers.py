@@ -14,6 +14,7 @@ MUTEXES = 12
 ROUNDS = 8
 
 
+@pytest.mark.slow
 @pytest.mark.timed
 def test_mutexes_keep_locking_through_planned_failovers(own_server):
     nodes = [own_server(*NODE_OPTIONS, "--cluster-replica-no-failover", "yes") for _ in range(6)]

@@ -20,6 +20,7 @@ import trouble  # noqa: E402
 TROUBLE = [trouble.slow_link, trouble.forgotten_connection, trouble.proxy_outage, trouble.deleted_key]
 
 
+@pytest.mark.slow
 @pytest.mark.timed
 @pytest.mark.parametrize("case", [*cases.CASES, *TROUBLE], ids=lambda case: case.__name__)
 def test_redismutex_does_well(case: Any, monkeypatch: pytest.MonkeyPatch) -> None:

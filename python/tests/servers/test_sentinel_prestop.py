@@ -220,6 +220,7 @@ def test_writes_stay_paused_if_the_server_cannot_follow(service):
     assert "REPLICAOF is refused" in service.stop_under_load().stderr and service.promoted
 
 
+@pytest.mark.slow
 def test_writes_stay_paused_while_the_promotion_is_stuck(service):
     service.settings["STEP"] = 5
     deny("-replicaof -slaveof", *service.replicas)
@@ -258,6 +259,7 @@ def freeze(service, replica):
     await_lag(service)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [stall_link, disconnect])
 def test_preferred_replica_that_lacks_writes_is_not_promoted(start, fault):
     service = start(replicas=["", "replica-priority 1"])
@@ -268,6 +270,7 @@ def test_preferred_replica_that_lacks_writes_is_not_promoted(start, fault):
     assert (result.returncode, service.failovers(), service.state["blocked_clients"]) == (1, 0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.timed
 @pytest.mark.parametrize(("fault", "priority"), [(stall_link, 100), (freeze, 1)])
 def test_silent_replica_does_not_prevent_the_hand_over(start, fault, priority):
@@ -292,6 +295,7 @@ def redirections(server):
     return server.info("commandstats").get("cmdstat_replicaof", {}).get("calls", 0)
 
 
+@pytest.mark.slow
 def test_skipped_replica_is_redirected_once_for_a_proof_that_needs_it(skipping):
     skipping.url += "&acknowledged_by=2"
     assert run_program(["redismutex", "pause", "--url", skipping.url, "--end", "--yes"]).returncode == 0
@@ -311,6 +315,7 @@ def test_busybox_without_redismutex_hands_over_and_redirects(skipping, tmp_path)
     assert skipping.replicas[1].info()["master_port"] == port_of(skipping.promoted[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_replica", [False, True])
 def test_server_at_a_reused_address_is_left_alone(skipping, is_replica):
     port, stranger = skipping.start(f"replicaof {HOST} {free_port()}" if is_replica else "", "")
@@ -319,6 +324,7 @@ def test_server_at_a_reused_address_is_left_alone(skipping, is_replica):
     assert "cmdstat_info" in stranger.info("commandstats") and redirections(stranger) == 0
 
 
+@pytest.mark.slow
 def test_sync_tool_is_left_alone(start):
     service = start(replicas=["replica-priority 1", "", f"{SKIPPED}\nrename-command INFO report"])
     service.settings["STEP"] = 5
@@ -341,6 +347,7 @@ def test_no_replica_is_redirected_once_the_sentinel_names_a_third_primary(skippi
     assert redirections(skipping.replicas[1]) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_same_sentinel", [True, False])
 def test_failover_of_somebody_else_is_followed_and_not_repeated(start, is_same_sentinel):
     service = start(replicas=["replica-priority 1", ""])
@@ -366,6 +373,7 @@ def test_no_other_hook_may_run_after_the_failover_of_somebody_else(start):
     assert "another failover has begun" in result.stderr and (result.returncode, service.failovers()) == (1, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("may_pause", [True, False])
 def test_promoted_replica_is_noticed_while_the_sentinel_is_disconnected_from_it(start, may_pause):
     service = start(replicas=["replica-priority 1", ""])

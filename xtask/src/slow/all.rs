@@ -16,6 +16,7 @@ const RUNS: &[&str] = &[
     "simulate --failovers 100000",
     "simulate --arrivals",
     "mutants",
+    "tests",
     "partitions",
     "failovers",
     "failovers --planned",

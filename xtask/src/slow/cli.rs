@@ -8,6 +8,8 @@ use crate::{frameworks, platforms, test, windows};
 #[derive(Parser)]
 #[command(no_binary_name = true)]
 pub(crate) enum Check {
+    /// Run the tests that the gate leaves out as slow, and those with older versions of redis-py
+    Tests,
     /// Kill holders at random, and check the history
     Chaos(Chaos),
     /// Let real servers fail over, and compare with a plain lock

@@ -15,23 +15,24 @@ use crate::run::{self, Result, program};
 
 /// `JOBS` test binaries run at once, each with `THREADS` test threads.
 pub(crate) const JOBS: usize = 3;
-pub(crate) const THREADS: &str = "5";
+pub(crate) const THREADS: &str = "6";
 
 /// The slowest binaries start first, so that none runs alone at the end.
 const SLOWEST: &[&str] = &[
-    "topologies",
-    "pause",
-    "jobs",
-    "chaos",
-    "safety",
-    "subscribers",
     "tools",
-    "contract",
-    "endings",
-    "tls",
-    "failovers",
-    "faults",
+    "jobs",
+    "pause",
+    "topologies",
+    "stopping",
     "server_states",
+    "contract",
+    "safety",
+    "faults",
+    "failovers",
+    "once",
+    "requests",
+    "endings",
+    "subscribers",
 ];
 
 pub(super) struct TestBinary {

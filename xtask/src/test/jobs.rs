@@ -5,7 +5,7 @@
 use clap::ValueEnum;
 
 use super::steps::{Lane, Step, run_lanes};
-use super::{CHAOS, CI, DEMO, PYTHON, PYTHON_TIMED, RECOVERY, RUST, RUST_HEAVY};
+use super::{CHAOS, CI, DEMO, PYTHON, PYTHON_TIMED, RUST, RUST_HEAVY};
 use super::{Suite, run_stages, signals, times};
 use crate::run::Result;
 
@@ -42,7 +42,7 @@ pub(crate) fn command(job: Option<Job>) -> Result {
 impl Job {
     fn of(step: &Step) -> Self {
         let is_among = |steps: &[&Step]| steps.iter().any(|it| it.name == step.name);
-        if is_among(&[&PYTHON, &PYTHON_TIMED, &RECOVERY]) {
+        if is_among(&[&PYTHON, &PYTHON_TIMED]) {
             Self::Python
         } else if is_among(&[&RUST, &RUST_HEAVY, &CHAOS, &DEMO]) {
             Self::Rust

@@ -1,5 +1,5 @@
-//! Which tests `cargo xtask test` runs. `cargo xtask ci` runs exactly the others, so a new test is
-//! in the gate without being listed.
+//! Which tests `cargo xtask test` runs. `cargo xtask ci` runs all others that are not named as
+//! slow, so a new test is in the gate without being listed.
 //!
 //! A main test needs no system package, and has no upper bound on wall time that a stall breaks.
 
@@ -26,6 +26,8 @@ pub(super) enum Load {
     Light,
     /// It keeps a core busy. That would break the time limits of other tests, and theirs its own.
     Heavy,
+    /// It takes too long for the gate, so only `cargo xtask slow tests` runs it.
+    Slow,
 }
 
 /// Cargo's test targets, each with prefixes of the names of its tests.
@@ -57,6 +59,12 @@ const HEAVY: List = &[
     ("hygiene", ALL),
     ("safety", &["load::two_thousand_"]),
     ("tls", &["ten_thousand_"]),
+];
+
+/// The tests of [`Load::Slow`]. Each has a test in the gate or the simulation for its promise.
+const SLOW: List = &[
+    ("chaos", &["threads::no_call_hangs_while_shards_fail_over"]),
+    ("pause", &["late_client::"]),
     ("without_lock", ALL),
 ];
 
@@ -152,6 +160,8 @@ impl Load {
     fn of(binary: &TestBinary, test: &str) -> Self {
         if ONLY_COMPUTE.contains(&binary.name.as_str()) {
             Self::OnlyComputes
+        } else if is_listed(SLOW, binary, test) {
+            Self::Slow
         } else if is_listed(HEAVY, binary, test) {
             Self::Heavy
         } else {
@@ -166,8 +176,8 @@ pub(super) fn main_targets() -> impl Iterator<Item = &'static str> {
     ["--lib", "--bins"].into_iter().chain(listed)
 }
 
-/// Fails if an entry of [`RUST`] or [`HEAVY`] selects nothing, as after a module was renamed. Names
-/// the tests that do not apply to this system.
+/// Fails if an entry of a list selects nothing, as after a module was renamed. Names the tests that
+/// do not apply to this system.
 pub(super) fn check(suite: Suite, binaries: &[TestBinary]) -> Result {
     let absent = if cfg!(target_os = "linux") { &[] } else { LINUX_ONLY };
     if !absent.is_empty() {
@@ -178,9 +188,9 @@ pub(super) fn check(suite: Suite, binaries: &[TestBinary]) -> Result {
     };
     check_entries(RUST, absent, selects)?;
     match suite {
-        // Its binaries have no heavy test.
+        // Its binaries have no heavy or slow test.
         Suite::Main => Ok(()),
-        Suite::Rest => check_entries(HEAVY, absent, selects),
+        Suite::Rest => [HEAVY, SLOW].iter().try_for_each(|it| check_entries(it, absent, selects)),
     }
 }
 

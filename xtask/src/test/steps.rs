@@ -25,7 +25,7 @@ pub(super) struct Step {
 #[derive(Clone, Copy)]
 pub(super) enum Lane<'a> {
     Foreground(&'a [&'a Step]),
-    /// Has the lowest priority, so that it does not slow down tests that watch the clock.
+    /// Runs only while a core is idle, so that it does not slow down tests that watch the clock.
     Background(&'a [&'a Step]),
 }
 
@@ -68,13 +68,26 @@ impl<'a> Lane<'a> {
 
     /// Returns the failures.
     fn run(self) -> Vec<String> {
-        // On Linux the priority belongs to the thread, and child processes inherit it.
-        if matches!(self, Self::Background(_)) && cfg!(target_os = "linux") {
-            let _ = rustix::process::nice(19);
+        if matches!(self, Self::Background(_)) {
+            yield_to_other_threads();
         }
         self.steps().iter().filter_map(|step| step.run().err()).collect()
     }
 }
+
+/// Gives this thread, and the processes that it starts, the policy `SCHED_IDLE`. Unlike the lowest
+/// `nice`, that lets any other thread preempt it at once.
+#[cfg(target_os = "linux")]
+fn yield_to_other_threads() {
+    let thread = rustix::thread::gettid().to_string();
+    if let Err(why) = run::quietly(run::program("chrt").args(["--idle", "--pid", "0", &thread])) {
+        println!("  the background steps have the priority of the tests, because {why}");
+    }
+}
+
+/// Elsewhere a priority belongs to the whole process.
+#[cfg(not(target_os = "linux"))]
+fn yield_to_other_threads() {}
 
 /// Runs every step whose needs are met, even after a failure.
 pub(super) fn run_lanes(lanes: &[Lane<'_>]) -> Result {

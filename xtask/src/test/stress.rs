@@ -141,6 +141,7 @@ fn run_with_stops(batches: &[Batch]) -> Result {
         binaries::run_all(&Load::OnlyComputes.select(&batches)),
         binaries::run_all(&Load::Light.select(&batches)),
         binaries::run_alone(&Load::Heavy.select(&batches)),
+        binaries::run_alone(&Load::Slow.select(&batches)),
     ];
     run::all_passed(outcomes.into_iter().filter_map(Result::err).collect())
 }

@@ -41,12 +41,12 @@ pub(super) fn report(command: &str) -> Result {
 
 fn table(command: &str, rows: &mut [Row]) -> String {
     rows.sort_by_key(|row| row.began_at_seconds);
-    let mut table = format!("\n{command:<20} {:>7} {:>7} {:>7}\n", "began", "took", "CPU");
+    let mut table = format!("\n{command:<22} {:>7} {:>7} {:>7}\n", "began", "took", "CPU");
     for Row { step, began_at_seconds, time, has_passed } in &*rows {
         let cpu = time.cpu_seconds.map(|seconds| format!(" {seconds:>5} s")).unwrap_or_default();
         let verdict = if *has_passed { "" } else { "  FAILED" };
         let seconds = time.seconds;
-        writeln!(table, "  {step:<18} {began_at_seconds:>5} s {seconds:>5} s{cpu}{verdict}")
+        writeln!(table, "  {step:<20} {began_at_seconds:>5} s {seconds:>5} s{cpu}{verdict}")
             .expect("a string takes any text");
     }
     table

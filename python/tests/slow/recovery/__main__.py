@@ -14,7 +14,7 @@ from pathlib import Path
 
 from support.host import ROOT
 from support.processes import isolated, run_program
-from support.waiting import PATIENCE, SHORT_LEASE
+from support.waiting import SHORT_LEASE
 
 from . import __doc__ as description
 from .events import ROWS
@@ -24,15 +24,6 @@ from .settings import WHOLE_ROW_SECONDS
 
 # The lease is also the failover pause, which is short so that it hides nothing.
 LEASE_SECONDS = 3
-# In each of these, a client of 2.7.1 fails however long the judge waits. None has a silent address,
-# with which a first call races against a timeout.
-GATE_ROWS = [
-    "cluster/rollout:refusing",
-    "cluster3/two_seeds_are_gone_and_connections_break",
-    "cluster/only_seed_is_gone",
-    "cluster/others_refuse_the_login_during_a_restart",
-    "valkey+tls+address/primary_is_demoted",
-]
 
 
 def parse_arguments():
@@ -40,8 +31,7 @@ def parse_arguments():
     add = parser.add_argument
     add("--only", default="", metavar="REGEX", help="play only the rows that match")
     add("--list", action="store_true", help="print the rows instead")
-    add("--gate", action="store_true", help="the gate's rows, with times that a busy machine keeps")
-    add("--patience", type=float, help="the seconds that a client has to recover (default: 10)")
+    add("--patience", type=float, default=10, help="the seconds that a client has to recover (default: 10)")
     add("--jobs", type=int, default=3, help="rows at once, with about 20 processes each")
     add("--json", type=Path, help="write all cells to this file")
     add("--verbose", action="store_true", help="print the errors of excused cells too")
@@ -76,8 +66,8 @@ def play(name, arguments):
             "folder": folder,
             "server": arguments.valkey if ROWS[name].valkey else arguments.redis,
             "rust_program": arguments.rust_clients,
-            "lease": SHORT_LEASE if arguments.gate else lease_of(ROWS[name]),
-            "patience": arguments.patience or (PATIENCE if arguments.gate else 10),
+            "lease": lease_of(ROWS[name]),
+            "patience": arguments.patience,
         }
         command = isolated([sys.executable, "-m", f"{__package__}.row", json.dumps(settings)])
         try:
@@ -127,18 +117,14 @@ def summarize(table, seconds):
 
 def main():
     arguments = parse_arguments()
-    names = [name for name in (GATE_ROWS if arguments.gate else ROWS) if re.search(arguments.only, name)]
+    names = [name for name in ROWS if re.search(arguments.only, name)]
     if not names:
         sys.exit(f"no row matches `{arguments.only}`: --list prints them")
     if arguments.list:
         print("\n".join(names))
         return
     if missing := missing_requirement():
-        # As with any test that lacks its tool, the gate goes on unless `CI` is set.
-        if not arguments.gate or "CI" in os.environ:
-            sys.exit(f"the table of recovery needs {missing}")
-        print(f"  the table of recovery is left out, as it needs {missing}")
-        return
+        sys.exit(f"the table of recovery needs {missing}")
 
     def play_and_print(name):
         began_at = time.monotonic()
