@@ -158,7 +158,7 @@ pub struct Inspection {
     pub settles: Option<Duration>,
     /// The server's time; this machine's if scripts are not allowed.
     pub server_time: SystemTime,
-    /// Whether `settles` is only the wait that a client has recorded at a young server.
+    /// Whether `settles` is only the wait at a young server.
     pub(crate) is_young_wait: bool,
 }
 

@@ -25,8 +25,8 @@ pub fn young_wait(mutex: &RedisMutex, key: &[u8]) -> Option<Duration> {
     Primary::wait(engine::Primary::young_wait(&mutex.0.client.servers, &keys)).ok()?
 }
 
-/// Whether the pause in `inspection` is only the wait that a client has recorded at a young server.
-/// That wait can outlast the reader's own [`young_wait`].
+/// Whether the pause in `inspection` is only the wait at a young server. That is the reader's own
+/// wait, or one that a client has recorded, which can outlast the reader's [`young_wait`].
 pub fn shows_young_wait(inspection: &Inspection) -> bool {
     inspection.is_young_wait
 }

@@ -5,6 +5,7 @@ use crate::TryUntilAnswered;
 use crate::remote::remote;
 use crate::service::takes_a_free_lock;
 use redismutex::blocking::{Builder, RedisMutex, interruptible};
+use redismutex::unstable::pause::shows_young_wait;
 use redismutex::{AfterRestart, Error, OnUnavailable};
 use redismutex_testkit::{
     Cluster, LONG_LEASE, ManualSentinel, PATIENCE, Proxy, Server, eventually, ms,
@@ -297,4 +298,13 @@ fn old_server_costs_no_more_requests_than_without_the_wait() {
     let least = |after| (0..3).map(|_| requests(after)).min().unwrap();
     let (first, later) = least(AfterRestart::Pause);
     assert_eq!((first, later), (least(AfterRestart::GrantAtOnce).0, 2));
+}
+
+/// The tools would otherwise have to ask again, and the wait may have ended by then.
+#[test]
+fn inspection_says_that_its_pause_is_the_wait_of_its_own_client() {
+    let server = young();
+    let inspection = connect(remote(&server.url()), LONG_LEASE).inspect("key").unwrap();
+    assert!(inspection.settles.is_some());
+    assert!(shows_young_wait(&inspection));
 }

@@ -140,7 +140,7 @@ pub struct Inspection {
     pub last_run: Option<LastRun>,
     /// The rest of the failover pause, during which the server grants no new lock.
     pub pause_left: Option<Duration>,
-    /// Whether that pause is only the wait that a client has recorded at a young server.
+    /// Whether that pause is only the wait at a young server.
     pub is_young_wait: bool,
     /// The holders, if they are shares instead of a mutex.
     pub shares: Option<Shares>,
