@@ -36,18 +36,16 @@ type Stage = &'static [Lane<'static>];
 static PREPARE_TEST: Stage = &[Foreground(&[&MAIN_BUILD]), Foreground(&[&MAIN_VENV])];
 static TEST: [Stage; 2] = [PREPARE_TEST, &[Foreground(&[&MAIN_RUST]), Foreground(&[&MAIN_PYTHON])]];
 
-static CI: [Stage; 3] = [PREPARE_CI, SHARED, ALONE];
+static CI: [Stage; 2] = [PREPARE_CI, CHECK_CI];
 static PREPARE_CI: Stage =
     &[Foreground(&[&WHEEL, &TUTORIAL]), Foreground(&[&TOOLS, &SERVERS, &LINT])];
 /// The tests on real servers take turns, because together they would break their time limits. The
 /// steps that only compute use the time for which those tests wait.
-static SHARED: Stage = &[
-    Foreground(&[&PYTHON, &PYTHON_TIMED, &RUST, &CHAOS, &DEMO, &DOC]),
+static CHECK_CI: Stage = &[
+    Foreground(&[&PYTHON, &PYTHON_TIMED, &RUST, &RUST_HEAVY, &CHAOS, &DEMO, &DOC]),
     Background(&[&BUILD, &CHECK, &GENERICS, &SITE]),
     Background(&[&SIMULATION, &THREAD_MODELS]),
 ];
-/// These tests need both cores within their time limits.
-static ALONE: Stage = &[Foreground(&[&RUST_HEAVY])];
 
 static SLOW: [Stage; 2] = [
     &[Foreground(&[&SERVERS, &WHEEL, &BUILD])],

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from redismutex._borrowed import apscheduler, asgiref, celery, django, sqlalchemy
 from support.borrowed import Row, check_loss, each_name
 
@@ -142,6 +144,7 @@ DJANGO_CASES = {
 }
 
 
+@pytest.mark.slow
 @each_name(django)
 def test_django(row, server):
     check_loss(row, server.url, imports=SITE, **DJANGO_CASES[row.borrowed])

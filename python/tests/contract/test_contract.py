@@ -23,6 +23,7 @@ from redismutex import (
     aio,
 )
 from support.host import ROOT, unix_only
+from support.marks import slow_except
 from support.relay import Relay
 from support.waiting import LONG_LEASE, PATIENCE, done, eventually
 
@@ -130,7 +131,7 @@ async def refused(cell, cause):
     assert time.monotonic() - begin < PATIENCE
 
 
-@pytest.mark.parametrize("name", SETUPS)
+@pytest.mark.parametrize("name", slow_except(SETUPS, "one server", "Sentinel", "Cluster", "quorum"))
 def test_each_interface_works_or_is_refused(name, own_server, request):
     setup = SETUPS[name](own_server, request, PATIENCE)
     rival = redismutex.RedisMutex(setup.urls, expiry=10 * LONG_LEASE, block_time=PATIENCE, delay=0.1)

@@ -15,11 +15,11 @@ from contract.setups import SETUPS, refusal
 from contract.table import check_all, interfaces, reach
 from redismutex import MutexError, MutexUnavailableError
 from support.host import unix_only
+from support.marks import slow_except
 from support.waiting import PATIENCE
 
 pytestmark = [unix_only, pytest.mark.timed]
 
-IN_GATE = "one server"
 SOCKET_TIMEOUT = 1
 #: The block time of a call that is expected to use it up. It outlasts several timeouts.
 WAIT = 6
@@ -78,9 +78,7 @@ async def lock_once(interface, caller):
 # Apart, because the many optional calls would compete for the GIL with all the waiting threads.
 @pytest.mark.parametrize("is_optional", [False, True], ids=["required", "optional"])
 @pytest.mark.parametrize("outage", ["SIGKILL", "SIGSTOP"])
-@pytest.mark.parametrize(
-    "name", [it if it == IN_GATE else pytest.param(it, marks=pytest.mark.slow) for it in SETUPS]
-)
+@pytest.mark.parametrize("name", slow_except(SETUPS, "one server"))
 def test_outcome_of_an_outage_is_that_of_the_interface(name, outage, is_optional, own_server, own_servers, request):
     setup = SETUPS[name](own_server, request, SOCKET_TIMEOUT)
     exceptions = BEHIND_A_PROXY if name == "twemproxy" else {}

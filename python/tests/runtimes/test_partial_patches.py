@@ -8,6 +8,7 @@ import sys
 import pytest
 
 from support.locks import leftovers
+from support.marks import slow_except
 from support.processes import frozen, read_program, run_program
 from support.relay import Relay
 from support.waiting import LIMITS, PATIENCE, eventually
@@ -27,7 +28,7 @@ def run(script, server, key, library, parts, tests_exit=False):
 
 
 @pytest.mark.parametrize("library", LIBRARIES)
-@pytest.mark.parametrize("parts", SUBSETS)
+@pytest.mark.parametrize("parts", slow_except(SUBSETS, *PARTS))
 def test_waiters_queue_in_order_and_block_nobody(server, key, library, parts):
     run(TAKES_TURNS, server, key, library, parts)
 

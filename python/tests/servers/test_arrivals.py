@@ -113,6 +113,7 @@ def test_empty_restart_gives_no_second_holder(
     table.expect()
 
 
+@pytest.mark.slow
 def test_always_pause_stops_those_who_cannot_know_of_an_empty_restart(
     start_server: Callable[..., Server], make_table: Callable[..., Table]
 ) -> None:
@@ -143,6 +144,7 @@ def test_crash_to_an_older_snapshot_gives_no_second_holder(
     table.expect()
 
 
+@pytest.mark.slow
 def test_slow_load_of_an_older_snapshot_gives_no_second_holder(
     start_server: Callable[..., Server], make_table: Callable[..., Table]
 ) -> None:
@@ -166,6 +168,7 @@ def test_slow_load_of_an_older_snapshot_gives_no_second_holder(
     table.expect()
 
 
+@pytest.mark.slow
 def test_promotion_of_a_replica_that_has_just_started_gives_no_second_holder(
     start_server: Callable[..., Server], make_table: Callable[..., Table]
 ) -> None:

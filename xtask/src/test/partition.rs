@@ -65,6 +65,9 @@ const HEAVY: List = &[
 const SLOW: List = &[
     ("chaos", &["threads::no_call_hangs_while_shards_fail_over"]),
     ("pause", &["late_client::"]),
+    ("simulation", &["arrivals::promised_cells_", "mutants::mutants_of_scripts_and_world_"]),
+    ("simulation", &["external::mistakes_around_"]),
+    ("tools", &["alerts::each_alert_fires_"]),
     ("without_lock", ALL),
 ];
 
@@ -158,10 +161,10 @@ impl Load {
     }
 
     fn of(binary: &TestBinary, test: &str) -> Self {
-        if ONLY_COMPUTE.contains(&binary.name.as_str()) {
-            Self::OnlyComputes
-        } else if is_listed(SLOW, binary, test) {
+        if is_listed(SLOW, binary, test) {
             Self::Slow
+        } else if ONLY_COMPUTE.contains(&binary.name.as_str()) {
+            Self::OnlyComputes
         } else if is_listed(HEAVY, binary, test) {
             Self::Heavy
         } else {

@@ -7,10 +7,14 @@ use std::fs;
 const OUTCOMES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/arrivals.txt");
 const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs");
 
-#[test]
-fn promised_cells_have_one_holder_and_the_others_their_recorded_outcome() {
+/// A prime, so that the sample has every value of each dimension.
+const SAMPLE_STEP: usize = 11;
+
+/// Plays every `step`th cell with a single event, and fails if one contradicts the manual. Returns
+/// a line for each cell that is not promised one holder.
+fn play_singles(step: usize) -> String {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let cells: Vec<_> = Cell::singles().into_iter().filter(Cell::is_in_gate).collect();
+    let cells: Vec<_> = Cell::singles().into_iter().filter(Cell::is_basic).step_by(step).collect();
     let played = play_cells(&cells, threads);
     let failures: Vec<_> =
         played.iter().filter(|it| it.is_failure()).map(|it| it.to_string()).collect();
@@ -21,9 +25,23 @@ fn promised_cells_have_one_holder_and_the_others_their_recorded_outcome() {
         failures.len(),
         failures.join("\n")
     );
-
     let others = played.iter().filter(|it| !matches!(it.ruling, Ruling::Promised(_)));
-    let outcomes: String = others.map(|it| format!("{it}\n")).collect();
+    others.map(|it| format!("{it}\n")).collect()
+}
+
+#[test]
+fn sample_of_the_cells_has_its_promised_or_recorded_outcomes() {
+    let recorded = fs::read_to_string(OUTCOMES).unwrap();
+    let outcomes = play_singles(SAMPLE_STEP);
+    assert!(!outcomes.is_empty());
+    for outcome in outcomes.lines() {
+        assert!(recorded.lines().any(|it| it == outcome), "arrivals.txt differs from: {outcome}");
+    }
+}
+
+#[test]
+fn promised_cells_have_one_holder_and_the_others_their_recorded_outcome() {
+    let outcomes = play_singles(1);
     if std::env::var_os("UPDATE").is_some() {
         fs::write(OUTCOMES, &outcomes).unwrap();
     }

@@ -46,7 +46,7 @@ impl LongRecord {
     pub fn update(&mut self, played: &PlayedCell) -> bool {
         let cell = &played.cell;
         let has_two = played.holders == Holders::Two;
-        if cell.is_in_gate() || has_two == self.has_two_holders(cell) {
+        if cell.is_basic() || has_two == self.has_two_holders(cell) {
             return false;
         }
         let rivals = &mut self.0.entry(cell.row()).or_default()[column(cell)];
@@ -58,7 +58,7 @@ impl fmt::Display for LongRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "# Cells outside the gate with two holders: `UPDATE=1 cargo xtask slow simulate --arrivals`."
+            "# Further cells with two holders: `UPDATE=1 cargo xtask slow simulate --arrivals`."
         )?;
         writeln!(f, "# Columns: each of {HOLDERS:?} as {:?}.", HolderState::ALL)?;
         writeln!(f, "# Each has the rivals that get the held lock:")?;
