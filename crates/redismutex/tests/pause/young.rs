@@ -304,7 +304,7 @@ fn old_server_costs_no_more_requests_than_without_the_wait() {
 #[test]
 fn inspection_says_that_its_pause_is_the_wait_of_its_own_client() {
     let server = young();
-    let inspection = connect(remote(&server.url()), LONG_LEASE).inspect("key").unwrap();
+    let inspection = connect(remote(server.url()), LONG_LEASE).inspect("key").unwrap();
     assert!(inspection.settles.is_some());
     assert!(shows_young_wait(&inspection));
 }
