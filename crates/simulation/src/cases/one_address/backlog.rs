@@ -3,16 +3,14 @@
 //! That gives it a new replication id and clears `master_replid2`, the sign of its promotion. The
 //! pause has to outlast the move of the address all the same.
 
-use super::proof::isolate_primary;
-use super::{LEASE, plan};
-use crate::cases::scenes::restarts::{KEY, OTHER, finish};
+use super::{plan, replace_holders_primary};
+use crate::cases::scenes::restarts::{KEY, finish};
 use crate::clients::env::pause;
 use crate::clients::worker::Worker;
 use crate::plan::{Fleet, Plan};
 use crate::run::{Outcome, play};
 use crate::time::{SECOND, ms};
 use crate::world::World;
-use crate::world::isolation::FAILOVER_AFTER;
 use std::time::Duration;
 
 /// The replica that replaces the primary in the partition.
@@ -43,16 +41,7 @@ impl FreedBacklog {
 
 async fn frees_backlog(workers: [Worker; 3], held_for: Duration) {
     let [holder, rival, _] = &workers;
-    holder.tries(OTHER).await;
-    pause(&holder.env, ms(1_500)).await;
-    let held = holder.acquires_for(LEASE, "holder", LEASE).await;
-    pause(&holder.env, held_for).await;
-    holder.with(isolate_primary);
-    pause(&holder.env, Duration::from_nanos(FAILOVER_AFTER)).await;
-
-    holder.with(|world| world.promote(SUCCESSOR));
-    rival.tries(OTHER).await;
-    pause(&rival.env, ms(200)).await;
+    let held = replace_holders_primary(holder, rival, held_for, SUCCESSOR).await;
     rival.with(World::free_backlog);
 
     let end = rival.true_time() + 15 * SECOND;

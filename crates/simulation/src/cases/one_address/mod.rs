@@ -15,6 +15,7 @@ pub use proof::play_proof_behind_address;
 pub use table::{Caller, Clients, Links, Name, Partition, Replicas};
 
 use crate::cases::scenes::quiet_plan;
+use crate::cases::scenes::restarts::OTHER;
 use crate::clients::env::{SimEnv, pause};
 use crate::clients::worker::Worker;
 use crate::judge::NO_NEEDLESS_STOP;
@@ -24,6 +25,7 @@ use crate::plan::{FaultMix, Fleet, Plan};
 use crate::run::Outcome;
 use crate::run::shrink::promise;
 use crate::time::{Nanos, ms};
+use crate::world::isolation::FAILOVER_AFTER;
 use redismutex_core::engine::{Env as _, HeldLock};
 use std::time::Duration;
 
@@ -81,4 +83,25 @@ impl Worker {
             self.env.judge(|judge, world| judge.report(world, NO_NEEDLESS_STOP, otherwise));
         }
     }
+}
+
+/// Cuts the primary off `held_for` after the holder's grant, and promotes `successor`. The rival's
+/// first request there begins the pause. Returns the holder's lock.
+async fn replace_holders_primary(
+    holder: &Worker,
+    rival: &Worker,
+    held_for: Duration,
+    successor: usize,
+) -> Option<HeldLock<SimEnv>> {
+    holder.tries(OTHER).await;
+    pause(&holder.env, ms(1_500)).await;
+    let held = holder.acquires_for(LEASE, "holder", LEASE).await;
+    pause(&holder.env, held_for).await;
+    holder.with(proof::isolate_primary);
+    pause(&holder.env, Duration::from_nanos(FAILOVER_AFTER)).await;
+
+    holder.with(|world| world.promote(successor));
+    rival.tries(OTHER).await;
+    pause(&rival.env, ms(200)).await;
+    held
 }

@@ -3,16 +3,16 @@
 //! The second failover loses no write, but the pause of the first one has to outlast the move of
 //! the address. A proof would drop the time that it has for that.
 
-use super::{LEASE, PRIMARY, plan};
+use super::{PRIMARY, plan, replace_holders_primary};
 use crate::cases::scenes::both;
-use crate::cases::scenes::restarts::{KEY, OTHER, finish};
+use crate::cases::scenes::restarts::{KEY, finish};
 use crate::clients::env::pause;
 use crate::clients::worker::Worker;
 use crate::plan::Plan;
 use crate::run::{Outcome, Run, play_with};
 use crate::time::{SECOND, ms};
 use crate::world::World;
-use crate::world::isolation::{FAILOVER_AFTER, LONGEST_CACHE, LookUp};
+use crate::world::isolation::{LONGEST_CACHE, LookUp};
 use crate::world::splits::Split;
 use crate::world::trace::Trace;
 use redismutex_core::engine::Primary;
@@ -32,16 +32,7 @@ pub fn play_proof_behind_address(held_for: Duration) -> Outcome {
 async fn proves(workers: [Worker; 3], run: Run, held_for: Duration) {
     let [holder, rival, _] = &workers;
     let operator = run.new_process(1);
-    holder.tries(OTHER).await;
-    pause(&holder.env, ms(1_500)).await;
-    let held = holder.acquires_for(LEASE, "holder", LEASE).await;
-    pause(&holder.env, held_for).await;
-    holder.with(isolate_primary);
-    pause(&holder.env, Duration::from_nanos(FAILOVER_AFTER)).await;
-
-    holder.with(|world| world.promote(SECOND_PRIMARY));
-    rival.tries(OTHER).await;
-    pause(&rival.env, ms(200)).await;
+    let held = replace_holders_primary(holder, rival, held_for, SECOND_PRIMARY).await;
     rival.with(|world| {
         world.switch_over(THIRD_PRIMARY);
         world.stale_address_until = 0;
