@@ -1,5 +1,5 @@
 //! `cargo xtask slow recovery`: builds the clients of the table in `python/tests/slow/recovery`,
-//! and runs it. The table itself says what it needs of the host.
+//! and runs it.
 
 use std::path::PathBuf;
 use std::process::Command;

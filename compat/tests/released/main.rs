@@ -18,7 +18,7 @@ use redismutex_testkit::{Admin, LONG_LEASE, ManualSentinel, PATIENCE, Server, ev
 
 const KEY: &str = "job";
 const ERA: &str = "redismutex:{0}:era";
-/// What a later release may append to a record.
+/// Fields that a later release may append to a record.
 const UNKNOWN_FIELDS: &str = " kind=lost extra=10000";
 
 /// Returns the record as it is stored now.

@@ -45,7 +45,7 @@ const RUNS: &[&str] = &[
     "windows",
 ];
 
-/// What runs the checks.
+/// The host on which the slow checks run. A test replaces it.
 trait Machine {
     /// Fails with what `run` needs and this machine lacks.
     fn require(&self, run: &str) -> Result;

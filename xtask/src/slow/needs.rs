@@ -1,4 +1,4 @@
-//! What a slow check needs of the machine, and cannot fetch into `target/`.
+//! The programs and privileges that each slow check needs, and cannot fetch into `target/`.
 
 use super::Check;
 use crate::run::{self, Result, program};

@@ -1,4 +1,4 @@
-//! What `read_replicas.lua` makes of a stored cut record.
+//! Tests how `read_replicas.lua` reads and rewrites a stored cut record.
 
 use super::START;
 use redismutex_core::protocol::failover::CUT;
