@@ -9,6 +9,7 @@ use crate::process::{self, Handle, Kinship, Orphans, Process, ProcessTree, group
 use crate::report::refusal_sentence;
 use crate::signals::Signals;
 use nix::unistd::getpgrp;
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 /// When the lock is lost, KILL follows TERM after this time, or earlier at [`DEADLINE_SIGNAL`].
@@ -83,7 +84,7 @@ fn orphans_of(shells: &[Shell], alive: &[Process], roots: &[Process]) -> Orphans
     let oldest = shells.iter().map(|it| it.process.start_ticks().unwrap_or(0)).min().unwrap_or(0);
     let began = now_ticks();
     let mut ended = None;
-    Orphans::Recognised(Box::new(move |process: Process| {
+    let mut kinship_of = move |process: Process, strangers: &HashSet<Process>| {
         // The search begins when the known processes have had their signal. A process that was
         // forked in that time is recognised by its group, whatever its environment.
         let signalling = began..=*ended.get_or_insert_with(now_ticks);
@@ -97,7 +98,20 @@ fn orphans_of(shells: &[Shell], alive: &[Process], roots: &[Process]) -> Orphans
         if is_latecomer && parent.and_then(group_id) != group {
             return Kinship::Orphan;
         }
+        // Other scripts may share the group, and their children must not wait to become orphans.
+        let has_other_owner =
+            parent.and_then(Process::of).is_some_and(|it| strangers.contains(&it));
+        let may_become_orphan = is_latecomer && !has_other_owner;
         let found = finders.iter().map(|(steps, is_alive)| steps.kinship(process, *is_alive));
-        found.chain(is_latecomer.then_some(Kinship::Undecided)).min().unwrap_or(Kinship::Stranger)
+        let found = found.chain(may_become_orphan.then_some(Kinship::Undecided));
+        found.min().unwrap_or(Kinship::Stranger)
+    };
+    let mut strangers = HashSet::new();
+    Orphans::Recognised(Box::new(move |process| {
+        let kinship = kinship_of(process, &strangers);
+        if kinship == Kinship::Stranger {
+            strangers.insert(process);
+        }
+        kinship
     }))
 }

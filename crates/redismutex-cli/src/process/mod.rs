@@ -27,7 +27,7 @@ const TICK_NS: u64 = 10_000_000;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A PID and its start time, which together identify a process even if the PID is reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Process {
     pid: i32,
     /// `None` if /proc does not show the process.

@@ -71,6 +71,38 @@ fn loss_leaves_no_descendant_of_a_job_that_keeps_forking() {
     assert_eq!(losses_with_survivors(FORK_LOOPS), [""; 0]);
 }
 
+/// Scripts share a process group if one program starts them all, as `make -j` does.
+#[test]
+fn loss_of_hold_spares_what_another_script_forks_during_the_signals() {
+    if !nix::unistd::Uid::effective().is_root() {
+        return;
+    }
+    let (server, dir) = (Server::start(), tempfile::tempdir().unwrap());
+    // The step outlasts TERM, so that `hold` goes on looking for its orphans.
+    let holder = r#"eval "$(redismutex hold --expiry 70 k)" || exit
+        sh -c 'trap "echo > told" TERM; echo $$ > step; while :; do sleep 0.05; done'
+        true"#;
+    let worker = "(until [ -e orphaned ]; do sleep 0.3; done; sleep 1; echo >> ended) &
+        until [ -e leave ]; do sleep 0.3; done";
+    let text = r#"sh -c "$HOLDER" & until [ -s step ]; do sleep 0.02; done
+        for process in /proc/[0-9]*; do
+            grep -qs lock-holder $process/comm && holder=${process#/proc/}
+        done
+        for round in $(seq 300); do
+            sh -c "$WORKER" & [ $round = 5 ] && kill $holder; [ -e told ] && break
+        done
+        until [ -e told ]; do sleep 0.02; done; sleep 0.5; echo > leave; sleep 0.5; echo > orphaned
+        until [ "$(cat ended | wc -l)" = $round ]; do sleep 0.1; done; echo > spared
+        sleep 70"#;
+    let container = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"];
+    // PID 1 adopts the orphans, and must be outside the scripts' group.
+    let mut command = script(&container, r#"setsid sh -c "$SCRIPTS"; true"#, &server.url());
+    command.env("SCRIPTS", text);
+    command.env("HOLDER", holder).env("WORKER", worker).current_dir(&dir);
+    let _container = Running(command.spawn().unwrap());
+    eventually(|| dir.path().join("spared").exists());
+}
+
 #[test]
 #[ignore = "forks thousands of processes: cargo xtask slow chaos --busy-host"]
 fn loss_leaves_no_descendant_of_wide_trees_and_relays() {
