@@ -24,6 +24,8 @@ struct Screen {
     child: Child,
     keys: File,
     written: Arc<Mutex<Vec<u8>>>,
+    /// `top` writes only the cells that change, so a text may be in pieces in `written`.
+    emulator: Arc<Mutex<vt100::Parser>>,
     terminal: std::os::fd::OwnedFd,
 }
 
@@ -42,19 +44,22 @@ impl Screen {
         let keys = File::from(pty.master);
         let mut screen = keys.try_clone().unwrap();
         let written = Arc::new(Mutex::new(Vec::new()));
-        let seen = written.clone();
+        let emulator = Arc::new(Mutex::new(vt100::Parser::new(size.ws_row, size.ws_col, 0)));
+        let (seen, shown) = (written.clone(), emulator.clone());
         thread::spawn(move || {
             let mut piece = [0; 4096];
             // Ends when the last end of the terminal is closed.
             while let Ok(length @ 1..) = screen.read(&mut piece) {
                 seen.lock().unwrap().extend_from_slice(&piece[..length]);
+                shown.lock().unwrap().process(&piece[..length]);
             }
         });
-        Self { child, keys, written, terminal: pty.slave }
+        Self { child, keys, written, emulator, terminal: pty.slave }
     }
 
     fn shows(&self, text: &str) -> bool {
         String::from_utf8_lossy(&self.written.lock().unwrap()).contains(text)
+            || self.emulator.lock().unwrap().screen().contents().contains(text)
     }
 
     fn press(&mut self, keys: &str) {
