@@ -116,8 +116,8 @@ pub enum InjectedBug {
     ExternalRenewalNeverFails,
     /// No `external::Cleanup` is run.
     ExternalCleanupIsSkipped,
-    /// A timed lock is confirmed and restored in the background outside a block too.
-    IdleGuardRestores,
+    /// A timed lock is lengthened and restored outside a block as it is inside one.
+    BareLockRestoresAsBlock,
     /// A timed lock is extended without its guard, and so is not restored.
     HeartbeatGoesByToken,
 }

@@ -29,6 +29,8 @@ pub struct Tally {
     pub block_restores: u64,
     /// Restores that were sent with the extension of a timed lock.
     pub heartbeat_restores: u64,
+    /// Restores that the watchdog sent for a timed lock outside a block.
+    pub bare_restores: u64,
     /// Extensions by the owner token alone that succeeded.
     pub token_extensions: u64,
     /// Computations of single flights that began.
@@ -140,7 +142,7 @@ impl Tally {
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
         sum!(planned, proved, overdue, outsider_acquisitions, long_acquisitions, status_reads);
         sum!(shares, joined, downgrades, several_keys);
-        sum!(timed_locks, block_restores, heartbeat_restores, token_extensions);
+        sum!(timed_locks, block_restores, bare_restores, heartbeat_restores, token_extensions);
         sum!(computations, results, passed, invalidations, overtaken);
         sum!(released_scripts);
         self.longest_free = self.longest_free.max(other.longest_free);
@@ -174,11 +176,11 @@ impl fmt::Display for Tally {
             writeln!(f, "{} calls got several keys", self.several_keys)?;
         }
         if self.timed_locks > 0 {
-            let Self { timed_locks, block_restores, heartbeat_restores, .. } = self;
+            let Self { timed_locks, block_restores, bare_restores, heartbeat_restores, .. } = self;
             writeln!(
                 f,
                 "{timed_locks} timed locks: {block_restores} restores in blocks, \
-                 {heartbeat_restores} by heartbeats"
+                 {bare_restores} outside, {heartbeat_restores} by heartbeats"
             )?;
         }
         if self.token_extensions > 0 {

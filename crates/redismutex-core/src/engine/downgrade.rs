@@ -9,7 +9,6 @@ use crate::engine::holding::held_lock::HeldLock;
 use crate::engine::lease::reader::WITHOUT_SCRIPTS;
 use crate::machine::{ExtensionResult, LeaseState, LossReason};
 use crate::protocol::Fault;
-use crate::protocol::plain::Dialect;
 
 const IN_QUORUM: &str = "a quorum has no read locks, so this lock cannot be downgraded: keep the \
     write lock, or use one server, Sentinel or a cluster";
@@ -38,7 +37,7 @@ pub async fn downgrade<E: Env>(writer: HeldLock<E>) -> Result<HeldLock<E>, Downg
     let keys = lease.keys.clone();
     let token = if servers.is_quorum() {
         Err(IN_QUORUM)
-    } else if servers.node(&keys).dialect(&keys.lock) != Dialect::Scripts {
+    } else if !servers.has_full_scripts(&keys) {
         Err(WITHOUT_SCRIPTS)
     } else {
         lease.reader_token()

@@ -91,14 +91,6 @@ pub enum EventKind {
         /// The fencing token of the lost grant.
         fence: Option<Fence>,
     },
-    /// A server has restarted or failed over, and may have lost this lock, which nothing restores
-    /// and which outlasts the pause. One event stands for all such locks of a mutex.
-    MayBeLost {
-        /// The server's address.
-        server: String,
-        /// How many further locks are in the same state.
-        others: usize,
-    },
     /// The server refuses some commands; the message says what does not work without them.
     Degraded(Fault),
     /// A quorum works without a voter that refuses the login. Each mutex reports it, so a log has

@@ -47,6 +47,11 @@ impl ReplicaCheck {
         self.replies.iter().all(|reply| reply.is_there())
     }
 
+    /// Whether the check has a WAIT, and not only the INFO.
+    pub(crate) fn has_wait(&self) -> bool {
+        self.replies.len() > 1
+    }
+
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<Result<WaitReply, Fault>> {
         Poll::Ready(match &*self.replies {
             [wait, info] => {

@@ -1,8 +1,8 @@
 //! Timed locks, as Python's `Lock` with a `timeout` has them.
 //!
-//! Other clients may release such a lock by its token, and after a crash no script can tell a
-//! released lock from a forgotten one. So it is restored only while its holder shows that it still
-//! wants the lock: inside a block, or by an extension.
+//! Other clients may release such a lock by its token. A block or an extension shows that its holder
+//! still wants the lock, and so restores it like any other. Without those, the lock is
+//! [`Bare`](super::HoldMode::Bare).
 
 use crate::engine::connection::Lane;
 use crate::engine::env::Env;
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Sets the lease to `expiry` from now, as [`RetriedWrite::set_lease`] does. While the lease is
 /// valid, this also restores a lock that the server has forgotten.
 ///
-/// A lock that is [renewed until a latest end](super::Lease::renew_until) keeps its short lease,
+/// A lock that is [renewed until a latest end](HeldLock::renew_until) keeps its short lease,
 /// and `expiry` moves that end. It moves closer at once, and away only on success.
 ///
 /// # Errors

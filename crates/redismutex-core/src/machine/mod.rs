@@ -16,6 +16,7 @@ mod release;
 mod repeat;
 mod round_trip;
 mod skip_log;
+mod stand_in;
 
 pub use acquire::{
     Acquisition, Failure, GrantedLease, Message, Requester, Step, Subscription, WaiterId,
@@ -35,6 +36,7 @@ pub use release::{Release, ReleaseOutcome, ReleaseStep};
 pub use repeat::{AttemptOutcome, HolderWatch, JobRules, Repeat};
 pub use round_trip::RoundTrip;
 pub use skip_log::SkipLog;
+pub(crate) use stand_in::{StandIn, StandInStep};
 
 use crate::protocol::{Fault, Value};
 use crate::{ConnectionId, Instant};

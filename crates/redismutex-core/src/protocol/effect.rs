@@ -5,7 +5,7 @@
 pub enum Effect {
     /// May grant the lock and start a lease.
     Takes,
-    /// Lengthens a lease, and never shortens it.
+    /// Keeps or lengthens a lease, and never shortens it.
     Lengthens,
     /// Replaces the length of a lease, possibly with a shorter one.
     Replaces,

@@ -23,6 +23,7 @@ pub use effect::{Effect, LockKind, Verdict};
 pub use fault::{Fault, FaultDetails, FaultKind};
 pub use keys::{Key, LockKeys, era_of, slot_of};
 pub use kinds::flight;
+pub(crate) use kinds::mutex::reply::ReclaimReply;
 pub use kinds::mutex::reply::{
     AcquireReply, BusyReply, Inspection, OwnerReply, PUBLISH_REFUSED, QueuePosition,
 };

@@ -103,7 +103,9 @@ impl Dialect {
             }
             Command::Release { token, .. } => vec![self.delete(request, token)],
             Command::Inspect { .. } => vec![words(&[b"GET", lock]), words(&[b"PTTL", lock])],
-            Command::OnceBegin { .. }
+            Command::Confirm { .. }
+            | Command::Reclaim { .. }
+            | Command::OnceBegin { .. }
             | Command::OnceEnd { .. }
             | Command::StoreResult { .. }
             | Command::Invalidate => Vec::new(),
@@ -142,6 +144,8 @@ impl Dialect {
                 Ok(Value::Int(was_set(next())?.into()))
             }
             Command::Release { .. }
+            | Command::Confirm { .. }
+            | Command::Reclaim { .. }
             | Command::OnceBegin { .. }
             | Command::OnceEnd { .. }
             | Command::StoreResult { .. }

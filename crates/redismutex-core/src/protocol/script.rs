@@ -73,6 +73,10 @@ scripts! {
     without_gate {
         /// Lengthens a lease.
         Renew: mutex::RENEW,
+        /// Checks that a lock is still ours.
+        Confirm: mutex::CONFIRM,
+        /// Sets or renews the key under the owner token of a stand-in.
+        Reclaim: mutex::RECLAIM,
         /// Replaces the length of a lease.
         Extend: mutex::EXTEND,
         /// Any mutex operation on the lock key alone, if the companion keys are not accessible.

@@ -301,11 +301,19 @@ impl Lease {
         if self.origin.is_here() { self.lease.begin_release(clock::now()) } else { None }
     }
 
-    /// Renews a timed lock for at most `time` from now, for the Python package.
+    /// See [`EngineLease::set_in_block`]. For the Python package.
     #[doc(hidden)]
-    pub fn renew_for(&self, time: Duration) {
+    pub fn set_in_block(&self, is_in_block: bool) {
         if self.origin.is_here() {
-            self.lease.renew_until(clock::now() + time);
+            self.lease.set_in_block(is_in_block);
+        }
+    }
+
+    /// See [`EngineLease::dismiss_stand_in`]. For the Python package.
+    #[doc(hidden)]
+    pub fn dismiss_stand_in(&self) {
+        if self.origin.is_here() {
+            self.lease.dismiss_stand_in();
         }
     }
 

@@ -96,6 +96,12 @@ macro_rules! guard_getters {
             self.0.set_mode(mode);
         }
 
+        /// For Python's `Lock`: renews a timed lock for at most `time` from now.
+        #[doc(hidden)]
+        pub fn renew_for(&mut self, time: Duration) {
+            self.0.renew_for(time);
+        }
+
         /// For the Python package: turns the renewal of a held lock on or off.
         #[doc(hidden)]
         pub fn set_renewal(&mut self, renews: bool) {

@@ -15,10 +15,12 @@ impl Worker {
     pub(super) async fn hold_timed(&self, key: usize, mut held: HeldLock<SimEnv>) -> bool {
         let (env, lease) = (&self.env, held.lease().clone());
         let enter = |state| env.judge(|judge, world| judge.on_timed(world, &lease.token, state));
-        let is_block = env.draw(|rng, _| rng.chance(0.5));
-        let at_rest = if is_block { TimedState::InBlock } else { TimedState::Idle };
-        held.set_mode(HoldMode::Idle);
-        if is_block || env.draw(|_, plan| plan.has_bug(InjectedBug::IdleGuardRestores)) {
+        // The last release has no bare locks.
+        let is_block =
+            env.draw(|rng, plan| rng.chance(0.5) || plan.runs_released_scripts(env.process));
+        let at_rest = if is_block { TimedState::InBlock } else { TimedState::Bare };
+        held.set_mode(HoldMode::Bare);
+        if is_block || env.draw(|_, plan| plan.has_bug(InjectedBug::BareLockRestoresAsBlock)) {
             held.set_mode(HoldMode::InBlock);
         }
         enter(at_rest);
@@ -32,7 +34,7 @@ impl Worker {
         env.begin_release(&Guard::Engine(lease.clone()));
         match env.draw(|rng, _| rng.below(8)) {
             0 => {
-                enter(TimedState::Idle);
+                enter(TimedState::Dropped);
                 drop(held);
             }
             1 | 2 if !is_block => {
@@ -42,7 +44,7 @@ impl Worker {
                     true => drop(self.set_by_token(&lease, None).await),
                     false => self.delete(key, &lease),
                 }
-                enter(TimedState::Idle);
+                enter(TimedState::Bare);
                 pause(env, lease.remaining(env.now())).await;
                 drop(held);
             }

@@ -1,12 +1,12 @@
 //! Workers that use the engine to acquire, hold, extend, release, drop and leak locks.
 
-use crate::clients::env::{SimEnv, with_timeout};
+use crate::clients::env::{SimEnv, pause, with_timeout};
 use crate::clients::workload::Attempt;
 use crate::judge::Guard;
 use crate::plan::FaultMix;
 use crate::time::ms;
 use redismutex_core::engine::{
-    Env as _, HeldLock, Lost, Servers, acquire, adopt, downgrade, extend, leak, release,
+    Env as _, HeldLock, Lease, Lost, Servers, acquire, adopt, downgrade, extend, leak, release,
 };
 use std::sync::Arc;
 
@@ -83,10 +83,16 @@ impl Worker {
     async fn hold(&self, key: usize, mut held: HeldLock<SimEnv>) -> bool {
         let env = &self.env;
         let expiry = held.lease().expiry();
+        let is_block =
+            env.draw(|_, plan| plan.has_blocks && !plan.runs_released_scripts(env.process));
+        held.lease().set_in_block(is_block);
         for _ in 0..env.draw(|rng, _| 1 + rng.below(3)) {
             let time = env.draw(|rng, _| rng.between(ms(1), expiry.mul_f64(1.2)));
             if with_timeout(env, time, Lost::of(held.lease())).await.is_some() {
                 env.note(|| format!("notices that {} is lost", held.lease().token));
+                if is_block {
+                    self.work_on(held.lease()).await;
+                }
                 break;
             }
             // Sometimes extend again at once, to race with a cancelled extension still in flight.
@@ -118,6 +124,18 @@ impl Worker {
             _ => self.release(held).await,
         }
         choice < leaks || is_given
+    }
+
+    /// Stays in the block of a lost lock, as a Python program does.
+    async fn work_on(&self, lease: &Lease) {
+        let env = &self.env;
+        let time = env.draw(|rng, _| rng.between(ms(1), lease.expiry().min(ms(10_000)) * 2));
+        env.judge(|judge, world| judge.allow_reclaims(world, time, lease.expiry()));
+        pause(env, time / 2).await;
+        if env.draw(|rng, _| rng.chance(0.2)) {
+            lease.dismiss_stand_in();
+        }
+        pause(env, time / 2).await;
     }
 
     pub(super) async fn release(&self, held: HeldLock<SimEnv>) {

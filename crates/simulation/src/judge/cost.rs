@@ -43,6 +43,14 @@ impl Judge {
         self.cost.allowed += servers * (REQUESTS + (world.now - begun) / interval);
     }
 
+    /// Raises the request budget for a block that works on for `time` after its loss. Its stand-in
+    /// retries as often as a renewal does.
+    pub(crate) fn allow_reclaims(&mut self, world: &World, time: Duration, lease: Duration) {
+        let backoff = (lease / 20).clamp(Duration::from_millis(5), Duration::from_millis(500));
+        self.cost.allowed +=
+            world.plan.peers.max(1) as u64 * (REQUESTS + nanos(time) / nanos(backoff));
+    }
+
     /// Raises the request budget for a call that has spent `time` at a young server.
     pub(super) fn allow_looks(&mut self, world: &World, time: Nanos) {
         self.cost.allowed += world.plan.peers.max(1) as u64 * 2 * (time / LOOK_INTERVAL);

@@ -88,11 +88,14 @@ impl RequestObserver for Judge {
         let is_new = |it: &&Holder| before.holders.iter().all(|old| old.token != it.token);
         for new in holders.iter().filter(is_new) {
             let queue: Vec<_> = waiters(world, &before.queue, &before.seen).collect();
-            if before.holder.is_none() {
+            if before.holder.is_none() && !new.token.starts_with(b"~stand-in:") {
                 let first = queue.iter().find(|(_, is_alive)| *is_alive);
                 self.check_takeover_time(world, key, first.map(|(waiter, _)| &*waiter.token));
             }
-            if let Some(request) = request {
+            // A stand-in takes the place of its lost block, which was ahead of every waiter.
+            if let Some(request) =
+                request.filter(|it| !matches!(it.command, Command::Reclaim { .. }))
+            {
                 self.check_block_times(world, &queue, &new.token);
                 self.check_order(world, key, &queue, &holders, &new.token, &request.command);
                 self.check_newest(world, &before, &queue, &new.token, &request.command);

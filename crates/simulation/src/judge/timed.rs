@@ -1,8 +1,8 @@
 //! Checks the holders of timed locks, beyond what `holders.rs` checks of every guard.
 //!
-//! P9: an idle guard sends nothing, even after a reconnect or when it is dropped. So it cannot
-//! revive a lock that was released or deleted elsewhere. The judge watches requests and not keys,
-//! because a server that returns to older data revives locks by itself.
+//! P9: a bare lock sends only confirmations and bare restores, which lengthen nothing, and a dropped
+//! one sends nothing. The judge watches requests and not keys, because a server that returns to
+//! older data revives locks by itself.
 //! P16: a heartbeat before the deadline finds its lock, or restores it.
 
 use super::Judge;
@@ -10,13 +10,14 @@ use crate::plan::FaultMix;
 use crate::world::World;
 use crate::world::message::Call;
 use redismutex_core::engine::Lane;
-use redismutex_core::protocol::Command::{Extend, Release, Renew};
+use redismutex_core::protocol::Command::{Confirm, Extend, Release, Renew};
 use std::sync::Arc;
 
 /// What the holder of a timed lock is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimedState {
-    Idle,
+    Bare,
+    Dropped,
     InBlock,
     Extending,
     /// The lock is being freed, or its guard is gone. The guard promises nothing from now on.
@@ -39,6 +40,7 @@ impl Judge {
             _ if self.timed.is_empty() => None,
             Call::Script { request, .. } => match &request.command {
                 Renew { token, .. } | Extend { token, .. } | Release { token, .. } => find(token),
+                Confirm { token, .. } => find(token).filter(|(_, it)| **it != TimedState::Bare),
                 _ => None,
             },
             // This script only reads the locks whose tokens it gets.
@@ -54,12 +56,16 @@ impl Judge {
         let Some((token, state)) = timed else { return };
         let is_callers = world.wires[wire].client.lane == Lane::Callers;
         let is_restore = matches!(call, Call::Command(_));
+        let is_bare_restore =
+            matches!(call, Call::Command(argv) if argv.ends_with(&[b"bare".into()]));
         match state {
             // A call returns with the majority's votes, and goes on at the other servers.
-            TimedState::Idle if is_callers && world.plan.fault_mix == FaultMix::Quorum => {}
-            TimedState::Idle => {
-                let text = format!("a request was sent for {token}");
-                self.report(world, "P9 (an idle guard sends nothing)", &text);
+            TimedState::Bare | TimedState::Dropped
+                if is_callers && world.plan.fault_mix == FaultMix::Quorum => {}
+            TimedState::Bare if is_bare_restore => self.tally.bare_restores += 1,
+            TimedState::Bare | TimedState::Dropped => {
+                let text = format!("a request was sent for {token}, which is {state:?}");
+                self.report(world, "P9 (a bare lock is not lengthened)", &text);
             }
             TimedState::InBlock if is_restore && !is_callers => self.tally.block_restores += 1,
             TimedState::Extending if is_restore && is_callers => self.tally.heartbeat_restores += 1,

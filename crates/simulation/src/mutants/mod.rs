@@ -18,6 +18,7 @@ mod recovery;
 mod restarts;
 mod scripts;
 mod shares;
+mod stand_ins;
 
 use crate::mutant::{InjectedBug, Mutant, world};
 use crate::plan::FaultMix::{External, Failovers, Late, Restarts, Rough};
@@ -30,7 +31,7 @@ const WORLD: &[Mutant] = &[
     world("check is credited to a later write", Failovers, InjectedBug::CheckIsReused),
     world("external renewal never fails", External, InjectedBug::ExternalRenewalNeverFails),
     world("external cleanup is skipped", External, InjectedBug::ExternalCleanupIsSkipped),
-    world("idle guard restores its lock", Restarts, InjectedBug::IdleGuardRestores)
+    world("bare lock is restored as in a block", Restarts, InjectedBug::BareLockRestoresAsBlock)
         .in_timed_locks(),
     world("heartbeat goes by token", Restarts, InjectedBug::HeartbeatGoesByToken).in_timed_locks(),
 ];
@@ -52,6 +53,7 @@ pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
         overload::MUTANTS,
         one_address::UNSAFE,
         one_address::STOPPING,
+        stand_ins::MUTANTS,
     ]
     .into_iter()
     .flatten()

@@ -307,8 +307,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "renewal of a longer lease writes nothing",
         Failovers,
         "protocol/kinds/mutex/renew.lua",
-        "local failure = touch_record(KEYS[2]",
-        "if holder == ARGV[1] and call('PTTL', KEYS[1]) >= tonumber(ARGV[2]) then return 1 end\nlocal failure = touch_record(KEYS[2]",
+        "local failure = touch_record(KEYS[2], ARGV[3]",
+        "if holder == ARGV[1] and call('PTTL', KEYS[1]) >= tonumber(ARGV[2]) then return 1 end\nlocal failure = touch_record(KEYS[2], ARGV[3]",
     ),
     script(
         "holder is restored without comparing fences",
@@ -335,8 +335,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "own record is refused after the server has resumed",
         Failovers,
         "protocol/failover/restore.lua",
-        "\nif holder == token then\n",
-        "\nif holder == token and is_paused then\n",
+        "\nelseif holder == token then\n",
+        "\nelseif holder == token and is_paused then\n",
     ),
     script(
         "early pause needs no replicas",

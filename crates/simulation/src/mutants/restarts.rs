@@ -1,7 +1,7 @@
-//! Mistakes in the pause of a single server, and in the calls that meet it.
+//! Mistakes around a server that restarts or wakes, and in the calls that meet it.
 
 use crate::mutant::{Mutant, script, source};
-use crate::plan::FaultMix::Restarts;
+use crate::plan::FaultMix::{Restarts, Slots};
 
 pub(super) const MUTANTS: &[Mutant] = &[
     script(
@@ -65,6 +65,20 @@ pub(super) const MUTANTS: &[Mutant] = &[
         Restarts,
         "engine/transport/node/attempt.rs",
         "answered_until.is_none() && is_urgent()",
+        "false",
+    ),
+    source(
+        "woken primary is not doubted",
+        Slots,
+        "engine/failover_checks/waking.rs",
+        "!watch.holds(response.read)",
+        "false",
+    ),
+    source(
+        "woken primary gets no time to hear its peers",
+        Slots,
+        "engine/failover_checks/waking.rs",
+        "!check.has_wait()",
         "false",
     ),
 ];

@@ -9,8 +9,13 @@ use std::collections::BTreeMap;
 pub(crate) struct ReleasedScripts(BTreeMap<(&'static str, bool), LoadedScript>);
 
 impl ReleasedScripts {
-    /// The released version of `script`, which takes the same keys and arguments.
-    pub(crate) fn of(&mut self, machine: &mut SimulatedServer, script: Script) -> LoadedScript {
+    /// The released version of `script`, which takes the same keys and arguments. `None` if
+    /// that release has none.
+    pub(crate) fn of(
+        &mut self,
+        machine: &mut SimulatedServer,
+        script: Script,
+    ) -> Option<LoadedScript> {
         let (name, gate) = match script {
             Script::Acquire(gate) => ("acquire.lua", gate),
             Script::Adopt(gate) => ("adopt.lua", gate),
@@ -32,8 +37,9 @@ impl ReleasedScripts {
             Script::StoreResult => ("flight/store.lua", Gate::Off),
             Script::Invalidate => ("flight/invalidate.lua", Gate::Off),
             Script::SkipPauseShare => ("share/skip_pause.lua", Gate::Off),
+            Script::Confirm | Script::Reclaim => return None,
         };
-        self.load(machine, name, gate != Gate::Off)
+        Some(self.load(machine, name, gate != Gate::Off))
     }
 
     /// Runs a released script of failovers, such as `check_era.lua`, in place of the command

@@ -53,6 +53,10 @@ pub(crate) fn describe(call: &Call, reply: &Reply, published: &[PublishedMessage
                 Command::Renew { token, expiry } => {
                     format!("renew {lock} {token} to {expiry:?}")
                 }
+                Command::Confirm { token, .. } => format!("confirm {lock} {token}"),
+                Command::Reclaim { token, expiry, lost, only_renews, .. } => format!(
+                    "reclaim {lock} from {lost} as {token} for {expiry:?}, only renews {only_renews}"
+                ),
                 Command::Extend { token, expiry, .. } => {
                     format!("extend {lock} {token} to {expiry:?}")
                 }

@@ -72,6 +72,7 @@ fn name_of(call: &Call) -> Option<String> {
                 Command::Acquire { entry: None, .. } => "acquire",
                 Command::Acquire { entry: Some(_), .. } => "acquire, queue",
                 Command::Renew { .. } => "renew",
+                Command::Confirm { .. } => "confirm",
                 Command::Extend { .. } => "extend",
                 Command::Release { .. } => "release",
                 other => unreachable!("no transcript has {other:?}"),

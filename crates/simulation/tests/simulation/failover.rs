@@ -139,6 +139,7 @@ fn simulated_timed_locks_stay_exclusive_and_are_restored_only_while_in_use() {
             all.add(&outcome.tally);
         }
         assert!(all.block_restores > 0 && all.heartbeat_restores > 0, "{weather:?}: {all:?}");
+        assert!(all.bare_restores > 0, "{weather:?}: {all:?}");
         assert!(all.joined > 0 || weather == FaultMix::Quorum, "{weather:?}: {all:?}");
     }
 }

@@ -17,4 +17,5 @@ mod overload;
 mod promises;
 mod recovery;
 mod scripts;
+mod stand_ins;
 mod transcripts;

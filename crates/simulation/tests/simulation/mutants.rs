@@ -150,7 +150,7 @@ fn mutants_of_scripts_and_world_are_found_out() {
         "silence is success",
         "server grants while it pauses",
         "holder is not restored",
-        "idle guard restores its lock",
+        "bare lock is restored as in a block",
         "lock that was given away keeps its owner token",
     ];
     for name in quick {

@@ -12,6 +12,7 @@
 //! | Do WAIT and INFO travel with the request? | `early_check` |
 //! | Which check follows a reply: a restore, or the replicas' word? | `request` |
 //! | Does a lease from a primary behind one address count? | `one_address` |
+//! | Does a grant from a silent primary of a cluster count? | `waking` |
 //! | Is the request sent again? | [`machine::exchange`](crate::machine::exchange) |
 //!
 //! For example, a new client connects to a single server that has just restarted:
@@ -32,4 +33,5 @@ pub(super) mod phase;
 pub(super) mod preflight;
 mod replicas;
 pub(super) mod request;
+mod waking;
 mod withholding;

@@ -44,6 +44,8 @@ pub(crate) enum CheckPhase {
     ReadingReplicas(Arc<PendingReading>, Response),
     /// A replica is missing, so a question has to show where the address leads. Likewise.
     AskingAddress(Response),
+    /// WAIT and INFO show whether a silent primary of a cluster was replaced. Likewise.
+    Waking(Arc<ReplicaCheck>, Response),
     /// `check_era.lua` checks for a failover pause. The reply from a moving slot is held back.
     Verifying(Arc<SharedReply>, Option<u16>, SharedResult),
     /// The acquire met a pause, and waits for the proof that would end it.

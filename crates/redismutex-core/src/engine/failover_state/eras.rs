@@ -13,6 +13,7 @@ use crate::engine::failover_state::protection::{
 };
 use crate::engine::failover_state::recent_checks::RecentChecks;
 use crate::engine::failover_state::server_state::{ServerRun, ServerState, ServerWatch, Sighting};
+use crate::engine::failover_state::wakefulness::Wakefulness;
 use crate::engine::failover_state::young::{self, YoungWatch};
 use crate::engine::shared_reply::SharedReply;
 use crate::protocol::failover::{EraCall, EraScope, ReplicaConfirmation, ScriptForm};
@@ -43,6 +44,8 @@ pub(crate) struct EraTracker {
     pub(crate) confirmation: Option<Confirmation>,
     /// `None` unless the protection watches the address.
     pub(crate) address: Option<AddressWatch>,
+    /// `None` unless the protection doubts a primary after a silence.
+    pub(crate) wakefulness: Option<Wakefulness>,
     pub(crate) proof: ProofState,
     pub(crate) leases: Arc<LeaseWatch>,
     pub(crate) young: YoungWatch,
@@ -65,6 +68,7 @@ impl EraTracker {
             recent_checks: RecentChecks::default(),
             confirmation: protection.confirms_primary.then(Confirmation::default),
             address: protection.watches_address.then(AddressWatch::default),
+            wakefulness: protection.doubts_silence.then(Wakefulness::default),
             proof: ProofState::default(),
             leases,
             young: YoungWatch::new(protection),
@@ -93,6 +97,7 @@ impl EraTracker {
         self.protection.replicas == 0
             && self.confirmation.as_ref().is_none_or(is_confirmed)
             && self.address.as_ref().is_none_or(|watch| watch.trusts(connection, now))
+            && self.wakefulness.as_ref().is_none_or(|watch| watch.holds(now))
     }
 
     /// Whether the address has left the server of `connection`, but a lease still runs there. Its

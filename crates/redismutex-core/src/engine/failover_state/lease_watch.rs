@@ -8,9 +8,7 @@ use crate::Instant;
 use crate::engine::failover_state::write_log::WriteLog;
 use crate::engine::lease::Lease;
 use crate::engine::lease::background::JobSchedule;
-use crate::protocol::failover::EraReport;
-use crate::protocol::{Effect, LockKeys, Request, Verdict};
-use crate::sort;
+use crate::protocol::{Command, Effect, LockKeys, Request, Verdict};
 use crate::sync::{Mutex, MutexGuard, lock, rank};
 use std::sync::Arc;
 
@@ -105,27 +103,7 @@ impl LeaseWatch {
         let writes = state.writes.clone();
         drop(state);
         let longest = writes.longest_running(now, server_of);
-        longest.into_iter().map(|(keys, length)| Request::stand_in_renewal(keys, length)).collect()
-    }
-
-    /// The leases that the pause in `report` leaves without protection: they are older than it,
-    /// outlast it, and nothing restores them. Each is returned once for a pause. `is_here` selects
-    /// the locks of the server that has reported.
-    pub(crate) fn take_unprotected(
-        &self,
-        report: &EraReport,
-        now: Instant,
-        is_here: impl Fn(&LockKeys) -> bool,
-    ) -> Vec<Arc<Lease>> {
-        if !report.covers_lost_grants() {
-            return Vec::new();
-        }
-        let Ok(since_us) = report.since.parse() else { return Vec::new() };
-        let mut leases = lock(&self.state).writes.held_after(now + report.left);
-        leases.retain(|lease| is_here(&lease.keys) && lease.is_idle_through(since_us));
-        // The first stands for all, so it must be one that has an observer.
-        sort::by_key(&mut leases, |lease| !lease.is_observed());
-        leases
+        longest.into_iter().map(|(keys, length)| Request::unsent_renewal(keys, length)).collect()
     }
 
     /// Logs a grant that was last requested at `sent`. `giver` is the owner token that an adoption
@@ -135,11 +113,6 @@ impl LeaseWatch {
             giver.into_iter().for_each(|giver| writes.on_end(&lease.keys.lock, giver));
             writes.on_grant(lease, sent);
         });
-    }
-
-    /// Lets the observer of `lease` hear of a restart even after the guard is dropped.
-    pub(crate) fn keep(&self, lease: &Arc<Lease>) {
-        lock(&self.state).writes.keep(lease);
     }
 
     pub(crate) fn on_written(&self, request: &Request) {
@@ -155,6 +128,10 @@ impl LeaseWatch {
         else {
             return;
         };
+        // Nobody relies on a stand-in, so it must not keep its client at a replaced primary.
+        if matches!(request.command, Command::Reclaim { .. }) {
+            return;
+        }
         match verdict {
             Verdict::Done => self.log(sent, |writes| writes.on_extension(request, sent)),
             Verdict::NotOurs => lock(&self.state).writes.on_end(&request.keys.lock, token),

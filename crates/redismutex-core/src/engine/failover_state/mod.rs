@@ -16,6 +16,7 @@
 //! | Is it too young to grant? | `young` |
 //! | What has `check_era.lua` last said? | `era_cache` |
 //! | Behind one address, may it be cut off and replaced? | `standing`, shared by `address_watch` |
+//! | In a cluster, may it have hung and been replaced? | `wakefulness` |
 //! | Which leases make the client return to a server by itself? | `lease_watch` |
 
 pub(super) mod acknowledgements;
@@ -29,5 +30,6 @@ pub(super) mod protection;
 pub(super) mod recent_checks;
 pub(super) mod server_state;
 pub(super) mod standing;
+pub(super) mod wakefulness;
 mod write_log;
 pub(super) mod young;

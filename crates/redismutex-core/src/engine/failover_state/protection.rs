@@ -10,6 +10,7 @@
 //! | the wait at a young server is recorded | no | no | yes | yes |
 //! | the primary must be confirmed | no | no | without `acknowledged_by` | no |
 //! | a missing replica casts doubt on the address | without `acknowledged_by` | no | no | no |
+//! | a silence casts doubt on the next grant | no | no | no | without `acknowledged_by` |
 //!
 //! A request's *horizon* is the longest lease that it has to expect of an earlier holder. That is
 //! `longest_lease`, or else the greater of the mutex's `expiry` and its own lease, up to a minute.
@@ -101,6 +102,8 @@ pub(crate) struct Protection {
     pub(super) confirms_primary: bool,
     /// Whether the primary's replicas are read, and its address is asked while one is missing.
     pub(super) watches_address: bool,
+    /// Whether a grant that follows a silence of the server needs a check.
+    pub(super) doubts_silence: bool,
     /// How many replicas must have a lease before it counts.
     pub(crate) replicas: u32,
     /// Whether the mutex has `after_failover=grant_at_once`.
@@ -132,6 +135,7 @@ impl Protection {
             is_single: false,
             confirms_primary: false,
             watches_address: false,
+            doubts_silence: false,
             replicas,
             grants_at_once,
             when_young,
@@ -155,7 +159,12 @@ impl Protection {
                 confirms_primary: replicas == 0 && !grants_at_once,
                 ..voter
             },
-            ServerKind::Cluster => Self { record: RecordScope::Slot, fails_over: true, ..voter },
+            ServerKind::Cluster => Self {
+                record: RecordScope::Slot,
+                fails_over: true,
+                doubts_silence: replicas == 0 && !grants_at_once,
+                ..voter
+            },
         };
         debug_assert!(protection.fails_over || replicas == 0, "replicas can replace a server");
         debug_assert!(protection.least_horizon <= protection.longest.length);

@@ -110,6 +110,8 @@ struct Knowledge {
     down_since: Option<Instant>,
     /// When the last connection to the run before this one closed, until a pause has covered that.
     former_close: Option<Instant>,
+    /// When the server has last answered LOADING, until a pause has covered that.
+    last_loading: Option<Instant>,
     /// The earliest end of this run's pause, as `check_era.lua` has last reported it.
     pause_end: Option<Instant>,
     /// The last pause, for as long as a longer lease would resume it.
@@ -212,6 +214,11 @@ impl ServerWatch {
         lock(&self.known).down_since.get_or_insert(begun);
     }
 
+    /// Takes the answer LOADING, which was read at `now`.
+    pub(crate) fn on_loading(&self, now: Instant) {
+        lock(&self.known).last_loading = Some(now);
+    }
+
     /// Looks for a restart or a recent promotion.
     pub(super) fn on_handshake(&self, sighting: &Sighting<'_>, longest: LongestLease) {
         let Sighting { run, facts, .. } = *sighting;
@@ -249,6 +256,7 @@ impl ServerWatch {
         SingleServer {
             former_closed: known.former_close.map(|close| close.until(now)),
             only_if_recorded: is_pause_over && !self.writes_as_replica(),
+            was_loading: known.last_loading.map(|answered| answered.until(now)),
         }
     }
 
@@ -263,6 +271,7 @@ impl ServerWatch {
         }
         if let Some(report) = &era.report {
             known.former_close = None;
+            known.last_loading = None;
             known.pause_end = Some((era.asked + report.left).earlier(ROUNDING_MARGIN));
         }
         let longest = era.longest();

@@ -2,7 +2,6 @@
 
 use crate::engine::lease::Lease;
 use crate::protocol::{Effect, Key, LockKeys, Request};
-use crate::sort;
 use crate::{Instant, lease};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -14,30 +13,12 @@ const KEPT_LEASES: usize = 1024;
 /// A lock and an owner token. A token that the user has chosen may hold several locks.
 type HolderId = (Key, Arc<str>);
 
-/// Who in this process may hear that a lock is in doubt.
-#[derive(Clone)]
-enum Holder {
-    /// Dangles once the guard is gone, as after a leak.
-    Guard(Weak<Lease>),
-    /// The observer of an idle lock, whose work may go on after its guard is dropped. The log may
-    /// drop it under its mutex: no task awaits a lease without owners, and observers own no lock.
-    Observer(Arc<Lease>),
-}
-
-impl Holder {
-    fn lease(&self) -> Option<Arc<Lease>> {
-        match self {
-            Self::Guard(lease) => lease.upgrade(),
-            Self::Observer(lease) => Some(lease.clone()),
-        }
-    }
-}
-
 /// What the server has confirmed about one lease.
 #[derive(Clone)]
 struct LoggedLease {
     keys: Arc<LockKeys>,
-    holder: Holder,
+    /// Dangles once the guard is gone, as after a leak.
+    holder: Weak<Lease>,
     length: Duration,
     end: Instant,
     /// The position of its last write among all writes.
@@ -57,19 +38,12 @@ impl WriteLog {
     pub(super) fn on_grant(&mut self, lease: &Arc<Lease>, now: Instant) {
         let logged = LoggedLease {
             keys: lease.keys.clone(),
-            holder: Holder::Guard(Arc::downgrade(lease)),
+            holder: Arc::downgrade(lease),
             length: lease.expiry(),
             end: lease.ends_at(),
             number: 0,
         };
         self.insert((lease.keys.lock.clone(), lease.token.clone()), logged, now);
-    }
-
-    /// Keeps `lease` for its observer, until the log forgets the lock.
-    pub(super) fn keep(&mut self, lease: &Arc<Lease>) {
-        if let Some(logged) = self.leases.get_mut(&(lease.keys.lock.clone(), lease.token.clone())) {
-            logged.holder = Holder::Observer(lease.clone());
-        }
     }
 
     /// Logs a renewal or an extension that was sent at `sent`, and has succeeded.
@@ -83,7 +57,7 @@ impl WriteLog {
             Some(before) if request.effect() == Effect::Lengthens => end.max(before.end),
             _ => end,
         };
-        let holder = before.map_or(Holder::Guard(Weak::new()), |it| it.holder);
+        let holder = before.map_or(Weak::new(), |it| it.holder);
         self.insert(id, LoggedLease { keys, holder, length, end, number: 0 }, sent);
     }
 
@@ -133,11 +107,10 @@ impl WriteLog {
         longest.map(|it| (it.keys, it.length)).collect()
     }
 
-    /// The leases that have a holder in this process and end after `time`, the oldest first.
+    /// The leases that have a guard in this process and end after `time`.
     pub(super) fn held_after(&self, time: Instant) -> Vec<Arc<Lease>> {
-        let mut running: Vec<_> = self.leases.values().filter(|it| time < it.end).collect();
-        sort::by_key(&mut running, |it| it.number);
-        running.into_iter().filter_map(|it| it.holder.lease()).collect()
+        let running = self.leases.values().filter(|it| time < it.end);
+        running.filter_map(|it| it.holder.upgrade()).collect()
     }
 }
 

@@ -157,7 +157,7 @@ impl<E: Env> Fill<E> {
     }
 
     fn is_wanted(&self) -> bool {
-        self.lease.is_valid(self.servers.env().now()) && !self.votes.is_idle()
+        self.lease.is_valid(self.servers.env().now()) && !self.votes.is_bare()
     }
 
     fn on_probed(&mut self, reply: &Result<Value, Fault>) -> Option<Stage<E>> {
@@ -176,7 +176,7 @@ impl<E: Env> Fill<E> {
 
     fn restore(&self, (node, connection): &NodeConnection<E>) -> Option<Reply> {
         let Lease { keys, token, label, fence, .. } = &*self.lease;
-        let grant = Grant { keys, token, label, fence: (*fence)? };
+        let grant = Grant { keys, token, label, fence: (*fence)?, is_bare: false };
         let era = era_of(node.eras()?.slot(keys));
         let left = length_for(self.lease.remaining(node.env().now()));
         // Without a replication id, the script refuses during a failover pause.
@@ -246,7 +246,7 @@ impl<E: Env> Fill<E> {
         let lock_stays = (self.votes.outlives_guard() || now < lease.kept_until())
             && lease.loss() != Some(LossReason::TakenAway);
         // A lock that stays needs the vote if an extension has counted it.
-        if self.votes.is_idle() || (lock_stays && lease.ends_at() != self.lease_end) {
+        if self.votes.is_bare() || (lock_stays && lease.ends_at() != self.lease_end) {
             return;
         }
         let request =

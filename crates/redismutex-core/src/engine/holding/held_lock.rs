@@ -3,12 +3,13 @@
 use crate::engine::env::Env;
 use crate::engine::holding::claim::Claim;
 use crate::engine::holding::fill::FIRST_FILL_DELAY;
+use crate::engine::holding::stand_in;
 use crate::engine::lease::Lease;
 use crate::engine::lease::background::{Job, JobSchedule};
 use crate::engine::lease::hold_mode::HoldMode;
+use crate::engine::servers::Servers;
 use crate::engine::waiting::mailboxes::MailboxGuard;
 use crate::{Fence, Instant};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 /// A held lock, released when dropped unless its [`HoldMode`] says otherwise.
@@ -34,7 +35,7 @@ impl<E: Env> HeldLock<E> {
         lease.grant_votes = if lease.fence.is_some() { votes } else { None };
         let lease = Arc::new(lease);
         claim.attach_guard(lease.clone());
-        let renewal = Renewal::new(claim.servers().env().clone(), &claim, lease, now);
+        let renewal = Renewal::new(claim.servers().clone(), lease, now);
         Self { renewal, claim, _mailbox: mailbox }
     }
 
@@ -59,29 +60,27 @@ impl<E: Env> HeldLock<E> {
         self.renewal.reschedule();
     }
 
-    /// What this lock does without being asked.
-    pub fn mode(&self) -> HoldMode {
-        match (self.claim.leaks, &self.renewal.scheduled) {
-            (false, _) => HoldMode::Guard,
-            (true, Some(_)) => HoldMode::InBlock,
-            (true, None) => HoldMode::Idle,
-        }
+    /// Renews a timed lock, but not beyond `latest_end`.
+    pub fn renew_until(&mut self, latest_end: Instant) {
+        self.renewal.lease.renew_until(latest_end);
+        self.renewal.reschedule();
+    }
+
+    /// Whether a drop leaves the lock on the server.
+    pub fn is_timed(&self) -> bool {
+        self.claim.leaks
     }
 
     /// Changes what this lock does without being asked.
     pub fn set_mode(&mut self, mode: HoldMode) {
         self.claim.leaks = mode != HoldMode::Guard;
-        self.lease().is_idle.store(mode == HoldMode::Idle, Ordering::Relaxed);
-        self.lease().grant_votes.iter().for_each(|votes| votes.set_mode(mode));
-        if mode == HoldMode::Idle {
-            self.renewal.cancel();
-            if self.lease().is_observed()
-                && let Some(leases) = self.claim.servers().inbox().leases.get()
-            {
-                leases.keep(self.lease());
-            }
-        } else if self.renewal.scheduled.is_none() {
-            self.renewal.schedule(self.renewal.env.now());
+        self.lease().set_bare(mode == HoldMode::Bare);
+        let Some(votes) = &self.lease().grant_votes else { return };
+        votes.set_mode(mode);
+        if mode == HoldMode::Bare {
+            self.renewal.cancel_fill();
+        } else if self.renewal.fill_job.is_none() {
+            self.renewal.schedule_fill(self.claim.servers().env().now());
         }
     }
 
@@ -109,44 +108,50 @@ impl<E: Env> HeldLock<E> {
 /// Keeps a lease alive and watches its deadline, until it is dropped.
 pub(crate) struct Renewal<E: Env> {
     pub(crate) lease: Arc<Lease>,
-    env: E,
-    background: Arc<JobSchedule>,
-    /// The id of the watchdog's job, and the timer of the deadline. An idle lock has neither.
+    servers: Arc<Servers<E>>,
+    /// The id of the watchdog's job, and the timer of the deadline; `None` during the release.
     scheduled: Option<(u64, E::Watch)>,
     /// The id of the watchdog's job that fills missing votes.
     fill_job: Option<u64>,
 }
 
 impl<E: Env> Renewal<E> {
-    fn new(env: E, claim: &Claim<E>, lease: Arc<Lease>, now: Instant) -> Self {
-        let background = claim.servers().inbox().background.clone();
-        let mut renewal = Self { lease, env, background, scheduled: None, fill_job: None };
-        renewal.schedule(now);
+    fn new(servers: Arc<Servers<E>>, lease: Arc<Lease>, now: Instant) -> Self {
+        let mut renewal = Self { lease, servers, scheduled: None, fill_job: None };
+        renewal.schedule_renewal(now);
+        renewal.schedule_fill(now);
         renewal
     }
 
-    fn schedule(&mut self, now: Instant) {
-        self.schedule_renewal(now);
+    fn background(&self) -> &JobSchedule {
+        &self.servers.inbox().background
+    }
+
+    fn schedule_fill(&mut self, now: Instant) {
         if self.lease.grant_votes.as_ref().is_some_and(|votes| !votes.is_complete()) {
             let job = Job::Fill(self.lease.clone(), now);
-            self.fill_job = Some(self.background.schedule(job, now + FIRST_FILL_DELAY));
+            self.fill_job = Some(self.background().schedule(job, now + FIRST_FILL_DELAY));
         }
     }
 
     fn schedule_renewal(&mut self, now: Instant) {
         let job = Job::Renew(self.lease.clone());
-        let job_id = self.background.schedule(job, self.lease.renewal_due(now));
-        self.scheduled = Some((job_id, self.env.watch(&self.lease)));
+        let job_id = self.background().schedule(job, self.lease.renewal_due(now));
+        self.scheduled = Some((job_id, self.servers.env().watch(&self.lease)));
     }
 
     pub(crate) fn cancel(&mut self) {
         self.cancel_renewal();
-        self.fill_job.take().into_iter().for_each(|job_id| self.background.cancel(job_id));
+        self.cancel_fill();
+    }
+
+    fn cancel_fill(&mut self) {
+        self.fill_job.take().into_iter().for_each(|job_id| self.background().cancel(job_id));
     }
 
     fn cancel_renewal(&mut self) {
         if let Some((job_id, _watch)) = self.scheduled.take() {
-            self.background.cancel(job_id);
+            self.background().cancel(job_id);
         }
     }
 
@@ -154,8 +159,13 @@ impl<E: Env> Renewal<E> {
     pub(crate) fn reschedule(&mut self) {
         if self.scheduled.is_some() {
             self.cancel_renewal();
-            self.schedule_renewal(self.env.now());
+            self.schedule_renewal(self.servers.env().now());
         }
+    }
+
+    /// Releases the lease's stand-in, if it has one.
+    pub(crate) fn end_stand_in(&self) {
+        stand_in::end(&self.servers, &self.lease);
     }
 }
 
@@ -163,5 +173,6 @@ impl<E: Env> Drop for Renewal<E> {
     fn drop(&mut self) {
         self.lease.end();
         self.cancel();
+        self.end_stand_in();
     }
 }

@@ -6,4 +6,5 @@ mod fill;
 pub(super) mod held_lock;
 mod repeats;
 mod restart_check;
+mod stand_in;
 pub(super) mod watchdog;

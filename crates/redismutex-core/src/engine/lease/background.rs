@@ -14,6 +14,7 @@ use std::time::Duration;
 /// Work that the watchdog does at a scheduled time.
 #[derive(Clone)]
 pub(crate) enum Job {
+    /// Renews a lease, or its stand-in once it has run out.
     Renew(Arc<Lease>),
     /// Fills the missing votes of a lock that has been looked after since this time.
     Fill(Arc<Lease>, Instant),

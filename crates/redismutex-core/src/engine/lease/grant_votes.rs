@@ -65,8 +65,8 @@ impl GrantVotes {
         lock(&self.0).is_leaked = true;
     }
 
-    pub(crate) fn is_idle(&self) -> bool {
-        lock(&self.0).mode == HoldMode::Idle
+    pub(crate) fn is_bare(&self) -> bool {
+        lock(&self.0).mode == HoldMode::Bare
     }
 
     /// Whether the lock stays on the servers when its guard ends.

@@ -7,6 +7,7 @@ pub enum HoldMode {
     Guard,
     /// A timed lock inside a block. The watchdog looks after the lease, and a drop leaves the lock.
     InBlock,
-    /// A timed lock outside a block. Nothing is sent, not even at a drop.
-    Idle,
+    /// A timed lock outside a block, which another client may release or shorten by its token. The
+    /// watchdog restores it only if the server has forgotten its grant. A drop leaves the lock.
+    Bare,
 }

@@ -7,6 +7,7 @@ use crate::engine::env::Env;
 use crate::engine::transport::node::Node;
 use crate::engine::transport::route::Route;
 use crate::protocol::LockKeys;
+use crate::protocol::plain::Dialect;
 use std::sync::Arc;
 
 impl<E: Env> Servers<E> {
@@ -52,6 +53,11 @@ impl<E: Env> Servers<E> {
             self.voters.iter().all(is_open)
         };
         !has(Lane::Background) && has(Lane::Callers)
+    }
+
+    /// Whether scripts may use the keys beside the lock, as far as this client knows.
+    pub(crate) fn has_full_scripts(&self, keys: &LockKeys) -> bool {
+        self.voters.iter().all(|route| route.node(keys).dialect(&keys.lock) == Dialect::Scripts)
     }
 
     /// Whether renewals overwrite the length of a lease, so that a late renewal may shorten it.

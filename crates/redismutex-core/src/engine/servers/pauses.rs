@@ -48,7 +48,11 @@ impl<E: Env> Servers<E> {
         let now = self.env.now();
         node.eras().is_none_or(|eras| match node.open_connection(connection) {
             Some(connection) => eras.trusts(Lane::Callers, &*connection, now),
-            None => !eras.protection.checks_replicas() && eras.address.is_none(),
+            None => {
+                !eras.protection.checks_replicas()
+                    && eras.address.is_none()
+                    && eras.wakefulness.is_none()
+            }
         })
     }
 }

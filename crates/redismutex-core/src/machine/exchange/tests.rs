@@ -311,6 +311,7 @@ fn restore_that_has_not_run_is_handled_like_its_release() {
 fn write_is_repeated_if_the_history_has_changed_behind_it() {
     use WrittenHistory::{Known, Unavailable, Unread};
     let reply = |is_primary, history: Option<&str>| WaitReply {
+        has_backlog: true,
         replicas: 1,
         is_primary,
         history: history.map(Into::into),

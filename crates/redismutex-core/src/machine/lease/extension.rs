@@ -13,25 +13,34 @@ pub struct Extension {
     pub(super) length: Duration,
     /// The expiry that the user asked for; `None` for a renewal.
     pub(super) requested_expiry: Option<Duration>,
-    /// Whether the request overwrites the TTL, even a longer one.
-    pub(super) replaces: bool,
+    pub(super) change: TtlChange,
     /// Whether the request reaches the limit of the hold, so that no renewal follows.
     pub(super) is_last: bool,
+}
+
+/// What a request does to the TTL of the key.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TtlChange {
+    Keeps,
+    Lengthens,
+    /// It overwrites even a longer one.
+    Replaces,
 }
 
 impl Extension {
     /// A renewal that never shortens the TTL.
     pub(super) fn renewal(id: u64, length: Duration) -> Self {
-        Self { id, length, requested_expiry: None, replaces: false, is_last: false }
+        Self { id, length, requested_expiry: None, change: TtlChange::Lengthens, is_last: false }
     }
 
     /// The command to send.
     pub fn command(&self, token: &Arc<str>) -> Command {
         let token = token.clone();
         let expiry = self.length;
-        match self.replaces {
-            true => Command::Extend { token, expiry, seen_end: None, fence: None },
-            false => Command::Renew { token, expiry },
+        match self.change {
+            TtlChange::Keeps => Command::Confirm { token, expiry },
+            TtlChange::Lengthens => Command::Renew { token, expiry },
+            TtlChange::Replaces => Command::Extend { token, expiry, seen_end: None, fence: None },
         }
     }
 }

@@ -38,6 +38,8 @@ pub struct SingleServer {
     pub former_closed: Option<Duration>,
     /// Whether a missing era record is to begin no pause.
     pub only_if_recorded: bool,
+    /// How long ago the server has last answered LOADING.
+    pub was_loading: Option<Duration>,
 }
 
 /// The server or cluster slot whose replication id and failover pause an era record stores.
@@ -191,7 +193,9 @@ fn node_args(scope: &str, node: &EraReport) -> RawCommand {
 fn single_server_args(single: SingleServer) -> RawCommand {
     let former_closed = single.former_closed.map(millis).unwrap_or_default();
     let only_if_recorded = if single.only_if_recorded { "recorded" } else { "" };
-    words(&[b"server", b"single", &former_closed, only_if_recorded.as_bytes()])
+    let mut args = words(&[b"server", b"single", &former_closed, only_if_recorded.as_bytes()]);
+    args.extend(single.was_loading.map(millis));
+    args
 }
 
 /// An [`EraCall`] by EVAL, for a client that saw the replication id `known` last.

@@ -5,7 +5,7 @@ use super::{Holders, PlayedCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-const HOLDERS: [Holder; 2] = [Holder::Guard, Holder::BareLock];
+const HOLDERS: [Holder; 2] = [Holder::Guard, Holder::DroppedLock];
 const COLUMNS: usize = HOLDERS.len() * HolderState::ALL.len();
 /// Stands for a column without a rival.
 const NONE: char = '-';

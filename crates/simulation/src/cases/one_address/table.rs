@@ -274,7 +274,7 @@ impl Scene<'_> {
         let Self { cell, caller, witness, .. } = self;
         let settings = Settings { expiry: ms(50_000), renew: false, ..Settings::default() };
         let Ok(mut blocking) = witness.waits_for(KEY, "witness", &settings).await else { return };
-        blocking.set_mode(HoldMode::Idle);
+        blocking.set_mode(HoldMode::Bare);
         let releases = async {
             witness.sleeps_until(cut + SOON).await;
             release(Box::new(blocking)).await;

@@ -96,7 +96,7 @@ async fn fills_after_a_rival([rival, holder, third]: [Worker; 3]) {
     third.finishes(None).await;
 }
 
-/// Neither an idle timed lock nor an uncontested lock sends anything.
+/// Neither a bare lock nor an uncontested lock is filled.
 async fn stays_silent([first, holder, third]: [Worker; 3]) {
     let is_silent = async || {
         pause(&holder.env, ms(10)).await;
@@ -105,8 +105,8 @@ async fn stays_silent([first, holder, third]: [Worker; 3]) {
         holder.with(|world| world.tally.requests) == before
     };
     let mut held = holder.wins_bare_majority().await;
-    held.set_mode(HoldMode::Idle);
-    holder.expects(is_silent().await, "an idle timed lock sent a request");
+    held.set_mode(HoldMode::Bare);
+    holder.expects(is_silent().await, "a bare lock sent a request");
     held.set_mode(HoldMode::InBlock);
     pause(&holder.env, ms(100)).await;
     holder.expects(holder.votes_of("holder") == 3, "a timed lock was not filled in its block");

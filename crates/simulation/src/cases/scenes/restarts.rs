@@ -85,9 +85,9 @@ impl Worker {
         let held = acquire(self.servers.clone(), &settings, keys, token.clone()).await;
         env.judge(|judge, world| judge.on_wait_end(world, number, true));
         let mut held = held.ok()?;
-        held.set_mode(HoldMode::Idle);
+        held.set_mode(HoldMode::Bare);
         env.begin_hold(key, Guard::Engine(held.lease().clone()), None);
-        // The judge would forbid the requests of an idle lock, which some scenes extend.
+        // The judge would forbid the extensions of some scenes.
         env.judge(|judge, world| judge.on_timed(world, &token, TimedState::InBlock));
         Some(held)
     }

@@ -40,7 +40,7 @@ async fn restored_key_runs_out([holder, second, third]: [Worker; 3]) {
     // Only a lease that outlasts a renewal is restored for exactly its rest. With a latest end,
     // an extension does not lengthen the renewals.
     if let Some(held) = &mut held {
-        held.lease().renew_until(holder.env.now() + LONGEST * 2);
+        held.renew_until(holder.env.now() + LONGEST * 2);
         holder.env.judge(|judge, world| judge.on_extend(world, 0, "holder", LONGEST));
         extend(held, LONGEST).await;
     }

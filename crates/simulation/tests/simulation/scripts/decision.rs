@@ -228,7 +228,7 @@ fn record_of_an_old_promotion_would_hide_a_later_switch() {
 #[test]
 fn writable_replica_restores_no_lock() {
     let keys = LockKeys::of(b"key").unwrap();
-    let grant = Grant { keys: &keys, token: "token", label: "", fence: Fence(1) };
+    let grant = Grant { is_bare: false, keys: &keys, token: "token", label: "", fence: Fence(1) };
     let command = restore(ERA.as_bytes(), grant, Duration::from_secs(9), THIS, Vote::Sole, true);
     let [_, source, count, rest @ ..] = &command[..] else { panic!("{command:?}") };
     let (keys, args) = rest.split_at(std::str::from_utf8(count).unwrap().parse().unwrap());

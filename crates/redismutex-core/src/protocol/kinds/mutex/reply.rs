@@ -119,6 +119,39 @@ impl OwnerReply {
     }
 }
 
+/// The reply to a reclaim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReclaimReply {
+    /// The stand-in has the key.
+    Held,
+    /// The lock was granted or released after the lost grant.
+    Never,
+    /// The key has another owner token at present.
+    Later,
+    /// The stand-in has had the key, and has it no more.
+    Gone,
+}
+
+impl ReclaimReply {
+    pub(crate) fn parse(value: &Value) -> Result<Self, Fault> {
+        match value.int() {
+            Some(0) => Ok(Self::Never),
+            Some(1) => Ok(Self::Held),
+            Some(2) => Ok(Self::Later),
+            Some(3) => Ok(Self::Gone),
+            _ => Err(nonsense("reclaim", value)),
+        }
+    }
+
+    pub(crate) fn verdict(value: &Value) -> Verdict {
+        match Self::parse(value) {
+            Ok(Self::Held) => Verdict::Done,
+            Ok(Self::Never | Self::Later | Self::Gone) => Verdict::NotOurs,
+            Err(_) => Verdict::Unexpected,
+        }
+    }
+}
+
 /// The reply to an inspect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
