@@ -4,7 +4,7 @@
 //! No handler runs inside Rust code, so the lock is released however the block ends.
 
 use crate::callback::{call, call_method};
-use crate::dropped::log_drop;
+use crate::dropped::if_work_may_follow;
 use crate::errors::is_ours;
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -96,19 +96,20 @@ impl Drop for UnenteredLock {
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Finalizer {
     work: Mutex<Option<Py<PyAny>>>,
-    log: Mutex<Option<Py<PyAny>>>,
+    on_drop: Mutex<Option<Py<PyAny>>>,
 }
 
 #[pymethods]
 impl Finalizer {
     #[new]
     fn new(work: Py<PyAny>) -> Self {
-        Self { work: Mutex::new(Some(work)), log: Mutex::default() }
+        Self { work: Mutex::new(Some(work)), on_drop: Mutex::default() }
     }
 
-    /// Sets the function that logs a dropped guard, which only a drop calls, and before `work`.
-    fn set_log(&self, log: Option<Py<PyAny>>) {
-        let former = std::mem::replace(&mut *lock(&self.log), log);
+    /// Sets a function that a drop calls first, if the program may go on working after that. A true
+    /// result cancels `work`.
+    fn set_on_drop(&self, on_drop: Option<Py<PyAny>>) {
+        let former = std::mem::replace(&mut *lock(&self.on_drop), on_drop);
         drop(former);
     }
 
@@ -130,8 +131,13 @@ impl Drop for Finalizer {
         if lock(&self.work).is_none() {
             return;
         }
-        if let Some(log) = self.log.get_mut().take() {
-            log_drop(|py| call(log.bind(py), ()).map(drop));
+        if let Some(on_drop) = self.on_drop.get_mut().take() {
+            if_work_may_follow(|py| {
+                if call(on_drop.bind(py), ())?.is_truthy()? {
+                    self.cancel();
+                }
+                Ok(())
+            });
         }
         Python::attach(|py| {
             // Set any propagating exception aside, so that `work` can run.

@@ -1,86 +1,64 @@
-//! A guard that is garbage collected while it holds its lock: see `_runtime/dropped.py` and
-//! `_holding/truth_tests.py`.
+//! A guard that is garbage collected while it holds its lock: see `_runtime/dropped.py`.
 
 use crate::callback::call;
+use crate::errors::key_object;
+use crate::interpreter::kept;
 use crate::native::teardown::is_exiting;
 use pyo3::prelude::*;
-use pyo3::{ffi, intern};
+use redismutex::Key;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Calls `log`, unless the program cannot have meant to keep the guard. A guard that an exception
-/// drops on its way has reached no variable, and at exit no work follows.
-pub(crate) fn log_drop(log: impl FnOnce(Python<'_>) -> PyResult<()>) {
+/// What becomes of the lock of a dropped guard.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DropAction {
+    Release,
+    LeaveToExpire,
+}
+
+/// What a guard does if the program drops it. The default is a silent release.
+#[derive(Default)]
+pub(crate) struct DropRule {
+    logs: AtomicBool,
+    expires: AtomicBool,
+}
+
+impl DropRule {
+    pub(crate) fn set_logs(&self, logs: bool) {
+        self.logs.store(logs, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_expires(&self, expires: bool) {
+        self.expires.store(expires, Ordering::Relaxed);
+    }
+
+    /// Call this when the program ends the guard itself.
+    pub(crate) fn reset(&self) {
+        self.set_logs(false);
+        self.set_expires(false);
+    }
+
+    /// Logs the drop of the guard of `key`, and returns what to do with its lock.
+    pub(crate) fn apply(&self, key: &Key, is_held: impl FnOnce() -> bool) -> DropAction {
+        let (action, log) = if self.expires.load(Ordering::Relaxed) {
+            (DropAction::LeaveToExpire, "log_expiring_guard")
+        } else if self.logs.load(Ordering::Relaxed) {
+            (DropAction::Release, "log_dropped_guard")
+        } else {
+            return DropAction::Release;
+        };
+        let log = |py: Python<'_>| call(&kept(py, log)?, (key_object(py, key),)).map(drop);
+        if is_held() && if_work_may_follow(log) { action } else { DropAction::Release }
+    }
+}
+
+/// Calls `on_drop`, unless the program cannot have meant to keep the guard. A guard that an exception
+/// drops on its way has reached no variable, and at exit no work follows. Returns whether it did.
+pub(crate) fn if_work_may_follow(on_drop: impl FnOnce(Python<'_>) -> PyResult<()>) -> bool {
     Python::attach(|py| {
-        if !PyErr::occurred(py)
-            && !is_exiting(py)
-            && let Err(error) = log(py)
-        {
+        let may_follow = !PyErr::occurred(py) && !is_exiting(py);
+        if may_follow && let Err(error) = on_drop(py) {
             error.write_unraisable(py, None);
         }
-    });
-}
-
-/// The innermost frame that runs Python code, if there is one.
-///
-/// A destructor must not ask `sys._getframe(0)`. While a function that C code has called drops its
-/// variables, Python 3.12 and newer answer that with uninitialized memory.
-#[expect(unsafe_code, reason = "PyO3 has no wrapper for this function")]
-fn current_frame(py: Python<'_>) -> Option<Bound<'_, PyAny>> {
-    // SAFETY: `py` proves that the thread is attached. The result is a borrowed reference, or null.
-    unsafe { Bound::from_borrowed_ptr_or_opt(py, ffi::PyEval_GetFrame().cast()) }
-}
-
-/// An instruction of Python code: the address of its code object, and its offset in that.
-#[derive(PartialEq)]
-struct Instruction {
-    code: usize,
-    offset: isize,
-}
-
-impl Instruction {
-    /// The instruction that is running.
-    fn current(py: Python<'_>) -> Option<Self> {
-        Self::of(&current_frame(py)?)
-    }
-
-    /// The instruction that has called the running function.
-    fn calling(py: Python<'_>) -> Option<Self> {
-        Self::of(&current_frame(py)?.getattr(intern!(py, "f_back")).ok()?)
-    }
-
-    fn of(frame: &Bound<'_, PyAny>) -> Option<Self> {
-        let py = frame.py();
-        let code = frame.getattr(intern!(py, "f_code")).ok()?.as_ptr().addr();
-        let offset = frame.getattr(intern!(py, "f_lasti")).ok()?.extract().ok()?;
-        Some(Self { code, offset })
-    }
-}
-
-/// Made by a `__bool__`. Calls `work` if the instruction that has called that method drops this
-/// object. Any other drop runs no Python code, which could swallow a signal handler's exception.
-#[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct TruthTest {
-    test: Option<Instruction>,
-    work: Py<PyAny>,
-}
-
-#[pymethods]
-impl TruthTest {
-    #[new]
-    fn new(py: Python<'_>, work: Py<PyAny>) -> Self {
-        Self { test: Instruction::calling(py), work }
-    }
-}
-
-impl Drop for TruthTest {
-    fn drop(&mut self) {
-        Python::attach(|py| {
-            if self.test.is_some()
-                && !PyErr::occurred(py)
-                && self.test == Instruction::current(py)
-                && let Err(error) = call(self.work.bind(py), ())
-            {
-                error.write_unraisable(py, None);
-            }
-        });
-    }
+        may_follow
+    })
 }

@@ -2,7 +2,6 @@
 
 use crate::convert::Seconds;
 use pyo3::prelude::*;
-use redismutex::Key;
 use redismutex_core::engine::{EventKind, Observer};
 use redismutex_core::machine::LossReason;
 use redismutex_core::sync::{Mutex, lock};
@@ -13,7 +12,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 #[derive(IntoPyObject)]
 struct EventRecord {
     lease: u64,
-    /// `failing`, `recovered`, `lost` or `doubted`.
+    /// `failing`, `recovered` or `lost`.
     kind: &'static str,
     /// For `failing` and `lost`: the error of the last renewal, if it failed.
     fault: String,
@@ -21,8 +20,6 @@ struct EventRecord {
     cause: String,
     /// For `failing`: the seconds until the lock is lost.
     left: f64,
-    /// For `doubted`: the key, its server, and the number of further locks that may be lost.
-    doubt: Option<(Vec<u8>, String, usize)>,
 }
 
 /// The events of all observed leases of a process, in order.
@@ -47,13 +44,11 @@ impl EventQueue {
 
 impl EventQueue {
     /// An observer that queues the changes of a lease, but not each renewal or repeated failure.
-    /// `key` is `None` for the client transport, which notices no restart.
-    pub(crate) fn observer(&self, lease: u64, key: Option<Key>) -> Observer {
+    pub(crate) fn observer(&self, lease: u64) -> Observer {
         let sender = &self.0.0;
         let is_failing = AtomicBool::new(false);
         Box::new(move |event| {
             let changes_to = |failing| is_failing.swap(failing, Ordering::Relaxed) != failing;
-            let mut doubt = None;
             let (kind, fault, left) = match event {
                 EventKind::RenewalFailed { fault, left } if !left.is_zero() && changes_to(true) => {
                     ("failing", fault.to_string(), left.as_secs_f64())
@@ -63,12 +58,6 @@ impl EventQueue {
                     ("lost", fault.to_string(), 0.0)
                 }
                 EventKind::Lost { .. } => ("lost", String::new(), 0.0),
-                EventKind::MayBeLost { server, others } => {
-                    // Python may have dropped the lock, so the record has to name it.
-                    doubt =
-                        key.as_ref().map(|it| (it.as_bytes().to_vec(), server.clone(), *others));
-                    ("doubted", String::new(), 0.0)
-                }
                 _ => return,
             };
             let cause = match event {
@@ -76,7 +65,7 @@ impl EventQueue {
                 _ => String::new(),
             };
             // The receiver is never dropped.
-            let _ = sender.send(EventRecord { lease, kind, fault, cause, left, doubt });
+            let _ = sender.send(EventRecord { lease, kind, fault, cause, left });
         })
     }
 }

@@ -159,7 +159,7 @@ impl Grant {
     }
 
     fn observe(&self, events: &EventQueue, lease: u64) {
-        self.grant.observe(events.observer(lease, None));
+        self.grant.observe(events.observer(lease));
     }
 
     fn keep_for(&self, min_hold: Seconds) {

@@ -11,7 +11,7 @@ macro_rules! guard_class {
             key: redismutex::Key,
             #[pyo3(get)]
             due: Option<$crate::convert::RunPeriod>,
-            logs_drop: std::sync::atomic::AtomicBool,
+            drop_rule: $crate::dropped::DropRule,
             // Declared last, so the connection is dropped after the guard.
             context: MutexContext,
         }
@@ -28,7 +28,7 @@ macro_rules! guard_class {
                     ownership: Arc::new(OwnershipCell::new(Ownership::from(&guard))),
                     key: guard.key().clone(),
                     due,
-                    logs_drop: false.into(),
+                    drop_rule: Default::default(),
                     cell: GuardCell::new(guard),
                     context: self.clone(),
                 }
@@ -41,15 +41,9 @@ macro_rules! guard_class {
             }
 
             /// Call this at the start of a drop, while the lease is still valid.
-            fn log_drop(&mut self) {
-                let is_watched = *self.logs_drop.get_mut();
-                if is_watched && self.context.owner.is_in_this_process() && self.is_valid() {
-                    $crate::dropped::log_drop(|py| {
-                        let log = $crate::interpreter::kept(py, "log_dropped_guard")?;
-                        let key = $crate::errors::key_object(py, &self.key);
-                        $crate::callback::call(&log, (key,)).map(drop)
-                    });
-                }
+            fn drop_action(&self) -> $crate::dropped::DropAction {
+                let is_held = || self.context.owner.is_in_this_process() && self.is_valid();
+                self.drop_rule.apply(&self.key, is_held)
             }
 
             /// Call this before using `cell`: in a forked child, a thread of the parent may have
@@ -85,7 +79,7 @@ macro_rules! guard_class {
             }
 
             fn observe(&self, events: &$crate::events::EventQueue, lease: u64) {
-                self.lease().observe(events.observer(lease, Some(self.key.clone())));
+                self.lease().observe(events.observer(lease));
             }
 
             fn keep_for(&self, min_hold: $crate::convert::Seconds) {
@@ -97,18 +91,32 @@ macro_rules! guard_class {
             }
 
             fn set_logs_drop(&self, logs: bool) {
-                self.logs_drop.store(logs, std::sync::atomic::Ordering::Relaxed);
+                self.drop_rule.set_logs(logs);
             }
 
-            fn renew_for(&self, time: $crate::convert::Seconds) {
-                self.lease().renew_for(time.0);
+            fn set_expires_at_drop(&self, expires: bool) {
+                self.drop_rule.set_expires(expires);
+            }
+
+            fn set_in_block(&self, is_in_block: bool) {
+                self.lease().set_in_block(is_in_block);
+            }
+
+            fn dismiss_stand_in(&self) {
+                self.lease().dismiss_stand_in();
+            }
+
+            fn renew_for(&self, py: Python<'_>, time: $crate::convert::Seconds) {
+                if self.context.owner.is_in_this_process() {
+                    self.change(py, move |guard| guard.renew_for(time.0));
+                }
             }
 
             /// Makes this the guard of a timed `Lock`, which a drop does not release.
             fn set_timed(&self, py: Python<'_>, in_block: bool) {
-                use redismutex_core::engine::HoldMode::{Idle, InBlock};
+                use redismutex_core::engine::HoldMode::{Bare, InBlock};
                 if self.context.owner.is_in_this_process() {
-                    let mode = if in_block { InBlock } else { Idle };
+                    let mode = if in_block { InBlock } else { Bare };
                     self.change(py, move |guard| guard.set_mode(mode));
                 }
             }

@@ -142,7 +142,8 @@ class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
 
     def __repr__(self) -> str:
         guard = self._hold.guard
-        state = "released" if self._hold.inner.is_done else f"fence={guard.fence} remaining={guard.remaining():.3f}"
+        inner = self._hold.inner
+        state = "released" if inner.is_done else f"fence={guard.fence} remaining={inner.grant.remaining():.3f}"
         return f"<{type(self).__module__}.{type(self).__qualname__} {short_repr(guard.key)} {state}>"
 
 

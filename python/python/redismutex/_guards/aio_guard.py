@@ -107,6 +107,7 @@ class Guard(Holding, AsyncBlock):
             mark_key(error, is_prefixed(self.key))
             if inner.is_done:
                 inner.raise_released()
+            inner.grant.dismiss_stand_in()
             inner.log_loss(error)
             raise
         self._extended()

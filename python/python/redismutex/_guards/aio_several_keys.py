@@ -53,8 +53,9 @@ class MultiGuard(MultiHolding[Guard], AsyncBlock):
         """
         # `Lost.wait` then sets its timer by the first key's new deadline, which may be earlier.
         self._cancel_waiters()
-        for guard in self._guards:
-            await guard.extend(expiry)
+        with self._extending():
+            for guard in self._guards:
+                await guard.extend(expiry)
 
     async def release(self) -> None:
         """Releases all locks; see `redismutex.MultiGuard.release`.

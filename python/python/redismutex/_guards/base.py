@@ -6,11 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Generic, Literal, NoReturn, Optional, TypeVar, cast
 
-from .. import _core
 from .._holding.blocks import enter_block
 from .._holding.guard_inner import GuardInner
 from .._holding.lease_log import lease_log
-from .._holding.truth_tests import leak_callback
 from .._keys import Key, is_prefixed, mark_key, quoted, short_repr
 from .._types import BaseGrant
 from ..errors import MutexConfigError, MutexError, MutexUnlockError
@@ -46,11 +44,17 @@ class Holding:
     def remaining(self) -> float:
         """Seconds until the lease ends; 0 afterwards, or once the lock is lost. A lease that is
         longer than `longest_lease` is lost sooner if the server stops answering."""
-        return self._guard_inner.grant.remaining()
+        grant = self._guard_inner.grant
+        if not (remaining := grant.remaining()):
+            grant.dismiss_stand_in()
+        return remaining
 
     def is_valid(self) -> bool:
         """Whether the lease is still valid by the local clock. `False` in a forked child."""
-        return self._guard_inner.grant.is_valid()
+        grant = self._guard_inner.grant
+        if not (is_valid := grant.is_valid()):
+            grant.dismiss_stand_in()
+        return is_valid
 
     def refund(self) -> None:
         """Cancels this acquisition's `min_hold`, so that its release frees the lock or permit at
@@ -117,9 +121,7 @@ class Holding:
         self._guard_inner.give_back()
 
     def __bool__(self) -> Literal[True]:
-        inner = self._guard_inner
-        if inner.outlasts_truth_test:
-            inner.truth_test = _core.TruthTest(leak_callback(inner))
+        self._guard_inner.expire_at_drop()
         return True
 
     def __reduce__(self) -> NoReturn:
@@ -130,7 +132,8 @@ class Holding:
 
     def __repr__(self) -> str:
         name = f"{type(self).__module__}.{type(self).__qualname__}"
-        return f"<{name} {short_repr(self.key)} fence={self.fence} remaining={self.remaining():.3f}>"
+        remaining = self._guard_inner.grant.remaining()
+        return f"<{name} {short_repr(self.key)} fence={self.fence} remaining={remaining:.3f}>"
 
 
 class _BaseLostEvent(Generic[_G]):
@@ -141,4 +144,7 @@ class _BaseLostEvent(Generic[_G]):
 
     def is_set(self) -> bool:
         """Whether the lock is lost."""
-        return self._guard is not None and self._guard._guard_inner.grant.is_lost()
+        if self._guard is None or not self._guard._guard_inner.grant.is_lost():
+            return False
+        self._guard._guard_inner.grant.dismiss_stand_in()
+        return True

@@ -32,6 +32,7 @@ class ReentrantLock:
         self.is_renewed = guard.is_renewed
         #: False if the first acquisition has limited the lease, which nested ones cannot undo.
         self.may_renew = guard.is_renewed or guard.renews_in_block
+        self.is_in_block = False
         self.watch = guard.watch
         self.process = os.getpid()
         # Weak references, so that a dropped guard no longer counts.
@@ -41,10 +42,17 @@ class ReentrantLock:
         #: Set by `leak`. It leaks the grant when the last acquisition ends or is dropped.
         self.pending_leak: Optional[_core.Finalizer] = None
 
-    def update_renewal(self) -> None:
-        """Renews the lock for as long as one of its acquisitions asks for that."""
-        grants = (reference() for reference in self.acquisitions.copy())
-        renews = any(grant is not None and grant.renews for grant in grants)
+    def update_grant(self) -> None:
+        """Renews the lock for as long as one of its acquisitions asks for that. It is in a block for
+        as long as one of them is."""
+        renews = is_in_block = False
+        for reference in self.acquisitions.copy():
+            if (grant := reference()) is not None:
+                renews |= grant.renews
+                is_in_block |= grant.is_in_block
+        if is_in_block != self.is_in_block:
+            self.is_in_block = is_in_block
+            self.grant.set_in_block(is_in_block)
         if renews != self.is_renewed:
             self.is_renewed = renews
             self.grant.set_renewal(renews)
@@ -59,6 +67,7 @@ class CountedGrant:
         self._key = key
         self._is_nested = bool(lock.acquisitions)
         self.renews = lock.is_renewed
+        self.is_in_block = False
         # `dict.pop` is the callback because a Python callback would swallow a signal handler's
         # exception.
         lock.acquisitions[weakref.ref(self, lock.acquisitions.pop)] = None
@@ -90,7 +99,12 @@ class CountedGrant:
     def set_renewal(self, renews: bool) -> None:
         self.renews = renews
         if self._lock is not None:
-            self._lock.update_renewal()
+            self._lock.update_grant()
+
+    def set_in_block(self, is_in_block: bool) -> None:
+        self.is_in_block = is_in_block
+        if self._lock is not None:
+            self._lock.update_grant()
 
     def set_logs_drop(self, logs: bool) -> None:
         """The block of a nested acquisition does not release the outer one."""
@@ -137,7 +151,10 @@ class CountedGrant:
         self.shared = _EndedGrant(self._key, lock.grant)
         self._lock = None
         if not is_last:
-            lock.update_renewal()
+            if not self._is_nested:
+                # The nested guards that remain are released when they are dropped.
+                lock.grant.set_expires_at_drop(False)
+            lock.update_grant()
         elif lock.pending_leak is not None:
             lock.pending_leak.run()
         return False
@@ -177,6 +194,9 @@ class _EndedGrant:
 
     def give_back(self) -> None:
         """Does nothing, because the lock belongs to the remaining acquisitions."""
+
+    def dismiss_stand_in(self) -> None:
+        """Does nothing, because the remaining acquisitions may not know of the loss."""
 
     def release(self, *_: object) -> NoReturn:
         raise MutexUnlockError(f"{quoted(self._key)} was released already", self._key)

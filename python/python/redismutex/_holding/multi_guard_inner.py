@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Generic
 
-from .. import _core
 from .._settings import OnLost
 from .._types import Grant
 from .guard_inner import GuardInner, R_co
@@ -13,8 +12,6 @@ from .guard_inner import GuardInner, R_co
 class MultiGuardInner(Generic[R_co]):
     #: Only a run of `once` has an end to record, and it has one key.
     lacks_record = False
-    #: The last truth test of the guard.
-    truth_test: _core.TruthTest
 
     def __init__(self, guards: list[GuardInner[R_co]], on_lost: OnLost) -> None:
         #: `Lost` watches this attribute, as it does that of a single guard.
@@ -44,6 +41,10 @@ class AllGrants(Generic[R_co]):
 
     def is_lost(self) -> bool:
         return any(guard.grant.is_lost() for guard in self._guards)
+
+    def dismiss_stand_in(self) -> None:
+        for guard in self._guards:
+            guard.grant.dismiss_stand_in()
 
     def valid_for(self) -> float:
         return min(guard.grant.valid_for() for guard in self._guards)

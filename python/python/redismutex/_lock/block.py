@@ -1,4 +1,4 @@
-"""The beginning and the end of a `Lock`'s `with` block, inside which the lock is restored."""
+"""The beginning and the end of a `Lock`'s `with` block."""
 
 from __future__ import annotations
 
@@ -9,17 +9,13 @@ from typing import Optional
 
 from .. import _log
 from .._holding.failed_release import keeping_cancellation
+from .._holding.kept_guards import kept_guards
 from .._redis_py import errors_of
 from . import hooked, hooks
-from .hold import LEAKED, RENEWED, Hold
+from .hold import LEAKED, Hold
 from .protocols import AnyLock
-from .state import client_of, inner_mutex, last_hold, local_token, own_hold
+from .state import client_of, inner_mutex, last_hold, local_token
 
-_NOT_ENTERED = (
-    "a with block does not restore its lock after a restart or a failover, because __enter__ or __aenter__ was "
-    "replaced by code that does not call redismutex's: call patch_redis_py first, and call super() in an override "
-    "(logged once for each class)"
-)
 # The lock whose `with` statement is acquiring. Tasks share a lock's `local`, but not their context.
 entered: ContextVar[Optional[AnyLock]] = ContextVar("redismutex_entered", default=None)
 
@@ -39,20 +35,15 @@ def enter_block(lock: AnyLock) -> None:
     hold.blocks += 1
     if (guard := hold.guard) is not None:
         guard.set_timed(True)
-        # Most holds that need an observer got it in `acquire`, so this saves a call.
-        if not hold.is_observed:
-            hold.observe_guard()
+        hold.observe_guard()
+        if hold.renewal is not None:
+            hold.allow_stand_in(guard)
+    elif (kept := kept_guards.get(hold.token)) is not None:
+        hold.allow_stand_in(kept[0]._guard_inner.grant)
     elif hold.mode is LEAKED and inner_mutex(lock).binding.server and not hooks.are_untouched(lock):
         # Only in a block: packages such as celery-redbeat replace a script, and their
         # users have no remedy.
         hooked.warn_unrestored(lock, hooks.replaced_scripts(lock))
-
-
-def warn_unless_entered(lock: AnyLock) -> None:
-    """Follows an `__enter__` of the program's, which may have acquired without calling ours."""
-    hold = own_hold(lock, local_token(lock))
-    if hold is not None and hold.mode is not RENEWED and hold.blocks <= 0:
-        _log.once(type(lock), _NOT_ENTERED)
 
 
 def hold_of_block(lock: AnyLock) -> Hold:

@@ -101,6 +101,7 @@ def _identity(mutex: MutexInner, key: Key, is_blocking: bool, owner: object) -> 
 def _check_nested(key: Key, grant: BaseGrant, wanted: ShareOptions) -> None:
     """Raises unless the held `grant` covers an acquisition of the share `wanted`."""
     if not grant.is_valid():
+        grant.dismiss_stand_in()
         lost = with_cause(f"{quoted(key)} was lost while this thread or task held it", grant.loss())
         raise LockLost(f"{without_hint(lost)}; hint: leave or release the outer acquisition first", key)
     # The owner token tells the share of an adopted or downgraded lock too.

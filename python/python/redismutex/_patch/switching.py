@@ -23,7 +23,6 @@ def switched_class(kind: type, original: type, ours: type) -> type:
     }
     if kind is not original:
         switched = type(kind.__name__, (kind, switched_class(original, original, ours)), members)
-        assigned.check_entry_of(switched)
         for name in ("lua_release", "lua_extend", "lua_reacquire"):
             # redis-py caches its own scripts in `kind`, where they would pass for replaced ones.
             script = getattr(kind, name)

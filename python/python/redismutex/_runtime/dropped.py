@@ -3,6 +3,10 @@
 A bare `mutex.acquire(key)` drops its guard before the work. A program that leaves the
 release to garbage collection looks the same, so this is one line in a process, and never an error.
 
+`if mutex.try_acquire(key): work()` drops its guard too, and nothing else can be meant. So a guard
+from a call that does not wait, or whose truth was tested, leaves its lock to expire. The work then has
+one lease, as with a plain lock.
+
 The transport's grant reports the drop, and not the guard. So a reentrant guard that releases nothing
 is silent, and no Python code runs when a released guard is freed.
 """
@@ -37,7 +41,9 @@ def log_dropped_guard(key: Name) -> None:
     _log_once(_RELEASED, key)
 
 
-def log_expiring_guard(key: Key) -> None:
+@once_per_interpreter
+def log_expiring_guard(key: Name) -> None:
+    """The extension calls this by its name too."""
     _log_once(_EXPIRES, key)
 
 

@@ -10,6 +10,7 @@ use super::mutex::mutex_methods;
 use super::ownership::{Ownership, OwnershipCell};
 use super::teardown::ConnectionOwner;
 use crate::convert::Seconds;
+use crate::dropped::DropAction;
 use crate::errors::{already_released, to_exception};
 use crate::settings::ServerSettings;
 use guard_cell::GuardCell;
@@ -128,7 +129,7 @@ guard_class!(AsyncGuard, Guard, {
     }
 
     fn release(&self, py: Python<'_>) -> PyResult<Operation> {
-        self.set_logs_drop(false);
+        self.drop_rule.reset();
         self.check_ownership(py)?;
         let cell = self.cell.clone();
         let key = self.key.clone();
@@ -141,7 +142,7 @@ guard_class!(AsyncGuard, Guard, {
     /// Releases `guards` of this guard's connection together. The result is the exception of each,
     /// or `None`.
     fn release_all(&self, py: Python<'_>, guards: Vec<Py<Self>>) -> PyResult<Operation> {
-        guards.iter().for_each(|guard| guard.get().set_logs_drop(false));
+        guards.iter().for_each(|guard| guard.get().drop_rule.reset());
         let mut cells = Vec::new();
         for guard in guards {
             guard.get().check_ownership(py)?;
@@ -164,7 +165,7 @@ guard_class!(AsyncGuard, Guard, {
     }
 
     fn leak(&self) {
-        self.set_logs_drop(false);
+        self.drop_rule.reset();
         if self.context.owner.is_in_this_process() {
             self.cell.leak();
         }
@@ -172,7 +173,7 @@ guard_class!(AsyncGuard, Guard, {
 
     /// Releases the lock in the background, if it is still held.
     fn give_back(&self) {
-        self.set_logs_drop(false);
+        self.drop_rule.reset();
         if self.context.owner.is_in_this_process() {
             self.cell.drop_guard();
         }
@@ -187,9 +188,10 @@ impl AsyncGuard {
 
 impl Drop for AsyncGuard {
     fn drop(&mut self) {
-        self.log_drop();
         if !self.context.owner.is_in_this_process() {
             self.cell.forget();
+        } else if self.drop_action() == DropAction::LeaveToExpire {
+            self.cell.leak();
         }
     }
 }

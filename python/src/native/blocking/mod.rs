@@ -7,6 +7,7 @@ use super::mutex::mutex_methods;
 use super::ownership::{Ownership, OwnershipCell};
 use super::teardown::{ConnectionOwner, release_in_background};
 use crate::convert::Seconds;
+use crate::dropped::DropAction;
 use crate::errors::{already_released, not_held, to_exception};
 use crate::settings::ServerSettings;
 use crate::signals::{interruptible, interruptible_until};
@@ -197,10 +198,10 @@ impl Drop for Guard {
     fn drop(&mut self) {
         match self.cell.take() {
             Some(guard) if !self.context.owner.is_in_this_process() => std::mem::forget(guard),
-            Some(guard) if !guard.is_timed() => {
-                self.log_drop();
-                release_in_background(guard);
-            }
+            Some(guard) if !guard.is_timed() => match self.drop_action() {
+                DropAction::Release => release_in_background(guard),
+                DropAction::LeaveToExpire => guard.leak(),
+            },
             _ => {}
         }
     }
