@@ -1,10 +1,10 @@
-"""What a user sees if APScheduler, Celery, SQLAlchemy, Django or asgiref renames a borrowed name."""
+"""What a user sees if APScheduler, Celery, SQLAlchemy, Django, asgiref or anyio renames a borrowed name."""
 
 from __future__ import annotations
 
 import pytest
 
-from redismutex._borrowed import apscheduler, asgiref, celery, django, sqlalchemy
+from redismutex._borrowed import anyio, apscheduler, asgiref, celery, django, sqlalchemy, sqlalchemy_core
 from support.borrowed import Row, check_loss, each_name
 
 START_SCHEDULER = """
@@ -59,9 +59,24 @@ def test_celery(row, server):
     check_loss(row, server.url, imports=imports, use=use, outcome="warning")
 
 
+@each_name(anyio)
+def test_anyio(row, server, key):
+    use = f"""
+    guard = anyio.run(anyio.to_thread.run_sync, redismutex.RedisMutex(url).acquire, {key!r})
+    anyio.run(anyio.to_thread.run_sync, guard.release)
+    """
+    check_loss(row, server.url, imports="import anyio, redismutex, sqlalchemy", use=use, outcome="warning")
+
+
+@each_name(sqlalchemy_core)
+def test_sqlalchemy_core(row, server, key):
+    use = f"import redismutex, sqlalchemy; redismutex.RedisMutex(url).acquire({key!r}).release()"
+    check_loss(row, server.url, use=use, outcome="warning")
+
+
 @each_name(sqlalchemy)
 def test_sqlalchemy(row, server, key):
-    if row.borrowed is sqlalchemy.LISTENERS:
+    if row.borrowed in (sqlalchemy.LISTENERS, sqlalchemy.WATCHED_TRANSACTION):
         use = f"import redismutex, sqlalchemy.orm; redismutex.RedisMutex(url).acquire({key!r}).release()"
         check_loss(row, server.url, use=use, outcome="warning")
         return
@@ -122,6 +137,7 @@ DJANGO_CASES = {
     django.JOINED_CONNECTION: {"use": JOINED_LOCK, "outcome": "error", "within": DATABASE},
     django.ATOMIC_BLOCK: {"use": JOINED_LOCK, "outcome": "error"},
     django.WATCHED_CONNECTION: {"use": PLAIN_LOCK, "outcome": "warning"},
+    django.WATCHED_CURSOR: {"use": PLAIN_LOCK, "outcome": "warning"},
     django.WATCHED_BLOCK: {"use": PLAIN_LOCK, "outcome": "warning"},
     django.ISOLATION: {
         # SQLite's connection has no such attribute, so it can pose as a PostgreSQL without it.

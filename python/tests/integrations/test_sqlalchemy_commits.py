@@ -6,7 +6,6 @@
 import asyncio
 import contextvars
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
 from unittest import mock
 
 import pytest
@@ -27,7 +26,6 @@ from sqlalchemy.orm import (
 from sqlalchemy.orm.exc import StaleDataError
 
 from redismutex import Lock, RedisMutex, aio, with_redismutex
-from redismutex._holding import commits
 from redismutex.sqlalchemy import transaction_lock
 from support.accounts import Account, balance, engine_url
 from support.host import ROOT
@@ -37,29 +35,15 @@ from support.sqlalchemy_sessions import (  # noqa: F401 (fixtures)
     account,
     blocking_only,
     database,
+    held,
     kind,
     mutex,
     open_session,
+    patient,
     session,
     sync_session,
 )
 from support.waiting import LONG_LEASE, PATIENT, done, eventually, eventually_async
-
-
-@pytest.fixture
-def patient(monkeypatch):
-    """No stall of a busy machine ends the wait for a commit."""
-    monkeypatch.setattr(commits.watch, "_LONGEST_SECONDS", LONG_LEASE)
-
-
-@asynccontextmanager
-async def held(lock):
-    if hasattr(lock, "__aenter__"):
-        async with lock:
-            yield
-    else:
-        with lock:
-            yield
 
 
 async def change(session):
@@ -355,12 +339,12 @@ from sqlalchemy.orm import Session
 from redismutex import RedisMutex
 
 mutex = RedisMutex(sys.argv[1])
-original = Session.execute
-with mock.patch.object(Session, "execute") as execute, mutex.acquire(sys.argv[2]):
-    Session().execute("statement")
-execute.assert_called_once_with("statement")
+original = Session.delete
+with mock.patch.object(Session, "delete") as delete, mutex.acquire(sys.argv[2]):
+    Session().delete("row")
+delete.assert_called_once_with("row")
 with mutex.acquire(sys.argv[2]):
-    assert Session.execute.__wrapped__ is original, "later locks follow the sessions"
+    assert Session.delete.__wrapped__ is original, "later locks follow the sessions"
 """
 
 

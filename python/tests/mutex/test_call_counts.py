@@ -22,7 +22,7 @@ HOUR = 3600
 @pytest.fixture(autouse=True)
 def without_frameworks(monkeypatch):
     """An earlier test may have imported Django or SQLAlchemy, whose transactions each lock then watches."""
-    for module in "django.db", "sqlalchemy.orm":
+    for module in "django.db", "sqlalchemy.engine":
         monkeypatch.delitem(sys.modules, module, raising=False)
 
 

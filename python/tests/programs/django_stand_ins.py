@@ -10,6 +10,7 @@ from unittest import mock
 from django.conf import settings
 from django.core.cache.backends.redis import RedisCache
 from redismutex._borrowed import django as borrowed
+from redismutex._holding.commits import frameworks
 
 URL, KEY = sys.argv[1:]
 settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
@@ -19,6 +20,7 @@ import django.db.transaction
 
 def first_lock(target, stand_in):
     borrowed.can_watch.cache_clear()
+    frameworks.unheard.add("django.db")
     with mock.patch(target, stand_in), warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         redismutex.RedisMutex(URL).acquire(KEY).release()

@@ -35,7 +35,7 @@ settings.configure(
 )
 django.setup()
 gc.disable()
-watch._LONGEST_SECONDS = watch._SHORTEST_SECONDS = 0
+watch._LONGEST_SECONDS = watch._SHORTEST_SECONDS = watch._AFTER_UPDATE_SECONDS = 0
 log = logging.handlers.BufferingHandler(1000)
 logging.getLogger("redismutex").addHandler(log)
 

@@ -64,7 +64,7 @@ with warns(0):
     time.sleep(0.1)
     write(), write("other")
 
-for name in "on_commit_first", "in_transaction", "execute_wrappers":
+for name in "on_commit_first", "in_transaction", "in_test_case":
     setattr(django_internals, name, None)
     with warns(0), atomic(), mutex.acquire(KEY):
         write()

@@ -10,11 +10,12 @@ from contextlib import suppress
 
 import django.test
 import pytest
+from asgiref.sync import async_to_sync
 from django.db import connection, connections, transaction
 
-from redismutex import Lock, RedisMutex, _log, with_redismutex
+from redismutex import Lock, RedisMutex, _log, aio, with_redismutex
 from redismutex._holding.commits import deferred, watch
-from redismutex.django import cache_lock, with_cache_lock
+from redismutex.django import acache_lock, cache_lock, with_cache_lock
 from support.django_shop import URL, Order, client
 from support.locks import queued
 from support.waiting import LONG_LEASE, PATIENCE, PATIENT, eventually
@@ -177,13 +178,25 @@ def test_lock_waits_for_a_caught_error_a_savepoint_and_both_databases():
     assert not client.exists("a")
 
 
-@pytest.mark.usefixtures("patient")
+@pytest.fixture(scope="module")
+def routines():
+    with connection.cursor() as cursor:
+        cursor.execute("CREATE FUNCTION pay() RETURNS void LANGUAGE sql AS 'UPDATE orders SET paid = 1'")
+        cursor.execute("CREATE MATERIALIZED VIEW report AS SELECT 1")
+
+
+@pytest.mark.usefixtures("patient", "routines")
 @pytest.mark.parametrize(
     "sql",
     [
         "/* app */ UPDATE orders SET paid = 1",
         "-- app\nupdate orders SET paid = 1",
         "WITH sold AS (UPDATE orders SET paid = 1 RETURNING id) SELECT * FROM sold",
+        "SET LOCAL lock_timeout = '5s'; UPDATE orders SET paid = 1",
+        "SELECT pay()",
+        "SELECT pay() FROM orders",
+        "REFRESH MATERIALIZED VIEW report",
+        "CREATE TABLE receipts (n int)",
     ],
 )
 def test_raw_write_is_seen(sql):
@@ -191,6 +204,64 @@ def test_raw_write_is_seen(sql):
         with mutex.acquire("a"), connection.cursor() as cursor:
             cursor.execute(sql)
         assert client.exists("a")
+
+
+def copy_nothing(cursor):
+    with cursor.copy("COPY orders FROM STDIN"):
+        pass
+
+
+@pytest.mark.usefixtures("patient", "routines")
+@pytest.mark.parametrize("is_debugging", [False, True])
+@pytest.mark.parametrize("call", [lambda cursor: cursor.callproc("pay"), copy_nothing], ids=["callproc", "copy"])
+def test_write_without_execute_is_seen(call, is_debugging, monkeypatch):
+    monkeypatch.setattr(connections["default"], "force_debug_cursor", is_debugging)
+    with transaction.atomic(), connection.cursor() as cursor:
+        with mutex.acquire("a"):
+            call(cursor)
+        assert client.exists("a")
+        assert not hasattr(cursor, "copy_expert"), "only psycopg2 has it"
+    assert not client.exists("a")
+
+
+@pytest.mark.usefixtures("patient")
+def test_lock_from_another_thread_waits():
+    lock = Lock(client, "a", LONG_LEASE, thread_local=False)
+    for acquire in lambda: mutex.acquire("a"), lambda: lock.acquire() and lock:
+        with transaction.atomic():
+            for work, waits in (Order.objects.get, False), (write, True):
+                acquired = in_thread(acquire).result(PATIENCE)
+                work()
+                acquired.release()
+                assert client.exists("a") == waits
+        assert not client.exists("a")
+
+
+def test_transaction_of_another_thread_is_left_alone():
+    guard = in_thread(lambda: mutex.acquire("a")).result(PATIENCE)
+    with transaction.atomic():
+        write()
+        in_thread(guard.release).result(PATIENCE)
+        assert not client.exists("a") and connection.run_on_commit == []
+
+
+@pytest.mark.usefixtures("patient")
+@pytest.mark.parametrize(
+    "lock",
+    [lambda: acache_lock("a", blocking=False, **PATIENT), lambda: aio.Lock(URL, "a", LONG_LEASE, blocking=False)],
+    ids=["acache_lock", "Lock"],
+)
+def test_asyncio_lock_waits_for_the_transaction_around_async_to_sync(lock):
+    @async_to_sync
+    async def pay():
+        async with lock():
+            await Order.objects.aupdate(paid=1)
+
+    with transaction.atomic():
+        for _ in range(2):
+            pay()
+            assert client.exists("a")
+    assert not client.exists("a")
 
 
 @pytest.mark.usefixtures("patient")
@@ -225,7 +296,7 @@ def test_shares_rates_and_test_cases_do_not_wait():
     assert result.wasSuccessful(), result.errors + result.failures
 
 
-def test_only_cache_lock_waits_longer_than_half_a_second():
+def test_only_cache_lock_waits_longer_than_half_a_second_for_a_blind_write():
     for atomic, longest in (None, LONG_LEASE), (False, 0.5):
         settings = {"atomic": atomic, **PATIENT}
         with transaction.atomic():
@@ -245,20 +316,63 @@ def test_wait_stays_within_the_limits_of_the_lock():
         assert client.pttl("a") <= 1001
 
 
-def test_holder_that_has_waited_keeps_the_lock_for_less():
+def read_and_update():
+    Order.objects.get()
+    write()
+
+
+def read_and_insert():
+    Order.objects.get()
+    Order.objects.create(id=2, paid=0)
+
+
+@pytest.fixture
+def waits(monkeypatch):
+    """The seconds for which each release has kept its key. A stall would shorten a `PTTL`."""
+    seconds = []
+    defer = watch.Watch.defer
+    monkeypatch.setattr(watch.Watch, "defer", lambda *arguments: seconds.append(defer(*arguments)) or seconds[-1])
+    return seconds
+
+
+@pytest.mark.parametrize(("work", "seconds"), [(write, 0.25), (read_and_insert, 0.25), (read_and_update, 4)])
+def test_holder_that_has_waited_keeps_the_lock_for_less_unless_it_updates_after_a_read(work, seconds, waits):
     first = mutex.acquire("a")
 
     def second():
         with transaction.atomic():
+            Order.objects.get()
             with mutex.acquire("a"):
-                write()
+                work()
+            transaction.set_rollback(True)
             return client.pttl("a")
 
     waiter = in_thread(second)
     eventually(lambda: queued(client, "a"))
     time.sleep(0.5)
     first.release()
-    assert waiter.result(PATIENCE) <= 101
+    assert waiter.result(PATIENCE) <= seconds * 1000 + 1
+    assert waits == [pytest.approx(seconds)]
+
+
+@each_lock
+def test_update_after_a_read_waits_at_least_four_seconds(lock, waits):
+    with transaction.atomic():
+        with lock():
+            read_and_update()
+    assert min(waits) >= 3.99
+
+
+def test_transaction_that_takes_a_key_again_does_not_get_the_long_wait_again(waits, monkeypatch):
+    monkeypatch.setattr(watch, "_AFTER_UPDATE_SECONDS", LONG_LEASE / 2)
+    with transaction.atomic():
+        for _ in range(2):
+            with mutex.acquire("a"):
+                read_and_update()
+            if release := deferred.own_release("a"):
+                release.first_released_at -= LONG_LEASE / 2
+                release.until = 0
+    assert waits[0] == pytest.approx(LONG_LEASE / 2) and waits[1] <= 0.5
 
 
 def test_late_commit_lets_the_next_holder_in_and_warns(caplog):

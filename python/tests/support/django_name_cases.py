@@ -62,14 +62,14 @@ class Transactions(unittest.TestCase):
         with transaction.atomic():
             assert borrowed.is_committed_by_hand(db)
 
-    def test_execute_wrappers(self):
-        wrapper = mock.Mock()
-        with db.execute_wrapper(wrapper):
-            assert borrowed.execute_wrappers(db) == [wrapper]
-        borrowed.execute_wrappers(db).append(wrapper)
-        self.addCleanup(borrowed.execute_wrappers(db).clear)
-        db.cursor().execute("SELECT 1")
-        wrapper.assert_called_once()
+    def test_call_before_statements(self):
+        callback = mock.Mock()
+        cursors = type("Cursors", (borrowed.cursor_class(),), {})
+        borrowed.call_before_statements(cursors, callback)
+        cursor = cursors(db.cursor().cursor, db)
+        cursor.execute("CREATE TABLE numbers (n int)")
+        cursor.executemany("INSERT INTO numbers VALUES (%s)", [[1]])
+        assert [call.args[1].split()[0] for call in callback.mock_calls] == ["CREATE", "INSERT"]
 
     def test_commit_callbacks(self):
         ran = []

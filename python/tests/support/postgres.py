@@ -40,7 +40,8 @@ class Postgres:
         made = run_program([*prefix, BIN / "initdb", *options, self.dir], cwd=self.dir)
         assert made.returncode == 0, made.stderr
         address = ["-h", "127.0.0.1", "-p", str(self.port)]
-        self.process = subprocess.Popen([*prefix, BIN / "postgres", "-D", ".", "-k", "", *address], cwd=self.dir)
+        command = [*prefix, BIN / "postgres", "-D", ".", "-k", "", "-c", "max_prepared_transactions=2", *address]
+        self.process = subprocess.Popen(command, cwd=self.dir)
         eventually(lambda: run_program([BIN / "pg_isready", "-U", "postgres", *address]).returncode == 0)
 
     def create_database(self):

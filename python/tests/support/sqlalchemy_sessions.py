@@ -9,9 +9,10 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 from redismutex import RedisMutex, aio
+from redismutex._holding.commits import watch
 from redismutex.sqlalchemy import transaction_lock
 from support.accounts import create_account, engine_url
-from support.waiting import PATIENT, done
+from support.waiting import LONG_LEASE, PATIENT, done
 
 INCREMENT = text("UPDATE account SET balance = balance + 1")
 blocking_only = pytest.mark.parametrize("kind", ["blocking"])
@@ -58,6 +59,22 @@ async def open_session(kind, database, **options):
 async def session(kind, database):
     async with open_session(kind, database) as session:
         yield session
+
+
+@pytest.fixture
+def patient(monkeypatch):
+    """No stall of a busy machine ends the wait for a commit."""
+    monkeypatch.setattr(watch, "_LONGEST_SECONDS", LONG_LEASE)
+
+
+@contextlib.asynccontextmanager
+async def held(lock):
+    if hasattr(lock, "__aenter__"):
+        async with lock:
+            yield
+    else:
+        with lock:
+            yield
 
 
 def sync_session(session):

@@ -6,7 +6,7 @@ This module does not import Django, because every lock asks it for the open tran
 from __future__ import annotations
 
 import sys
-from functools import cache
+from functools import cache, wraps
 from importlib import import_module
 from typing import Any, Callable
 
@@ -29,9 +29,10 @@ ATOMIC_BLOCK = Borrowed(DJANGO, ["_from_testcase"], cannot=_CANNOT_FOLLOW, remed
 _CANNOT_WATCH = "keep a lock until the commit"
 WATCHED_CONNECTION = Borrowed(
     DJANGO,
-    [*_TRANSACTION, "atomic_blocks", "execute_wrappers", "commit_on_exit", "errors_occurred"],
+    [*_TRANSACTION, "atomic_blocks", "commit_on_exit", "errors_occurred"],
     cannot=_CANNOT_WATCH,
 )
+WATCHED_CURSOR = Borrowed(DJANGO, ["_execute_with_wrappers"], cannot=_CANNOT_WATCH)
 WATCHED_BLOCK = Borrowed(DJANGO, ["_from_testcase"], cannot=_CANNOT_WATCH, has=made_with(None, True, False))
 
 ISOLATION = Borrowed(DJANGO, ["isolation_level"], cannot="warn of a lock that joins under REPEATABLE READ")
@@ -57,14 +58,16 @@ def can_watch() -> bool:
     db = sys.modules["django.db"].connections["default"]
     if DJANGO.defines(type(db)) and not WATCHED_CONNECTION.is_usable(db):
         return False
+    if (cursor := cursor_class()) is not None and not WATCHED_CURSOR.is_usable(cursor):
+        return False
     # Not by way of `transaction.atomic` or `django.db.transaction`, which tests often mock.
     block_class = getattr(import_module("django.db.transaction"), "Atomic", None)
     return not DJANGO.defines(block_class) or WATCHED_BLOCK.is_usable(block_class)
 
 
 def _lists_open_connections() -> bool:
-    """A watch needs this public feature. It came with the watched names, so a Django without it is
-    too old to be supported, and has not lost them."""
+    """This public feature came with the watched names, so a Django without it is too old to be
+    supported, and has not lost them."""
     try:
         import_module("django.db.utils").ConnectionHandler({}).all(initialized_only=True)
     except TypeError:
@@ -105,10 +108,23 @@ def is_repeatable_read(db: Any) -> bool:
     return "repeatable" in str(getattr(level, "name", level)).lower()
 
 
-def execute_wrappers(db: Any) -> list[Any]:
-    """The list that `db.execute_wrapper()` appends to and pops from."""
-    wrappers: list[Any] = db.execute_wrappers
-    return wrappers
+def cursor_class() -> Any:
+    """The base of all cursors, or `None` while a test has replaced it."""
+    found = getattr(import_module("django.db.backends.utils"), "CursorWrapper", None)
+    return found if DJANGO.defines(found) else None
+
+
+def call_before_statements(cursors: Any, callback: Callable[[Any, object], None]) -> None:
+    """Calls `callback` with the connection and the SQL wherever the class `cursors` would call an
+    execute wrapper. Other packages patch and restore the public `execute`."""
+    execute = cursors._execute_with_wrappers
+
+    @wraps(execute)
+    def executing(cursor: Any, sql: object, *args: Any, **options: Any) -> Any:
+        callback(cursor.db, sql)
+        return execute(cursor, sql, *args, **options)
+
+    cursors._execute_with_wrappers = executing
 
 
 def commit_callbacks(db: Any) -> list[Any]:

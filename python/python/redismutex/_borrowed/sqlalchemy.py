@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import inspect
 import sys
-from functools import cache
+from functools import cache, wraps
 from types import CodeType
 from typing import Any, Callable, Optional
 
 from sqlalchemy import util
+from sqlalchemy.engine import Connection
 from sqlalchemy.orm import Session, SessionTransaction
 
-from .base import Borrowed, Library
-
-SQLALCHEMY = Library("SQLAlchemy", "sqlalchemy")
+from .base import Borrowed
+from .sqlalchemy_core import SQLALCHEMY
 
 _CANNOT = "check the locks before a commit"
 _REMEDY = "put mutex.acquire around the transaction"
@@ -24,11 +24,32 @@ UTIL = Borrowed(SQLALCHEMY, ["await_only"], cannot="lock in an AsyncSession", re
 LISTENERS = Borrowed(
     SQLALCHEMY, ["for_modify", "parent_listeners"], cannot="keep a lock until the commit", remedy=_REMEDY
 )
+WATCHED_TRANSACTION = Borrowed(
+    SQLALCHEMY, ["_connection_for_bind"], cannot="keep a lock until the commit", remedy=_REMEDY
+)
 
 
-def can_listen_first() -> bool:
+def can_watch() -> bool:
     # A test may have replaced SQLAlchemy by a stub.
-    return SQLALCHEMY.defines(Session) and LISTENERS.is_usable(Session().dispatch.after_commit)
+    if not SQLALCHEMY.defines(Session):
+        return False
+    return LISTENERS.is_usable(Session().dispatch.after_commit) and WATCHED_TRANSACTION.is_usable(
+        SessionTransaction
+    )
+
+
+def call_with_connections(callback: Callable[[Session, Connection], None]) -> None:
+    """Calls `callback` whenever a session picks the connection for a query or a flush. The event
+    `after_begin` comes only at the first of them, which may precede the first lock."""
+    pick = SessionTransaction._connection_for_bind
+
+    @wraps(pick)
+    def picking(transaction: SessionTransaction, *args: Any, **options: Any) -> Connection:
+        connection = pick(transaction, *args, **options)
+        callback(transaction.session, connection)
+        return connection
+
+    SessionTransaction._connection_for_bind = picking  # type: ignore[method-assign, assignment]
 
 
 def listen_first(session: Session, **listeners: Callable[..., None]) -> Callable[[], None]:

@@ -20,11 +20,7 @@ def watch_transactions(lock: AnyLock, asked_at: float) -> None:
     mutex = lock._redismutex_mutex._mutex_inner
     # Rates and shares protect no rows.
     if mutex.options.share == WHOLE_LOCK and not mutex.options.min_hold:
-        last_hold(lock).watch = Watch(mutex, asked_at, _until_released)
-
-
-def _until_released() -> bool:
-    return True
+        last_hold(lock).watch = Watch(mutex, asked_at)
 
 
 def defer_release(lock: AnyLock, hold: Hold, token: Optional[Token]) -> None:

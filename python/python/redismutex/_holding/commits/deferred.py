@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 from collections import OrderedDict, deque
 from collections.abc import Awaitable
-from contextlib import suppress
+from contextlib import closing, suppress
 from contextvars import ContextVar
+from math import inf
 from typing import TYPE_CHECKING, Any, Callable, Optional, Protocol, cast
 
 from ... import _calls, _log
@@ -16,6 +17,7 @@ from ..._runtime.flow import lock_owner
 from ..._runtime.interrupts import ignoring_errors
 from ..._types import BaseGrant, OwnRelease
 from ...errors import MutexError
+from .statements import Effect
 
 if TYPE_CHECKING:
     import asyncio
@@ -48,9 +50,17 @@ class Mutex(Protocol):
 
 
 class Transaction:
-    """An outermost transaction that has written under a lock."""
+    """An outermost transaction that was used while the process held a lock."""
+
+    #: The database's name, if the transaction is Django's.
+    django_alias: Optional[str] = None
 
     def __init__(self, remedy: str) -> None:
+        self.read_at = -inf
+        self._written_at = -inf
+        self._locked_rows_at = -inf
+        #: The time of the last read that an UPDATE has followed.
+        self._read_before_update_at = -inf
         #: What the warning about a late commit advises.
         self._remedy = remedy
         self._process = os.getpid()
@@ -61,9 +71,26 @@ class Transaction:
     def is_open(self) -> bool:
         raise NotImplementedError
 
-    def has_locked_rows(self, since: float) -> bool:
-        """Whether the database makes the next holder wait for the commit anyway."""
-        return False
+    def listen_for_end(self) -> None:
+        """Makes sure that the transaction's end calls `end`."""
+
+    def note(self, effect: Effect, now: float) -> None:
+        if effect.updates:
+            self._read_before_update_at = self.read_at
+        if effect.reads:
+            self.read_at = now
+        if effect.writes:
+            self._written_at = now
+        if effect.locks_rows:
+            self._locked_rows_at = now
+
+    def has_written(self, since: float) -> bool:
+        """Whether it has written since then, or is going to at its next flush."""
+        return self._written_at >= since
+
+    def has_updated_after_read(self, since: float) -> bool:
+        """Whether it has read since then, and an UPDATE has followed or will at its next flush."""
+        return self._read_before_update_at >= since
 
     def add(self, release: DeferredRelease) -> None:
         # An import that locks each row must not pile them up.
@@ -74,7 +101,8 @@ class Transaction:
 
     def outlasts(self, name: Name, held_since: float) -> None:
         """Records that the lock `name` has ended, or is about to."""
-        if self._outlasted is None and not self.has_locked_rows(held_since):
+        # After a row lock, the database makes the next holder wait for the commit anyway.
+        if self._outlasted is None and self._locked_rows_at < held_since:
             self._outlasted = name
 
     def end(self, is_committed: bool, wait: Optional[Wait] = None) -> None:
@@ -114,12 +142,15 @@ class DeferredRelease:
         fence: Optional[int],
         *,
         held_since: float,
+        first_released_at: float,
         until: float,
         retake_until: float,
     ) -> None:
         self.name = name
         self.token = token
         self.held_since = held_since
+        #: When its owner first released the lock, which it may have taken again since.
+        self.first_released_at = first_released_at
         self.until = until
         #: Until when its owner may take the lock again ahead of the queue. A transaction that does
         #: so in a loop would otherwise keep the waiters out for as long as it lasts.
@@ -131,7 +162,8 @@ class DeferredRelease:
         self.successor: Optional[str] = None
         self._mutex = mutex
         self._fence = fence
-        self._owner = os.getpid(), lock_owner()
+        self._process = os.getpid()
+        self._owner = lock_owner()
         self._loop = cast("asyncio.AbstractEventLoop", cpython.running_loop()) if mutex.is_async else None
         table = deferred_releases.get()
         if table is None:
@@ -154,7 +186,15 @@ class DeferredRelease:
 
     def is_callers(self) -> bool:
         """Whether the running thread, task or pool call has released this lock."""
-        return self.is_pending and self._owner == (os.getpid(), lock_owner())
+        if not self.is_pending or self._process != os.getpid():
+            return False
+        return self._owner == lock_owner() or self._is_within_async_to_sync()
+
+    def _is_within_async_to_sync(self) -> bool:
+        """Only there does a task write in a transaction of Django. Each such call runs in a new
+        task, but all that inherit this context share the transaction."""
+        transactions = list(self.transactions)
+        return self._loop is not None and all(one.django_alias is not None for one in transactions)
 
     def has_expired(self, now: float) -> bool:
         return self.until + _LATENCY_SECONDS < now
@@ -192,8 +232,18 @@ class DeferredRelease:
                 self._mutex.call(self.request())
             elif wait is not None and cpython.running_loop() is self._loop:
                 wait(self._send())
+            elif self._loop.is_closed() and cpython.running_loop() is None:
+                self._send_in_new_loop()
             else:
                 self._loop.call_soon_threadsafe(self._start, self._loop)
+
+    def _send_in_new_loop(self) -> None:
+        """The loop of an `async_to_sync` ends before the transaction around it."""
+        import asyncio
+
+        # `asyncio.run` would replace the thread's own loop.
+        with closing(asyncio.new_event_loop()) as loop:
+            loop.run_until_complete(self._send())
 
     def _start(self, loop: asyncio.AbstractEventLoop) -> None:
         task = loop.create_task(self._send())

@@ -1,25 +1,23 @@
-"""Follows the writes and the transactions of Django's connections, here `db`.
-
-While a thread holds a lock, each of its connections has one execute wrapper. One for each lock
-could exceed the recursion limit.
-"""
+"""Follows the statements and the transactions of Django's connections, here `db`."""
 
 from __future__ import annotations
 
 import sys
-import threading
 import weakref
-from math import inf
-from typing import Any, Callable, Optional
+from functools import wraps
+from typing import Any, Optional
 
-from ... import _core, _log
+from ... import _core
 from ..._borrowed import django as django_internals
 from ..._runtime.interrupts import ignoring_errors
+from . import logs
 from .deferred import Transaction
-from .statements import is_write, locks_rows
+from .statements import UNKNOWN, effect_of
 
-# A connection's wrapper outlives its locks, because it knows the open transaction.
-_wrappers: weakref.WeakKeyDictionary[Any, _Wrapper] = weakref.WeakKeyDictionary()
+# The methods of a cursor that may write without `execute`. Most of them are the driver's.
+_COUNT_AS_WRITES = ("callproc", "copy", "copy_expert", "copy_from")
+# The last transaction of each connection.
+_transactions: weakref.WeakKeyDictionary[Any, _Transaction] = weakref.WeakKeyDictionary()
 
 
 def atomic_argument(alias: str) -> str:
@@ -27,70 +25,29 @@ def atomic_argument(alias: str) -> str:
     return "atomic=True" if alias == "default" else f'atomic="{alias}"'
 
 
-def follow_connections(is_held: Callable[[], bool]) -> Optional[Connections]:
-    """Follows this thread's connections while `is_held`, and while the result is alive."""
-    with ignoring_errors():
-        # Before Django is set up, a look at the connections would load its settings.
-        if sys.modules["django.apps"].apps.ready and django_internals.can_watch():
-            handler = sys.modules["django.db"].connections
-            # A new thread may open its first transaction under the lock. This does not connect.
-            return Connections(is_held, {handler["default"], *handler.all(initialized_only=True)})
-    return None
-
-
-class Connections:
-    """The connections of the thread that has acquired one lock. Their wrappers refer to it weakly."""
-
-    def __init__(self, is_held: Callable[[], bool], dbs: set[Any]) -> None:
-        self.is_held = is_held
-        #: The aliases of the databases whose writes do not count.
-        self.covered: set[str] = set()
-        reference = weakref.ref(self)
-        wrappers = self._wrappers = [_wrappers.get(db) or _wrappers.setdefault(db, _Wrapper(db)) for db in dbs]
-
-        def dropped() -> None:
-            for wrapper in wrappers:
-                wrapper.discard(reference, is_between_queries=False)
-
-        self._finalizer = _core.Finalizer(dropped)
-        for wrapper in wrappers:
-            wrapper.add(reference)
-
-    def writers(self, since: float) -> list[Transaction]:
-        """The open transactions that have written since then."""
-        found: list[Transaction] = []
-        for wrapper in self._wrappers:
-            last = wrapper.transaction
-            if last is not None and last.written_at >= since and last.alias not in self.covered and last.is_open():
-                found.append(last)
-        return found
-
-    def stop(self) -> None:
-        for wrapper in self._wrappers:
-            wrapper.discard(weakref.ref(self), is_between_queries=wrapper.thread == threading.get_ident())
-        self._finalizer.cancel()
-
-
 class _Transaction(Transaction):
-    """A rollback to a savepoint is not followed, so a write that it has undone still counts."""
+    """A rollback to a savepoint is not followed, so a write that it has undone still counts. Until
+    `listen_for_end`, it also stands for the connection's later transactions."""
 
     def __init__(self, db: Any) -> None:
         super().__init__(
             f"use redismutex.django.cache_lock(key, {atomic_argument(db.alias)}), which adds the cache's prefix "
             "to the key, or take the lock outside the transaction"
         )
-        self.alias: str = db.alias
-        self.written_at = -inf
-        self.locked_rows_at = -inf
+        self.django_alias = db.alias
         self._db = weakref.ref(db)
+        self._is_listening = False
         self._has_ended = False
 
     def is_open(self) -> bool:
         db = self._db()
-        return not self._has_ended and db is not None and django_internals.in_transaction(db)
+        return not self._has_ended and db is not None and _is_in_real_transaction(db)
 
-    def has_locked_rows(self, since: float) -> bool:
-        return self.locked_rows_at >= since
+    def listen_for_end(self) -> None:
+        if not self._is_listening:
+            # The program's callbacks may wait for the locks.
+            django_internals.on_outermost_commit_first(self._db(), _CommitCallback(self))
+            self._is_listening = True
 
     def committed(self) -> None:
         self._has_ended = True
@@ -118,71 +75,80 @@ class _CommitCallback:
         self._transaction.committed()
 
 
-class _Wrapper:
-    """The execute wrapper of one connection."""
-
-    def __init__(self, db: Any) -> None:
-        self.thread = threading.get_ident()
-        #: The last transaction that has written or locked rows under a lock.
-        self.transaction: Optional[_Transaction] = None
-        self._db = weakref.ref(db)
-        self._followers: dict[weakref.ref[Connections], None] = {}
-
-    def add(self, reference: weakref.ref[Connections]) -> None:
-        self._followers[reference] = None
-        installed = django_internals.execute_wrappers(self._db())
-        if self not in installed:
-            # The program's `with` blocks remove the last wrapper, whichever that is.
-            installed.insert(0, self)
-
-    def discard(self, reference: Optional[weakref.ref[Connections]], is_between_queries: bool) -> None:
-        """Another thread or the collector may call this while Django walks the list of wrappers,
-        and a removal would then run one of the program's twice. So that is left to the next query."""
-        with ignoring_errors():
-            if reference is not None:
-                self._followers.pop(reference, None)
-            if not self._followers and (db := self._db()) is not None:
-                installed = django_internals.execute_wrappers(db)
-                if self in installed and (is_between_queries or len(installed) == 1):
-                    installed.remove(self)
-
-    def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: Any) -> Any:
-        with ignoring_errors():
-            if self._is_needed():
-                self._note(context["connection"], sql)
-            else:
-                self.discard(None, is_between_queries=True)
-        return execute(sql, params, many, context)
-
-    def _is_needed(self) -> bool:
-        """Whether any lock is still held."""
-        while self._followers:
-            reference = next(reversed(self._followers))
-            follower = reference()
-            if follower is not None and follower.is_held():
-                return True
-            self._followers.pop(reference, None)
+def is_ready() -> bool:
+    # Before Django is set up, a look at the connections would load its settings.
+    if not sys.modules["django.apps"].apps.ready:
         return False
+    return django_internals.cursor_class() is not None and django_internals.can_watch()
 
-    def _note(self, db: Any, sql: object) -> None:
-        if not django_internals.in_transaction(db):
+
+def listen() -> None:
+    """Begins to note the statements of all connections.
+
+    An execute wrapper would reach only the connections of the thread that acquires the lock. The
+    guard may go to another thread, and an event loop's queries always run in one."""
+    cursor_class = django_internals.cursor_class()
+    django_internals.call_before_statements(cursor_class, _note)
+    # With `DEBUG`, PostgreSQL's cursors have a subclass, which calls the driver itself.
+    debug_class = getattr(sys.modules.get("django.db.backends.postgresql.base"), "CursorDebugWrapper", None)
+    for name in _COUNT_AS_WRITES:
+        if hasattr(cursor_class, name):
+            _count_as_write(cursor_class, name)
+        else:
+            setattr(cursor_class, name, _DriversMethod(name))
+        if debug_class is not None and name in vars(debug_class):
+            _count_as_write(debug_class, name)
+
+
+def _count_as_write(cursor_class: Any, name: str) -> None:
+    method = getattr(cursor_class, name)
+
+    @wraps(method)
+    def noting(cursor: Any, /, *args: Any, **options: Any) -> Any:
+        _note(cursor.db, None)
+        return method(cursor, *args, **options)
+
+    setattr(cursor_class, name, noting)
+
+
+class _DriversMethod:
+    """Forwards to the driver's cursor, as Django's `__getattr__` does. So a method that the driver
+    lacks stays missing."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, cursor: Any, _: object = None) -> Any:
+        method = getattr(cursor.cursor, self._name)
+        _note(cursor.db, None)
+        return method
+
+
+def _note(db: Any, sql: object) -> None:
+    if not logs.live_logs:
+        return
+    with ignoring_errors():
+        if (transaction := _transaction_of(db)) is None:
             return
         # A statement that the driver composes has no text yet.
-        writes = not isinstance(sql, str) or is_write(sql)
-        if (writes or locks_rows(str(sql))) and (transaction := self._open_transaction(db)) is not None:
-            if writes:
-                transaction.written_at = _log.now()
-            else:
-                transaction.locked_rows_at = _log.now()
+        effect = effect_of(sql) if isinstance(sql, str) else UNKNOWN
+        # Code that holds no lock gets no callback.
+        if (effect.writes or effect.locks_rows) and logs.is_under_lock():
+            transaction.listen_for_end()
+        logs.note(transaction, effect)
 
-    def _open_transaction(self, db: Any) -> Optional[_Transaction]:
-        if self.transaction is not None and self.transaction.is_open():
-            return self.transaction
-        # A `TestCase` never commits, and a manual commit runs no callback.
-        if django_internals.in_test_case(db) or django_internals.is_committed_by_hand(db):
-            return None
-        transaction = _Transaction(db)
-        # The program's callbacks may wait for the locks.
-        django_internals.on_outermost_commit_first(db, _CommitCallback(transaction))
-        self.transaction = transaction
-        return transaction
+
+def _transaction_of(db: Any) -> Optional[_Transaction]:
+    if not _is_in_real_transaction(db):
+        return None
+    transaction = _transactions.get(db)
+    if transaction is None or not transaction.is_open():
+        transaction = _transactions[db] = _Transaction(db)
+    return transaction
+
+
+def _is_in_real_transaction(db: Any) -> bool:
+    """A `TestCase` never commits, and a manual commit runs no callback."""
+    if not django_internals.in_transaction(db):
+        return False
+    return not django_internals.in_test_case(db) and not django_internals.is_committed_by_hand(db)
