@@ -74,11 +74,38 @@ def test_sqlalchemy_core(row, server, key):
     check_loss(row, server.url, use=use, outcome="warning")
 
 
+LOADED_TREE = """
+import uuid, redismutex
+from sqlalchemy import Column, ForeignKey, Integer, create_engine, orm
+from redismutex.sqlalchemy import transaction_lock
+
+class Node(orm.declarative_base()):
+    __tablename__ = "node"
+    id = Column(Integer, primary_key=True)
+    parent_id = Column(ForeignKey("node.id"))
+    children = orm.relationship("Node")
+
+engine = create_engine("sqlite://")
+Node.metadata.create_all(engine)
+with orm.Session(engine) as session, session.begin():
+    session.add(Node(id=1))
+"""
+LOCK_BESIDE_TREE = """
+with orm.Session(engine) as session:
+    root = session.get(Node, 1, options=[orm.selectinload(Node.children)])
+    transaction_lock(session, redismutex.RedisMutex(url), str(uuid.uuid4()))
+    assert "children" in vars(root)
+"""
+
+
 @each_name(sqlalchemy)
 def test_sqlalchemy(row, server, key):
     if row.borrowed in (sqlalchemy.LISTENERS, sqlalchemy.WATCHED_TRANSACTION):
         use = f"import redismutex, sqlalchemy.orm; redismutex.RedisMutex(url).acquire({key!r}).release()"
         check_loss(row, server.url, use=use, outcome="warning")
+        return
+    if row.borrowed is sqlalchemy.LOADERS:
+        check_loss(row, server.url, imports=LOADED_TREE, use=LOCK_BESIDE_TREE, outcome="warning")
         return
     imports = """
     import asyncio

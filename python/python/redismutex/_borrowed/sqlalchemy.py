@@ -10,7 +10,7 @@ from typing import Any, Callable, Optional
 
 from sqlalchemy import util
 from sqlalchemy.engine import Connection
-from sqlalchemy.orm import Session, SessionTransaction
+from sqlalchemy.orm import Load, Session, SessionTransaction
 
 from .base import Borrowed
 from .sqlalchemy_core import SQLALCHEMY
@@ -27,6 +27,14 @@ LISTENERS = Borrowed(
 WATCHED_TRANSACTION = Borrowed(
     SQLALCHEMY, ["_connection_for_bind"], cannot="keep a lock until the commit", remedy=_REMEDY
 )
+LOADERS = Borrowed(
+    SQLALCHEMY, ["_extra_criteria"], cannot="put off reading a relationship again until a Session uses it"
+)
+
+
+def has_filter(option: Load) -> bool:
+    """Whether `option` may load only some members of a relationship, as with `and_`."""
+    return any(not LOADERS.is_usable(step) or step._extra_criteria for step in option.context)
 
 
 def can_watch() -> bool:
