@@ -6,6 +6,7 @@ import re
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from support.django_project import Project
 from support.documents import example
 from support.locks import pause, queued, requests
 from support.processes import read_program
+from support.relay import Relay
 from support.servers import Server
 from support.waiting import LIMITS, LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually
 
@@ -209,9 +211,9 @@ import threading, time
 from django.core.management import CommandError, call_command
 start = threading.Thread.start
 # As on a busy host, the thread that watches the lock runs before `start` returns.
-threading.Thread.start = lambda self: (start(self), time.sleep(1.5 * ("_stop_on_loss" in self.name)))
+threading.Thread.start = lambda self: (start(self), time.sleep(4 * ("_stop_on_loss" in self.name)))
 try:
-    call_command("with_redismutex", "--max-hold=1", {key!r}, "job", "{LONG_LEASE}")
+    call_command("with_redismutex", "--max-hold=3", {key!r}, "job", "{LONG_LEASE}")
 except CommandError as error:
     print(error.returncode)
 """
@@ -263,6 +265,49 @@ def test_command_is_stopped_when_the_lock_is_lost(project, conn, key, more):
     assert process.returncode == 79
     assert "without its lock" in err
     assert "Traceback" not in err
+
+
+@pytest.mark.timed
+@pytest.mark.parametrize(("pool", "end"), [("joined", "outage"), ("left", "outage"), ("left", "max-hold")])
+def test_threads_of_a_command_end_before_the_next_holder_begins(server, conn, tmp_path, key, pool, end):
+    limit = "--expiry=3" if end == "outage" else "--max-hold=3"
+    with Relay(server.port) as relay:
+        process = Project(tmp_path, relay.url).begin("with_redismutex", limit, key, "job", "60", f"--pool={pool}")
+        try:
+            assert process.stdout.readline() == "works\n"
+            if end == "outage":
+                relay.fall_silent()
+            eventually(lambda: not conn.exists(f"app:1:{key}"))
+            free_at = time.time()
+            steps, err = process.communicate(timeout=PATIENCE)
+        finally:
+            process.kill()
+    assert float(steps.split()[-1]) < free_at
+    assert process.returncode == 79
+    assert "without its lock" in err
+
+
+@pytest.mark.timed
+def test_command_is_renewed_every_sixth_and_its_stop_stands_if_the_server_returns(server, conn, tmp_path, key):
+    name = f"app:1:{key}"
+    with Relay(server.port) as relay:
+        words = ("with_redismutex", "--expiry=9", key, "job", "60", "--clean-up")
+        with Project(tmp_path, relay.url).begin(*words) as process:
+            try:
+                assert process.stdout.readline() == "works\n"
+                eventually(lambda: conn.pttl(name) < 8000)
+                shortest = []
+                eventually(lambda: shortest.append(conn.pttl(name)) or shortest[-1] > 8000)
+                assert min(shortest) > 6500, "at a third of the lease, 6 s would be left"
+                relay.replies_pass.clear()
+                assert process.stdout.readline() == "cleans up\n"
+                relay.replies_pass.set()
+                _, err = process.communicate("\n", timeout=PATIENCE)
+            finally:
+                process.kill()
+    assert process.returncode == 79
+    assert "CommandError: job was stopped before it would run without its lock" in err
+    assert not conn.exists(name)
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])

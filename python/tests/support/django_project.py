@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from support.processes import frozen, run_program
+from support.processes import frozen, read_program, run_program
 from support.waiting import PATIENCE
 
 MANAGE = """
@@ -35,30 +35,6 @@ if __name__ == "__main__":
     from django.core.management import execute_from_command_line
     execute_from_command_line(sys.argv)
 """
-JOB = """
-import signal, sys, time
-from django.core.cache import caches
-from django.core.management import BaseCommand, CommandError
-
-class Command(BaseCommand):
-    def add_arguments(self, parser):
-        parser.add_argument("seconds", type=float)
-        parser.add_argument("--read", action="store_true")
-        parser.add_argument("--fail", action="store_true")
-        parser.add_argument("--ignore-term", action="store_true")
-
-    def handle(self, *_, seconds, read, fail, ignore_term, **__):
-        if ignore_term:
-            signal.signal(signal.SIGTERM, signal.SIG_IGN)
-        print("works", flush=True)
-        # Since Python 3.14, a signal that comes just after `print` can wait for the end of a sleep.
-        for _ in range(round(seconds * 20)):
-            time.sleep(0.05)
-        if read:
-            sys.stdin.read()
-        if fail:
-            raise CommandError("no", returncode=7)
-"""
 
 
 class Project:
@@ -69,7 +45,7 @@ class Project:
         commands.mkdir(parents=True)
         for package in (place / "jobs", place / "jobs/management", commands):
             (package / "__init__.py").touch()
-        (commands / "job.py").write_text(JOB)
+        (commands / "job.py").write_text(read_program("django_job"))
         (place / "manage.py").write_text(MANAGE)
 
     def begin(self, *words: str) -> subprocess.Popen[str]:
