@@ -177,7 +177,11 @@ def test_native_transport_refuses_a_wrong_variable(quiet_server: Server, monkeyp
 @linux_only
 def test_soft_time_limit_requeues_a_task_that_waits(server: Server, remote_url: str, tmp_path: Any) -> None:
     tasks = f"""
-@app.task(base=MutexTask, soft_time_limit=0.5, mutex_settings={{"expiry": {LONG_LEASE}}})
+@celery.signals.worker_init.connect
+def limit_as_on_the_command_line(sender, **_):
+    sender.soft_time_limit = 0.5
+
+@app.task(base=MutexTask, mutex_settings={{"expiry": {LONG_LEASE}}})
 def job(): ...
 """
     with Worker(tmp_path, tasks, server.port, remote_url, processes=1) as worker:

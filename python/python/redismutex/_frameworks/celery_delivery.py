@@ -14,6 +14,7 @@ from .. import _core
 from .._guards.guard import Guard
 from .._log import logger
 from .._settings import WHOLE_LOCK
+from .._transport.young_wait import leaving_young_server
 from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError, MutexUnavailableError
 from ..guard import Holder
 from ..mutex import RedisMutex
@@ -24,6 +25,7 @@ from .celery_task import (
     log_name,
     requeue_in_outage,
     requeue_later,
+    short_young_wait,
     time_limited_wait,
 )
 from .celery_unique import MARKER_HEADER, Markers, marker_of
@@ -100,6 +102,10 @@ class _TaskDelivery:
 
     def acquire(self) -> Guard:
         """Raises `Ignore` for a duplicate, and the errors of `RedisMutex.acquire`."""
+        with short_young_wait(self._task) if self._from_broker else contextlib.nullcontext():
+            return self._acquire_with_claim()
+
+    def _acquire_with_claim(self) -> Guard:
         if self._from_broker and self._has_duplicates and self._options.share != WHOLE_LOCK:
             if self._options.min_hold:
                 # The permit of a duplicate that has finished outlasts its claim.
@@ -169,7 +175,7 @@ class _TaskDelivery:
     def _try_acquire(self, mutex: RedisMutex, key: str, options: dict[str, Any]) -> Optional[Guard]:
         if not self._from_broker:
             return mutex.try_acquire(key, **options)
-        # Even a try waits for a server that has just started, maybe beyond the soft time limit.
+        # Even a try waits some seconds at a young server, maybe beyond a worker's soft limit.
         with time_limited_wait(self._task, key, self._requeue_headers):
             return mutex.try_acquire(key, **options)
 
@@ -186,9 +192,10 @@ class _TaskDelivery:
             return
         try:
             try:
-                marker = self._own_mutex.try_acquire(self._marker, expiry=expiry, limit=None)
+                with leaving_young_server(within=0):
+                    marker = self._own_mutex.try_acquire(self._marker, expiry=expiry, limit=None)
             except MutexPausedError:
-                # A failover pause protects holders of lost locks, and a marker is no lock.
+                # A pause or a young server protects holders of lost locks, and a marker is no lock.
                 marker = self._markers.acquire_despite_pause(self._marker, expiry)
         except MutexError as error:
             logger.warning("a duplicate of %s would run again: %s", self.name, error)

@@ -8,13 +8,14 @@ import random
 import re
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Callable, NoReturn, Optional, TypeVar
 
 from .._borrowed import celery as celery_internals
 from .._keys import Key
 from .._log import logger, rounded
 from .._settings import seconds, waiting
+from .._transport.young_wait import leaving_young_server
 from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError, MutexUnavailableError
 from ..mutex import RedisMutex
 
@@ -23,6 +24,8 @@ Held = TypeVar("Held")
 
 # The share of its time limit that a delivery may spend waiting; the rest is for the body.
 _WAIT_SHARE = 0.1
+# The same at a young server, where a new process may need 3 s to learn that it need not wait.
+_YOUNG_WAIT_SHARE = 0.75
 # The header of a requeued message that holds its wait's id and the seconds waited so far.
 _WAITED_HEADER = "redismutex_waited"
 # A delayed message stays unacknowledged in a worker. This is below RabbitMQ's `consumer_timeout`
@@ -165,15 +168,24 @@ def _requeue(task: Any, headers: dict[str, Any], delay: float = 0) -> NoReturn:
     raise Ignore
 
 
+def _time_limit(task: Any) -> float:
+    hard, soft = task.request.timelimit or (None, None)
+    return float(min(hard or task.time_limit or math.inf, soft or task.soft_time_limit or math.inf))
+
+
+def short_young_wait(task: Any) -> AbstractContextManager[None]:
+    """In the block, a long wait at a young server raises `YoungServerError`, so that the task can
+    be requeued. A hard time limit would kill it there, and Celery would acknowledge it."""
+    return leaving_young_server(within=_time_limit(task) * _YOUNG_WAIT_SHARE)
+
+
 @contextmanager
 def time_limited_wait(task: Any, key: Key, headers: Callable[[], dict[str, Any]]) -> Iterator[Callable[[], float]]:
     """Yields a function that returns the seconds for which the delivery may still wait for `key`.
     When that time is up, the message is requeued with `headers()` and `Ignore` is raised."""
     from celery.exceptions import SoftTimeLimitExceeded
 
-    hard, soft = task.request.timelimit or (None, None)
-    limit = min(hard or task.time_limit or math.inf, soft or task.soft_time_limit or math.inf)
-    deadline: float = time.monotonic() + limit * _WAIT_SHARE
+    deadline = time.monotonic() + _time_limit(task) * _WAIT_SHARE
 
     def requeue() -> NoReturn:
         logger.warning("requeued %s: its time limit is too short to wait for lock %r", log_name(task), key)
@@ -188,17 +200,13 @@ def time_limited_wait(task: Any, key: Key, headers: Callable[[], dict[str, Any]]
     try:
         yield time_left
     except SoftTimeLimitExceeded:
-        # A time limit from the worker's command line is not part of `limit`, so it may expire
-        # first.
+        # A time limit from the worker's command line is not known here, so it may expire first.
         requeue()
 
 
-def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Any, acquire: Callable[..., Held]) -> Optional[Held]:
-    """Waits out the lease of an earlier delivery if `function` is the body of a Celery task that
-    was retried or redelivered. Returns the guard from `acquire`, and `None` for any other call."""
-    task = task_of(function)
-    if task is None:
-        return None
+def acquire_if_repeated(task: Any, mutex: RedisMutex, key: Any, acquire: Callable[..., Held]) -> Optional[Held]:
+    """Waits out the lease of an earlier delivery if `task` was retried or redelivered. Returns the
+    guard from `acquire`, and `None` for any other delivery."""
     request = task.request
     started = time.monotonic()
     wait_id = f"{request.id}:{request.retries}:{key!r}"

@@ -3,20 +3,27 @@ to raise or to skip."""
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, Callable
 
+from .._transport.young_wait import YoungServerError
 from ..errors import MutexError, MutexPausedError, MutexUnavailableError
 from ..mutex import RedisMutex
-from .celery_task import acquire_if_repeated, acquire_unless_far_off, requeue_later, retry_later, task_of
+from .celery_task import acquire_if_repeated, acquire_unless_far_off, requeue_later, retry_later, short_young_wait
 
 
 class BusyMode:
-    """The part of one call that depends on `on_busy`. By itself, it changes nothing."""
+    """The part of one call that depends on `on_busy`. With any value, a Celery task is requeued
+    at a server that has just started."""
 
-    def __init__(self, function: Any, args: tuple[Any, ...]) -> None:
-        self._function = function
+    def __init__(self, task: Any, args: tuple[Any, ...]) -> None:
+        self._task = task
         self._args = args
+
+    def acquiring(self) -> AbstractContextManager[None]:
+        """Surrounds the acquisition."""
+        return nullcontext() if self._task is None else short_young_wait(self._task)
 
     def acquire_for_task(self, mutex: RedisMutex, key: Any, acquire: Callable[..., Any]) -> Any:
         """The result of `acquire(mutex, key)` if a Celery task has to wait in its own way. With
@@ -28,6 +35,8 @@ class BusyMode:
 
     def failed(self, error: MutexError) -> None:
         """Handles any other error of the acquisition. If this returns, `error` is raised."""
+        if isinstance(error, YoungServerError):
+            requeue_later(self._task, error, {})
 
 
 class Raise(BusyMode):
@@ -39,7 +48,9 @@ class Skip(BusyMode):
     """A task that was retried or redelivered first waits out the lease of its earlier attempt."""
 
     def acquire_for_task(self, mutex: RedisMutex, key: Any, acquire: Callable[..., Any]) -> Any:
-        return acquire_if_repeated(self._function, mutex, key, acquire)
+        if self._task is None:
+            return None
+        return acquire_if_repeated(self._task, mutex, key, acquire)
 
 
 class Retry(BusyMode):
@@ -51,6 +62,7 @@ class Retry(BusyMode):
         raise retry_later(self._args[0], error)
 
     def failed(self, error: MutexError) -> None:
+        super().failed(error)
         if isinstance(error, MutexPausedError) and self._is_bound():
             raise retry_later(self._args[0], error)
 
@@ -62,11 +74,7 @@ class Retry(BusyMode):
 class Requeue(BusyMode):
     """Sends the task back to the broker. If no worker has made the call, this is like `Raise`."""
 
-    _task: Any = None
-
     def acquire_for_task(self, mutex: RedisMutex, key: Any, acquire: Callable[..., Any]) -> Any:
-        # Kept, because `task_of` finds the task only once.
-        self._task = task_of(self._function)
         if self._task is None:
             return None
         return acquire_unless_far_off(mutex, partial(acquire, mutex, key))
@@ -84,6 +92,7 @@ class Requeue(BusyMode):
 _MODES: dict[str, type[BusyMode]] = {"raise": Raise, "skip": Skip, "retry": Retry, "requeue": Requeue}
 
 
-def busy_mode(on_busy: str, function: Any, args: tuple[Any, ...]) -> BusyMode:
-    """The mode for one call of `function` with `args`. A program may reassign `on_busy`."""
-    return _MODES.get(on_busy, BusyMode)(function, args)
+def busy_mode(on_busy: str, args: tuple[Any, ...], task: Any = None) -> BusyMode:
+    """The mode for one call with `args`. `task` is the result of `task_of`. A program may reassign
+    `on_busy`."""
+    return _MODES.get(on_busy, BusyMode)(task, args)

@@ -19,6 +19,7 @@ from .._runtime.interrupts import ignoring_errors
 from .._runtime.wait_log import wait_log
 from .._types import NativeSettings
 from ..errors import MutexConfigError, MutexUnavailableError
+from .young_wait import send
 
 if TYPE_CHECKING:
     from .._types import AnyTransport
@@ -58,10 +59,10 @@ class TlsFallback:
         if self._chosen is None:
             if fails_fast(call, settings) and not self._verdict.is_decided:
                 with self._call_as_probe():
-                    return self._native(settings).call(call, settings)
+                    return send(self._native(settings), call, settings)
             # Unless the call has returned above, a probe has to decide.
             settings = self._drive(self._choose(call, settings))
-        return self._chosen.call(call, settings)
+        return send(self._chosen, call, settings)
 
     @contextmanager
     def _call_as_probe(self) -> Iterator[None]:
