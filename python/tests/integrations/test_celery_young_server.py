@@ -127,7 +127,7 @@ def test_task_of_a_proxied_client_is_requeued(restarted, key):
         assert outcome(based(LocalProxy(lambda: conn), key, body, time_limit=1)) == (0, True)
 
 
-@pytest.mark.parametrize("patch", ["patch_time"])
+@pytest.mark.parametrize("patch", ["patch_time", "patch_all"])
 def test_task_in_a_greenlet_is_requeued(restarted, patch):
     script = f"from gevent import monkey; monkey.{patch}()\n{read_program('greenlet_task')}"
     ran = run_script(script, restarted.url, cwd=ROOT / "python/tests")

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Optional
+from typing import Any, Optional, Union
 
 from .. import _core
 from .._calls import ACQUISITIONS, AcquireAll, CheckStop
@@ -23,6 +23,8 @@ _UPTIME_CHECK_SECONDS = 4.0
 # The core does not tell the rest of the wait.
 _RETRY_SECONDS = 3.0
 
+_Connection = Union[_core.Mutex, _core.AsyncMutex]
+
 
 class YoungServerError(MutexPausedError):
     """An acquisition has left the wait at a young server."""
@@ -36,7 +38,7 @@ class _Limit:
         self._latest = latest
         self._waits_since: Optional[float] = None
 
-    def check(self, mutex: _core.Mutex, key: Name) -> None:
+    def check(self, mutex: _Connection, key: Name) -> None:
         if not mutex.has_young_wait():
             self._waits_since = None
             return
@@ -61,7 +63,7 @@ def leaving_young_server(within: float) -> Iterator[None]:
         young_wait_limit.reset(token)
 
 
-def check_stop_of(mutex: _core.Mutex, call: Any) -> CheckStop:
+def check_stop_of(mutex: _Connection, call: Any) -> CheckStop:
     """The `CheckStop` of `call` on `mutex`: the call's own, and that of `leaving_young_server`."""
     own: CheckStop = getattr(call, "check_stop", None)
     limit = young_wait_limit.get()

@@ -57,13 +57,6 @@ mutex_methods!(Mutex, blocking::RedisMutex, run, {
         let owner = Arc::new(ConnectionOwner::new(mutex.clone()));
         Ok(Self { mutex, context: MutexContext { owner } })
     }
-
-    /// Whether a call on this connection waits for a server that has just started.
-    fn has_young_wait(&self) -> bool {
-        // A forked child may find the mutex of the faults locked.
-        self.context.owner.is_in_this_process()
-            && self.mutex.wait_faults().all().iter().any(|(_, fault)| fault.is_young_wait())
-    }
 });
 
 guard_class!(Guard, blocking::Guard, {
