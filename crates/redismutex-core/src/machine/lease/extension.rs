@@ -19,7 +19,7 @@ pub struct Extension {
 }
 
 /// What a request does to the TTL of the key.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TtlChange {
     Keeps,
     Lengthens,

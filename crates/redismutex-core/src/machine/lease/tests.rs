@@ -405,7 +405,7 @@ fn renewals_end_at_the_latest_end_and_go_on_when_that_moves() {
     let renew_at = |lease: &mut LeaseState, seconds| {
         let now = START + SECOND * seconds;
         let renewal = lease.renew(now, false).unwrap();
-        assert!(!renewal.replaces, "another client may have lengthened the lease");
+        assert_eq!(renewal.change, TtlChange::Lengthens, "another client may have lengthened it");
         (renewal.length, lease.on_response(now, &renewal, reply(now, 1, 1)))
     };
     assert_eq!(renew_at(&mut lease, 2).0, SECOND * 6);
