@@ -30,7 +30,7 @@ def mutex(conn, transport):
 
 def test_dropped_guard_is_released_and_logged_once(mutex, key, logged):
     guards = [mutex.acquire(f"{key}:{number}") for number in range(2)]
-    mutex.try_acquire(key)
+    mutex.acquire(key)
     guards.clear()
     [record] = logged()
     assert record.levelno == logging.WARNING
@@ -112,23 +112,48 @@ def test_truth_test_spares_a_rate_and_a_nested_guard(conn, transport, key, logge
     assert not logged()
 
 
-def test_tested_guard_in_a_variable_is_released_when_it_is_dropped(mutex, key):
-    def work():
-        guard = mutex.try_acquire(key)
+def test_each_dropped_try_protects_the_work(mutex, key):
+    def kept_in_a_variable(key):
+        guard = mutex.acquire(key)
         if not guard:
             pytest.fail("the lock is free")
 
-    work()
+    forms = {
+        "is None": lambda key: mutex.try_acquire(key) is None,
+        "or": lambda key: mutex.try_acquire(key) or sys.exit(),
+        "and": lambda key: mutex.try_acquire(key) and None,
+        "to_thread": lambda key: asyncio.run(asyncio.to_thread(mutex.try_acquire, key)),
+        "blocking": lambda key: mutex.acquire(key, blocking=False),
+        "block_time": lambda key: mutex.acquire(key, block_time=0),
+        "acquire_all": lambda key: mutex.acquire_all([key], blocking=False),
+        "once": lambda key: mutex.once(key, 86400),
+        "variable": kept_in_a_variable,
+    }
+    for name, form in forms.items():
+        form(f"{key}:{name}")
+    gc.collect()
+    outlast_a_release(mutex, key)
+    assert [name for name in forms if not mutex.locked(f"{key}:{name}")] == []
+
+
+def test_try_that_was_entered_is_released_when_it_is_dropped(mutex, key):
+    mutex.try_acquire(key).__enter__()
     eventually(lambda: not mutex.locked(key))
 
 
-async def test_cancelled_task_releases_only_the_tested_guard_that_it_kept(server, conn, transport, key):
+def test_try_that_is_alive_at_exit_is_released(server, conn, key):
+    script = f"import redismutex; kept = redismutex.RedisMutex({server.url!r}, expiry=60).try_acquire({key!r})"
+    assert run_script(f"{script}; assert kept").returncode == 0
+    assert not conn.exists(key)
+
+
+async def test_cancelled_task_releases_only_the_guard_that_it_waited_for(server, conn, transport, key):
     async def work():
         if await mutex.try_acquire(f"{key}:tested"):
-            guard = await mutex.try_acquire(key)
-            if guard:
-                has_begun.set()
-                await asyncio.Event().wait()
+            guards = [await mutex.acquire(key)]
+            has_begun.set()
+            await asyncio.Event().wait()
+            guards.clear()
 
     async with redis.asyncio.from_url(server.url) as client:
         mutex = aio.RedisMutex(client, transport=transport, **PATIENT)

@@ -220,7 +220,7 @@ MAY_USE_REFLECTION = {
     "_borrowed/pool.py": "No thread pool says which call its worker runs.",
     "_borrowed/sqlalchemy.py": "A commit and a flush ask the session the same, and only a commit checks locks.",
     "_frameworks/celery_bypass.py": "A task's body may lock by its own key, which must be known before it runs.",
-    "_holding/frames.py": "Only frames tell a `with` statement from a call, and a truth test from another drop.",
+    "_holding/frames.py": "Only frames tell a `with` statement from a call.",
     "_lock/hooks.py": "A subclass may replace a script or a method, and `getattr` would register the script.",
     "_lock/names.py": "A mixin that comes after our class may define a name that is free in redis-py.",
     "_mutex/typos.py": "A subclass may set any attribute in its own methods, without a warning.",

@@ -39,6 +39,7 @@ class KeyRequest(Generic[G, R]):
         self.share = share
         self.waits: bool = waits
         self.settings: NativeSettings = settings if waits else {**settings, "block_time": 0.0}
+        self.is_try: bool = self.settings["block_time"] == 0
         #: The name in Redis of each key as it was passed.
         self.names: dict[Any, bytes] = {}
         # The `Guard.key` of each name.
