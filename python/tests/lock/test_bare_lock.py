@@ -1,31 +1,26 @@
-"""Nothing restores a timed `Lock` outside a block. But its process returns to a restarted server,
-begins the pause there, and warns if the lock outlasts that."""
+"""A timed `Lock` outside a block is restored while its object lives, if the server has forgotten it."""
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import gc
 import subprocess
 import sys
 import time
+from functools import partial
 
 import pytest
 import redis
 
 from redismutex import Lock, aio
 from support.host import unix_only
-from support.processes import end, run_script
+from support.locks import has_lease
+from support.processes import run_script
 from support.runtimes import PATCH
 from support.servers import port_of
-from support.waiting import LIMITS, LONG_LEASE, PATIENCE, done, eventually, eventually_async
+from support.waiting import LIMITS, PATIENCE, done, eventually, eventually_async
 
 HALF_AN_HOUR = 1800
 both_classes = pytest.mark.parametrize("kind", [Lock, aio.Lock], ids=["threads", "asyncio"])
-
-
-def doubts(caplog):
-    return [record.message for record in caplog.records if "may be lost" in record.message]
 
 
 def restart_empty(*servers):
@@ -38,16 +33,6 @@ def restart_empty(*servers):
 def has_pause(server):
     """The server has restarted empty, and nothing else has written to it."""
     return bool(redis.Redis("127.0.0.1", server.port).info("keyspace"))
-
-
-@contextlib.asynccontextmanager
-async def block_of(lock):
-    if isinstance(lock, aio.Lock):
-        async with lock:
-            yield
-    else:
-        with lock:
-            yield
 
 
 @pytest.fixture
@@ -69,10 +54,10 @@ def restarted_cluster(cluster, own_servers):
 
 @pytest.mark.timed
 @pytest.mark.parametrize("topology", ["sentinel", "cluster", "quorum"])
-def test_holder_begins_the_pause_before_a_new_client_comes(topology, request, caplog):
+def test_holder_returns_before_a_new_client_comes(topology, request):
     url, servers = request.getfixturevalue(f"restarted_{topology}")
-    lock, long_lock = Lock(url, "{a}", timeout=60), Lock(url, "{a}long", timeout=HALF_AN_HOUR)
-    assert lock.acquire() and long_lock.acquire()
+    lock = Lock(url, "{a}", timeout=HALF_AN_HOUR)
+    assert lock.acquire()
     restart_empty(*servers)
     # The new client comes after 6 s, or as soon as the holder has begun the pause.
     until = time.monotonic() + 6
@@ -82,101 +67,87 @@ def test_holder_begins_the_pause_before_a_new_client_comes(topology, request, ca
 import redismutex
 try:
     redismutex.RedisMutex({url!r}, reply_timeout=PATIENCE).acquire("{{a}}", block_time=1)
-except redismutex.MutexPausedError as error:
-    print(error.retry_after)
+except (redismutex.MutexPausedError, redismutex.BlockTimeExceedError):
+    print("refused")
 """
     rival = run_script(script)
-    assert rival.returncode == 0, rival.stderr
-    assert rival.stdout, "two holders"
-    assert float(rival.stdout) > 10
-    (doubt,) = eventually(lambda: doubts(caplog))
-    assert doubt.startswith('lock "{a}long" may be lost')
+    assert rival.stdout == "refused\n", rival.stderr
+    eventually(lock.owned)
 
 
 @both_classes
-@pytest.mark.parametrize("keeps_object", [True, False])
-async def test_holder_warns_once_without_another_call(quiet_server, caplog, kind, keeps_object):
-    # Of these, only the last two outlast the pause without being restored.
-    locks = [kind(quiet_server.url, name, timeout) for name, timeout in [("a", 50), ("b", 1800), ("c", 1800)]]
-    async with block_of(kind(quiet_server.url, "in a block", HALF_AN_HOUR)):
-        for lock in locks:
-            assert await done(lock.acquire())
-        if not keeps_object:
-            del lock, locks
-            gc.collect()
-        restart_empty(quiet_server)
-        await eventually_async(lambda: doubts(caplog) and quiet_server.client().exists("in a block"))
-        # The next check finds the same pause.
-        quiet_server.client().client_kill_filter(_type="normal")
-        await asyncio.sleep(0.5)
-    (doubt,) = doubts(caplog)
-    assert doubt.startswith('lock "b" may be lost, like 1 more of this process\'s locks: ')
-    assert f":{quiet_server.port}" in doubt and "with block" in doubt and "extend" in doubt
+@pytest.mark.parametrize("share", [{}, {"limit": 2}], ids=["whole", "permits"])
+async def test_lock_is_restored_without_another_call(quiet_server, quiet_conn, kind, share):
+    begin = time.monotonic()
+    locks = [kind(quiet_server.url, "key", HALF_AN_HOUR, **share) for _ in range(share.get("limit", 1))]
+    for lock in locks:
+        assert await done(lock.acquire())
+    restart_empty(quiet_server)
+    await eventually_async(lambda: quiet_conn.exists("key"))
+    assert has_lease(quiet_conn, "key", HALF_AN_HOUR, begin)
+    if share:
+        for token in (lock.local.token for lock in locks):
+            await eventually_async(partial(quiet_conn.zscore, "redismutex:{key}:shares", token))
+    for lock in locks:
+        await done(lock.release())
+    assert not quiet_conn.exists("key")
+
+
+def test_lock_that_has_left_its_object_is_not_restored(quiet_server, quiet_conn):
+    kept, released, named = (Lock(quiet_conn, key, HALF_AN_HOUR) for key in ("kept", "released", "named"))
+    assert Lock(quiet_server.url, "dropped", HALF_AN_HOUR).acquire()
+    assert named.acquire(token="for another process") and released.acquire() and kept.acquire()
+    released.release()
+    gc.collect()
+    restart_empty(quiet_server)
+    eventually(kept.owned)
+    time.sleep(0.3)
+    assert not quiet_conn.exists("dropped", "released", "named")
 
 
 @pytest.mark.timed
-def test_holder_is_silent_beyond_longest_lease_and_then_still_warns(quiet_server, caplog):
-    lock = Lock(quiet_server.url, "key", HALF_AN_HOUR, longest_lease=1)
-    assert lock.acquire()
-    time.sleep(1.5)
-    assert not caplog.records
-    assert lock.owned()
+def test_lock_that_was_seen_to_be_gone_is_not_restored(quiet_server, quiet_conn):
+    kept, gone = (Lock(quiet_server.url, key, HALF_AN_HOUR, longest_lease=3) for key in ("kept", "gone"))
+    assert gone.acquire() and kept.acquire()
+    quiet_conn.delete("gone")
+    time.sleep(2.5)
     restart_empty(quiet_server)
-    eventually(lambda: doubts(caplog))
+    eventually(kept.owned)
+    time.sleep(0.3)
+    assert not quiet_conn.exists("gone")
 
 
-def test_holder_warns_after_a_failover(sentinel, sentinel_failover, own_servers, caplog):
+def test_lock_is_restored_after_a_failover(sentinel, sentinel_failover, own_servers):
     url, fail_over = sentinel_failover
-    _, primary = sentinel
+    old = own_servers[port_of(sentinel[1])]
+    (new,) = (server for server in own_servers.values() if server is not old)
     lock = Lock(url, "key", HALF_AN_HOUR)
     assert lock.acquire()
     fail_over()
+    # As if the grant had never reached the replica.
+    new.admin().delete("key", "redismutex:{key}:grant")
     # The Sentinel would close the holder's connection too, but only later.
-    own_servers[port_of(primary)].kill()
-    eventually(lambda: doubts(caplog))
+    old.kill()
+    eventually(lambda: new.admin().exists("key"))
 
 
 @unix_only
-def test_clean_restart_warns_too_although_the_lock_survives(own_server, caplog):
-    server = own_server("--appendonly", "yes")
-    lock = Lock(server.url, "key", HALF_AN_HOUR)
-    assert lock.acquire()
-    end(server.process)
-    server.start()
-    eventually(lambda: doubts(caplog))
-    assert lock.owned()
-    lock.release()
-
-
-def test_released_lock_causes_no_warning(quiet_server, caplog):
-    lock = Lock(quiet_server.url, "key", HALF_AN_HOUR)
-    assert lock.acquire()
-    # This holder begins the pause. Its lease is too short for a warning.
-    assert Lock(quiet_server.url, "other", LONG_LEASE).acquire()
-    lock.release()
-    restart_empty(quiet_server)
-    eventually(lambda: has_pause(quiet_server))
-    assert not doubts(caplog)
-
-
-@unix_only
-def test_gevent_warns_too_and_does_not_wait_for_the_lock(quiet_server):
+def test_gevent_restores_too_and_does_not_wait_for_the_lock(quiet_server):
     pytest.importorskip("gevent")
     script = f"""{PATCH["gevent"]}
-import gevent, logging, time, redismutex
-records = []
-logging.getLogger("redismutex").addFilter(records.append)
+import gevent, sys, redismutex
 lock = redismutex.Lock({quiet_server.url!r}, "key", {HALF_AN_HOUR})
 assert lock.acquire()
 print("held", flush=True)
-while not any("may be lost" in record.msg for record in records):
-    time.sleep(0.01)
+sys.stdin.read()
 gevent.wait()
 """
-    with subprocess.Popen([sys.executable, "-c", script], stdout=subprocess.PIPE) as holder:
+    with subprocess.Popen([sys.executable, "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         try:
             assert holder.stdout.readline() == b"held\n"
             restart_empty(quiet_server)
+            eventually(lambda: quiet_server.client().exists("key"))
+            holder.stdin.close()
             assert holder.wait(PATIENCE) == 0
         finally:
             holder.kill()

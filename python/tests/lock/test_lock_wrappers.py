@@ -18,7 +18,7 @@ def expected_warning(name, way):
         return f"{name} was wrapped before patch_redis_py"
     if name.startswith("do_"):
         return name
-    if name in ("acquire", "__enter__", "__aenter__") and way != "after":
+    if name == "acquire" and way != "after":
         return name
     return None
 

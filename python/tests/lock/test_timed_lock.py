@@ -72,8 +72,7 @@ async def test_block_and_extensions_restore_the_lock(quiet_server, quiet_conn, k
         restart(quiet_server)
         await eventually_async(lambda: quiet_conn.exists("block"))
         assert await done(lock.owned())
-    assert not await done(beat.owned())
-    assert not quiet_conn.exists("block", "beat", "add", "cut")
+    assert not quiet_conn.exists("block")
     await done(beat.reacquire())
     await done(added.extend(1000))
     await done(cut.extend(100, replace_ttl=True))
@@ -106,12 +105,12 @@ async def test_outside_a_block_nothing_is_undone(quiet_server, quiet_conn, kind)
 
 
 @pytest.mark.timed
-async def test_idle_lock_sends_nothing_and_outlives_its_guard(quiet_server, quiet_conn, kind):
+async def test_idle_lock_is_only_confirmed_and_outlives_its_guard(quiet_server, quiet_conn, kind):
     lock = await held(kind(quiet_server.url, "key", HOUR, longest_lease=2))
     quiet_conn.expire("key", 100)
     before = requests(quiet_conn)
     await asyncio.sleep(2.1)
-    assert requests(quiet_conn) == before and quiet_conn.ttl("key") <= 100
+    assert before < requests(quiet_conn) <= before + 4 and quiet_conn.ttl("key") <= 100
     assert await done(lock.reacquire())
     await done(lock.release())
 
@@ -214,10 +213,14 @@ for _ in range(2):
     assert run_script(script, server.url, key).returncode == 0
 
 
+@unix_only
 @pytest.mark.timed
-async def test_late_heartbeat_warns_once(server, key, kind, caplog):
+async def test_heartbeat_after_a_long_outage_warns_once(quiet_server, key, kind, caplog):
+    server = quiet_server
     beating, bare = [await held(kind(server.url, key + name, HOUR, longest_lease=2)) for name in ("beat", "bare")]
+    server.signal("SIGSTOP")
     await asyncio.sleep(2.1)
+    server.signal("SIGCONT")
     assert await done(beating.reacquire()) and await done(beating.extend(1))
     await done(beating.release())
     await done(bare.release())
