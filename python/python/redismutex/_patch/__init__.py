@@ -73,10 +73,10 @@ def patch_redis_py(
     such as a mock. A script counts if you assign it before the lock is made.
 
     Wrap redis-py's methods only after this call, because an earlier wrapper calls redis-py's own
-    code. For `acquire`, that takes a plain lock, and for `__enter__` or `__aenter__`, the block does
-    not restore its lock. An earlier wrapper of the constructor, or one made with wrapt, does not
-    run. A wrapped `do_…` method counts as an override, so wrap `acquire`, `release`, `extend` or
-    `reacquire` instead. The log warns once of each case.
+    code. For `acquire`, that takes a plain lock. An earlier wrapper of the constructor, or one made
+    with wrapt, does not run. A wrapped `do_…` method counts as an override, so wrap `acquire`,
+    `release`, `extend` or `reacquire` instead. The log warns once of each case. With an earlier
+    wrapper of `__enter__` or `__aenter__`, a block counts as a bare `acquire()`.
     """
     check_settings(settings)
     own = {"on_pause": choice(OnPause, "on_pause", on_pause), "renew": switch("renew", renew)}
