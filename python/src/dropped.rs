@@ -51,8 +51,9 @@ impl DropRule {
     }
 }
 
-/// Calls `on_drop`, unless the program cannot have meant to keep the guard. A guard that an exception
-/// drops on its way has reached no variable, and at exit no work follows. Returns whether it did.
+/// Calls `on_drop`, unless the program cannot have meant to keep the guard. A guard that an
+/// exception drops on its way has reached no variable, and at exit no work follows. Returns whether
+/// it did.
 pub(crate) fn if_work_may_follow(on_drop: impl FnOnce(Python<'_>) -> PyResult<()>) -> bool {
     Python::attach(|py| {
         let may_follow = !PyErr::occurred(py) && !is_exiting(py);

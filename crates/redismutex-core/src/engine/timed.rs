@@ -1,7 +1,7 @@
 //! Timed locks, as Python's `Lock` with a `timeout` has them.
 //!
-//! Other clients may release such a lock by its token. A block or an extension shows that its holder
-//! still wants the lock, and so restores it like any other. Without those, the lock is
+//! Other clients may release such a lock by its token. A block or an extension shows that its
+//! holder still wants the lock, and so restores it like any other. Without those, the lock is
 //! [`Bare`](super::HoldMode::Bare).
 
 use crate::engine::connection::Lane;

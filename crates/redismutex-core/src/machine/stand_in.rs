@@ -1,7 +1,7 @@
 //! The stand-in of a block that cannot be stopped, such as a `with` block of Python.
 //!
-//! If the block's lease runs out unnoticed, the stand-in holds the key until the block ends, so that
-//! no rival starts beside it. Nobody relies on a stand-in, and the lease stays lost.
+//! If the block's lease runs out unnoticed, the stand-in holds the key until the block ends, so
+//! that no rival starts beside it. Nobody relies on a stand-in, and the lease stays lost.
 
 use super::lease::backoff_for;
 use super::{Doubt, LeaseState, Response};
@@ -61,8 +61,8 @@ impl StandIn {
         }
     }
 
-    /// Takes the response to a reclaim for `expiry`. Returns the time of the next step, or `None` if
-    /// the stand-in has to [`end`](Self::end).
+    /// Takes the response to a reclaim for `expiry`. Returns the time of the next step, or `None`
+    /// if the stand-in has to [`end`](Self::end).
     pub(crate) fn on_response(
         &mut self,
         now: Instant,

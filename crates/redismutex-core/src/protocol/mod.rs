@@ -27,6 +27,7 @@ pub(crate) use kinds::mutex::reply::ReclaimReply;
 pub use kinds::mutex::reply::{
     AcquireReply, BusyReply, Inspection, OwnerReply, PUBLISH_REFUSED, QueuePosition,
 };
+pub(crate) use kinds::mutex::stand_in_token;
 pub use kinds::once::{BeginReply, BegunRun, DuePeriod, LastRun, Turn};
 pub use kinds::share::holders::{ShareHolder, Shares};
 pub use kinds::share::{Share, ShareSettings};

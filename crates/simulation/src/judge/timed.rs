@@ -1,9 +1,9 @@
 //! Checks the holders of timed locks, beyond what `holders.rs` checks of every guard.
 //!
-//! P9: a bare lock sends only confirmations and bare restores, which lengthen nothing, and a dropped
-//! one sends nothing. The judge watches requests and not keys, because a server that returns to
-//! older data revives locks by itself.
-//! P16: a heartbeat before the deadline finds its lock, or restores it.
+//! P9: a bare lock sends only confirmations and bare restores, which lengthen nothing, and a
+//! dropped one sends nothing. The judge watches requests and not keys, because a server that
+//! returns to older data revives locks by itself. P16: a heartbeat before the deadline finds its
+//! lock, or restores it.
 
 use super::Judge;
 use crate::plan::FaultMix;

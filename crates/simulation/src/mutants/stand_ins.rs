@@ -84,7 +84,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "stand-in: client stays at a replaced primary",
         Restarts,
         "engine/failover_state/lease_watch.rs",
-        "matches!(request.command, Command::Reclaim { .. })",
+        "request.is_reclaim()",
         "false",
     ),
     script(

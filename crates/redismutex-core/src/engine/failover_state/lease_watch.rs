@@ -8,7 +8,7 @@ use crate::Instant;
 use crate::engine::failover_state::write_log::WriteLog;
 use crate::engine::lease::Lease;
 use crate::engine::lease::background::JobSchedule;
-use crate::protocol::{Command, Effect, LockKeys, Request, Verdict};
+use crate::protocol::{Effect, LockKeys, Request, Verdict};
 use crate::sync::{Mutex, MutexGuard, lock, rank};
 use std::sync::Arc;
 
@@ -129,7 +129,7 @@ impl LeaseWatch {
             return;
         };
         // Nobody relies on a stand-in, so it must not keep its client at a replaced primary.
-        if matches!(request.command, Command::Reclaim { .. }) {
+        if request.is_reclaim() {
             return;
         }
         match verdict {

@@ -1,4 +1,5 @@
-//! The requests of a [`StandIn`](crate::machine::StandIn): its reclaims, which the watchdog sends, and its release.
+//! The requests of a [`StandIn`](crate::machine::StandIn): its reclaims, which the watchdog sends,
+//! and its release.
 
 use crate::Instant;
 use crate::engine::connection::Lane;
@@ -8,7 +9,7 @@ use crate::engine::lease::background::Job;
 use crate::engine::servers::Servers;
 use crate::engine::servers::dispatch::Dispatch;
 use crate::machine::{AFTER_LEASE, PendingRelease, Response, StandInStep};
-use crate::protocol::{Command, Request};
+use crate::protocol::{Request, stand_in_token};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,8 +22,8 @@ pub(super) struct Reclaim {
 }
 
 impl Reclaim {
-    /// Takes over the job of a lease that can no longer be renewed. Returns the request to await, if
-    /// one is due.
+    /// Takes over the job of a lease that can no longer be renewed. Returns the request to await,
+    /// if one is due.
     pub(super) fn begin<E: Env>(
         servers: &Servers<E>,
         job_id: u64,
@@ -39,15 +40,8 @@ impl Reclaim {
         };
         let next_step_at = match step {
             StandInStep::Reclaim { expiry, only_renews } => {
-                let command = Command::Reclaim {
-                    token: lease.stand_in_token(),
-                    expiry,
-                    label: lease.label.clone(),
-                    fence: lease.fence?,
-                    lost: lease.token.clone(),
-                    only_renews,
-                };
-                let request = Request { keys: lease.keys.clone(), command };
+                let lost = (lease.token.clone(), lease.label.clone(), lease.fence?);
+                let request = Request::reclaim(lease.keys.clone(), lost, expiry, only_renews);
                 let ask = servers.ask(Lane::Background, request, Instant::NEVER);
                 return Some((Self { job_id, lease, expiry }, ask));
             }
@@ -98,6 +92,6 @@ fn last_release<E: Env>(servers: &Servers<E>, lease: &Lease) -> Option<PendingRe
     let doubt = lease.with_stand_in(|stand_in, _| stand_in.end())?;
     let longest_lease = lease.expiry();
     let until = servers.env().now() + longest_lease + AFTER_LEASE;
-    let release = PendingRelease::new(lease.keys.clone(), lease.stand_in_token(), until);
+    let release = PendingRelease::new(lease.keys.clone(), stand_in_token(lease.fence?), until);
     Some(PendingRelease { doubt, longest_lease, kept_until: lease.kept_until(), ..release })
 }

@@ -4,7 +4,6 @@ use super::Lease;
 use crate::machine::{LeaseState, StandIn};
 use crate::protocol::Share;
 use crate::sync::lock;
-use std::sync::Arc;
 
 impl Lease {
     /// Tells whether work that cannot be stopped runs under this lease. If so, a stand-in keeps
@@ -23,12 +22,6 @@ impl Lease {
     /// flight stores nothing. A lock whose release has begun has no work left.
     pub(crate) fn may_have_stand_in(&self) -> bool {
         self.fence.is_some() && !Share::is_reserved(&self.token) && self.early_release().is_none()
-    }
-
-    /// The stand-in's owner token. It is not the lost one, because a key that shows a token must have
-    /// been held without a gap. No two grants of a key have the same fence.
-    pub(crate) fn stand_in_token(&self) -> Arc<str> {
-        format!("~stand-in:{}", self.fence.map_or(0, u64::from)).into()
     }
 
     /// Calls `change` under the lease's mutex, so it may only compute.

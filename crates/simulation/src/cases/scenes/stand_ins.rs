@@ -226,7 +226,8 @@ async fn meets_a_plain_lock(workers: [Worker; 3]) {
     finish(&workers, None).await;
 }
 
-/// The stand-in reaches the emptied server first. The judge notices if the successor loses its lock.
+/// The stand-in reaches the emptied server first. The judge notices if the successor loses its
+/// lock.
 async fn meets_a_forgotten_successor(workers: [Worker; 3]) {
     let [holder, successor, third] = &workers;
     let held = holder.enters_block(None).await;

@@ -19,7 +19,8 @@ from .logs import Log, begin_log, context_logs
 _LONGEST_SECONDS = 0.5
 _SHORTEST_SECONDS = 0.25
 #: The wait after a read that an UPDATE has followed, which the next holder would compute from the
-#: old rows too. It is below the default `block_time`, so that a deadlock with a row lock ends first.
+#: old rows too. It is below the default `block_time`, so that a deadlock with a row lock ends
+#: first.
 _AFTER_UPDATE_SECONDS = 4.0
 
 

@@ -2,8 +2,10 @@
 
 pub(crate) mod reply;
 
+use crate::Fence;
 use crate::protocol::effect::LockKind;
 use crate::protocol::lua::LuaFile;
+use std::sync::Arc;
 
 pub(crate) const KIND: LockKind =
     LockKind { works_without_scripts: true, works_in_moving_slot: true };
@@ -24,3 +26,9 @@ pub(crate) static RELEASE: LuaFile = LuaFile::new(include_str!("release.lua"));
 pub(crate) static RENEW: LuaFile = LuaFile::new(include_str!("renew.lua"));
 pub(crate) static RELEASE_BATCH: LuaFile = LuaFile::new(include_str!("release_batch.lua"));
 pub(crate) static RENEW_BATCH: LuaFile = LuaFile::new(include_str!("renew_batch.lua"));
+
+/// The owner token of the stand-in for the grant with `fence`. It is not the lost token, because a
+/// key that shows a token must have been held without a gap.
+pub(crate) fn stand_in_token(fence: Fence) -> Arc<str> {
+    format!("~stand-in:{}", fence.0).into()
+}
