@@ -29,7 +29,6 @@ SOURCES = {file: (PACKAGE / file).read_text(encoding="utf-8") for file in FILES}
 HANDLES = {
     "_compat/held_mutex.py imports redismutex.mutex.RedisMutex",
     "_compat/aio_held_mutex.py imports redismutex.aio.RedisMutex",
-    "_patterns/turns.py imports redismutex.mutex.RedisMutex",
     "_patterns/aio_turns.py imports redismutex.aio.RedisMutex",
 }
 

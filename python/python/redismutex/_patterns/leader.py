@@ -7,12 +7,14 @@ import inspect
 import threading
 from collections.abc import Generator, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Union
+from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, Union, cast
 
 from .. import _calls, _core, _log
 from .._guards.guard import Guard
 from .._guards.kinds import inner_of
+from .._holding.refusals import self_wait_error
 from .._keys import Key, KeyLike
+from .._mutex.blocking import BlockingMutex
 from .._mutex.inner import MutexInner
 from .._mutex.tracking import track
 from .._runtime.exits import exit_code_of
@@ -22,7 +24,7 @@ from .._settings import Seconds, seconds
 from .._types import NativeSettings
 from ..errors import LockLost
 from ..guard import Holder
-from .attempts import Attempts
+from .attempts import Attempts, Stopped
 
 if TYPE_CHECKING:
     from .._guards.aio_guard import Guard as AsyncGuard
@@ -118,6 +120,25 @@ class Candidate(Attempts, Generic[H]):
         if self.guard is not None and not (held := inner_of(self.guard)).is_done:
             held.give_back()
         self.guard = None
+
+
+def run_terms(mutex: BlockingMutex, candidate: Candidate[Guard], work: Callable[[Guard], R]) -> Optional[R]:
+    """The loop of the blocking `lead`."""
+    if mutex._mutex_inner.is_inside_block_of(candidate.name):
+        raise self_wait_error(candidate.key, waits=True, can_reenter=False)
+    try:
+        while not candidate.is_over:
+            candidate.sleep()
+            with candidate.asking():
+                mutex._request_grant(*candidate.request(), partial(candidate.elected, Guard))
+            if candidate.guard is not None:
+                with candidate.term(), candidate.guard as guard:
+                    candidate.returned.append(candidate.checked(work(guard), is_async=False))
+        return cast(R, candidate.returned[0])
+    except Stopped:
+        return None
+    finally:
+        candidate.give_back()
 
 
 def check_work(work: object, is_async: bool) -> None:

@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from .._guards.kinds import inner_of
 from .._guards.turn import Turn
+from .._mutex.blocking import BlockingMutex
 from .._runtime.steps import drive
 from .attempts import Stopped
 from .job import Job
-
-if TYPE_CHECKING:
-    from ..mutex import RedisMutex
 
 
 class Turns(Iterator[Turn]):
     """The turns of a repeating job, from `RedisMutex.repeat`. It can go on after an exception."""
 
-    def __init__(self, mutex: RedisMutex, job: Job) -> None:
+    def __init__(self, mutex: BlockingMutex, job: Job) -> None:
         self._mutex = mutex
         self._job = job
 
