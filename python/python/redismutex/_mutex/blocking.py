@@ -7,6 +7,7 @@ A signal handler can raise at any line. So each acquisition makes its result ins
 from __future__ import annotations
 
 import contextlib
+from functools import partial
 from typing import Callable, TypeVar, Union
 
 from .. import _calls, _log
@@ -27,7 +28,7 @@ from .base import BaseMutex
 from .blocking_inner import BlockingInner
 from .key_request import KeyRequest
 from .reentrancy import reenter
-from .retake import own_releases, retake_steps
+from .retake import retake
 from .tracking import track
 
 R = TypeVar("R")
@@ -147,7 +148,8 @@ class BlockingMutex(BaseMutex):
         signal handler, the grant is released, because the traceback would keep it alive."""
         inner = self._mutex_inner
         outcome = None
-        send = self._retake if deferred_releases.get() else inner.call
+        send: Callable[[Returning[Grant, R], NativeSettings], R]
+        send = partial(retake, inner, drive) if deferred_releases.get() else inner.call
         log = inner.begin_wait(call, settings)
         try:
             if _log.meter is None:
@@ -165,12 +167,6 @@ class BlockingMutex(BaseMutex):
                 log.end(call)
             inner.wait_failed(call)
             raise
-
-    def _retake(self, call: Returning[Grant, R], settings: NativeSettings) -> R:
-        """Runs an acquisition while some of the caller's locks wait for a commit."""
-        inner = self._mutex_inner
-        own = own_releases(call)
-        return drive(retake_steps(inner, call, settings, own)) if own else inner.call(call, settings)
 
     def _guard(self, key: Key, grant: Grant, since: float, settings: NativeSettings, is_try: bool = False) -> Guard:
         inner = self._mutex_inner

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Generator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Optional
+from typing import TYPE_CHECKING, Any, Callable, Optional
 
 from .. import _calls, _log
 from .._holding.commits.deferred import DeferredRelease, deferred_releases, own_release
@@ -26,12 +26,13 @@ if TYPE_CHECKING:
 Steps = Generator[Action, Any, Any]
 
 
-def own_releases(call: Any) -> dict[Name, DeferredRelease]:
-    """The caller's deferred releases of the locks that the acquisition `call` asks for."""
+def retake(mutex: MutexInner, drive: Callable[[Steps], object], call: Any, settings: NativeSettings) -> Any:
+    """`mutex.call` for an acquisition while some of the caller's locks wait for a commit."""
     if isinstance(call, _calls.Adopt):
-        return {}
+        return mutex.call(call, settings)
     names = call.keys if isinstance(call, _calls.AcquireAll) else [call.key]
-    return {name: release for name in names if (release := own_release(name)) is not None}
+    own = {name: release for name in names if (release := own_release(name)) is not None}
+    return drive(_steps(mutex, call, settings, own)) if own else mutex.call(call, settings)
 
 
 def is_own_deferred(mutex: MutexInner, key: KeyLike, token: str) -> bool:
@@ -40,8 +41,8 @@ def is_own_deferred(mutex: MutexInner, key: KeyLike, token: str) -> bool:
     return release is not None and release.token == token
 
 
-def retake_steps(mutex: MutexInner, call: Any, settings: NativeSettings, own: dict[Name, DeferredRelease]) -> Steps:
-    """Returns the outcome of `call`, whose `own_releases` are `own`."""
+def _steps(mutex: MutexInner, call: Any, settings: NativeSettings, own: dict[Name, DeferredRelease]) -> Steps:
+    """Returns the outcome of `call`, whose locks the caller has released as `own`."""
     began = _log.now()
     if not _can_adopt(call, settings) or any(release.retake_until < began for release in own.values()):
         for release in own.values():
