@@ -52,6 +52,8 @@ FIRST_FILES = (
 RETURNED = {"Acquisition", "Guard", "HeldMutex", "Lost", "MultiGuard", "Turn", "Turns"}
 # asyncio and Celery call these methods.
 HOOKS = {"close", "on_bound", "send", "throw"}
+# These special methods get an entry, without a signature, because their docstrings state rules.
+SPECIAL_METHODS = {"MutexTask": ["__call__"]}
 # The other parameters of an asyncio method mean the same as in its blocking twin.
 ASYNC_PARAMETERS = {"f", "work"}
 # `help()` repeats these entries for many functions. `MAIN_PAGE` has them once, at its top.
@@ -343,6 +345,9 @@ class Reference:
         if len(own) > 10:
             yield fill(f"Its members are {', '.join(self.link(self.shown[it], it.name) for it in own)}.")
         yield from sections
+        for key in SPECIAL_METHODS.get(node.name, []):
+            yield self.heading(3, f"{name}.{key}")
+            yield from self.prose(ast.get_docstring(members(file, node)[key]) or "")
 
     def async_method(self, name: str, node: Function, twin: Function) -> str:
         """An item of a list that says how `node` differs from its blocking twin, or else `""`."""

@@ -1,4 +1,8 @@
-"""One delivery of a `MutexTask`: its lock, its predecessors and its duplicates."""
+"""One delivery of a `MutexTask`: its lock, its predecessors and its duplicates.
+
+A *duplicate* is another delivery with the same id and attempt. Two more locks keep it from running:
+the *claim*, while a task with only a share runs, and the *finished marker* afterwards.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +12,12 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, Optional
 
-from celery.exceptions import Ignore
+from celery.exceptions import Ignore, Reject
 
 from .. import _core
 from .._guards.guard import Guard
 from .._log import logger
+from .._runtime.suspended import is_coroutine, is_generator
 from .._settings import WHOLE_LOCK
 from .._transport.young_wait import leaving_young_server
 from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError, MutexUnavailableError
@@ -25,10 +30,12 @@ from .celery_task import (
     log_name,
     requeue_in_outage,
     requeue_later,
+    retry_later,
     short_young_wait,
     time_limited_wait,
 )
 from .celery_unique import MARKER_HEADER, Markers, marker_of
+from .common import give_back, log_skip
 
 if TYPE_CHECKING:
     from ..celery import MutexTask
@@ -99,6 +106,43 @@ class _TaskDelivery:
         self._has_duplicates = bool(request.retries) or request.parent_id != request.id
         # A redelivery may find its own marker, if its worker was killed before storing the result.
         self._heeds_marker = request.get(_DUPLICATE_HEADER) == self._tag and not is_redelivered(task)
+
+    def run(self, body: Callable[[], object]) -> object:
+        """Calls `body` under the lock, or does what `mutex_on_busy` says."""
+        try:
+            return self._run(body)
+        except BaseException:
+            # A time limit, or the loss of the claim, may have come before the `with` block.
+            give_back(*self.guards)
+            self._markers.confirm_if_requeued()
+            raise
+
+    def _run(self, body: Callable[[], object]) -> object:
+        try:
+            guard = self.acquire()
+        except (MutexLockError, BlockTimeExceedError, MutexUnavailableError) as error:
+            self.requeue_if_wanted(error)
+            if self._task.mutex_on_busy == "retry":
+                raise retry_later(self._task, error) from error
+            if self._task.mutex_on_busy == "skip" and isinstance(error, (MutexLockError, BlockTimeExceedError)):
+                log_skip(self.name, error.key, self.holder)
+                return None
+            raise
+        finally:
+            # Not earlier: the previous mutex keeps the connection open until this one uses it.
+            self._task._last_mutex = self.mutex
+        with self.claim or contextlib.nullcontext(), guard:
+            try:
+                result = body()
+            except (Ignore, Reject):
+                # The task is not finished: after `replace` or a requeue, its id must run again.
+                raise
+            except Exception:
+                self.mark_finished(guard)
+                raise
+            _refuse_deferred_body(self._task, result)
+            self.mark_finished(guard)
+            return result
 
     def acquire(self) -> Guard:
         """Raises `Ignore` for a duplicate, and the errors of `RedisMutex.acquire`."""
@@ -251,6 +295,19 @@ class _TaskDelivery:
             logger.warning("skipped %s: lock %r was held by a duplicate, which has finished", self.name, self._key)
             # A return value would replace the first delivery's result, and continue its chain.
             raise Ignore
+
+
+def _refuse_deferred_body(task: MutexTask, result: object) -> None:
+    """Only the result tells, because a later base class may run an `async def` under the lock."""
+    if is_coroutine(result):
+        # Avoids the "never awaited" warning.
+        result.close()
+    elif not is_generator(result):
+        return
+    raise TypeError(
+        f"the body of {task.name} would run after its lock is released: take the lock inside it, or make the task "
+        "a plain function that runs it to its end, as asyncio.run() or list() does"
+    )
 
 
 def _release_unused(guard: Guard) -> None:
