@@ -5,7 +5,7 @@
 
 mod reading;
 
-pub use reading::Question;
+pub use reading::InspectGoal;
 
 use crate::machine::{Refusal, Response};
 use crate::protocol::{
@@ -14,7 +14,7 @@ use crate::protocol::{
 };
 use crate::sort;
 use crate::{Instant, TimeLimits};
-use reading::{Reading, ReplyIndex};
+use reading::{InspectTally, ReplyIndex};
 use std::time::Duration;
 
 /// If a majority has answered and its votes are split, the other servers get twice the time that
@@ -36,7 +36,7 @@ pub struct Ballot {
     begun: Instant,
     votes: Vec<(Vote, Response)>,
     /// For an inspect, the parsed reply of each vote that is no fault.
-    reading: Reading,
+    inspections: InspectTally,
     /// How many of the votes that count as faults are of servers that were not asked.
     skipped: usize,
 }
@@ -68,27 +68,27 @@ impl Ballot {
             voters,
             begun,
             votes: Vec::with_capacity(voters),
-            reading: Reading::new(voters),
+            inspections: InspectTally::new(voters),
             skipped: 0,
         }
     }
 
-    pub(crate) fn set_question(&mut self, question: Question) {
-        self.reading.question = question;
+    pub(crate) fn set_goal(&mut self, goal: InspectGoal) {
+        self.inspections.goal = goal;
     }
 
     /// Whether a majority has answered an acquire or an inspect without agreeing. The remaining
     /// servers get little time: they may be down, and partial grants block other clients.
     pub(crate) fn is_split(&self) -> bool {
         self.is_split_by(self.tally(Vote::Granted) + self.tally(Vote::Refused))
-            || self.reading.may_close()
+            || self.inspections.may_close()
     }
 
     /// How long a round that is found split at `now` stays open.
     pub(crate) fn split_timeout(&self, now: Instant, limits: TimeLimits) -> Duration {
-        let shortest = match (self.kind, &self.reading.question) {
+        let shortest = match (self.kind, &self.inspections.goal) {
             // This read blocks nobody and is not repeated, so it can wait for a distant server.
-            (RequestKind::Inspect, Question::Holder) => limits.last_voters(),
+            (RequestKind::Inspect, InspectGoal::Holder) => limits.last_voters(),
             _ => MIN_SPLIT_VOTE_TIMEOUT,
         };
         (self.begun.until(now) * 2).max(shortest)
@@ -233,7 +233,7 @@ impl Ballot {
     /// inspect ends with the replies that it has.
     pub(crate) fn close(&self) -> Response {
         let reply = match self.kind {
-            RequestKind::Inspect => return self.inspection(self.reading.without_agreement()),
+            RequestKind::Inspect => return self.inspection(self.inspections.without_agreement()),
             RequestKind::Owner => Value::Int(0),
             _ => Value::List([0, -1, 0, 1].map(Value::Int).into()),
         };
@@ -290,26 +290,26 @@ impl Ballot {
 
     fn count_inspection(&mut self, mut answered: Response) -> Option<Response> {
         match answered.reply.as_ref().map(Inspection::parse) {
-            Ok(Ok(seen)) => self.reading.replies.push(seen),
+            Ok(Ok(seen)) => self.inspections.replies.push(seen),
             Ok(Err(fault)) => answered.reply = Err(fault),
             Err(_) => {}
         }
         self.votes.push((self.vote(&answered), answered));
-        match self.reading.certain() {
+        match self.inspections.certain() {
             None => (self.votes.len() == self.voters).then(|| self.close()),
             decision => Some(self.inspection(decision)),
         }
     }
 
-    /// The reply that the [`Reading`] has decided on, or the reason why there is none.
+    /// The reply that the [`InspectTally`] has decided on, or the reason why there is none.
     fn inspection(&self, decision: Option<ReplyIndex>) -> Response {
         let mut replies = self.votes.iter().map(|(_, it)| it).filter(|it| it.reply.is_ok());
         match decision.and_then(|ReplyIndex(index)| replies.nth(index)) {
             Some(response) => response.clone(),
-            None if self.reading.has_majority() => {
+            None if self.inspections.has_majority() => {
                 self.answered(self.begun, Err(self.disagreement()))
             }
-            None => self.unavailable(self.reading.replies.len()),
+            None => self.unavailable(self.inspections.replies.len()),
         }
     }
 

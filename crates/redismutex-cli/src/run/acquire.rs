@@ -20,7 +20,7 @@ use crate::{identity, text};
 use redismutex::blocking::{RedisMutex, interruptible};
 use redismutex::unstable::allows_running;
 use redismutex::{Error, LastRun, Once, Schedule};
-use redismutex_core::quorum::Question;
+use redismutex_core::quorum::InspectGoal;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -364,7 +364,7 @@ fn busy(args: &RunArgs, key: &OsStr, cause: Option<String>, mutex: &RedisMutex, 
     let asked = !quiet || args.json || args.status_fd.is_some();
     // The holder's name is optional, so errors are ignored.
     let inspection =
-        asked.then(|| mutex.inspect_for(key.as_bytes(), Question::Holder).ok()).flatten();
+        asked.then(|| mutex.inspect_for(key.as_bytes(), InspectGoal::Holder).ok()).flatten();
     let holder = inspection.as_ref().and_then(held_by);
     let lease = inspection.as_ref().and_then(|it| it.holder.as_ref()).map(|it| it.remaining);
     let cause = if lease == Some(None) { Some("has no expiry".to_owned()) } else { cause };

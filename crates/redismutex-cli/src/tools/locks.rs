@@ -1,6 +1,6 @@
 //! Takes a snapshot of the locks on all servers.
 
-use super::readings::{Reading, Readings, Sightings};
+use super::key_cache::{KeyCache, KeyState, Sightings};
 use super::scan::{COMMANDS_PER_BATCH, KeyScanner, servers};
 use super::survey::readiness::{Readiness, without_pending_pauses};
 use super::survey::{Depth, Survey};
@@ -85,7 +85,7 @@ pub(super) struct LockFinder {
     next_step: Instant,
     /// Redismutex's own keys in the last snapshot. They stay known if they move to another shard.
     last_keys: Vec<Vec<u8>>,
-    readings: Readings,
+    cache: KeyCache,
     /// The URLs of `mutex`, if snapshots say whether locks are granted.
     urls: Option<Vec<UrlSummary>>,
     /// Whether many keys take turns, and keep their rows meanwhile.
@@ -101,7 +101,7 @@ impl LockFinder {
             scanners: Vec::new(),
             next_step: Instant::now(),
             last_keys: Vec::new(),
-            readings: Readings::default(),
+            cache: KeyCache::default(),
             urls: None,
             takes_turns: true,
         }
@@ -224,13 +224,13 @@ impl LockFinder {
             }
         }
         if !self.takes_turns {
-            self.readings.by_key.clear();
+            self.cache.by_key.clear();
         }
-        let snapshot = snapshot(&self.mutex, &keys, &mut self.readings);
+        let snapshot = snapshot(&self.mutex, &keys, &mut self.cache);
         if let Err(Error::Config { .. }) = snapshot {
             // The keys are no longer locks, and would fail every later refresh too.
             self.last_keys.clear();
-            self.readings.by_key.clear();
+            self.cache.by_key.clear();
         }
         let mut snapshot = snapshot.map_err(|it| self.failure_of(it))?;
         snapshot.is_paced |= is_paced;
@@ -261,13 +261,9 @@ impl LockFinder {
     }
 }
 
-/// Inspects the keys that are due, and takes the rows of the others from `readings`.
-fn snapshot(
-    mutex: &RedisMutex,
-    keys: &Sightings,
-    readings: &mut Readings,
-) -> Result<Snapshot, Error> {
-    let due = readings.due(keys);
+/// Inspects the keys that are due, and takes the rows of the others from `cache`.
+fn snapshot(mutex: &RedisMutex, keys: &Sightings, cache: &mut KeyCache) -> Result<Snapshot, Error> {
+    let due = cache.due(keys);
     let mut fresh = Vec::with_capacity(due.len());
     let mut refused = None;
     let mut has_inspected = false;
@@ -275,40 +271,40 @@ fn snapshot(
     // An inspection is much larger than its row, so only one batch of them is kept at a time.
     for batch in due.chunks(COMMANDS_PER_BATCH) {
         for (key, inspection) in batch.iter().zip(mutex.inspect_all(batch)?) {
-            let mut reading = Reading { sightings: keys[key], ..Reading::default() };
+            let mut state = KeyState { sightings: keys[key], ..KeyState::default() };
             match inspection {
                 Ok(mut inspection) => {
                     shown = Pause::worst(shown.into_iter().chain(Pause::shown_by(&inspection)));
                     let server_time = inspection.server_time;
                     let last = inspection.last_run.take();
-                    reading.run = last
+                    state.run = last
                         .map(|last| Box::new(RunRecord { key: key.clone(), last, server_time }));
-                    reading.lock = LockRow::of(key.clone(), inspection).map(Box::new);
+                    state.lock = LockRow::of(key.clone(), inspection).map(Box::new);
                     has_inspected = true;
                 }
                 // A key that now has another type, or that the ACL forbids, must not hide the other
                 // locks.
                 Err(error @ Error::Config { .. }) => {
-                    reading.is_refused = true;
+                    state.is_refused = true;
                     refused = Some(error);
                 }
                 Err(error) => return Err(error),
             }
-            fresh.push(reading);
+            fresh.push(state);
         }
     }
     let is_paced = due.len() < keys.len();
-    readings.by_key.append(&mut due.into_iter().zip(fresh).collect());
-    let all = || readings.by_key.values();
+    cache.by_key.append(&mut due.into_iter().zip(fresh).collect());
+    let all = || cache.by_key.values();
     // If every key was refused, an empty list would wrongly suggest that no lock is held.
     if let Some(error) = refused
-        && all().all(|reading| reading.is_refused)
+        && all().all(|state| state.is_refused)
     {
         return Err(error);
     }
     Ok(Snapshot {
-        locks: all().filter_map(|reading| reading.lock.as_deref().cloned()).collect(),
-        runs: all().filter_map(|reading| reading.run.as_deref().cloned()).collect(),
+        locks: all().filter_map(|state| state.lock.as_deref().cloned()).collect(),
+        runs: all().filter_map(|state| state.run.as_deref().cloned()).collect(),
         pause: match has_inspected {
             true => Pause::of(mutex, PROBE_KEY, shown),
             false => Pause::current(mutex),

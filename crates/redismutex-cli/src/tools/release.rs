@@ -14,7 +14,7 @@ use redismutex::unstable::is_quorum;
 use redismutex::unstable::pause::ignore_pauses;
 use redismutex_core::DEFAULT_REPLY_TIMEOUT;
 use redismutex_core::external::ForcedRelease;
-use redismutex_core::quorum::Question;
+use redismutex_core::quorum::InspectGoal;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -123,7 +123,7 @@ impl Vote {
 fn stray_votes(args: &ReleaseArgs, mutex: &RedisMutex) -> Result<Vec<Vote>, Failure> {
     let key = args.key.as_bytes();
     let has_holder =
-        || mutex.inspect_for(key, Question::Agreement).is_ok_and(|seen| seen.holder.is_some());
+        || mutex.inspect_for(key, InspectGoal::Agreement).is_ok_and(|seen| seen.holder.is_some());
     if !is_quorum(mutex) || has_holder() {
         return Ok(Vec::new());
     }

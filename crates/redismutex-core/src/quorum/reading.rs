@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 /// What a caller wants to learn from an inspect, which decides when a quorum has answered it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum InspectGoal {
     /// Who may hold the lock? If no majority agrees, the reply shows the commonest owner token.
     Holder,
     /// Does a majority show one owner token, or could it grant the lock? Otherwise the read fails.
@@ -19,29 +19,29 @@ pub enum Question {
     UndisputedOwner(Arc<str>),
 }
 
-/// One reply, by its position in [`Reading::replies`]. Faults have no position.
+/// One reply, by its position in [`InspectTally::replies`]. Faults have no position.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReplyIndex(pub(super) usize);
 
 /// The replies to one inspect. A decision names the reply that stands for the quorum.
 #[derive(Debug)]
-pub(super) struct Reading {
-    pub(super) question: Question,
+pub(super) struct InspectTally {
+    pub(super) goal: InspectGoal,
     pub(super) replies: Vec<Inspection>,
     voters: usize,
 }
 
-impl Reading {
+impl InspectTally {
     pub(super) fn new(voters: usize) -> Self {
-        Self { question: Question::Holder, replies: Vec::new(), voters }
+        Self { goal: InspectGoal::Holder, replies: Vec::new(), voters }
     }
 
     /// The decision, if no further reply can change it.
     pub(super) fn certain(&self) -> Option<ReplyIndex> {
-        // Only one owner token can have a majority, so that answers every question.
-        self.held_by_majority().or_else(|| match &self.question {
-            Question::Holder | Question::Agreement => self.grantable_by_majority(),
-            Question::Owner(token) | Question::UndisputedOwner(token) => {
+        // Only one owner token can have a majority, so that meets every goal.
+        self.held_by_majority().or_else(|| match &self.goal {
+            InspectGoal::Holder | InspectGoal::Agreement => self.grantable_by_majority(),
+            InspectGoal::Owner(token) | InspectGoal::UndisputedOwner(token) => {
                 self.decisive_denial(token)
             }
         })
@@ -49,25 +49,25 @@ impl Reading {
 
     /// The decision if none is certain and no further reply is awaited.
     pub(super) fn without_agreement(&self) -> Option<ReplyIndex> {
-        match &self.question {
+        match &self.goal {
             // A paused server may have forgotten the lock, so any token outweighs its "free".
-            Question::Holder if self.has_majority() => self.commonest().or_else(|| self.free()),
+            InspectGoal::Holder if self.has_majority() => self.commonest().or_else(|| self.free()),
             // No majority shows the token, so one denial is enough to dispute it.
-            Question::UndisputedOwner(token) => self.denials(token).next(),
+            InspectGoal::UndisputedOwner(token) => self.denials(token).next(),
             // Any answer would be a guess, so the read fails.
-            Question::Holder | Question::Agreement | Question::Owner(_) => None,
+            InspectGoal::Holder | InspectGoal::Agreement | InspectGoal::Owner(_) => None,
         }
     }
 
     /// Whether the read may end without the slow servers. That must never make a lock look free.
     pub(super) fn may_close(&self) -> bool {
-        match self.question {
+        match self.goal {
             // While no reply shows a token, a slow server may be the one that knows the holder.
-            Question::Holder => self.has_majority() && self.commonest().is_some(),
+            InspectGoal::Holder => self.has_majority() && self.commonest().is_some(),
             // Closing fails this read, which claims nothing about the lock.
-            Question::Agreement => self.has_majority(),
+            InspectGoal::Agreement => self.has_majority(),
             // The slow servers may complete the owner's majority.
-            Question::Owner(_) | Question::UndisputedOwner(_) => false,
+            InspectGoal::Owner(_) | InspectGoal::UndisputedOwner(_) => false,
         }
     }
 

@@ -36,7 +36,7 @@ use crate::runtime::block_on;
 use crate::runtime::client::Client;
 use crate::runtime::os::ReaderChoice;
 use crate::{Cause, Error, Holder, Inspection, Once, Schedule};
-use redismutex_core::quorum::Question;
+use redismutex_core::quorum::InspectGoal;
 use std::fmt;
 use std::time::Duration;
 
@@ -173,7 +173,7 @@ impl RedisMutex {
     /// # Errors
     /// As [`crate::RedisMutex::holder`].
     pub fn holder(&self, key: impl AsRef<[u8]>) -> Result<Option<Holder>, Error> {
-        Ok(self.inspect_for(key.as_ref(), Question::Holder)?.holder)
+        Ok(self.inspect_for(key.as_ref(), InspectGoal::Holder)?.holder)
     }
 
     /// The current holder and waiters of `key`, for diagnostics.
@@ -184,11 +184,11 @@ impl RedisMutex {
         self.wait(self.0.inspect(&self.0.prefixed(key.as_ref())))
     }
 
-    /// [`inspect`](Self::inspect) with one waiter at most, and with any question to a quorum. For
+    /// [`inspect`](Self::inspect) with one waiter at most, and with any goal for a quorum. For
     /// the Python package and the command line.
     #[doc(hidden)]
-    pub fn inspect_for(&self, key: &[u8], question: Question) -> Result<Inspection, Error> {
-        self.wait(self.0.inspect_for(&self.0.prefixed(key), question))
+    pub fn inspect_for(&self, key: &[u8], goal: InspectGoal) -> Result<Inspection, Error> {
+        self.wait(self.0.inspect_for(&self.0.prefixed(key), goal))
     }
 
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.

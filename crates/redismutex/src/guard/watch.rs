@@ -88,11 +88,11 @@ struct MultiWatch {
 
 /// The waker of all leases, which passes a wake-up on to the watching task.
 #[derive(Default)]
-struct Relay(Mutex<Reading>);
+struct Relay(Mutex<Freshness>);
 
 /// Whether [`MultiWatch`] has to read its leases.
 #[derive(Default)]
-enum Reading {
+enum Freshness {
     /// They were never read, or one has changed since.
     #[default]
     Outdated,
@@ -101,15 +101,15 @@ enum Reading {
 }
 
 impl Relay {
-    /// Returns the former reading, whose waker must be woken or dropped outside the mutex.
-    fn replace(&self, reading: Reading) -> Reading {
-        std::mem::replace(&mut lock(&self.0), reading)
+    /// Returns the former value, whose waker must be woken or dropped outside the mutex.
+    fn replace(&self, freshness: Freshness) -> Freshness {
+        std::mem::replace(&mut lock(&self.0), freshness)
     }
 }
 
 impl Wake for Relay {
     fn wake(self: Arc<Self>) {
-        if let Reading::Current { task } = self.replace(Reading::Outdated) {
+        if let Freshness::Current { task } = self.replace(Freshness::Outdated) {
             task.wake();
         }
     }
@@ -123,8 +123,8 @@ impl MultiWatch {
     /// As [`poll_deadline`], for the lease that ends first. Only a time that has passed at `now` is
     /// exact, since a renewal wakes nobody.
     fn poll_deadline(&mut self, now: Instant, waker: &Waker) -> Instant {
-        let former = self.relay.replace(Reading::Current { task: waker.clone() });
-        if matches!(former, Reading::Outdated) || self.deadline <= now {
+        let former = self.relay.replace(Freshness::Current { task: waker.clone() });
+        if matches!(former, Freshness::Outdated) || self.deadline <= now {
             let relay = Waker::from(self.relay.clone());
             let deadlines = self.leases.iter_mut().map(|lost| poll_deadline(lost, &relay));
             self.deadline = deadlines.min().unwrap_or(Instant::NEVER);

@@ -5,7 +5,7 @@ use crate::runtime::join::{connections, join_all};
 use crate::{Error, Inspection};
 use redismutex_core::protocol::Command;
 use redismutex_core::protocol::{Gate, LockKeys, Script};
-use redismutex_core::quorum::Question;
+use redismutex_core::quorum::InspectGoal;
 use std::sync::Arc;
 
 const LISTED_WAITERS: usize = 1;
@@ -25,7 +25,7 @@ pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
     }
     let inspect = |keys: Result<Arc<LockKeys>, Error>| async move {
         let command = Command::Inspect { most: LISTED_WAITERS, caller: None };
-        Ok(mutex.read(&keys?, command, Question::Holder).await?.into())
+        Ok(mutex.read(&keys?, command, InspectGoal::Holder).await?.into())
     };
     let inspections = keys.iter().map(|key| inspect(keys_of(key.as_ref()))).collect();
     Ok(join_all(&mutex.client, inspections).await)

@@ -17,7 +17,7 @@ use crate::inspect::all::inspect_all;
 use crate::mutex::inner::MutexInner;
 use crate::once::once;
 use crate::{Cause, Error, Holder, Inspection, MultiGuard, Once, Schedule, Turn};
-use redismutex_core::quorum::Question;
+use redismutex_core::quorum::InspectGoal;
 use std::fmt;
 use std::time::Duration;
 
@@ -270,7 +270,7 @@ impl RedisMutex {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn holder(&self, key: impl AsRef<[u8]>) -> Result<Option<Holder>, Error> {
-        Ok(self.inspect_for(key.as_ref(), Question::Holder).await?.holder)
+        Ok(self.inspect_for(key.as_ref(), InspectGoal::Holder).await?.holder)
     }
 
     /// The current holder and waiters of `key`, for diagnostics.
@@ -284,11 +284,11 @@ impl RedisMutex {
         self.0.inspect(&self.0.prefixed(key.as_ref())).await
     }
 
-    /// [`inspect`](Self::inspect) with one waiter at most, and with any question to a quorum. For
+    /// [`inspect`](Self::inspect) with one waiter at most, and with any goal for a quorum. For
     /// the Python package and the command line.
     #[doc(hidden)]
-    pub async fn inspect_for(&self, key: &[u8], question: Question) -> Result<Inspection, Error> {
-        self.0.inspect_for(&self.0.prefixed(key), question).await
+    pub async fn inspect_for(&self, key: &[u8], goal: InspectGoal) -> Result<Inspection, Error> {
+        self.0.inspect_for(&self.0.prefixed(key), goal).await
     }
 
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.

@@ -3,7 +3,7 @@
 use crate::builder;
 use crate::quorum::{start, urls};
 use redismutex::{Error, Inspection};
-use redismutex_core::quorum::Question;
+use redismutex_core::quorum::InspectGoal;
 use redismutex_testkit::{BEYOND_PATIENCE, PATIENCE, Server};
 use std::time::{Instant, SystemTime};
 
@@ -92,13 +92,13 @@ mod timed {
             ours => (ours + count(Nothing) < 2).then_some(false),
         };
         let undisputed = owned.or((count(Token) + count(Nothing) < 3).then_some(false));
-        let owns = |question: fn(_) -> Question| {
-            let shown = shown(mutex.inspect_for(key.as_bytes(), question("Token".into())));
+        let owns = |goal: fn(_) -> InspectGoal| {
+            let shown = shown(mutex.inspect_for(key.as_bytes(), goal("Token".into())));
             (shown != Nothing).then_some(shown == Token)
         };
         thread::scope(|scope| {
-            scope.spawn(|| assert_eq!(owns(Question::Owner), owned, "{key}"));
-            scope.spawn(|| assert_eq!(owns(Question::UndisputedOwner), undisputed, "{key}"));
+            scope.spawn(|| assert_eq!(owns(InspectGoal::Owner), owned, "{key}"));
+            scope.spawn(|| assert_eq!(owns(InspectGoal::UndisputedOwner), undisputed, "{key}"));
             // On a busy machine, a split read can end before its last reply.
             assert!((0..3).any(|_| holders.contains(&shown(mutex.inspect(key)))), "{key}");
         });

@@ -11,7 +11,7 @@ use crate::engine::env::Env;
 use crate::engine::timeout::within;
 use crate::machine::Jitter;
 use crate::protocol::{Inspection, Request};
-use crate::quorum::Question;
+use crate::quorum::InspectGoal;
 use std::time::Duration;
 
 /// A try gives up after this many reads, or this long after its first refusal.
@@ -54,7 +54,7 @@ impl RefusedTry {
             // A request's own deadline closes a silent connection, so `until` is too early for it.
             let deadline = begun + env.limits().reply_timeout;
             let read = servers.ask(Lane::Callers, Request::probe(keys.clone()), deadline);
-            let read = read.answering(Question::Agreement).sharing(call.split_wait.as_ref());
+            let read = read.answering(InspectGoal::Agreement).sharing(call.split_wait.as_ref());
             let Some(response) = within(env, self.until, read).await else { break };
             let is_free = match response.reply.and_then(|it| Ok(Inspection::parse(&it)?.token)) {
                 Ok(None) => true,

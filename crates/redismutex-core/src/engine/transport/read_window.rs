@@ -21,7 +21,7 @@ pub(super) struct ReadWindow {
     small: Arc<Mutex<Line>>,
 }
 
-/// Reads that get their turns in the order of their tickets.
+/// Reads that get their permits in the order of their tickets.
 #[derive(Default)]
 struct Line {
     reserved_bytes: usize,
@@ -34,29 +34,29 @@ struct WaitingRead {
     waker: Option<Waker>,
 }
 
-/// A read's place in its line, and then its turn. A drop gives up either.
-pub(super) struct ReadTurn {
+/// A read's place in its line, and once granted its reserved bytes. A drop gives up either.
+pub(super) struct ReadPermit {
     bytes: usize,
     line: Arc<Mutex<Line>>,
     ticket: u64,
 }
 
 impl ReadWindow {
-    /// The turn of a read that knows nothing of its result.
-    pub(super) fn first_turn(&self) -> ReadTurn {
+    /// The permit of a read that knows nothing of its result.
+    pub(super) fn first_permit(&self) -> ReadPermit {
         let has_room = lock(&self.large).admits_at_once(MAX_RESULT_BYTES);
         match has_room {
-            true => ReadTurn::join(&self.large, MAX_RESULT_BYTES),
-            false => ReadTurn::join(&self.small, SMALL_RESULT_BYTES),
+            true => ReadPermit::join(&self.large, MAX_RESULT_BYTES),
+            false => ReadPermit::join(&self.small, SMALL_RESULT_BYTES),
         }
     }
 
-    /// The successor of a `turn` that was too small for a result of `length` bytes.
-    pub(super) fn next_turn(&self, turn: &ReadTurn, length: usize) -> ReadTurn {
+    /// The successor of a `permit` that was too small for a result of `length` bytes.
+    pub(super) fn next_permit(&self, permit: &ReadPermit, length: usize) -> ReadPermit {
         // Doubling ends the tries for a result that grows between all of them.
-        let has_grown = turn.bytes > SMALL_RESULT_BYTES;
-        let bytes = if has_grown { length.max(2 * turn.bytes) } else { length };
-        ReadTurn::join(&self.large, bytes.min(MAX_RESULT_BYTES))
+        let has_grown = permit.bytes > SMALL_RESULT_BYTES;
+        let bytes = if has_grown { length.max(2 * permit.bytes) } else { length };
+        ReadPermit::join(&self.large, bytes.min(MAX_RESULT_BYTES))
     }
 }
 
@@ -65,7 +65,7 @@ impl Line {
         self.waiting.is_empty() && self.reserved_bytes + bytes <= WINDOW_BYTES
     }
 
-    /// Gives their turns to the first reads that fit, and returns their wakers.
+    /// Grants the permits of the first reads that fit, and returns their wakers.
     fn admit_waiting(&mut self) -> Vec<Waker> {
         let mut wakers = Vec::new();
         while let Some(first) = self.waiting.first_entry()
@@ -79,7 +79,7 @@ impl Line {
     }
 }
 
-impl ReadTurn {
+impl ReadPermit {
     fn join(shared: &Arc<Mutex<Line>>, bytes: usize) -> Self {
         let mut line = lock(shared);
         line.last_ticket += 1;
@@ -97,7 +97,7 @@ impl ReadTurn {
         (self.bytes < MAX_RESULT_BYTES).then_some(self.bytes)
     }
 
-    pub(super) fn has_come(&self) -> bool {
+    pub(super) fn is_granted(&self) -> bool {
         !lock(&self.line).waiting.contains_key(&self.ticket)
     }
 
@@ -111,7 +111,7 @@ impl ReadTurn {
     }
 }
 
-impl Drop for ReadTurn {
+impl Drop for ReadPermit {
     fn drop(&mut self) {
         let mut line = lock(&self.line);
         let place = line.waiting.remove(&self.ticket);
@@ -130,21 +130,21 @@ impl Drop for ReadTurn {
 mod tests {
     use super::*;
 
-    fn turn_for(window: &ReadWindow, length: usize) -> ReadTurn {
-        window.next_turn(&ReadTurn::join(&window.small, SMALL_RESULT_BYTES), length)
+    fn permit_for(window: &ReadWindow, length: usize) -> ReadPermit {
+        window.next_permit(&ReadPermit::join(&window.small, SMALL_RESULT_BYTES), length)
     }
 
     #[test]
     fn dropped_read_gives_up_its_turn_or_its_place() {
         let window = ReadWindow::default();
-        let mut reading: Vec<_> = (0..4).map(|_| window.first_turn()).collect();
-        assert!(reading.iter().all(|it| it.limit().is_none() && it.has_come()));
-        assert_eq!(window.first_turn().limit(), Some(SMALL_RESULT_BYTES));
-        let [cancelled, first, second] = [(); 3].map(|()| turn_for(&window, MAX_RESULT_BYTES));
+        let mut reading: Vec<_> = (0..4).map(|_| window.first_permit()).collect();
+        assert!(reading.iter().all(|it| it.limit().is_none() && it.is_granted()));
+        assert_eq!(window.first_permit().limit(), Some(SMALL_RESULT_BYTES));
+        let [cancelled, first, second] = [(); 3].map(|()| permit_for(&window, MAX_RESULT_BYTES));
         drop(cancelled);
-        assert!(!first.has_come());
+        assert!(!first.is_granted());
         reading.pop();
-        assert!(first.has_come() && !second.has_come());
+        assert!(first.is_granted() && !second.is_granted());
         drop((reading, first, second));
         assert_eq!(lock(&window.large).reserved_bytes, 0);
         assert_eq!(lock(&window.small).reserved_bytes, 0);
@@ -154,31 +154,31 @@ mod tests {
     fn window_admits_as_many_reads_as_their_bytes_allow() {
         for length in [20_000, 200_000, MAX_RESULT_BYTES] {
             let window = ReadWindow::default();
-            let turns: Vec<_> = (0..300).map(|_| turn_for(&window, length)).collect();
-            assert_eq!(turns.iter().filter(|it| it.has_come()).count(), WINDOW_BYTES / length);
+            let permits: Vec<_> = (0..300).map(|_| permit_for(&window, length)).collect();
+            assert_eq!(permits.iter().filter(|it| it.is_granted()).count(), WINDOW_BYTES / length);
         }
     }
 
     #[test]
     fn large_read_is_not_overtaken_until_it_is_cancelled() {
         let window = ReadWindow::default();
-        let _reading = [(); 4].map(|()| turn_for(&window, 900_000));
-        let large = turn_for(&window, MAX_RESULT_BYTES);
-        let behind = [(); 2].map(|()| turn_for(&window, 20_000));
-        assert!(!behind.iter().any(ReadTurn::has_come));
-        assert!(window.first_turn().has_come());
+        let _reading = [(); 4].map(|()| permit_for(&window, 900_000));
+        let large = permit_for(&window, MAX_RESULT_BYTES);
+        let behind = [(); 2].map(|()| permit_for(&window, 20_000));
+        assert!(!behind.iter().any(ReadPermit::is_granted));
+        assert!(window.first_permit().is_granted());
         drop(large);
-        assert!(behind.iter().all(ReadTurn::has_come));
+        assert!(behind.iter().all(ReadPermit::is_granted));
     }
 
     #[test]
     fn read_of_a_result_that_keeps_growing_soon_accepts_any() {
         let window = ReadWindow::default();
-        let mut turn = turn_for(&window, SMALL_RESULT_BYTES + 1);
+        let mut permit = permit_for(&window, SMALL_RESULT_BYTES + 1);
         for _ in 0..6 {
-            let length = turn.limit().unwrap() + 1;
-            turn = window.next_turn(&turn, length);
+            let length = permit.limit().unwrap() + 1;
+            permit = window.next_permit(&permit, length);
         }
-        assert_eq!(turn.limit(), None);
+        assert_eq!(permit.limit(), None);
     }
 }

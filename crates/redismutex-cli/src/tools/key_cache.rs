@@ -14,7 +14,7 @@ pub(super) type Sightings = BTreeMap<Vec<u8>, usize>;
 
 /// The outcome of one inspection. Its parts are boxed, because most keys have only one.
 #[derive(Default)]
-pub(super) struct Reading {
+pub(super) struct KeyState {
     pub(super) lock: Option<Box<LockRow>>,
     pub(super) run: Option<Box<RunRecord>>,
     /// Whether the ACL forbids the key, or it has another type.
@@ -23,15 +23,15 @@ pub(super) struct Reading {
 }
 
 #[derive(Default)]
-pub(super) struct Readings {
-    pub(super) by_key: BTreeMap<Vec<u8>, Reading>,
+pub(super) struct KeyCache {
+    pub(super) by_key: BTreeMap<Vec<u8>, KeyState>,
     // Each group has turns of its own, so that a leader's lock never waits behind all orders.
     contended: Turns,
     rare: Turns,
     common: Turns,
 }
 
-impl Readings {
+impl KeyCache {
     /// The keys to inspect: those that are new or have changed, and those whose turn it is.
     pub(super) fn due(&mut self, found: &Sightings) -> Vec<Vec<u8>> {
         let is_paced = found.len() > FEW_KEYS;
@@ -42,8 +42,8 @@ impl Readings {
         let mut sizes = HashMap::<_, usize>::new();
         self.by_key.keys().for_each(|key| *sizes.entry(prefix_of(key)).or_default() += 1);
         let (mut contended, mut rare, mut common) = (Vec::new(), Vec::new(), Vec::new());
-        for (key, reading) in &self.by_key {
-            if reading.lock.as_ref().is_some_and(|lock| lock.waiting > 0) {
+        for (key, state) in &self.by_key {
+            if state.lock.as_ref().is_some_and(|lock| lock.waiting > 0) {
                 contended.push(key);
             } else if sizes[prefix_of(key)] <= KEYS_OF_RARE_PREFIX {
                 rare.push(key);
