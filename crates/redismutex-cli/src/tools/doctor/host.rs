@@ -1,7 +1,7 @@
 //! All that the checks may read, and what they derive from the facts of one server.
 
 use super::finding::Finding;
-use super::probes::acl::{Lack, Missing};
+use super::probes::acl::{Denial, MissingRules};
 use super::probes::{PrimaryProbe, Probe};
 use super::user::AclUser;
 use crate::exit::Failure;
@@ -59,8 +59,8 @@ impl<'a> Evidence<'a> {
 
     /// Whether the check `acl` has something to say of a primary.
     pub(super) fn lacks_rules(self) -> bool {
-        let is_nothing = |lack: &Lack| *lack == Lack::Rules(Missing::default());
-        self.primaries().filter_map(Host::lack).any(|lack| !is_nothing(lack))
+        let is_nothing = |denial: &Denial| *denial == Denial::Rules(MissingRules::default());
+        self.primaries().filter_map(Host::denial).any(|denial| !is_nothing(denial))
     }
 
     /// The remedy for a failure that the ACL may have caused. `None` if no rule is missing.
@@ -166,8 +166,8 @@ impl<'a> Host<'a> {
         self.probe().is_some_and(|it| !it.refusals.is_empty())
     }
 
-    pub(super) fn lack(self) -> Option<&'a Lack> {
-        self.evidence.probes[self.at].as_ref()?.lack.as_ref()
+    pub(super) fn denial(self) -> Option<&'a Denial> {
+        self.evidence.probes[self.at].as_ref()?.denial.as_ref()
     }
 
     /// The value of a setting. INFO shows some of them to a user that may not run CONFIG.

@@ -5,7 +5,7 @@ use super::table::{Check, Requirement, read_primaries, read_servers};
 use crate::tools::doctor::advice;
 use crate::tools::doctor::finding::{Blocker, Finding, Kind, Row, distinct};
 use crate::tools::doctor::host::{Host, SEE_RULES, TestLock};
-use crate::tools::doctor::probes::acl::{CHANNELS, DENIED_DATABASE, Lack, Missing};
+use crate::tools::doctor::probes::acl::{CHANNELS, DENIED_DATABASE, Denial, MissingRules};
 use crate::tools::doctor::probes::scripts::Refusal;
 use crate::tools::doctor::user::{ASK_FOR_PATTERN, AclUser};
 use crate::tools::survey::Role;
@@ -16,7 +16,7 @@ use redismutex_core::protocol::failover::INFO_MAY_BE_WITHHELD;
 
 const ROW: &str = "acl";
 /// The rules without which locks are only slower, or lack a feature.
-const DISPENSABLE: &[&str] = &[
+const OPTIONAL_RULES: &[&str] = &[
     CHANNELS,
     "+publish",
     "+subscribe",
@@ -33,31 +33,32 @@ pub(super) static ACL: Requirement = Requirement {
     wanted: "Every server allows the login, `INFO`, scripts, `WAIT` and redismutex's own keys",
     harm: "locks fail, or obey no pause",
     checks: &[
-        Check::in_full(ROW, read_servers, rules),
-        Check::each("era", |host| host.is_read_primary() && !host.skips_pause(), records),
-        Check::each("cut", |host| host.is_read_primary() && host.replica_count() > 1, cut),
-        Check::each("tags", read_primaries, tagged_keys),
-        Check::in_full("fallback", read_primaries, fallbacks),
+        Check::many(ROW, read_servers, rules_to_add),
+        Check::one("era", |it| it.is_read_primary() && !it.skips_pause(), pause_records),
+        Check::one("cut", |it| it.is_read_primary() && it.replica_count() > 1, partition_record),
+        Check::one("tags", read_primaries, tagged_keys),
+        Check::many("fallback", read_primaries, fallbacks),
     ],
 };
 
-fn missing(host: Host<'_>) -> Option<&Missing> {
-    match host.lack()? {
-        Lack::Rules(missing) => Some(missing),
-        Lack::Database => None,
+/// `None` if the ACL was not probed, or denies the whole database.
+fn missing_rules(host: Host<'_>) -> Option<&MissingRules> {
+    match host.denial()? {
+        Denial::Rules(missing) => Some(missing),
+        Denial::Database => None,
     }
 }
 
-/// At a primary, the other rows show what the missing rules cost.
-fn rules(host: Host<'_>) -> Vec<Finding> {
-    let missing = match host.lack() {
+/// Lists the missing rules. At a primary, the other rows show what they cost.
+fn rules_to_add(host: Host<'_>) -> Vec<Finding> {
+    let missing = match host.denial() {
         None => return Vec::new(),
-        Some(Lack::Database) => return vec![Finding::new(Kind::Slows, DENIED_DATABASE)],
-        Some(Lack::Rules(missing)) => missing,
+        Some(Denial::Database) => return vec![Finding::new(Kind::Slows, DENIED_DATABASE)],
+        Some(Denial::Rules(missing)) => missing,
     };
-    let is_needed = |rule: &String| !DISPENSABLE.contains(&rule.as_str());
-    let is_worse = host.is(Role::Replica) && host.lack() != host.primary().lack();
-    let (kind, risk) = match is_worse && missing.denied.iter().any(is_needed) {
+    let is_needed = |rule: &String| !OPTIONAL_RULES.contains(&rule.as_str());
+    let differs_from_primary = host.is(Role::Replica) && host.denial() != host.primary().denial();
+    let (kind, risk) = match differs_from_primary && missing.denied.iter().any(is_needed) {
         true => (
             Kind::TwoHolders,
             "after a failover to this replica, locks may fail, or get two holders, because ",
@@ -68,12 +69,12 @@ fn rules(host: Host<'_>) -> Vec<Finding> {
         let cure = advice::acl(Some(host), &host.evidence.user.name, rules);
         Finding::new(kind, format!("{risk}{why}")).with_cures([cure])
     };
-    groups(missing).map(finding).collect()
+    rule_groups(missing).map(finding).collect()
 }
 
 /// Each group gets an `ACL SETUSER` of its own, because a server rejects the whole command if it
 /// adds a pattern after `~*` or `&*`.
-fn groups(missing: &Missing) -> impl Iterator<Item = (&[String], &'static str)> {
+fn rule_groups(missing: &MissingRules) -> impl Iterator<Item = (&[String], &'static str)> {
     let groups: [(&[String], _); 4] = [
         (&missing.denied, "locks need these rules on every server, also on replicas"),
         (&missing.hidden_keys, "its keys cannot be tried yet, so unless it has ~*, also"),
@@ -90,13 +91,13 @@ pub(crate) fn without_connection(denial: &Fault, urls: &[UrlSummary], user: &Acl
         // The ACL denies the database, and the message names it.
         return vec![row(Finding::blocks(&denial.message))];
     }
-    let all: Vec<_> = urls.iter().map(|url| Missing::all(url, user)).collect();
+    let all: Vec<_> = urls.iter().map(|url| MissingRules::all(url, user)).collect();
     let finding = |(rules, why): (&[String], &str)| {
         Finding::blocks(why).with_cures([advice::acl(None, &user.name, rules)])
     };
     let mut rows: Vec<_> =
-        distinct(all.iter().flat_map(groups)).into_iter().map(finding).map(row).collect();
-    rows.extend(without_tagged_keys(user).map(|finding| Row::general("tags", finding)));
+        distinct(all.iter().flat_map(rule_groups)).into_iter().map(finding).map(row).collect();
+    rows.extend(tagged_keys_finding(user).map(|finding| Row::general("tags", finding)));
     if user.is_guess {
         let finding = Finding::new(Kind::Blocks(Blocker::TestLock), ASK_FOR_PATTERN);
         rows.push(Row::general("acquire", finding));
@@ -105,8 +106,8 @@ pub(crate) fn without_connection(denial: &Fault, urls: &[UrlSummary], user: &Acl
 }
 
 /// The test lock cannot show what denied records of the pause cost, because it leaves them alone.
-fn records(host: Host<'_>) -> Option<Finding> {
-    let (kind, text) = match missing(host)?.lacked_record(host.url())? {
+fn pause_records(host: Host<'_>) -> Option<Finding> {
+    let (kind, text) = match missing_rules(host)?.lacked_record(host.url())? {
         "era" => (
             Kind::TwoHolders,
             "this user may not record the pause, so after a restart or a failover a lock may be \
@@ -120,18 +121,19 @@ fn records(host: Host<'_>) -> Option<Finding> {
     Some(Finding::new(kind, text).with_hint(SEE_RULES))
 }
 
-fn cut(host: Host<'_>) -> Option<Finding> {
+fn partition_record(host: Host<'_>) -> Option<Finding> {
     let text = "this user may not record that the primary is cut off from its replicas, so a new \
                 process can miss the stop, and a lock can have two holders";
-    missing(host)?.lacks_cut().then(|| Finding::new(Kind::TwoHolders, text).with_hint(SEE_RULES))
+    let is_denied = missing_rules(host)?.lacks_cut();
+    is_denied.then(|| Finding::new(Kind::TwoHolders, text).with_hint(SEE_RULES))
 }
 
 fn tagged_keys(host: Host<'_>) -> Option<Finding> {
-    missing(host)?.may_lack_tagged_keys.then(|| without_tagged_keys(host.evidence.user))?
+    missing_rules(host)?.may_lack_tagged_keys.then(|| tagged_keys_finding(host.evidence.user))?
 }
 
 /// Says what the rule for hash tags is for and what else it allows, or why there is none.
-fn without_tagged_keys(user: &AclUser) -> Option<Finding> {
+fn tagged_keys_finding(user: &AclUser) -> Option<Finding> {
     let tagged = user.tagged.as_ref()?;
     let remedy = match tagged.rule() {
         Some(rule) => format!(
@@ -147,6 +149,8 @@ fn without_tagged_keys(user: &AclUser) -> Option<Finding> {
     Some(Finding::new(Kind::TwoHolders, format!("{risk}: {remedy}")))
 }
 
+/// The refusals that make a client fall back to weaker commands. If the test lock has fallen back
+/// and no probe shows why, that is reported instead.
 fn fallbacks(host: Host<'_>) -> Vec<Finding> {
     let evidence = host.evidence;
     if evidence.test_lock == TestLock::FellBack && !evidence.primaries().any(Host::falls_back) {

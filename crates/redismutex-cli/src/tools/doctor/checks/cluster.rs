@@ -8,7 +8,7 @@ use crate::tools::doctor::lease_rules::{DETECTION, SLOW_FAILOVER, detection, out
 use crate::tools::survey::Role;
 use redismutex_core::protocol::Fault;
 
-pub(super) static CHECKS: &[Check] = &[Check::each("slots", read_primaries, slots)];
+pub(super) static CHECKS: &[Check] = &[Check::one("slots", read_primaries, slots)];
 
 /// The nodes may disagree, and one that lacks a slot refuses its locks.
 fn slots(host: Host<'_>) -> Option<Finding> {
@@ -31,7 +31,7 @@ pub(super) static FULL_COVERAGE: Requirement = Requirement {
     name: "cluster-require-full-coverage",
     wanted: "`no` on every node of a cluster",
     harm: "while one shard is down, the others serve no locks",
-    checks: &[Check::each(
+    checks: &[Check::one(
         "slots",
         |host| host.is_read_server() && (host.is_cluster() || host.cluster_id().is_some()),
         |host| FULL_COVERAGE.unless_set(host, "no", Kind::Slows),
@@ -42,7 +42,7 @@ pub(super) static NODE_TIMEOUT: Requirement = Requirement {
     name: "cluster-node-timeout",
     wanted: "3000 on every node of a cluster, or more with longer leases",
     harm: SLOW_FAILOVER,
-    checks: &[Check::each(
+    checks: &[Check::one(
         "failover-time",
         |host| host.is_read_server() && host.is_cluster() && host.replica_count() > 0,
         node_timeout,
@@ -60,7 +60,7 @@ pub(super) static ONE_CLUSTER: Requirement = Requirement {
     name: "one-cluster",
     wanted: "All hosts in a cluster's URL belong to that cluster",
     harm: "clients may take the same lock in different clusters, which gives it two holders",
-    checks: &[Check::each("cluster", |host| host.is(Role::Seed), foreign_seed)],
+    checks: &[Check::one("cluster", |host| host.is(Role::Seed), foreign_seed)],
 };
 
 fn foreign_seed(seed: Host<'_>) -> Option<Finding> {

@@ -18,7 +18,7 @@ pub(super) static READ_ONLY: Requirement = Requirement {
     wanted: "`yes` on every server",
     harm: "after a failover this server still accepts writes, so a client that does not check its \
            role keeps a lock here while the new primary grants it again, which gives it two holders",
-    checks: &[Check::each("read-only", read_servers, |host| {
+    checks: &[Check::one("read-only", read_servers, |host| {
         let ok = Finding::ok("replica-read-only is yes");
         READ_ONLY.unless_set(host, "yes", Kind::TwoHolders).or(Some(ok))
     })],
@@ -29,7 +29,7 @@ pub(super) static PRIORITY: Requirement = Requirement {
     wanted: "From 1 to 100 on every server, with Sentinel",
     harm: "after two partitions Sentinel may return to a replaced primary, which grants held locks \
            without a pause, so that they have two holders",
-    checks: &[Check::each("priority", |it| obeys_pause(it) && it.has_sentinels(), priority)],
+    checks: &[Check::one("priority", |it| obeys_pause(it) && it.has_sentinels(), priority)],
 };
 
 fn priority(host: Host<'_>) -> Option<Finding> {
@@ -43,7 +43,7 @@ pub(super) static BACKLOG_TTL: Requirement = Requirement {
     name: "repl-backlog-ttl",
     wanted: "0, or above `longest_lease`, on every server, with replicas",
     harm: "a failover that lost locks may go unnoticed, and give them two holders",
-    checks: &[Check::each(PLANNED, |it| obeys_pause(it) && it.replica_count() > 0, backlog_ttl)],
+    checks: &[Check::one(PLANNED, |it| obeys_pause(it) && it.replica_count() > 0, backlog_ttl)],
 };
 
 fn backlog_ttl(host: Host<'_>) -> Option<Finding> {
@@ -62,7 +62,7 @@ fn obeys_pause(host: Host<'_>) -> bool {
 }
 
 pub(super) static CHECKS: &[Check] =
-    &[Check::in_full(PLANNED, |it| obeys_pause(it) && it.pause().is_some(), planned)];
+    &[Check::many(PLANNED, |it| obeys_pause(it) && it.pause().is_some(), planned)];
 
 /// The clock of a server that shows all that the proof of a failover needs.
 fn proving_clock(host: Host<'_>) -> Option<&Clock> {

@@ -81,8 +81,8 @@ type Found<'a> = (Option<Host<'a>>, Finding);
 
 fn findings<'a>(judge: &Judge, evidence: Evidence<'a>) -> Vec<Found<'a>> {
     let at = |host: Host<'a>| match judge {
-        Judge::EachServer(applies, judge) if applies(host) => Vec::from_iter(judge(host)),
-        Judge::EachServerInFull(applies, judge) if applies(host) => judge(host),
+        Judge::OnePerServer(applies, judge) if applies(host) => Vec::from_iter(judge(host)),
+        Judge::ManyPerServer(applies, judge) if applies(host) => judge(host),
         _ => Vec::new(),
     };
     if let Judge::WholeSetUp(judge) = judge {

@@ -13,7 +13,7 @@ use redismutex_core::protocol::failover::PauseCause;
 use std::time::Duration;
 
 pub(super) static CHECKS: &[Check] =
-    &[Check::whole(PAUSE, pause), Check::each(PAUSE, |host| !host.skips_pause(), eviction)];
+    &[Check::whole(PAUSE, pause), Check::one(PAUSE, |host| !host.skips_pause(), eviction)];
 
 enum State {
     /// No client has recorded this pause, because `acknowledged_by` is new.

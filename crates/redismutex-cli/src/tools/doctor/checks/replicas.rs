@@ -11,7 +11,7 @@ use redismutex_core::protocol::failover::{advice_without_replicas, advice_withou
 
 const ROW: &str = "replication";
 
-pub(super) static CHECKS: &[Check] = &[Check::each(ROW, read_primaries, state)];
+pub(super) static CHECKS: &[Check] = &[Check::one(ROW, read_primaries, state)];
 
 fn state(host: Host<'_>) -> Option<Finding> {
     if host.acknowledged_by() > 0
@@ -46,7 +46,7 @@ pub(super) static MAJORITY: Requirement = Requirement {
     wanted: "An `acknowledged_by` is half of the replicas, rounded up. A quorum's server with \
              replicas needs one",
     harm: "a failover may grant a lock twice, to two holders at once",
-    checks: &[Check::each(ROW, has_known_replicas, majority)],
+    checks: &[Check::one(ROW, has_known_replicas, majority)],
 };
 
 fn majority(host: Host<'_>) -> Option<Finding> {
@@ -146,7 +146,7 @@ pub(super) static SPARE_REPLICA: Requirement = Requirement {
     name: "spare-replica",
     wanted: "A primary has more replicas than its `acknowledged_by`",
     harm: "locks stop while one server is down",
-    checks: &[Check::each(ROW, has_known_replicas, spare_replica)],
+    checks: &[Check::one(ROW, has_known_replicas, spare_replica)],
 };
 
 fn spare_replica(host: Host<'_>) -> Option<Finding> {
@@ -162,7 +162,7 @@ pub(super) static LISTED_REPLICAS: Requirement = Requirement {
     name: "listed-replicas",
     wanted: "Each listed replica follows the primary. Run `SENTINEL RESET` after you replace one",
     harm: "one more failure can stop locks",
-    checks: &[Check::each("partition", |it| has_known_replicas(it) && it.listed() > 0, listed)],
+    checks: &[Check::one("partition", |it| has_known_replicas(it) && it.listed() > 0, listed)],
 };
 
 fn listed(host: Host<'_>) -> Option<Finding> {
@@ -211,7 +211,7 @@ pub(super) static MIN_REPLICAS: Requirement = Requirement {
              `acknowledged_by`",
     harm: "a primary that is cut off from its replicas can grant locks for longer than the pause \
            allows, which gives them two holders",
-    checks: &[Check::each(ROW, relies_on_min_replicas, min_replicas)],
+    checks: &[Check::one(ROW, relies_on_min_replicas, min_replicas)],
 };
 
 fn min_replicas(host: Host<'_>) -> Option<Finding> {
@@ -226,7 +226,7 @@ pub(super) static MAX_LAG: Requirement = Requirement {
     wanted: "1 on the same servers",
     harm: "a primary that is cut off goes on granting locks for that many seconds, which can give \
            them two holders",
-    checks: &[Check::each(
+    checks: &[Check::one(
         "lag",
         |host| relies_on_min_replicas(host) && MIN_REPLICAS.number_at(host) > Some(0),
         |host| MAX_LAG.unless_set(host, "1", Kind::TwoHolders),

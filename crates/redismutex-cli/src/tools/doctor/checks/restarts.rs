@@ -28,9 +28,9 @@ pub(super) static VISIBLE_RESTARTS: Requirement = Requirement {
     wanted: "No proxy hides restarts, and `INFO` shows the server's ids and uptime",
     harm: "a restart goes unnoticed, and a lock can have two holders",
     checks: &[
-        Check::each(UNPLANNED, hides_restarts, |_| Some(lack_of_info(HIDES_RESTARTS))),
-        Check::each("info", lacks_ids, |it| it.fails_over().then(|| lack_of_info(HIDES_PROCESS))),
-        Check::each("uptime", relies_on_uptime, uptime),
+        Check::one(UNPLANNED, hides_restarts, |_| Some(lack_of_info(HIDES_RESTARTS))),
+        Check::one("info", lacks_ids, |it| it.fails_over().then(|| lack_of_info(HIDES_PROCESS))),
+        Check::one("uptime", relies_on_uptime, uptime),
     ],
 };
 
@@ -78,8 +78,8 @@ fn uptime(host: Host<'_>) -> Option<Finding> {
 }
 
 pub(super) static CHECKS: &[Check] = &[
-    Check::each(UNPLANNED, |host| host.is_read_primary() && !hides_restarts(host), cost),
-    Check::in_full("mix", |host| !host.skips_pause() && !hides_restarts(host), other_clients),
+    Check::one(UNPLANNED, |host| host.is_read_primary() && !hides_restarts(host), cost),
+    Check::many("mix", |host| !host.skips_pause() && !hides_restarts(host), other_clients),
 ];
 
 /// How long new locks wait after a crash.

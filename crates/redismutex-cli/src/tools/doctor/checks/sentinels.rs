@@ -14,7 +14,7 @@ pub(super) static DOWN_AFTER: Requirement = Requirement {
     name: "down-after-milliseconds",
     wanted: "3000 on every Sentinel, or more with longer leases. Less needs `acknowledged_by`",
     harm: "holders lose their locks in a slow failover, and a quick one can give them two holders",
-    checks: &[Check::each("failover-time", |host| host.is(Role::Sentinel), down_after)],
+    checks: &[Check::one("failover-time", |host| host.is(Role::Sentinel), down_after)],
 };
 
 fn down_after(host: Host<'_>) -> Option<Finding> {
@@ -38,8 +38,8 @@ pub(super) static SENTINELS: Requirement = Requirement {
     harm: "a failover may not happen, and locks can stop while a replica is down. If no Sentinel \
            answers both, a lock can have two holders",
     checks: &[
-        Check::each(ROW, |host| host.is(Role::Sentinel) && !may_be_replaced(host), silence),
-        Check::each(ROW, |host| host.is(Role::Sentinel), refusal),
+        Check::one(ROW, |host| host.is(Role::Sentinel) && !may_be_replaced(host), silence),
+        Check::one(ROW, |host| host.is(Role::Sentinel), refusal),
     ],
 };
 
@@ -83,7 +83,7 @@ pub(super) static LISTED_SENTINELS: Requirement = Requirement {
     name: "listed-sentinels",
     wanted: "The Sentinels list no former one. Run `SENTINEL RESET` after you replace one",
     harm: "one more failure can prevent a failover, or stop locks",
-    checks: &[Check::each(ROW, |host| host.is(Role::Primary), former_sentinel)],
+    checks: &[Check::one(ROW, |host| host.is(Role::Primary), former_sentinel)],
 };
 
 fn former_sentinel(primary: Host<'_>) -> Option<Finding> {

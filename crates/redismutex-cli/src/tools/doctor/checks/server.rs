@@ -13,16 +13,16 @@ const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
 pub(super) static CHECKS: &[Check] = &[
     Check::whole("server", answers),
-    Check::each(
+    Check::one(
         "server",
         |host| host.is(Role::Primary) || host.is(Role::Replica),
         |host| Some(Finding::unchecked(&host.failure()?.message)),
     ),
     Check::whole("grants", grants),
-    Check::in_full("commands", read_primaries, |host| {
+    Check::many("commands", read_primaries, |host| {
         host.probe().map(|it| it.commands.clone()).unwrap_or_default()
     }),
-    Check::each("clock", read_primaries, clock),
+    Check::one("clock", read_primaries, clock),
 ];
 
 fn answers(evidence: Evidence<'_>) -> Option<Finding> {

@@ -32,7 +32,7 @@ pub(super) static PROTECTION: Requirement = Requirement {
     name: "protection",
     wanted: "No URL has `grant_at_once` or `after_restart=local`",
     harm: "a crash can give a lock two holders",
-    checks: &[Check::each("settings", |host| host.is(Role::Primary), protection)],
+    checks: &[Check::one("settings", |host| host.is(Role::Primary), protection)],
 };
 
 fn protection(host: Host<'_>) -> Option<Finding> {
@@ -54,7 +54,7 @@ pub(super) static MARGIN: Requirement = Requirement {
     name: "margin",
     wanted: "With Sentinel but no `acknowledged_by`, a `longest_lease` is 12 seconds above `expiry`",
     harm: "a lock that a replaced primary renews can outlast the pause, and have two holders",
-    checks: &[Check::each("margin", |host| host.is(Role::Primary), margin)],
+    checks: &[Check::one("margin", |host| host.is(Role::Primary), margin)],
 };
 
 fn margin(host: Host<'_>) -> Option<Finding> {
@@ -110,10 +110,8 @@ fn host_in(address: &str) -> &str {
     place.rsplit_once(':').map_or(place, |(host, _)| host)
 }
 
-pub(super) static CHECKS: &[Check] = &[
-    Check::whole("mix", uneven_quorum),
-    Check::in_full("units", |it| it.is(Role::Primary), units),
-];
+pub(super) static CHECKS: &[Check] =
+    &[Check::whole("mix", uneven_quorum), Check::many("units", |it| it.is(Role::Primary), units)];
 
 fn uneven_quorum(evidence: Evidence<'_>) -> Option<Finding> {
     let urls: Vec<_> = evidence.survey.urls.iter().map(|it| it.deployment).collect();

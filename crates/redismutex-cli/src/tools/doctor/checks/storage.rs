@@ -10,7 +10,7 @@ pub(super) static NO_EVICTION: Requirement = Requirement {
     name: "maxmemory-policy",
     wanted: "`noeviction` on every server",
     harm: "when memory is short, Redis evicts locks that are held, which gives them two holders",
-    checks: &[Check::each("eviction", read_servers, eviction)],
+    checks: &[Check::one("eviction", read_servers, eviction)],
 };
 
 fn eviction(host: Host<'_>) -> Option<Finding> {
@@ -33,7 +33,7 @@ pub(super) static APPEND_ONLY: Requirement = Requirement {
     name: "appendonly",
     wanted: "`yes` on every primary, and above all on one without replicas",
     harm: "a restart can lose locks that are held",
-    checks: &[Check::each("persistence", read_primaries, |host| {
+    checks: &[Check::one("persistence", read_primaries, |host| {
         let ok = Finding::ok("appendonly is yes: a restart loses only unsynced writes");
         APPEND_ONLY.unless_set(host, "yes", Kind::LosesLocks).or(Some(ok))
     })],
@@ -43,7 +43,7 @@ pub(super) static FSYNC: Requirement = Requirement {
     name: "appendfsync",
     wanted: "`always` on a single server, and on each server of a quorum",
     harm: "a crash of the host can lose the last writes, and with them locks and records of `once`",
-    checks: &[Check::each("fsync", relies_on_disk, |host| {
+    checks: &[Check::one("fsync", relies_on_disk, |host| {
         FSYNC.unless_set(host, "always", Kind::LosesLocks)
     })],
 };
@@ -52,7 +52,7 @@ pub(super) static FSYNC_ON_REWRITE: Requirement = Requirement {
     name: "no-appendfsync-on-rewrite",
     wanted: "`no` on the same servers",
     harm: "Redis stops syncing while it saves, so a crash of the host can lose locks",
-    checks: &[Check::each("fsync", relies_on_disk, |host| {
+    checks: &[Check::one("fsync", relies_on_disk, |host| {
         FSYNC_ON_REWRITE.unless_set(host, "no", Kind::LosesLocks)
     })],
 };
@@ -62,8 +62,8 @@ fn relies_on_disk(host: Host<'_>) -> bool {
 }
 
 pub(super) static CHECKS: &[Check] = &[
-    Check::each("records", read_primaries, |host| host.probe()?.records.clone()),
-    Check::each("cache", |host| host.is_read_primary() && !host.evidence.is_quorum(), cache),
+    Check::one("records", read_primaries, |host| host.probe()?.records.clone()),
+    Check::one("cache", |host| host.is_read_primary() && !host.evidence.is_quorum(), cache),
 ];
 
 /// Says what a restart costs at a server that is set up as a cache. The requirements have the

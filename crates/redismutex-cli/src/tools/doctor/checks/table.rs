@@ -32,27 +32,28 @@ pub(super) fn read_servers(host: Host<'_>) -> bool {
 }
 
 pub(super) enum Judge {
-    EachServer(Applies, fn(Host<'_>) -> Option<Finding>),
-    /// The same with several findings at a server.
-    EachServerInFull(Applies, fn(Host<'_>) -> Vec<Finding>),
+    OnePerServer(Applies, fn(Host<'_>) -> Option<Finding>),
+    ManyPerServer(Applies, fn(Host<'_>) -> Vec<Finding>),
     WholeSetUp(fn(Evidence<'_>) -> Option<Finding>),
 }
 
 impl Check {
-    pub(super) const fn each(
+    /// A check with at most one finding at each server to which it `applies`.
+    pub(super) const fn one(
         row: &'static str,
         applies: Applies,
         judge: fn(Host<'_>) -> Option<Finding>,
     ) -> Self {
-        Self { row, judge: Judge::EachServer(applies, judge) }
+        Self { row, judge: Judge::OnePerServer(applies, judge) }
     }
 
-    pub(super) const fn in_full(
+    /// A check with any number of findings at each server to which it `applies`.
+    pub(super) const fn many(
         row: &'static str,
         applies: Applies,
         judge: fn(Host<'_>) -> Vec<Finding>,
     ) -> Self {
-        Self { row, judge: Judge::EachServerInFull(applies, judge) }
+        Self { row, judge: Judge::ManyPerServer(applies, judge) }
     }
 
     pub(super) const fn whole(

@@ -54,7 +54,7 @@ struct KeyRule {
 
 /// The rules that a user lacks at one server.
 #[derive(Default, PartialEq, Eq)]
-pub(crate) struct Missing {
+pub(crate) struct MissingRules {
     pub(crate) denied: Vec<String>,
     pub(crate) hidden_keys: Vec<String>,
     pub(crate) hidden_channels: Vec<String>,
@@ -64,19 +64,19 @@ pub(crate) struct Missing {
     pub(crate) may_lack_tagged_keys: bool,
 }
 
-/// A permission that the ACL of one server denies.
+/// What the ACL of one server denies: the whole database, or what these rules would allow.
 #[derive(PartialEq, Eq)]
-pub(crate) enum Lack {
+pub(crate) enum Denial {
     Database,
-    Rules(Missing),
+    Rules(MissingRules),
 }
 
-impl Lack {
+impl Denial {
     /// `None` if the server has stopped answering, which other checks report.
     pub(super) fn at(server: &Server, url: &UrlSummary, user: &AclUser) -> Option<Self> {
-        let missing = match Missing::at(server, url, user) {
+        let missing = match MissingRules::at(server, url, user) {
             Ok(missing) => missing,
-            Err(error) if fault_of(&error)?.is_acl_denial() => Missing::all(url, user),
+            Err(error) if fault_of(&error)?.is_acl_denial() => MissingRules::all(url, user),
             Err(_) => return None,
         };
         Some(if denies_database(server) { Self::Database } else { Self::Rules(missing) })
@@ -106,7 +106,7 @@ fn may_lack_own_keys(server: &Server, user: &AclUser) -> bool {
     key_access(server, &user.key).is_ok_and(|access| access != Access::Allowed)
 }
 
-impl Missing {
+impl MissingRules {
     fn at(server: &Server, url: &UrlSummary, user: &AclUser) -> Result<Self, Error> {
         let mut missing = Self::default();
         for KeyRule { rule, example } in key_rules(url, user) {

@@ -10,7 +10,7 @@ use super::user::AclUser;
 use crate::tools::pause::mixed_settings;
 use crate::tools::survey::facts::Facts;
 use crate::tools::survey::{Visit, is_cluster, text_of};
-use acl::Lack;
+use acl::Denial;
 use redismutex::blocking::Server;
 use redismutex::unstable::UrlSummary;
 use redismutex_core::protocol::failover::info_field;
@@ -25,7 +25,7 @@ const UPTIME_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The results at one server. At a replica, only the ACL is tried.
 pub(super) struct Probe {
-    pub(super) lack: Option<Lack>,
+    pub(super) denial: Option<Denial>,
     pub(super) primary: Option<PrimaryProbe>,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct PrimaryProbe {
 
 pub(super) fn run(visit: &Visit<'_>, url: &UrlSummary, user: &AclUser) -> Probe {
     let Visit { node, server, primary } = *visit;
-    let lack = Lack::at(server, url, user);
+    let denial = Denial::at(server, url, user);
     let at_primary = primary.zip(node.facts.as_ref().ok()).map(|(primary, facts)| {
         let keys = if is_cluster(url) { keys_of(server, user) } else { vec![user.key.clone()] };
         let refusals = keys.first().map(|key| scripts::refusals(server, url, key));
@@ -64,7 +64,7 @@ pub(super) fn run(visit: &Visit<'_>, url: &UrlSummary, user: &AclUser) -> Probe 
             keys,
         }
     });
-    Probe { lack, primary: at_primary }
+    Probe { denial, primary: at_primary }
 }
 
 /// The keys among which each shard of a cluster finds its test key.
