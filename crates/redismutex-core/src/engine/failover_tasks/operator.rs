@@ -124,7 +124,7 @@ impl<E: Env> Primary<E> {
     ) -> Self {
         let slots = match route {
             Route::Server(_) => vec![slot_of(b"0")],
-            Route::Cluster(_) => route.ranked_slots(&node).collect(),
+            Route::Cluster(cluster) => cluster.ranked_slots(&node).collect(),
         };
         let protection = node.eras().map(|eras| eras.protection);
         // A server that has restarted is young, so `always_pause` asks for the longest lease.

@@ -6,7 +6,7 @@ use crate::engine::env::{ConnectOptions, Env};
 use crate::engine::failover_state::proof_state::ProofState;
 use crate::engine::timeout::within;
 use crate::engine::transport::node::Node;
-use crate::engine::transport::route::cluster::{replicas_of_slot, slots_command};
+use crate::engine::transport::route::slot_map::{replicas_of_slot, slots_command};
 use crate::protocol::Fault;
 use crate::protocol::failover::proof::{
     Evidence, ProvableFailover, ServerStatus, TOO_FEW_REPLICAS, status_commands,

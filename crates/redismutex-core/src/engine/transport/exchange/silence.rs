@@ -6,7 +6,6 @@ use crate::engine::connection::Connection;
 use crate::engine::env::{DialStage, Env};
 use crate::engine::failover_checks::phase::CheckPhase;
 use crate::engine::transport::node::Connecting;
-use crate::engine::transport::route::Route;
 use crate::machine::Response;
 use crate::{Instant, ReplyDeadline};
 use std::pin::Pin;
@@ -140,9 +139,10 @@ impl<E: Env> Exchange<E> {
             return Poll::Ready(Some(self.timed_out()));
         }
         let mut next_check = self.reconnect_if_due(now).min(until);
-        if self.timer.awaits_successor {
-            let target = &self.target;
-            if target.route.is_silent_node_replaced(&target.request.keys, &target.node) {
+        if self.timer.awaits_successor
+            && let Some(cluster) = self.target.route.cluster()
+        {
+            if cluster.is_silent_node_replaced(&self.target.request.keys, &self.target.node) {
                 return Poll::Ready(Some(self.left_for_successor()));
             }
             next_check = next_check.min(now + REPLACEMENT_POLL_INTERVAL);
@@ -255,7 +255,7 @@ impl<E: Env> Exchange<E> {
                 let replace = || self.target.node.replacement(self.target.lane, silent);
                 self.timer.replacement.get_or_insert_with(replace);
                 self.timer.awaits_successor =
-                    matches!(self.target.route, Route::Cluster(_)) && !self.target.asking;
+                    self.target.route.cluster().is_some() && !self.target.asking;
                 now + REPLACEMENT_POLL_INTERVAL
             }
             None => now + self.timer.deadline.reconnect_after.unwrap_or_default(),

@@ -2,12 +2,15 @@
 //!
 //! Requests write here, and the watchdog's [`OwnerSearch`](super::OwnerSearch) answers.
 
+use super::Cluster;
 use crate::Instant;
+use crate::engine::env::Env;
+use crate::engine::transport::node::Node;
 use crate::protocol::{Fault, LockKeys};
 use crate::sync::{Mutex, Wakers, lock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::task::{Wake as _, Waker};
+use std::task::{Context, Poll, Wake as _, Waker};
 use std::time::Duration;
 
 /// A route is forgotten when no request has reported it for this long. Each step of the search
@@ -44,14 +47,86 @@ pub(super) enum Finding {
     NoAnswer { refusal: Option<Fault> },
 }
 
+impl<E: Env> Cluster<E> {
+    /// Starts a search if `fault` suggests that `node` was replaced. Returns the caller's fault.
+    pub(super) fn request_failed(
+        &self,
+        keys: &Arc<LockKeys>,
+        node: &Node<E>,
+        fault: Fault,
+    ) -> Fault {
+        let fault = fault.in_cluster();
+        if !fault.may_be_from_former_server() || self.successor(keys, node).is_some() {
+            return fault;
+        }
+        let is_outage = fault.is_silence() && !fault.may_have_run();
+        match self.route_failed(keys, node) {
+            // The node that refuses the login may be the new owner, so this is no outage.
+            Finding::NoAnswer { refusal: Some(refusal) } if is_outage => refusal,
+            _ => fault,
+        }
+    }
+
+    /// Waits until the search has found whether the lock's slot has another owner than `node`.
+    pub(crate) fn poll_successor(
+        &self,
+        keys: &Arc<LockKeys>,
+        node: &Node<E>,
+        cx: &Context<'_>,
+    ) -> Poll<Option<Arc<Node<E>>>> {
+        self.failed.wake_later(cx.waker());
+        let successor = self.successor(keys, node);
+        if successor.is_none() && matches!(self.route_failed(keys, node), Finding::Searching) {
+            return Poll::Pending;
+        }
+        Poll::Ready(successor)
+    }
+
+    /// Takes a request whose reply from `node` is late. Returns whether its slot has a new owner.
+    pub(crate) fn is_silent_node_replaced(&self, keys: &Arc<LockKeys>, node: &Node<E>) -> bool {
+        let is_replaced = self.successor(keys, node).is_some();
+        if !is_replaced {
+            self.route_failed(keys, node);
+        }
+        is_replaced
+    }
+
+    /// A tool may send only raw commands, which report no route, and its default node may be stale.
+    pub(super) fn search_for_owners_that_are_down(&self) {
+        let first_slots = lock(&self.state).slots.first_slots();
+        for slot in first_slots {
+            let owner = self.node(slot);
+            if owner.down_since().is_some() {
+                self.route_failed(&Arc::new(LockKeys::unused_in(slot)), &owner);
+            }
+        }
+    }
+
+    /// Makes the watchdog search for a successor of `owner`, and returns what it has found so far.
+    pub(super) fn route_failed(&self, keys: &Arc<LockKeys>, owner: &Node<E>) -> Finding {
+        let finding = self.failed.report(owner.env().address(), keys, self.env.now());
+        if finding.is_none() {
+            // The owner may return with other slots.
+            lock(&self.state).slots.is_current = false;
+            self.inbox.background.check_now();
+        }
+        finding.unwrap_or_default()
+    }
+
+    /// The server of a lock, if that is no longer `node`.
+    pub(super) fn successor(&self, keys: &LockKeys, node: &Node<E>) -> Option<Arc<Node<E>>> {
+        Some(self.node(keys.slot())).filter(|owner| !std::ptr::eq(&**owner, node))
+    }
+
+    /// Whether the slot of `route` has the same owner as when it failed.
+    pub(super) fn still_has(&self, route: &FailedRoute) -> bool {
+        self.node(route.keys.slot()).env().address() == route.owner
+    }
+}
+
 impl FailedRoutes {
     /// Returns what is known of the route to `owner`, or `None` if its failure is new.
-    pub(super) fn report(
-        &self,
-        owner: String,
-        keys: &Arc<LockKeys>,
-        now: Instant,
-    ) -> Option<Finding> {
+    fn report(&self, owner: String, keys: &Arc<LockKeys>, now: Instant) -> Option<Finding> {
         let keys = keys.clone();
         let mut routes = lock(&self.routes);
         if let Some(route) = routes.get_mut(&owner) {

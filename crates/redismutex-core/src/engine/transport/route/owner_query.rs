@@ -159,8 +159,8 @@ impl<E: Env> Questions<E> {
         match slot_map {
             Ok(slots) => {
                 cluster.learn(node, slots);
-                // The former contact may still have the old slot map.
-                cluster.set_contact(&cluster.node(self.moved[0].0.keys.slot()));
+                // The former default node may still have the old slot map.
+                cluster.set_default_node(&cluster.node(self.moved[0].0.keys.slot()));
             }
             Err(fault) if fault.is_command_refusal() && !fault.is_outside_cluster() => {
                 for (route, owner) in &self.moved {

@@ -62,9 +62,8 @@ struct EndedQuery {
 impl<E: Env> OwnerSearch<E> {
     /// `None` outside a cluster, where each new connection finds the server again.
     pub(crate) fn of(route: &Route<E>) -> Option<Self> {
-        let Route::Cluster(cluster) = route else { return None };
         Some(Self {
-            cluster: cluster.clone(),
+            cluster: route.cluster()?.clone(),
             phase: Phase::Answered,
             queries: BTreeMap::new(),
             ended: BTreeMap::new(),
@@ -108,7 +107,7 @@ impl<E: Env> OwnerSearch<E> {
         }
         self.queries.retain(|address, query| {
             let Poll::Ready(outcome) = query.poll(&self.cluster, cx) else { return true };
-            self.cluster.doubt_informant(&query.node);
+            self.cluster.reconnect_unless_owner(&query.node);
             self.ended.insert(address.clone(), EndedQuery { at: now, fault: outcome.err() });
             has_news = true;
             false

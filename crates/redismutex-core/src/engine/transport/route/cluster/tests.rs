@@ -1,6 +1,7 @@
 //! The slot map and the `LeaseWatch` each lead to the other. These tests take both ways on one
 //! thread, so that the check of the order of mutexes sees them whatever the timing.
 
+use super::Cluster;
 use crate::engine::env::Env as _;
 use crate::engine::inbox::Inbox;
 use crate::engine::lease::Lease;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 fn route(inbox: &Arc<Inbox>) -> Route<TestEnv> {
-    Route::cluster(vec![TestEnv::default()], inbox.clone(), Deployment::default())
+    Route::Cluster(Cluster::new(vec![TestEnv::default()], inbox.clone(), Deployment::default()))
 }
 
 #[test]

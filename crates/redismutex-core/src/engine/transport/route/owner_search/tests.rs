@@ -16,9 +16,9 @@ const IDLE_SECONDS: usize = 4;
 /// A cluster in which node `n` owns slot `n`. Its seeds are as many, and have other addresses.
 fn large_cluster(env: &TestEnv) -> Route<TestEnv> {
     let seeds = (0..NODES).map(|port| env.at(&format!("seed:{port}"))).collect();
-    let route = Route::cluster(seeds, Arc::default(), Deployment::default());
-    route.learn(&route.nodes()[0], &Ok(slot_map()));
-    route
+    let cluster = Cluster::new(seeds, Arc::default(), Deployment::default());
+    cluster.learn(&cluster.nodes()[0], &slot_map());
+    Route::Cluster(cluster)
 }
 
 fn slot_map() -> Value {
@@ -84,11 +84,11 @@ fn attempts_are_bounded_whatever_the_number_of_callers_and_end_with_them() {
 fn seed_that_has_given_the_slot_map_is_asked_again_without_a_wait() {
     let env = TestEnv::default();
     env.set_time(Instant(5_000_000_000));
-    let route = Route::cluster(vec![env.clone()], Arc::default(), Deployment::default());
-    let seed = route.nodes().remove(0);
+    let cluster = Cluster::new(vec![env.clone()], Arc::default(), Deployment::default());
+    let seed = cluster.nodes().remove(0);
     let mut cx = Context::from_waker(Waker::noop());
     assert!(Pin::new(&mut seed.connection(Lane::Callers)).poll(&mut cx).is_ready());
-    route.learn(&seed, &Ok(slot_map()));
+    cluster.learn(&seed, &slot_map());
     env.set_time(env.now() + Duration::from_secs(60));
     assert!(Pin::new(&mut seed.connection(Lane::Background)).poll(&mut cx).is_ready());
     assert_eq!(env.repeated_attempts(), 0);
