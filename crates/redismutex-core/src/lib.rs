@@ -32,6 +32,7 @@ pub mod sort;
 pub mod sync;
 pub mod text;
 mod time_limits;
+mod wait;
 
 pub use connection_id::ConnectionId;
 pub use defaults::{
@@ -48,3 +49,4 @@ pub use settings::{OnUnavailable, Settings, check_in_quorum, check_range};
 pub use time_limits::{
     DEFAULT_REPLY_TIMEOUT, ReplyDeadline, TimeLimits, reply_timeout_for_socket_timeout,
 };
+pub use wait::{InOutage, InPause, SERVER_BACKOFF, Wait};

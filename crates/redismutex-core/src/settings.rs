@@ -1,11 +1,11 @@
 //! The settings of a mutex and their validation.
 
-use crate::Patience;
 use crate::defaults::{
-    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION,
-    DEFAULT_RENEWALS_PER_LEASE, LONGEST, SHORTEST_DELAY, SHORTEST_EXPIRY,
+    DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION, DEFAULT_RENEWALS_PER_LEASE, LONGEST,
+    SHORTEST_DELAY, SHORTEST_EXPIRY,
 };
 use crate::protocol::{Share, ShareSettings};
+use crate::{InOutage, Patience, Wait};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,11 +28,8 @@ pub enum OnUnavailable {
 /// How one mutex behaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Longest time that an acquisition waits; zero tries once.
-    pub block_time: Duration,
-    /// Whether the user has set `block_time`. If not, a single flight waits longer, and `expiry`
-    /// is not compared with it.
-    pub has_block_time: bool,
+    /// How long a call waits, and for what.
+    pub wait: Wait,
     /// The poll interval without Pub/Sub. `None`: the default, or `block_time` if shorter.
     pub delay: Option<Duration>,
     /// How long a grant lasts on the server.
@@ -54,16 +51,10 @@ pub struct Settings {
     pub wait_for_release: bool,
     /// The behaviour of `get_or_compute` without its server.
     pub on_unavailable: OnUnavailable,
-    /// Whether the caller's work goes on without the lock if the server is unavailable. No call
-    /// waits for such a server then. Set it with [`make_optional`](Self::make_optional).
-    pub is_optional: bool,
     /// Whether the caller has chosen the owner token, and so may use it again.
     pub may_reuse_token: bool,
     /// Whether the first waiter polls, for programs that release a lock with `DEL`.
     pub notices_del: bool,
-    /// Whether faults are retried for the block time only once the server has replied. Until then
-    /// an acquisition fails as soon as a try does. A quorum ignores this.
-    pub needs_first_reply: bool,
     /// The retries and the timeout of the user's own client. An acquisition follows only its
     /// timeout, and only until the first reply.
     pub patience: Patience,
@@ -81,8 +72,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            block_time: DEFAULT_BLOCK_TIME,
-            has_block_time: false,
+            wait: Wait::default(),
             delay: None,
             expiry: DEFAULT_EXPIRY,
             renew: true,
@@ -93,10 +83,8 @@ impl Default for Settings {
             share: ShareSettings::default(),
             wait_for_release: true,
             on_unavailable: OnUnavailable::Fail,
-            is_optional: false,
             may_reuse_token: false,
             notices_del: false,
-            needs_first_reply: false,
             patience: Patience::default(),
             handed_expiry: None,
             hands_expiry_at_first: false,
@@ -111,8 +99,8 @@ impl Settings {
     /// The error message names the values and the remedy.
     pub fn check(&self) -> Result<(), String> {
         self.check_values()?;
-        let Self { block_time, delay, expiry, renew, .. } = self;
-        if self.has_block_time && !renew && expiry < block_time {
+        let Self { wait: Wait { block_time, .. }, delay, expiry, renew, .. } = self;
+        if !self.wait.is_default() && !renew && expiry < block_time {
             return Err(format!(
                 "expiry ({expiry:?}) is shorter than block_time ({block_time:?}) and renewal is off: raise the \
                  expiry, lower block_time, or turn renewal on"
@@ -132,7 +120,7 @@ impl Settings {
     ///
     /// The error message names the value and its limit.
     pub fn check_values(&self) -> Result<(), String> {
-        check_range("block_time", self.block_time, Duration::ZERO)?;
+        check_range("block_time", self.wait.block_time, Duration::ZERO)?;
         check_range("expiry", self.expiry, SHORTEST_EXPIRY)?;
         if let Some(handed_expiry) = self.handed_expiry {
             check_range("expiry", handed_expiry, SHORTEST_EXPIRY)?;
@@ -167,8 +155,14 @@ impl Settings {
 
     /// Lets the caller's work go on without the lock.
     pub fn make_optional(&mut self) {
-        self.is_optional = true;
+        self.wait.outage = InOutage::GiveUp;
         self.patience = Patience::new(Duration::ZERO, Duration::ZERO, Some(crate::outage::SILENCE));
+    }
+
+    /// These settings for a [single try](Wait::single_try).
+    #[must_use]
+    pub fn for_single_try(&self) -> Self {
+        Self { wait: self.wait.single_try(), ..self.clone() }
     }
 
     /// The lease that an acquisition asks for. It covers `min_hold`, in case the holder is killed.
@@ -190,7 +184,7 @@ impl Settings {
 
     /// The effective poll interval without Pub/Sub.
     pub fn delay(&self) -> Duration {
-        self.delay.unwrap_or(DEFAULT_DELAY).min(self.block_time).max(SHORTEST_DELAY)
+        self.delay.unwrap_or(DEFAULT_DELAY).min(self.wait.block_time).max(SHORTEST_DELAY)
     }
 }
 
@@ -224,7 +218,8 @@ mod tests {
     use super::*;
 
     fn with(change: impl FnOnce(&mut Settings)) -> Result<(), String> {
-        let mut settings = Settings { has_block_time: true, ..Settings::default() };
+        let mut settings =
+            Settings { wait: Wait::at_most(crate::DEFAULT_BLOCK_TIME), ..Settings::default() };
         change(&mut settings);
         settings.check()
     }
@@ -232,15 +227,15 @@ mod tests {
     #[test]
     fn defaults_are_those_of_the_seed_and_agree() {
         let settings = Settings::default();
-        let in_ms = [settings.block_time, settings.delay(), settings.expiry];
+        let in_ms = [settings.wait.block_time, settings.delay(), settings.expiry];
         assert_eq!(in_ms.map(|it| it.as_millis()), [5000, 500, 7000]);
         assert_eq!(with(|_| {}), Ok(()));
     }
 
     #[test]
     fn delay_may_equal_block_time_but_not_exceed_it() {
-        assert_eq!(with(|s| s.delay = Some(s.block_time)), Ok(()));
-        let longer = |s: &mut Settings| s.delay = Some(s.block_time + SHORTEST_DELAY);
+        assert_eq!(with(|s| s.delay = Some(s.wait.block_time)), Ok(()));
+        let longer = |s: &mut Settings| s.delay = Some(s.wait.block_time + SHORTEST_DELAY);
         let sentence = with(longer).unwrap_err();
         assert!(sentence.contains("5.001s") && sentence.contains("block_time"), "{sentence}");
     }
@@ -249,7 +244,11 @@ mod tests {
     fn remaining_budget_of_any_size_is_a_block_time() {
         for delay in [None, Some(Duration::from_millis(500))] {
             for block_time in [Duration::from_micros(999), Duration::from_millis(100)] {
-                let brief = Settings { block_time, delay, ..Settings::default() };
+                let brief = Settings {
+                    wait: Wait { block_time, ..Wait::default() },
+                    delay,
+                    ..Settings::default()
+                };
                 assert_eq!(brief.check_values(), Ok(()));
                 assert_eq!(brief.delay(), block_time.max(SHORTEST_DELAY));
             }
@@ -260,7 +259,7 @@ mod tests {
     fn expiry_below_block_time_is_refused_only_without_renewal() {
         assert_eq!(with(|s| s.expiry = Duration::from_secs(3)), Ok(()));
         assert!(with(|s| (s.expiry, s.renew) = (Duration::from_secs(3), false)).is_err());
-        assert_eq!(with(|s| (s.expiry, s.renew) = (s.block_time, false)), Ok(()));
+        assert_eq!(with(|s| (s.expiry, s.renew) = (s.wait.block_time, false)), Ok(()));
     }
 
     #[test]
@@ -272,7 +271,11 @@ mod tests {
 
     #[test]
     fn one_acquisition_may_wait_for_longer_than_its_lease() {
-        let settings = Settings { has_block_time: true, renew: false, ..Settings::default() };
+        let settings = Settings {
+            wait: Wait::at_most(crate::DEFAULT_BLOCK_TIME),
+            renew: false,
+            ..Settings::default()
+        };
         let settings = Settings { expiry: Duration::from_secs(3), ..settings };
         assert_eq!(settings.check_values(), Ok(()));
     }
@@ -283,8 +286,8 @@ mod tests {
         assert!(with(|s| s.expiry = Duration::from_micros(900)).is_err());
         assert!(with(|s| s.expiry = Duration::MAX).is_err());
         assert!(with(|s| s.delay = Some(Duration::ZERO)).is_err());
-        assert!(with(|s| s.block_time = Duration::MAX).is_err());
-        assert_eq!(with(|s| s.block_time = Duration::ZERO), Ok(()), "tries once");
+        assert!(with(|s| s.wait.block_time = Duration::MAX).is_err());
+        assert_eq!(with(|s| s.wait.block_time = Duration::ZERO), Ok(()), "tries once");
     }
 
     #[test]

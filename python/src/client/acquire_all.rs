@@ -27,8 +27,8 @@ impl AcquireAll {
     fn step(&self, py: Python<'_>, held: usize) -> PyResult<Py<PyAny>> {
         let step = lock(&self.0).step(clock::now(), held);
         match step {
-            Step::Acquire { index, block_time, renew, .. } => {
-                ("acquire", index, block_time.as_secs_f64(), renew).into_py_any(py)
+            Step::Acquire { index, wait, renew, .. } => {
+                ("acquire", index, wait.block_time.as_secs_f64(), renew).into_py_any(py)
             }
             Step::Extend { count, expiry } => {
                 ("extend", count, expiry.as_secs_f64()).into_py_any(py)

@@ -22,7 +22,7 @@ pub(crate) fn updater(
     report: &Reporter,
     is_standby: bool,
     skips_pause: bool,
-) -> impl FnOnce() + 'static {
+) -> impl FnOnce() + use<> {
     let mutex = mutex.clone();
     let report = report.clone();
     let update = move || {

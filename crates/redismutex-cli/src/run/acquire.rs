@@ -4,9 +4,7 @@ use super::cause::cause_of;
 use super::fault_watch::FaultWatch;
 use super::held::HeldLock;
 use super::interrupt::interrupting_signal;
-use super::pause::WaitBudget;
 use super::periods::OnceSchedule;
-use super::server_wait::ServerWait;
 use super::validate::check_nesting;
 use crate::args::RunArgs;
 use crate::exit::Failure;
@@ -28,8 +26,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// The check for a pause looks at every key, so it is not repeated for each key that is acquired.
-const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The check for faults reads all keys, so it must not run at each request of `--also`.
 const FAULT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -75,8 +71,7 @@ fn request(
 }
 
 /// Waits for the lock. For `once` (`periods` is set), it is granted only if a run is still due.
-/// `began` is when the wait began, before connecting. `server_wait` is `None` for a standby,
-/// which retries by itself.
+/// `began` is when the wait began, before connecting.
 pub(super) fn acquire(
     args: &RunArgs,
     periods: Option<&OnceSchedule<'_>>,
@@ -84,18 +79,21 @@ pub(super) fn acquire(
     signals: &Rc<Signals>,
     report: &Reporter,
     began: Instant,
-    server_wait: Option<ServerWait>,
+    is_standby: bool,
 ) -> Result<AcquireOutcome, Failure> {
-    let is_standby = server_wait.is_none();
     if !args.busy.timeout().is_zero() {
         args.keys().try_for_each(|key| check_nesting(key, mutex))?;
     }
-    let wait = Wait::new(args, mutex, began, server_wait);
+    let wait = WaitWatch::new(args, mutex);
     let watch = FaultWatch::new(args, periods, began);
     let login = watch.login.clone();
     let on_tick = wait.on_tick(watch, signals, report, is_standby);
     let schedule = periods.map(OnceSchedule::schedule).transpose()?;
-    let outcome = wait.request_through_pauses(schedule.as_ref(), &on_tick);
+    let waiter = match &wait.token {
+        Some(token) => mutex.clone().with_waiting_value(token.clone()),
+        None => mutex.clone(),
+    };
+    let outcome = interruptible(on_tick, || request(&waiter, args, schedule.as_ref()));
     // The error of a pause has the same text as its warning.
     let fails_in_pause = outcome.as_ref().is_err_and(|error| error.retry_after().is_some());
     warn_of_pauses(args.quiet || fails_in_pause, report);
@@ -152,145 +150,67 @@ pub(super) fn acquire(
     }
 }
 
-/// Called regularly during the wait. Returns whether the wait is to end.
-type OnTick = Rc<dyn Fn() -> bool>;
-
-/// One wait for the lock, which may take several requests.
-struct Wait<'a> {
+/// Watches one wait for the lock, whose clock the library keeps.
+struct WaitWatch<'a> {
     args: &'a RunArgs,
     mutex: &'a RedisMutex,
-    /// The owner token of the first request.
+    /// The owner token of the request.
     token: Option<String>,
     started: Instant,
-    /// When the attempt began to connect.
-    connecting_since: Instant,
-    /// `None` for a standby, which retries by itself.
-    server_wait: Option<ServerWait>,
     /// The signal that has ended the wait.
     interrupted: Rc<Cell<Option<i32>>>,
     /// The failure with which the [`FaultWatch`] has ended the wait.
     failure: Rc<RefCell<Option<Failure>>>,
-    budget: Rc<WaitBudget>,
 }
 
-impl<'a> Wait<'a> {
-    fn new(
-        args: &'a RunArgs,
-        mutex: &'a RedisMutex,
-        began: Instant,
-        server_wait: Option<ServerWait>,
-    ) -> Self {
+impl<'a> WaitWatch<'a> {
+    fn new(args: &'a RunArgs, mutex: &'a RedisMutex) -> Self {
         Self {
             args,
             mutex,
             token: identity::token(),
             started: Instant::now(),
-            connecting_since: began,
-            server_wait,
             interrupted: Rc::default(),
             failure: Rc::default(),
-            budget: Rc::new(WaitBudget::new(&args.busy, began)),
         }
     }
 
-    /// The callback that notices signals, pauses and faults, and starts the status line.
+    /// The callback that notices signals, pauses and faults, and starts the status line. It
+    /// returns whether the wait is to end.
     fn on_tick(
         &self,
-        watch: FaultWatch,
+        mut watch: FaultWatch,
         signals: &Rc<Signals>,
         report: &Reporter,
         is_standby: bool,
-    ) -> OnTick {
+    ) -> impl FnMut() -> bool + use<> {
         let Self { args, mutex, started, .. } = *self;
         let keys: BTreeSet<_> = args.keys().map(|key| key.as_bytes().to_vec()).collect();
         let interrupted = self.interrupted.clone();
         let failure = self.failure.clone();
-        let watch = RefCell::new(watch);
-        let budget = self.budget.clone();
         let signals = signals.clone();
         let token = self.token.clone();
         let mutex = mutex.clone();
         let report = report.clone();
         let quiet = args.quiet;
-        let line = (!quiet).then(|| {
+        let mut line = (!quiet).then(|| {
             let skips_pause = is_pause_skipped(&args.server);
             wait_status::updater(&mutex, keys.clone(), token, &report, is_standby, skips_pause)
         });
-        let line = RefCell::new(line);
-        let pause_check_interval =
-            if args.busy.wait_out_pause { PAUSE_CHECK_INTERVAL } else { FAULT_CHECK_INTERVAL };
-        let next_pause_check = Cell::new(started);
-        let next_fault_check = Cell::new(started);
-        Rc::new(move || {
+        let mut next_fault_check = started;
+        move || {
             interrupted.set(interrupting_signal(&signals));
-            let faults = || Vec::from_iter(keys.iter().filter_map(|key| mutex.wait_trouble(key)));
-            if next_pause_check.get() <= Instant::now() {
-                budget.observe(&faults());
-                next_pause_check.set(Instant::now() + pause_check_interval);
-            }
             warn_of_pauses(quiet, &report);
-            if let Some(start) =
-                line.borrow_mut().take_if(|_| started.elapsed() >= wait_status::MESSAGE_AFTER)
-            {
+            if let Some(start) = line.take_if(|_| started.elapsed() >= wait_status::MESSAGE_AFTER) {
                 start();
             }
-            if failure.borrow().is_none() && next_fault_check.get() <= Instant::now() {
-                failure.replace(watch.borrow_mut().check(&faults(), &report));
-                next_fault_check.set(Instant::now() + FAULT_CHECK_INTERVAL);
+            if failure.borrow().is_none() && next_fault_check <= Instant::now() {
+                let faults = Vec::from_iter(keys.iter().filter_map(|key| mutex.wait_trouble(key)));
+                failure.replace(watch.check(&faults, &report));
+                next_fault_check = Instant::now() + FAULT_CHECK_INTERVAL;
             }
             interrupted.get().is_some() || failure.borrow().is_some()
-        })
-    }
-
-    /// Requests the lock. With `--wait-out-pause`, a request that a pause has ended is repeated.
-    /// So is any request that the key's server cannot answer within `--wait-for-server`.
-    fn request_through_pauses(
-        &self,
-        schedule: Option<&Schedule>,
-        on_tick: &OnTick,
-    ) -> Result<LockOrLastRun, Error> {
-        let Self { args, mutex, .. } = *self;
-        let attempt = |mutex: RedisMutex, token: Option<String>| {
-            let own = match token {
-                Some(token) => mutex.with_waiting_value(token),
-                None => mutex,
-            };
-            let on_tick = on_tick.clone();
-            interruptible(move || on_tick(), || request(&own, args, schedule))
-        };
-        let mut outcome = attempt(mutex.clone(), self.token.clone());
-        while let Err(error) = &outcome {
-            let retry = if self.waits_for_server(error) {
-                // Even if `--wait` is over, the server has yet to say whether the lock is free.
-                self.budget.retry_later(on_tick.as_ref()).map(|left| left.or(Some(Duration::ZERO)))
-            } else if args.busy.wait_out_pause {
-                self.budget.retry(error, on_tick.as_ref())
-            } else {
-                break;
-            };
-            outcome = match retry {
-                // A new owner token: the last try may still be cleaning up under the old one.
-                Ok(Some(left)) => attempt(mutex.clone().with_block_time(left), identity::token()),
-                Ok(None) => break,
-                Err(interrupted) => Err(interrupted),
-            };
         }
-        outcome
-    }
-
-    /// Whether `error` is part of the wait for the server. A connection alone does not end that
-    /// wait, because the server may still load its data, or the key may be at another shard.
-    fn waits_for_server(&self, error: &Error) -> bool {
-        let Error::Unavailable { cause, .. } = error else { return false };
-        // A request that may have taken the lock could make the next one find it busy.
-        if cause.fault().may_have_run() || error.retry_after().is_some() || self.args.is_optional()
-        {
-            return false;
-        }
-        let is_unready = cause.fault().is_unready() || cause.fault().is_auth_failure();
-        let since = self.connecting_since + self.budget.young_wait();
-        let has_time = |wait: ServerWait| wait.outlasts_connecting() && wait.may_retry(since);
-        is_unready && self.server_wait.is_some_and(has_time)
     }
 }
 

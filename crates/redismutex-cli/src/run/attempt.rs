@@ -64,8 +64,8 @@ impl<'a> RunAttempt<'a> {
             report.emit(&Event::Interrupted { number });
             Ok(RunOutcome::Exit(exit::of_signal(number)))
         };
-        let server_wait = caught.is_none().then_some(self.server_wait);
-        let outcome = acquire(args, periods, &mutex, signals, report, began, server_wait);
+        let is_standby = caught.is_some();
+        let outcome = acquire(args, periods, &mutex, signals, report, began, is_standby);
         let lock = match outcome.map_err(|failure| self.not_acquired(failure))? {
             AcquireOutcome::Held(lock) => lock,
             AcquireOutcome::Skipped => {

@@ -2,7 +2,7 @@
 
 use super::kept_mutex::{KeptMutex, new_mutex};
 use super::loss::RENEWALS_PER_LEASE;
-use super::server_wait::{RECONNECT_BACKOFF, ServerWait};
+use super::server_wait::ServerWait;
 use crate::args::RunArgs;
 use crate::exit::Failure;
 use crate::report::Reporter;
@@ -10,6 +10,7 @@ use crate::report::wait_status::{MESSAGE_AFTER, WaitStatus};
 use crate::{identity, server, text};
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
+use redismutex_core::SERVER_BACKOFF;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Instant;
@@ -56,8 +57,8 @@ pub(super) fn connect(
         None => connect_with_retries(args, server_wait, &mutex, began, report)
             .map_err(|error| with_default_limit(error.into(), args, server_wait))?,
     }
-    let left = args.busy.timeout().saturating_sub(began.elapsed());
-    Ok(args.share.apply(mutex).with_block_time(left))
+    let wait = server_wait.with_lock_wait(args, kept.is_some()).after(began.elapsed());
+    Ok(redismutex::unstable::with_wait(args.share.apply(mutex), wait))
 }
 
 /// One mutex makes all tries, so that it notices if one of its servers restarts meanwhile.
@@ -77,7 +78,7 @@ fn connect_with_retries(
             let key = text::quoted(args.key.as_bytes());
             report.waiting(&WaitStatus::unknown(&key, &error));
         }
-        std::thread::sleep(RECONNECT_BACKOFF);
+        std::thread::sleep(SERVER_BACKOFF);
     }
 }
 

@@ -12,7 +12,6 @@ mod interrupt;
 mod kept_mutex;
 mod loss;
 mod output;
-mod pause;
 mod periods;
 mod program;
 mod release;

@@ -1,11 +1,11 @@
-//! Decides how long an attempt waits for a server that cannot answer.
+//! Turns the options of an attempt into its [`Wait`].
 
 use super::periods::OnceSchedule;
 use crate::args::RunArgs;
+use redismutex_core::{InPause, SERVER_BACKOFF, Wait};
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant, SystemTime};
 
-pub(super) const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 const LONGEST_WAIT_IN_PERIOD: Duration = Duration::from_secs(600);
 
@@ -52,12 +52,19 @@ impl ServerWait {
 
     /// Whether the wait, which `began` then, has time for another try.
     pub(super) fn may_retry(self, began: Instant) -> bool {
-        began.elapsed() + RECONNECT_BACKOFF < self.limit()
+        began.elapsed() + SERVER_BACKOFF < self.limit()
     }
 
-    /// Whether the wait goes on after connecting, as at a server that loads its data.
-    pub(super) fn outlasts_connecting(self) -> bool {
-        matches!(self, Self::InPeriod(_) | Self::Explicit(_))
+    /// The whole wait of an attempt. A standby retries an outage by itself.
+    pub(super) fn with_lock_wait(self, args: &RunArgs, is_standby: bool) -> Wait {
+        let pause = if args.busy.wait_out_pause { InPause::Free } else { InPause::Counted };
+        // A connection does not end these two: the server may still load its data, or the key may
+        // be at another shard.
+        let for_server = match self {
+            Self::InPeriod(limit) | Self::Explicit(limit) if !is_standby => limit,
+            _ => Duration::ZERO,
+        };
+        Wait { pause, for_server, ..Wait::at_most(args.busy.timeout()) }
     }
 
     /// Whether no option has set the limit.

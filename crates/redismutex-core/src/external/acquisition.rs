@@ -99,7 +99,7 @@ impl Acquisition {
         has_scripts: bool,
         now: Instant,
     ) -> Result<Self, Error> {
-        let settings = Settings { block_time: Duration::ZERO, ..settings.clone() };
+        let settings = settings.for_single_try();
         Self::from(Some(previous_token.into()), key, owner_token, &settings, has_scripts, now)
     }
 
@@ -142,7 +142,7 @@ impl Acquisition {
         let label = settings.label.clone();
         Arc::make_mut(&mut keys).fence_retention = settings.fence_retention;
         let requester = Requester { keys, token, label, id: WaiterId::NONE, previous_token };
-        let queues = has_scripts && !settings.block_time.is_zero();
+        let queues = has_scripts && !settings.wait.is_try();
         let mut acquisition = Self {
             machine: new_machine(&requester, settings, now),
             requester,
@@ -177,7 +177,7 @@ impl Acquisition {
     /// Has no effect once a queue entry was sent, because the server would keep both entries.
     pub fn subscribed(&mut self, now: Instant, subscription: Subscription) {
         let has_queued = self.expires_at.is_some() && self.machine.queue_entry().is_some();
-        if !has_queued && !self.settings.block_time.is_zero() {
+        if !has_queued && !self.settings.wait.is_try() {
             self.subscription = subscription;
             self.look(now);
         }

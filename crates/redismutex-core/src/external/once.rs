@@ -84,9 +84,8 @@ impl Once {
         // A run needs the whole lock, because its record names one holder.
         let settings = Settings { share: ShareSettings::default(), ..settings.clone() };
         let acquisition = Acquisition::new(key, owner_token, &settings, HAS_SCRIPTS, now)?;
-        let machine = machine::Once::new(settings.label.clone(), tries);
         Ok(Self {
-            machine: machine.awaits_load_until(now + settings.block_time),
+            machine: machine::Once::new(settings.label.clone(), tries, settings.wait, now),
             due_at,
             keys: keys_of(key)?,
             first_token: owner_token.into(),
@@ -121,14 +120,14 @@ impl Once {
     /// [`machine::Once::retry_delay`].
     #[must_use]
     pub fn retry_delay(self, retry_delay: Duration) -> Self {
-        let machine = self.machine.retry_delay(retry_delay).awaits_load_until(self.started);
+        let machine = self.machine.retry_delay(retry_delay).awaits_load(false);
         Self { machine, ..self }.lasting(true)
     }
 
     /// The fault that the wait for the lock is retrying, if any.
     pub fn last_fault(&self) -> Option<&crate::protocol::Fault> {
         let LockState::Acquiring(acquisition) = &self.lock else { return None };
-        self.machine.load_fault().or(acquisition.last_fault())
+        self.machine.server_fault().or(acquisition.last_fault())
     }
 
     /// See [`machine::Once::period_end`].
@@ -252,10 +251,9 @@ impl Once {
                 let handled = self.machine.on_reply(now, reply, &self.due_at);
                 handled.map_err(|message| Error::Invalid { message })
             }
-            Err(fault) if self.machine.awaits_load(now, &fault) => Ok(()),
             Err(fault) => {
                 let is_held = matches!(&self.lock, LockState::Held(grant) if grant.is_valid(now));
-                match self.machine.on_fault(now, is_held && fault.may_pass()) {
+                match self.machine.on_fault(now, &fault, is_held) {
                     true => Ok(()),
                     false => Err(Error::Fault {
                         key: self.keys.lock.clone(),
@@ -381,7 +379,7 @@ mod tests {
 
     #[test]
     fn busy_lock_is_an_error_where_the_run_had_no_turn() {
-        let mut once = once(&Settings { block_time: Duration::ZERO, ..Settings::default() });
+        let mut once = once(&Settings::default().for_single_try());
         asked(&mut once, START, "OnceBegin", told("wait"));
         asked(&mut once, START, "Acquire", BUSY);
         asked(&mut once, START, "OnceBegin", told("wait"));

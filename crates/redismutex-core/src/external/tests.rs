@@ -130,7 +130,7 @@ fn waiter_that_subscribes_late_sends_no_ticket_with_its_first_entry() {
     let (entry, ticket) = asked(Subscription::Stands("redismutex:1f".into()));
     assert!(entry.is_some() && ticket == 0);
     let id = crate::protocol::Waiter::parse(entry.as_ref().unwrap()).unwrap().id;
-    assert_eq!(id, Settings::default().block_time.as_secs() * 10u64.pow(14), "its block time");
+    assert_eq!(id, Settings::default().wait.block_time.as_secs() * 10u64.pow(14), "its block time");
     assert_eq!(asked(Subscription::Impossible).0, entry, "a waiter has one entry");
 }
 
@@ -146,8 +146,7 @@ fn adoption_never_takes_a_lock_anew() {
 
 #[test]
 fn unanswered_acquisition_is_released_until_its_lease_ends() {
-    let mut acquisition =
-        acquisition(&Settings { block_time: Duration::ZERO, ..Settings::default() });
+    let mut acquisition = acquisition(&Settings::default().for_single_try());
     assert!(matches!(acquisition.step(START), Ok(Step::Ask(_))));
     let mut cleanup = acquisition.cleanup(START).unwrap();
     assert!(cleanup.is_in_doubt());

@@ -3,7 +3,7 @@
 //! A caller waits for a key only while it holds no greater one, so callers cannot deadlock. No step
 //! for one key visits the others, so the work is linear in the number of keys.
 
-use crate::{Instant, Settings};
+use crate::{Instant, Settings, Wait};
 use std::time::Duration;
 
 /// A key that takes longer than this was waited for.
@@ -22,8 +22,8 @@ pub enum AcquireAllStep {
     Acquire {
         /// The key's position in the caller's list.
         index: usize,
-        /// The rest of the call's block time.
-        block_time: Duration,
+        /// The rest of the call's wait.
+        wait: Wait,
         /// Whether the lock is renewed.
         renew: bool,
         /// From this instant, the loss of a held lock may end the wait. Watching costs time for
@@ -67,7 +67,7 @@ enum State {
 pub struct AcquireAll {
     order: Vec<usize>,
     started: Instant,
-    block_time: Duration,
+    wait: Wait,
     /// From when the block time counts: the start, or the end of a pause that does not count.
     resumed_at: Instant,
     expiry: Duration,
@@ -93,14 +93,13 @@ impl AcquireAll {
         let mut order: Vec<_> = (0..keys.len()).collect();
         order.sort_by_key(|index| keys[*index].as_ref());
         order.dedup_by_key(|index| keys[*index].as_ref());
-        let block_time = settings.block_time;
         let expiry = settings.first_lease();
         let renew = settings.renew;
         let state = if order.len() > 1 { State::Starting } else { State::Acquiring(None) };
         Ok(Self {
             order,
             started: now,
-            block_time,
+            wait: settings.wait,
             resumed_at: now,
             expiry,
             renew,
@@ -163,7 +162,7 @@ impl AcquireAll {
         self.state = State::Acquiring(Some(now));
         AcquireAllStep::Acquire {
             index: self.order[held],
-            block_time: self.block_time.saturating_sub(self.resumed_at.until(now)),
+            wait: self.wait.after(self.resumed_at.until(now)),
             renew: self.renew || (self.renews_meanwhile() && held + 1 < self.order.len()),
             watch_at: now + REAL_WAIT,
         }
@@ -182,7 +181,7 @@ impl AcquireAll {
 
     /// Whether the earlier keys are renewed only for this call, since a long wait would lose them.
     fn renews_meanwhile(&self) -> bool {
-        !self.renew && !self.block_time.is_zero()
+        !self.renew && !self.wait.is_try()
     }
 
     fn last_steps(&self, now: Instant) -> Vec<AcquireAllStep> {

@@ -1,16 +1,14 @@
 //! The state machine of `once`: checks whether the run of this period is still to do, acquires the
 //! lock, and records the start of the run.
 
-use crate::Instant;
 use crate::protocol::{BeginReply, BegunRun, Command, DuePeriod, Fault, LastRun, Turn};
+use crate::{Instant, SERVER_BACKOFF, Wait};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// While waiting for the lock, the sleep between two checks doubles from the first to the longest.
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const LONGEST_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The sleep between two checks at a server that loads its data.
-const LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The sleep before retrying a request that records the start or the end of a run.
 pub const ONCE_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -64,6 +62,15 @@ enum OnceState {
     Ended(OnceStep),
 }
 
+/// Whether the first check waits for a server that loads its data, for up to the block time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Load {
+    NotAwaited,
+    Awaited,
+    /// LOADING is an answer, so from then on the call outlasts faults as an acquisition does.
+    Found,
+}
+
 /// The server's time in a reply, and when that reply was read.
 #[derive(Clone, Copy, Debug, Default)]
 struct ServerClock {
@@ -88,15 +95,18 @@ pub struct Once {
     state: OnceState,
     /// The earliest time for the next request.
     send_at: Instant,
-    /// Until when the first check is repeated at a server that loads its data.
-    awaits_load_until: Instant,
-    /// The last fault of that wait, until the server answers the check.
-    load_fault: Option<Fault>,
+    wait: Wait,
+    started: Instant,
+    load: Load,
+    /// The last fault of the wait for the server, until it answers a check.
+    server_fault: Option<Fault>,
+    /// How much of the block time that wait has taken.
+    waited_for_server: Duration,
 }
 
 impl Once {
-    /// `tries` is how often the run may start in one period.
-    pub fn new(label: Arc<str>, tries: u32) -> Self {
+    /// `tries` is how often the run may start in one period. The `wait` begins at `now`.
+    pub fn new(label: Arc<str>, tries: u32, wait: Wait, now: Instant) -> Self {
         let due = DuePeriod::default();
         let state = OnceState::Checking { was_busy: false };
         Self {
@@ -110,8 +120,11 @@ impl Once {
             clock: ServerClock::default(),
             state,
             send_at: Instant(0),
-            awaits_load_until: Instant(0),
-            load_fault: None,
+            wait,
+            started: now,
+            load: Load::Awaited,
+            server_fault: None,
+            waited_for_server: Duration::ZERO,
         }
     }
 
@@ -127,15 +140,22 @@ impl Once {
         Self { due, ..self }
     }
 
-    /// Lets the first check wait for a server that loads its data: see [`Self::awaits_load`].
+    /// Whether the first check waits for a server that loads its data; yes unless set.
     #[must_use]
-    pub fn awaits_load_until(self, awaits_load_until: Instant) -> Self {
-        Self { awaits_load_until, ..self }
+    pub fn awaits_load(self, awaits: bool) -> Self {
+        Self { load: if awaits { Load::Awaited } else { Load::NotAwaited }, ..self }
     }
 
-    /// The fault that the wait for a loading server is retrying, if any.
-    pub fn load_fault(&self) -> Option<&Fault> {
-        self.load_fault.as_ref()
+    /// The fault that the wait for the server is retrying, if any.
+    pub fn server_fault(&self) -> Option<&Fault> {
+        self.server_fault.as_ref()
+    }
+
+    /// The wait of an acquisition that begins at `now`.
+    pub fn wait_for_lock(&self, now: Instant) -> Wait {
+        let wait = self.wait.within_period(now.until(self.period_end()));
+        let for_server = wait.after(self.started.until(now)).for_server;
+        Wait { for_server, ..wait.after(self.waited_for_server) }
     }
 
     /// Limits how late the first try of a run may start. `None`: until the next run is due.
@@ -175,8 +195,7 @@ impl Once {
             OnceState::Acquiring { .. } if now < self.send_at => {
                 return OnceStep::Acquire { check_at: self.send_at };
             }
-            OnceState::Starting(_) if now < self.send_at => return OnceStep::Wait(self.send_at),
-            OnceState::Checking { was_busy: false } if now < self.send_at => {
+            OnceState::Starting(_) | OnceState::Checking { .. } if now < self.send_at => {
                 return OnceStep::Wait(self.send_at);
             }
             OnceState::Releasing(end) => return OnceStep::Release { retries: end.is_none() },
@@ -202,7 +221,9 @@ impl Once {
         due_at: impl Fn(u64) -> Result<DuePeriod, E>,
     ) -> Result<(), E> {
         self.back_off(now);
-        self.load_fault = None;
+        if self.server_fault.take().is_some() {
+            self.waited_for_server = self.started.until(now);
+        }
         self.clock = ServerClock { server_ms: reply.now_ms, read: now };
         let turn = match std::mem::take(&mut self.is_guess) {
             true if !self.fits(due_at(reply.now_ms)?, reply.now_ms) => Turn::Other,
@@ -245,33 +266,36 @@ impl Once {
         Ok(())
     }
 
-    /// Takes the fault of an [`OnceStep::Send`], and returns whether the first check is repeated.
-    /// Otherwise call [`Self::on_fault`].
-    ///
-    /// LOADING is an answer, so from then on the call outlasts faults as an acquisition does. It
-    /// does not acquire meanwhile, because only a check can tell that the run is missed.
+    /// Handles a failed [`OnceStep::Send`]. `holds_lock` tells whether the lease is still valid.
+    /// Returns `false` if `once` must fail with the fault.
     #[must_use]
-    pub fn awaits_load(&mut self, now: Instant, fault: &Fault) -> bool {
-        let is_first_check = matches!(self.state, OnceState::Checking { was_busy: false });
-        let has_found_load = fault.is_loading() || self.load_fault.is_some();
-        let has_time = now < self.awaits_load_until;
-        if !(is_first_check && has_found_load && has_time && fault.may_pass()) {
-            return false;
-        }
-        self.send_at = self.awaits_load_until.min(now + LOAD_CHECK_INTERVAL);
-        self.load_fault = Some(fault.clone());
-        true
-    }
-
-    /// Handles a failed [`OnceStep::Send`]. `may_retry` tells whether the fault is transient and
-    /// the lease is still valid. Returns `false` if `once` must fail with the fault.
-    #[must_use]
-    pub fn on_fault(&mut self, now: Instant, may_retry: bool) -> bool {
+    pub fn on_fault(&mut self, now: Instant, fault: &Fault, holds_lock: bool) -> bool {
+        let left = self.wait.after(self.started.until(now));
         match self.state {
             // Keep waiting: if the server is unavailable, the acquisition itself reports that.
             OnceState::Acquiring { .. } => self.back_off(now),
             // Retry, because the server may have recorded the start: giving up would skip the run.
-            OnceState::Starting(_) if may_retry => self.send_at = now + ONCE_BACKOFF,
+            OnceState::Starting(_) if holds_lock && fault.may_pass() => {
+                self.send_at = now + ONCE_BACKOFF;
+            }
+            OnceState::Starting(_) if left.awaits_server(fault) => {
+                self.state = OnceState::Releasing(None);
+            }
+            // The call does not acquire meanwhile, because only a check can tell of a missed run.
+            OnceState::Checking { was_busy } => {
+                if fault.is_loading() && self.load == Load::Awaited {
+                    self.load = Load::Found;
+                }
+                let awaits_load = self.load == Load::Found && !was_busy && fault.may_pass();
+                self.send_at = match left.awaits_server(fault) {
+                    true => now + SERVER_BACKOFF,
+                    false if awaits_load && !left.is_try() => {
+                        now + SERVER_BACKOFF.min(left.block_time)
+                    }
+                    false => return false,
+                };
+                self.server_fault = Some(fault.clone());
+            }
             _ => return false,
         }
         true
@@ -287,6 +311,7 @@ impl Once {
     /// The acquisition timed out. The holder may have done the run, so one more check follows.
     pub fn busy(&mut self) {
         self.state = OnceState::Checking { was_busy: true };
+        self.send_at = Instant(0);
     }
 
     /// The lock was released, or found to be lost.

@@ -70,10 +70,10 @@ pub(super) fn busy_key_or<'a>(
     error: Error,
 ) -> Boxed<'a, Error> {
     Box::pin(async move {
-        let until = started + mutex.settings.block_time;
+        let until = started + mutex.settings.wait.block_time;
         for key in keys {
             let left = mutex.client.env().now().until(until);
-            let mutex = mutex.clone().changed(|settings| settings.block_time = left);
+            let mutex = mutex.clone().changed(|settings| settings.wait.block_time = left);
             match mutex.acquire(key).await {
                 Ok(unused) => give_back(unused).await,
                 Err(other) if allows_running(&other) => {}

@@ -6,7 +6,7 @@ use crate::clients::worker::Worker;
 use crate::judge::ProbeKind;
 use redismutex_core::engine::{acquire, release};
 use redismutex_core::protocol::LockKeys;
-use redismutex_core::{DEFAULT_BLOCK_TIME, DEFAULT_DELAY, Settings};
+use redismutex_core::{DEFAULT_BLOCK_TIME, DEFAULT_DELAY, Settings, Wait};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,13 +30,10 @@ impl Client {
     pub(crate) fn probe(self, kind: ProbeKind, beside: usize) -> impl Future<Output = ()> {
         let env = self.env().clone();
         let probe = env.judge(|judge, world| judge.on_probe_start(world, env.process, kind));
+        let block_time =
+            if kind == ProbeKind::IdleTry { Duration::ZERO } else { DEFAULT_BLOCK_TIME };
         let settings = Settings {
-            has_block_time: true,
-            block_time: if kind == ProbeKind::IdleTry {
-                Duration::ZERO
-            } else {
-                DEFAULT_BLOCK_TIME
-            },
+            wait: Wait::at_most(block_time),
             // A longer lease would lengthen the failover pause.
             expiry: env.draw(|_, plan| plan.longest_lease().unwrap_or(plan.longest_expiry)),
             ..Settings::default()

@@ -44,8 +44,8 @@ impl Worker {
                     held = self.try_all(&order, &settings).await;
                     Ok(())
                 }
-                AcquireAllStep::Acquire { index, block_time, renew, .. } => {
-                    let settings = Settings { block_time, renew, ..settings.clone() };
+                AcquireAllStep::Acquire { index, wait, renew, .. } => {
+                    let settings = Settings { wait, renew, ..settings.clone() };
                     let holding = held.iter().map(|(key, _)| *key).collect();
                     self.take_next(keys[index], settings, holding).await.map(|it| held.push(it))
                 }
@@ -85,7 +85,7 @@ impl Worker {
     async fn try_all(&self, keys: &[usize], settings: &Settings) -> Vec<Held> {
         let mut tries = Vec::new();
         for key in keys {
-            let once = Settings { block_time: Duration::ZERO, ..settings.clone() };
+            let once = settings.for_single_try();
             tries.push(self.take_next(*key, once, Vec::new()).await.ok());
         }
         let mut tries = tries.into_iter();

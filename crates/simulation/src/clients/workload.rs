@@ -5,8 +5,9 @@ use crate::judge::Guard;
 use crate::plan::{FaultMix, Plan};
 use crate::time::ms;
 use crate::world::World;
-use redismutex_core::Settings;
 use redismutex_core::protocol::{LockKeys, Share, ShareSettings, flight};
+use redismutex_core::{InOutage, InPause};
+use redismutex_core::{Settings, Wait};
 use redismutex_testkit::Rng;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,7 +105,7 @@ impl SimEnv {
             }
             let (given, giver) = random_offered_lock(world)?;
             // An adoption never waits.
-            (key, settings.block_time) = (given, Duration::ZERO);
+            (key, settings.wait.block_time) = (given, Duration::ZERO);
             Some(giver)
         });
         self.start_wait(key, unique, settings, giver)
@@ -171,7 +172,8 @@ impl SimEnv {
         self.begin_release(guard);
         let (unique, token) = (token.clone(), Share::READER.token(token));
         // A downgrade first renews the mutex, which may take as long as its lease.
-        let settings = Settings { block_time: settings.expiry, ..settings.clone() };
+        let wait = Wait { block_time: settings.expiry, ..settings.wait };
+        let settings = Settings { wait, ..settings.clone() };
         let wait = self.judge(|judge, world| {
             judge.on_wait_start(world, self.process, *key, &token, &settings)
         });
@@ -253,13 +255,11 @@ fn settings(rng: &mut Rng, plan: &Plan) -> Settings {
     // As in Python's `Lock` with a long `timeout`.
     let is_lock = !renew && plan.seed.is_multiple_of(3);
     let handed_expiry = is_lock.then(|| (expiry / 2).max(ms(10)));
-    let base = Settings {
-        // The calls of a third of the runs have the default wait, which outlasts a pause.
-        has_block_time: !plan.seed.is_multiple_of(3) && (renew || block_time <= expiry),
-        needs_first_reply: is_lock,
-        handed_expiry,
-        hands_expiry_at_first: true,
-        ..Settings::default()
-    };
-    Settings { share, block_time, delay, expiry, renew, max_hold, label, ..base }
+    // The calls of a third of the runs have the default wait, which outlasts a pause.
+    let has_block_time = !plan.seed.is_multiple_of(3) && (renew || block_time <= expiry);
+    let pause = if has_block_time { InPause::Counted } else { InPause::FreeForOneLease };
+    let outage = if is_lock { InOutage::RetryAfterFirstReply } else { InOutage::Retry };
+    let wait = Wait { block_time, pause, outage, ..Wait::default() };
+    let base = Settings { handed_expiry, hands_expiry_at_first: true, ..Settings::default() };
+    Settings { share, wait, delay, expiry, renew, max_hold, label, ..base }
 }

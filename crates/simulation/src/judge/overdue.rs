@@ -44,7 +44,7 @@ impl Judge {
     ) {
         // A flight that has followed another caller queues late, with its whole block time.
         if world.plan.fault_mix == FaultMix::Vanishing && !flight::is_token(token) {
-            let (end, settings) = (world.now + nanos(settings.block_time), settings.clone());
+            let (end, settings) = (world.now + nanos(settings.wait.block_time), settings.clone());
             self.block_time_ends.insert(token.clone(), BlockTime { end, process, settings });
         }
     }

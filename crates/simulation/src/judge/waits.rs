@@ -121,7 +121,7 @@ impl Judge {
         let number = world.unique();
         world.note(|_| format!("p{process} wants key{key} as {token}: {settings:?}"));
         self.record_interval(world, key, settings.expiry);
-        if !settings.block_time.is_zero() {
+        if !settings.wait.is_try() {
             self.record_interval(world, key, settings.delay());
         }
         self.note_block_time(world, process, token, settings);
@@ -130,8 +130,8 @@ impl Judge {
             key,
             token: token.clone(),
             begun: world.now,
-            block_time: settings.block_time,
-            has_block_time: settings.has_block_time,
+            block_time: settings.wait.block_time,
+            has_block_time: !settings.wait.is_default(),
             expiry: settings.expiry,
             paused: world.processes[process].paused,
             ahead: None,

@@ -14,7 +14,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Stores the current fault of one acquisition in `WaitFaults` until dropped, and reports an event
 /// whenever the kind of fault changes.
-pub(super) struct FaultReporter<'a, E: Env> {
+pub struct FaultReporter<'a, E: Env> {
     servers: &'a Servers<E>,
     keys: Arc<LockKeys>,
     label: &'a Arc<str>,
@@ -25,7 +25,8 @@ pub(super) struct FaultReporter<'a, E: Env> {
 }
 
 impl<'a, E: Env> FaultReporter<'a, E> {
-    pub(super) fn new(servers: &'a Servers<E>, keys: Arc<LockKeys>, label: &'a Arc<str>) -> Self {
+    /// A reporter for a wait for the lock of `keys`.
+    pub fn new(servers: &'a Servers<E>, keys: Arc<LockKeys>, label: &'a Arc<str>) -> Self {
         let id = servers.inbox().mailboxes.new_id();
         Self { servers, keys, label, id, is_clear: true, last_reported: None }
     }
@@ -41,7 +42,7 @@ impl<'a, E: Env> FaultReporter<'a, E> {
     }
 
     /// Records the fault of the last request; `None` after a reply.
-    pub(super) fn record(&mut self, fault: Option<&Fault>) {
+    pub fn record(&mut self, fault: Option<&Fault>) {
         self.store(fault);
         let Some(fault) = fault else { return };
         let now = self.servers.env().now();
@@ -54,7 +55,7 @@ impl<'a, E: Env> FaultReporter<'a, E> {
     }
 
     /// Reports the end of a fault that was reported.
-    pub(super) fn answered(&mut self) {
+    pub fn answered(&mut self) {
         if self.last_reported.take().is_some() {
             self.report(EventKind::WaitRecovered);
         }

@@ -40,9 +40,9 @@ pub async fn join_flight<E: Env>(
     let started = env.now();
     let pause_allowance = servers.pause_allowance(settings);
     let caller = servers.flights.join(&keys.lock, started, settings, pause_allowance);
-    let mut role = within(env, started + settings.block_time, caller.role()).await;
+    let mut role = within(env, started + settings.wait.block_time, caller.role()).await;
     // The leader may have met a pause that does not count as block time.
-    while role.is_none() && !settings.block_time.is_zero() {
+    while role.is_none() && !settings.wait.is_try() {
         let end = caller.block_time().end();
         if end <= env.now() {
             break;

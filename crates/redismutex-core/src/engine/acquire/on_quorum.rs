@@ -13,8 +13,8 @@ use crate::engine::holding::held_lock::HeldLock;
 use crate::engine::servers::quorum::waiting::QuorumWaiter;
 use crate::engine::waiting::local_queue::ReleaseNotice;
 use crate::machine::{BlockTime, Failure, Jitter};
+use crate::protocol::Fault;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// What a caller does about a busy lock.
 enum Caller {
@@ -41,7 +41,7 @@ impl Caller {
         token: &str,
         attempt: Attempt,
     ) -> (Self, Turn) {
-        if settings.block_time.is_zero() {
+        if settings.wait.is_try() {
             let is_try = call.previous_token.is_none() && attempt == Attempt::Final;
             return (if is_try { Self::Tries(None) } else { Self::GivesUp }, Turn::Now);
         }
@@ -71,6 +71,11 @@ impl Caller {
         }
     }
 
+    /// Whether only the clock wakes this caller in the pause of `fault`, and no release.
+    fn sleeps_through(&self, fault: &Fault) -> bool {
+        fault.is_young_wait() || fault.pause_left().is_some() && !matches!(self, Self::Waits(_))
+    }
+
     /// Whether no waiter of this process is ahead.
     fn is_first(&self) -> bool {
         match self {
@@ -95,9 +100,9 @@ pub(super) async fn acquire_on_quorum<E: Env>(
     let AcquireCall { servers, keys, started, .. } = *call;
     let env = servers.env();
     let channel = servers.release_channel();
-    let no_wait = Settings { block_time: Duration::ZERO, ..settings.clone() };
-    let outwaits_pauses = attempt == Attempt::Final && !settings.is_optional;
-    let mut block_time = BlockTime::new(started, settings.block_time);
+    let no_wait = settings.for_single_try();
+    let outwaits_pauses = attempt == Attempt::Final && !settings.wait.is_optional();
+    let mut block_time = BlockTime::new(started, settings.wait);
     let (mut caller, mut turn) = Caller::arrive(call, settings, &token, attempt).await;
     for round in 1u32.. {
         if let (Caller::Waits(waiter), Turn::AfterRelease) = (&mut caller, turn) {
@@ -138,7 +143,7 @@ pub(super) async fn acquire_on_quorum<E: Env>(
                 }
                 caller.next_turn()
             }
-            Err(Failure::Unavailable(fault)) if has_time && fault.is_young_wait() => {
+            Err(Failure::Unavailable(fault)) if has_time && caller.sleeps_through(&fault) => {
                 call.faults.store(Some(&fault));
                 call.report_wait(settings, &fault);
                 env.waits_for(None);
@@ -148,10 +153,18 @@ pub(super) async fn acquire_on_quorum<E: Env>(
                 let has_slept = now < block_time.resumes_at();
                 if caller.is_first() && has_slept { Turn::Now } else { caller.next_turn() }
             }
-            Err(Failure::Unavailable(fault)) if has_time && !settings.is_optional => {
+            Err(Failure::Unavailable(fault)) if has_time && !settings.wait.is_optional() => {
                 call.faults.record(Some(&fault));
                 caller.on_fault();
                 caller.next_turn()
+            }
+            Err(Failure::Unavailable(fault))
+                if let Some(next) = block_time.awaits_server(now, &fault) =>
+            {
+                call.faults.record(Some(&fault));
+                env.waits_for(None);
+                env.sleep_until(next).await;
+                Turn::Now
             }
             Err(failure) => return Err(failure),
         };

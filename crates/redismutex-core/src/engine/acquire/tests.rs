@@ -24,7 +24,8 @@ fn waiter_asks_the_new_primary_as_soon_as_it_is_known() {
     let servers = Servers::new(env.clone(), Arc::clone(&inbox), || "process".into(), vec![route]);
     let servers = Arc::new(servers);
     let node = servers.only_node().unwrap().clone();
-    let settings = Settings { block_time: Duration::from_secs(60), ..Settings::default() };
+    let settings =
+        Settings { wait: crate::Wait::at_most(Duration::from_secs(60)), ..Settings::default() };
     let keys = Arc::new(LockKeys::of(b"key").unwrap());
     let mut acquiring = pin!(acquire(servers, &settings, keys, "token".into()));
     let mut poll =

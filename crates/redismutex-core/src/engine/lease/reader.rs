@@ -33,7 +33,7 @@ impl Lease {
         let rest = usable(crate::lease::length_for(self.remaining(now)));
         let max_hold = self.read(LeaseState::hold_until).map(|until| usable(now.until(until)));
         Settings {
-            block_time: Duration::ZERO,
+            wait: crate::Wait::at_most(Duration::ZERO),
             expiry: if renew { self.expiry() } else { rest.min(max_hold.unwrap_or(rest)) },
             renew,
             max_hold,

@@ -10,10 +10,10 @@ use crate::{ConnectionId, LONGEST, Settings};
 use std::time::Duration;
 
 impl<E: Env> Servers<E> {
-    /// For how long a call with `settings` does not count a failover pause as block time. The
-    /// default wait outlasts a restart, but a web request must not hang for a minute.
+    /// For how long a call with `settings` does not count a failover pause as block time, if it
+    /// has the [default wait](crate::InPause::FreeForOneLease).
     pub(crate) fn pause_allowance(&self, settings: &Settings) -> Duration {
-        if settings.has_block_time || settings.block_time.is_zero() {
+        if !settings.wait.is_default() || settings.wait.is_try() {
             return Duration::ZERO;
         }
         let protections = self.voters.iter().filter_map(Route::protection);

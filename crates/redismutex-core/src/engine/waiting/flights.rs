@@ -84,7 +84,7 @@ impl<L> LocalFlights<L> {
         });
         let id = flight.callers.last_key_value().map_or(0, |(id, _)| id + 1);
         let role = (*flight.leader.get_or_insert(id) == id).then_some(Role::Leader);
-        let block_time = BlockTime::new(started, settings.block_time);
+        let block_time = BlockTime::new(started, settings.wait);
         let settings = settings.clone();
         let follows = role.is_none();
         flight.callers.insert(

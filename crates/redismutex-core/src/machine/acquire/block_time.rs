@@ -1,8 +1,8 @@
-//! How long an acquisition may wait, and which pauses do not count against that.
+//! The clock of a [`Wait`]: when an acquisition times out, and which pauses do not count.
 
 use super::schedule::AFTER_EXPIRY;
-use crate::Instant;
 use crate::protocol::Fault;
+use crate::{InPause, Instant, SERVER_BACKOFF, Wait};
 use std::time::Duration;
 
 /// Two replies name the end of one pause with less than this difference.
@@ -11,20 +11,23 @@ const SAME_END: Duration = Duration::from_millis(100);
 const SAME_START: Duration = Duration::from_secs(1);
 /// A server that keeps restarting must not keep a call.
 const MOST_STARTS: u8 = 2;
+/// Nor must one that keeps failing over.
+const MOST_FURTHER_PAUSES: u8 = 2;
 
 /// The time for which a call waits for a busy lock. It begins anew after a pause that does not
 /// count, because all calls that the pause has held up may want the same lock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BlockTime {
     started: Instant,
-    length: Duration,
+    /// What is left at `resumes_at`.
+    wait: Wait,
     /// The end of the last pause that does not count, or else `started`.
     resumes_at: Instant,
     met: PausesMet,
 }
 
 /// The pauses that a call has met, which limit how much of the next one it leaves out.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PausesMet {
     /// When the call first met a pause for lost grants.
     first_paused: Option<Instant>,
@@ -32,12 +35,14 @@ pub(crate) struct PausesMet {
     young_until: Instant,
     /// How many young servers the call has met.
     starts: u8,
+    /// How many further pauses [`InPause::FreeWithin`] has left out, and when the last one ends.
+    further_pauses: u8,
+    further_until: Instant,
 }
 
 impl BlockTime {
-    pub(crate) fn new(started: Instant, length: Duration) -> Self {
-        let met = PausesMet { first_paused: None, young_until: Instant(0), starts: 0 };
-        Self { started, length, resumes_at: started, met }
+    pub(crate) fn new(started: Instant, wait: Wait) -> Self {
+        Self { started, wait, resumes_at: started, met: PausesMet::default() }
     }
 
     pub(crate) fn pauses_met(&self) -> PausesMet {
@@ -51,7 +56,7 @@ impl BlockTime {
 
     /// Whether the call waits for a busy lock at all. A try does not.
     pub(super) fn waits(&self) -> bool {
-        !self.length.is_zero()
+        !self.wait.is_try()
     }
 
     /// From when the block time counts.
@@ -61,7 +66,7 @@ impl BlockTime {
 
     /// When the call times out.
     pub(crate) fn end(&self) -> Instant {
-        self.resumes_at + self.length
+        self.resumes_at + self.wait.block_time
     }
 
     /// Whether the call lasts noticeably longer than until `instant`.
@@ -85,6 +90,10 @@ impl BlockTime {
     pub(crate) fn on_pause(&mut self, now: Instant, pause: &Fault, allowance: Duration) {
         let Some(left) = pause.pause_left() else { return };
         let until = now + left + AFTER_EXPIRY;
+        if self.wait.pause == InPause::Free {
+            self.stop_until(now, until);
+            return;
+        }
         self.resume(now);
         if pause.is_young_wait() {
             if until > self.met.young_until + SAME_START {
@@ -96,7 +105,33 @@ impl BlockTime {
             }
         } else if !allowance.is_zero() {
             let latest = *self.met.first_paused.get_or_insert(now) + allowance;
+            if now >= latest.max(self.met.further_until) && self.outlasts_further_pause(until) {
+                self.met.further_pauses += 1;
+                self.met.further_until = until;
+            }
+            let latest = latest.max(self.met.further_until);
             self.resumes_at = self.resumes_at.max(until.min(latest));
         }
+    }
+
+    fn outlasts_further_pause(&self, until: Instant) -> bool {
+        let InPause::FreeWithin(limit) = self.wait.pause else { return false };
+        self.met.further_pauses < MOST_FURTHER_PAUSES && until < self.started + limit
+    }
+
+    /// Charges the time until `now`, and lets the rest count from `until`.
+    fn stop_until(&mut self, now: Instant, until: Instant) {
+        self.wait = self.wait.after(self.resumes_at.until(now));
+        self.resumes_at = until;
+    }
+
+    /// Takes a `fault` after the block time. Returns when to ask again, if the call still waits for
+    /// its server.
+    pub(crate) fn awaits_server(&mut self, now: Instant, fault: &Fault) -> Option<Instant> {
+        if !self.wait.after(self.resumes_at.until(now)).awaits_server(fault) {
+            return None;
+        }
+        self.stop_until(now, now);
+        Some(now + SERVER_BACKOFF)
     }
 }

@@ -26,8 +26,16 @@ fn is_done(step: &OnceStep) -> bool {
     matches!(step, OnceStep::Done { last: run, is_running: false, .. } if *run == last())
 }
 
+fn down() -> Fault {
+    Fault::not_sent("refused")
+}
+
 fn once() -> Once {
-    let mut once = Once::new("us".into(), 1);
+    once_with(Wait::default())
+}
+
+fn once_with(wait: Wait) -> Once {
+    let mut once = Once::new("us".into(), 1, wait, NOW);
     assert!(sends(&reply(&mut once, Turn::Other), ""));
     once
 }
@@ -43,16 +51,28 @@ fn holding() -> Once {
 fn first_check_outlasts_a_load_until_its_time_is_over() {
     let end = NOW + Duration::from_secs(5);
     let loading = Fault::of_server("LOADING the data");
-    let down = Fault::not_sent("refused");
-    assert!(!once().awaits_load(NOW, &loading), "a repeating job retries by itself");
-    let mut once = once().awaits_load_until(end);
-    assert!(!once.awaits_load(NOW, &down), "the server has never answered");
-    assert!(once.awaits_load(NOW, &loading) && once.awaits_load(NOW, &down));
+    let mut repeating = once().awaits_load(false);
+    assert!(!repeating.on_fault(NOW, &loading, false), "a repeating job retries by itself");
+    let mut once = once();
+    assert!(!once.on_fault(NOW, &down(), false), "the server has never answered");
+    assert!(once.on_fault(NOW, &loading, false) && once.on_fault(NOW, &down(), false));
     assert!(matches!(once.step(NOW), OnceStep::Wait(_)));
-    assert!(sends(&once.step(NOW + LOAD_CHECK_INTERVAL), ""));
-    assert!(!once.awaits_load(NOW, &Fault::of_server("NOPERM no access")));
-    assert!(!once.awaits_load(end, &loading));
-    assert!(is_done(&reply(&mut once, Turn::Done)) && once.load_fault().is_none());
+    assert!(sends(&once.step(NOW + SERVER_BACKOFF), ""));
+    assert!(!once.on_fault(NOW, &Fault::of_server("NOPERM no access"), false));
+    assert!(!once.on_fault(end, &loading, false));
+    assert!(is_done(&reply(&mut once, Turn::Done)) && once.server_fault().is_none());
+}
+
+#[test]
+fn wait_for_the_server_outlasts_an_outage_before_and_after_the_lock() {
+    let for_server = Duration::from_secs(60);
+    let mut once = once_with(Wait { for_server, ..Wait::at_most(Duration::ZERO) });
+    assert!(once.on_fault(NOW, &down(), false));
+    assert!(!once.on_fault(NOW, &Fault::of_server("OOM the server is full"), false));
+    assert!(!once.on_fault(NOW + for_server, &down(), false));
+    once.acquired("token".into());
+    assert!(once.on_fault(NOW, &down(), false));
+    assert!(matches!(once.step(NOW), OnceStep::Release { retries: true }));
 }
 
 #[test]
@@ -115,15 +135,15 @@ fn checks_back_off_while_waiting_and_ignore_faults() {
     for pause in [20, 40, 80, 160, 320, 640, 1000, 1000] {
         let OnceStep::Acquire { check_at } = once.step(NOW) else { panic!("not waiting") };
         assert_eq!(NOW.until(check_at).as_millis(), pause);
-        assert!(sends(&once.step(check_at), "") && once.on_fault(NOW, false));
+        assert!(sends(&once.step(check_at), "") && once.on_fault(NOW, &down(), false));
     }
 }
 
 #[test]
 fn only_the_start_is_retried_after_a_fault() {
-    assert!(!once().on_fault(NOW, true) && !holding().on_fault(NOW, false));
+    assert!(!once().on_fault(NOW, &down(), true) && !holding().on_fault(NOW, &down(), false));
     let mut once = holding();
-    assert!(once.on_fault(NOW, true) && matches!(once.step(NOW), OnceStep::Wait(_)));
+    assert!(once.on_fault(NOW, &down(), true) && matches!(once.step(NOW), OnceStep::Wait(_)));
     assert!(sends(&once.step(NOW + ONCE_BACKOFF), "token"));
 }
 
@@ -137,7 +157,7 @@ fn call_in_the_last_hundredth_of_a_period_waits_and_counts_for_the_next() {
         (2000, 20, true),
         (2000, 21, false),
     ] {
-        let mut once = Once::new("us".into(), 1);
+        let mut once = Once::new("us".into(), 1, Wait::default(), NOW);
         let now_ms = DAY_MS - rest_ms;
         let reply = BeginReply {
             turn: Turn::Other,
@@ -160,7 +180,7 @@ fn guessed_period_counts_only_if_the_servers_clock_agrees_and_the_call_is_not_ea
     let due_at = |ms| Ok::<_, ()>(DuePeriod::every(Duration::from_secs(1), ms));
     let after_done = |own_ms, now_ms| {
         let time = Duration::from_millis(own_ms);
-        let mut once = Once::new("us".into(), 1).guessing(time, due_at);
+        let mut once = Once::new("us".into(), 1, Wait::default(), NOW).guessing(time, due_at);
         let last = Some(last());
         let turn = Turn::Done;
         let reply = BeginReply { turn, now_ms, last, is_running: false, retry_at_ms: None };

@@ -16,8 +16,8 @@ use crate::run::{Outcome, play};
 use crate::time::{MILLISECOND, SECOND, ms};
 use crate::world::World;
 use crate::world::restarts::{Downtime, SurvivingData};
-use redismutex_core::Settings;
 use redismutex_core::engine::AcquireError;
+use redismutex_core::{Settings, Wait};
 use redismutex_testkit::Denial;
 use std::time::Duration;
 
@@ -134,8 +134,7 @@ impl Worker {
     /// Tries the held lock. After any other answer than "busy", optional work would run beside it.
     async fn must_find_busy(&self, token: &str) {
         let settings = Settings {
-            block_time: Duration::ZERO,
-            has_block_time: true,
+            wait: Wait::at_most(Duration::ZERO),
             expiry: LONGEST,
             ..Settings::default()
         };

@@ -79,7 +79,7 @@ impl Worker {
         let mut token = self.with(|world| flight::token(&world.new_token("")));
         let wait =
             env.judge(|judge, world| judge.on_wait_start(world, env.process, 0, &token, &settings));
-        let longest = UNTIL_TOLD + settings.expiry + ms(1_000) + settings.block_time;
+        let longest = UNTIL_TOLD + settings.expiry + ms(1_000) + settings.wait.block_time;
         let latest_end = self.with(|world| world.now) + nanos(longest);
         drop(join_flight(&self.servers, &settings, &keys, &mut token).await);
         env.judge(|judge, world| {

@@ -13,9 +13,9 @@ use crate::time::{Nanos, SECOND, ms};
 use crate::world::World;
 use crate::world::message::Call;
 use crate::world::restarts::SurvivingData::{All, Nothing, OldData};
-use redismutex_core::Settings;
 use redismutex_core::engine::{HeldLock, HoldMode, acquire, leak};
 use redismutex_core::protocol::failover::{ERA, EraScope, ReplicaConfirmation, check_era};
+use redismutex_core::{Settings, Wait};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::task::Poll;
@@ -72,8 +72,8 @@ impl Worker {
         expiry: Duration,
         wait: Duration,
     ) -> Option<HeldLock<SimEnv>> {
-        let settings = Settings { block_time: wait, expiry, ..Settings::default() };
-        self.takes_with(key, Settings { has_block_time: true, ..settings }).await
+        let settings = Settings { wait: Wait::at_most(wait), expiry, ..Settings::default() };
+        self.takes_with(key, settings).await
     }
 
     async fn takes_with(&self, key: usize, settings: Settings) -> Option<HeldLock<SimEnv>> {
@@ -198,7 +198,11 @@ async fn crowd_waits(workers: [Worker; 3], block_time: Duration) {
     let call = async |number: usize| {
         let client = &clients[number % 2];
         pause(&client.env, ms(30) * number as u32).await;
-        let settings = Settings { block_time, expiry: LEASE, ..Settings::default() };
+        let settings = Settings {
+            wait: Wait { block_time, ..Wait::default() },
+            expiry: LEASE,
+            ..Settings::default()
+        };
         let Some(held) = client.takes_with(KEY, settings).await else { return };
         order.borrow_mut().push(number);
         pause(&client.env, ms(100)).await;

@@ -1,6 +1,7 @@
 //! Which pauses count as block time.
 
 use super::*;
+use crate::{InPause, SERVER_BACKOFF};
 
 const PAUSE: Duration = Duration::from_secs(8);
 const NO_ALLOWANCE: Duration = Duration::ZERO;
@@ -66,9 +67,46 @@ fn block_time_begins_after_the_part_of_a_pause_that_does_not_count() {
 
 #[test]
 fn allowance_is_for_all_pauses_of_a_call_together() {
-    let mut block_time = BlockTime::new(START, ms(5000));
+    let mut block_time = BlockTime::new(START, Wait::default());
     for met_ms in [0, 7000, 12_000] {
         block_time.on_pause(START + ms(met_ms), &failover::fault(PAUSE), PAUSE);
         assert_eq!(block_time.end(), START + ms(13_000));
     }
+}
+
+#[test]
+fn free_pause_stops_the_clock() {
+    let wait = Wait { pause: InPause::Free, ..Wait::at_most(ms(5000)) };
+    let mut block_time = BlockTime::new(START, wait);
+    for met_ms in [2000, 2500] {
+        let pause = failover::fault(ms(10_000 - met_ms));
+        block_time.on_pause(START + ms(met_ms), &pause, NO_ALLOWANCE);
+        assert_eq!(block_time.end(), START + ms(13_002));
+    }
+}
+
+#[test]
+fn due_run_outlasts_two_further_pauses_that_end_within_its_period() {
+    for (period_ms, end_ms) in [(60_000, 24_002), (15_000, 15_002), (9000, 7000)] {
+        let mut block_time = BlockTime::new(START, Wait::default().within_period(ms(period_ms)));
+        for met_ms in [0, 2000, 11_000, 20_000] {
+            if START + ms(met_ms) < block_time.end() {
+                block_time.on_pause(START + ms(met_ms), &failover::fault(PAUSE), ms(2000));
+            }
+        }
+        assert_eq!(block_time.end(), START + ms(end_ms), "{period_ms}");
+    }
+}
+
+#[test]
+fn try_awaits_only_a_server_that_has_not_answered() {
+    let wait = Wait { for_server: ms(1000), ..Wait::at_most(Duration::ZERO) };
+    let mut block_time = BlockTime::new(START, wait);
+    let down = Fault::not_sent("refused");
+    for answer in [Fault::unknown("no reply"), Fault::of_server("OOM full"), young()] {
+        assert_eq!(block_time.awaits_server(START, &answer), None, "{answer}");
+    }
+    let now = START + ms(500);
+    assert_eq!(block_time.awaits_server(now, &down), Some(now + SERVER_BACKOFF));
+    assert_eq!(block_time.awaits_server(START + ms(950), &down), None);
 }
