@@ -288,3 +288,16 @@ assert "sqlalchemy.orm" not in sys.modules
 def test_program_without_the_orm_is_followed_and_does_not_import_it(server, key):
     ended = run_script(ONLY_CORE, server.url, key)
     assert ended.returncode == 0, ended.stderr
+
+
+@pytest.mark.parametrize("has_own_session", [True, False])
+async def test_key_that_is_taken_again_in_another_session_warns(
+    session, kind, database, mutex, key, has_own_session, caplog
+):
+    """As by a background task of FastAPI, which runs before its request's dependency commits."""
+    async with held(mutex.acquire(key)):
+        session.add(Account(id=2, balance=7))
+    async with open_session(kind, database) as own, held(mutex.acquire(key)):
+        await done((own if has_own_session else session).execute(READ))
+    await done(session.commit())
+    assert ("released before its transaction committed" in caplog.text) == has_own_session

@@ -203,10 +203,14 @@ class DeferredRelease:
         self.is_pending = False
         self.successor = grant.value
 
-    def give_up(self) -> None:
-        """Follows a release that has not waited for the transactions."""
+    def outlast(self) -> None:
+        """Makes the commit of each transaction warn that the lock has not protected it."""
         for transaction in list(self.transactions):
             transaction.outlasts(self.name, self.held_since)
+
+    def give_up(self) -> None:
+        """Follows a release that has not waited for the transactions."""
+        self.outlast()
         self.forget()
 
     def forget(self) -> None:

@@ -35,6 +35,8 @@ class Log:
     reference: weakref.ref[Log]
     #: When each was last used.
     uses: Optional[weakref.WeakKeyDictionary[Transaction, float]] = None
+    #: When any was last used, even one that has ended since.
+    used_at = 0.0
     #: Set if further locks of this flow share the log.
     flow: Optional[ControlFlow] = None
 
@@ -43,7 +45,7 @@ class Log:
         if uses is None:
             # Two threads may come here at once.
             uses = vars(self).setdefault("uses", weakref.WeakKeyDictionary())
-        uses[transaction] = now
+        uses[transaction] = self.used_at = now
 
     def take_over(self, since: float) -> None:
         """Makes this context report to the log of a lock that was acquired then, if it does not."""

@@ -67,17 +67,24 @@ class Watch:
         those for which it was waiting when its owner took it again."""
         found: list[Transaction] = []
         with ignoring_errors():
-            for transaction in () if self._log is None else self._log.used_since(self._held_since):
+            used = [] if self._log is None else self._log.used_since(self._held_since)
+            for transaction in used:
                 if self._must_wait_for(transaction):
                     transaction.listen_for_end()
                     found.append(transaction)
             if deferred_releases.get() and (earlier := predecessor(key_name(key), token)) is not None:
                 found += [one for one in earlier.transactions if one not in found and one.is_open()]
+                if self._has_used_a_database() and earlier.transactions.isdisjoint(used):
+                    # The owner has taken the key again for another transaction, which saw old rows.
+                    earlier.outlast()
             # A mock has no lease to shorten, and its test expects the release at once.
             if found and self._mutex.has_mocked_client():
                 found = []
         self.stop()
         return found
+
+    def _has_used_a_database(self) -> bool:
+        return self._log is not None and self._log.used_at >= self._held_since
 
     def _must_wait_for(self, transaction: Transaction) -> bool:
         if transaction.django_alias in self._covered:
