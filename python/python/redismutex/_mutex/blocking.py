@@ -112,7 +112,8 @@ class BlockingMutex(BaseMutex):
         def turn(outcome: Union[Grant, DoneRecord]) -> T:
             if isinstance(outcome, dict):
                 return wrap(outcome)
-            return wrap(track(inner, Turn(key, outcome, inner.options.on_lost), since, renews=True, is_try=True))
+            guard = Turn(key, outcome, inner.options.on_lost)
+            return wrap(track(inner, guard, since, renews=True, is_try=not call.is_repeated))
 
         is_nested = inner.is_inside_block_of(call.key)
         if is_nested:

@@ -47,9 +47,9 @@ class LeaseWatch:
 
     def __init__(self, guard: Guard, command: str, expiry: float, max_hold: Optional[float]) -> None:
         #: Whether the command has got SIGTERM. A later renewal does not undo that.
-        self.has_signalled = False
+        self.has_signalled: bool = False
         #: Taken for good when the command ends, so that no signal interrupts the release.
-        self.signalling = threading.Lock()
+        self.signalling: threading.Lock = threading.Lock()
         self._guard = guard
         self._grant = guard._guard_inner.grant
         self._command = command
