@@ -236,9 +236,12 @@ async def test_block_that_outlasts_its_timeout_does_not_warn_of_the_restoring(se
     assert key not in caplog.text
 
 
-async def test_heartbeat_learns_of_a_grant_that_skipped_the_pause(quiet_server, kind):
+async def test_heartbeat_learns_of_a_grant_that_skipped_the_pause(quiet_server, quiet_conn, kind):
     holder, rival = (kind(quiet_server.url, "key", HOUR, after_failover="grant_at_once") for _ in range(2))
     await held(holder)
+    # Only a heartbeat restores a lock whose grant the server remembers.
+    quiet_conn.delete("key")
+    quiet_conn.save()
     restart(quiet_server)
     await held(rival)
     await done(rival.release())

@@ -86,7 +86,9 @@ def test_the_next_acquire_waits_for_a_release_that_is_sent_again(quiet_conn, key
     for try_acquire in (lambda: mutex.try_acquire(key), lambda: asyncio.run(try_on_another_connection())):
         with mutex.acquire(key):
             quiet_conn.script_flush()
-        assert try_acquire() is not None
+        guard = try_acquire()
+        assert guard is not None
+        mutex.release_by_token(key, guard.value)
 
 
 EXIT = (

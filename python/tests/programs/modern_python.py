@@ -182,8 +182,8 @@ def tested_guard():
             guard.release()
 
     def drops_its_lock(key):
-        guard = mutex.try_acquire(key)
-        assert guard
+        guard = mutex.acquire(key)
+        assert guard.is_valid()
 
     async def task(key):
         if guard := await aio_mutex.try_acquire(key):

@@ -100,9 +100,8 @@ CELLS = [
         "dropped at return",
         """
         def job():
-            held = mutex.try_acquire(KEY)
-            if held:
-                work()
+            held = mutex.acquire(KEY)
+            work()
         job()
         assert is_free()
         """,

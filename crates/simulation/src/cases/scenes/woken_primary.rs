@@ -48,7 +48,7 @@ async fn wakes_with_a_try(workers: [Worker; 3]) {
         pause(&director.env, Duration::from_nanos(left)).await;
         let set_role = |is_primary| {
             director.with(|it| {
-                it.servers[old].machine.change_replication(|it| it.is_primary = is_primary)
+                it.servers[old].machine.change_replication(|it| it.is_primary = is_primary);
             });
         };
         set_role(false);
