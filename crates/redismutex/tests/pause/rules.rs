@@ -6,7 +6,7 @@ use crate::scripts::{
 };
 use redismutex_core::protocol::era_of;
 use redismutex_core::protocol::failover::{
-    ERA, EraReport, EraScope, EraState, Lineage, ReplicaConfirmation, Vote, check_era,
+    ERA, EraReport, EraScope, Lineage, PauseKind, ReplicaConfirmation, Vote, check_era,
 };
 use redismutex_testkit::server::Profile;
 use redismutex_testkit::{Flavor, Reply, Server, eventually};
@@ -295,13 +295,13 @@ fn slot_pauses_with_its_server_unless_it_came_from_one_that_had_not() {
         let [left, longest] = [left, longest].map(|it| it.int().unwrap() as u64);
         let [left, longest] = [left, longest].map(Duration::from_millis);
         let [history, since, state] = [history, since, state].map(|it| it.text().unwrap());
-        let state = match &*state {
-            "0" => EraState::Unconfirmed,
-            "1" => EraState::Begun,
-            "2" => EraState::Pristine,
+        let kind = match &*state {
+            "0" => PauseKind::Unconfirmed,
+            "1" => PauseKind::LostGrants,
+            "2" => PauseKind::Pristine,
             other => panic!("unknown era state {other}"),
         };
-        EraReport { history, left, longest, since, state, lineage: Lineage::default() }
+        EraReport { history, left, longest, since, kind, lineage: Lineage::default() }
     };
     let [home, used, unused, moved, moved_early, confirmed] = [1, 2, 3, 4, 8, 7];
     let before = ask(&pair.old, home, "", EraScope::Server);

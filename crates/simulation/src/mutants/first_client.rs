@@ -75,14 +75,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "recorded wait never becomes a full pause",
         Failovers,
         "protocol/failover/decide.lua",
-        "if is_young_wait(pause) then return is_recent_wait",
+        "if kind_of(pause) == YOUNG_WAIT then return is_recent_wait",
         "if false then return is_recent_wait",
     ),
     script(
         "old wait makes a young successor wait",
         Failovers,
         "protocol/failover/records.lua",
-        "if is_young_wait(pause) and not",
+        "if kind_of(pause) == YOUNG_WAIT and not",
         "if false and not",
     ),
     source(
@@ -117,8 +117,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "arrival: pristine record ends the wait",
         Quorum,
         "protocol/failover/record.rs",
-        "state != EraState::Pristine",
-        "true",
+        "matches!(self, Self::Unconfirmed | Self::LostGrants)",
+        "self != Self::YoungWait",
     ),
     source(
         "arrival: young primary is told of no restart",

@@ -92,8 +92,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "holder shows itself before replicas confirm the history",
         Failovers,
         "protocol/failover/era.lua",
-        "left, pause = longest, nil",
-        "left = longest",
+        "left, pause = record.longest, nil",
+        "left = record.longest",
     ),
     script(
         "pause begins before replicas confirm the history",

@@ -58,9 +58,9 @@ impl Era {
         self.is_refused || self.report.as_ref().is_some_and(|report| report.history.is_empty())
     }
 
-    /// See [`EraReport::covers_lost_grants`].
+    /// See `PauseKind::covers_lost_grants`.
     pub(crate) fn covers_lost_grants(&self) -> bool {
-        self.report.as_ref().is_some_and(|report| report.covers_lost_grants())
+        self.report.as_ref().is_some_and(|report| report.kind.covers_lost_grants())
     }
 
     /// Whether the reply is at most `age` old.
@@ -282,7 +282,7 @@ impl EraCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::failover::{EraState, Lineage};
+    use crate::protocol::failover::{Lineage, PauseKind};
 
     fn report(left: Duration) -> EraReport {
         EraReport {
@@ -290,7 +290,7 @@ mod tests {
             left,
             longest: Duration::from_secs(60),
             since: "1".to_owned(),
-            state: EraState::Begun,
+            kind: PauseKind::LostGrants,
             lineage: Lineage::default(),
         }
     }

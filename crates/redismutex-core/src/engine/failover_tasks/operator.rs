@@ -229,7 +229,7 @@ impl<E: Env> Primary<E> {
         let is_recorded = stored.is_some();
         let left = if is_recorded || self.is_checked() { report.left } else { Duration::ZERO };
         let pauses = !left.is_zero();
-        let has_recorded_pause = stored.is_some_and(|era| era.covers_lost_grants());
+        let has_recorded_pause = stored.is_some_and(|era| era.kind.covers_lost_grants());
         let is_presumed =
             pauses && self.fails_over() && !has_recorded_pause && if_old.left.is_zero();
         let is_recorded_wait = pauses && report.is_young_wait();

@@ -7,10 +7,6 @@
 -- ARGV[4] client   the operator's name, stored with a new length
 -- returns 1 done, 0 the replication id has changed, or a pause prevents a new length
 
--- The start of an ended pause, in 2001. A client may reopen a pause in state 2, or one whose end
--- alone was moved. No longer lease revives a pause that began this long ago, and no slot move does.
-local LONG_AGO = '1000000000000000'
-
 --#include role.lua
 --#include clock.lua
 --#include records.lua
@@ -30,8 +26,8 @@ local history, since, longest, state = record.history, record.since, record.long
 if ARGV[3] == '' then
   -- A late proof would bring back the previous primary's pause.
   lineage.former_run = nil
-  if since ~= LONG_AGO then lineage.lifted = since end
-  history, since, state = ARGV[1], LONG_AGO, BEGUN
+  if since ~= ENDED_BY_OPERATOR then lineage.lifted = since end
+  history, since, state = ARGV[1], ENDED_BY_OPERATOR, BEGUN
 else
   local new, is_recent = tonumber(ARGV[3]), now_us - since < 1000 * (longest + 1)
   if history ~= ARGV[1] or state == UNCONFIRMED or (state == BEGUN and is_recent) then return 0 end

@@ -186,8 +186,7 @@ fn scope_args(scope: EraScope<'_>) -> RawCommand {
 
 fn node_args(scope: &str, node: &EraReport) -> RawCommand {
     let Lineage { ancestors, lifted, .. } = &node.lineage;
-    let state = char::from(node.state as u8).to_string();
-    [scope, &node.history, &node.since, &state, ancestors, lifted].map(Vec::from).into()
+    [scope, &node.history, &node.since, node.kind.state(), ancestors, lifted].map(Vec::from).into()
 }
 
 fn single_server_args(single: SingleServer) -> RawCommand {

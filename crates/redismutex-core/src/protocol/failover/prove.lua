@@ -33,7 +33,7 @@ if tonumber(ARGV[3]) < math.max(tonumber(ARGV[4]), marked) then return -1 end
 lineage.former_run, lineage.lifted = nil, record.since
 local former = { since = lineage.former_since, state = lineage.former_state }
 local pause = carried_over(former, record.longest, now_us)
-if is_young_wait(former) then
+if kind_of(former) == YOUNG_WAIT then
   -- Its start may have moved, and its mark moves with it (see marks.lua).
   lineage.ancestors = lineage.ancestors and string.gsub(lineage.ancestors, '!' .. former.since, '!' .. pause.since)
 end

@@ -1,37 +1,54 @@
-//! The era record, as `era_record.lua` describes it. No other module parses it.
+//! The era record, as `era_record.lua` describes it. No other module knows what its digits stand
+//! for.
 
 use super::promotion::ADDRESS_MOVE;
 use std::time::Duration;
 
 const MICROS_PER_SECOND: u64 = 1_000_000;
-/// The last digits of the start of a pause that is only the wait at a young server.
-pub(crate) const YOUNG_WAIT_SUFFIX: &str = "999999";
 
-/// The state of the failover pause in an era record. Each value is the digit stored in the record.
+/// The kind of the failover pause in an era record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-pub enum EraState {
+pub enum PauseKind {
     /// The pause cannot begin until enough replicas follow the server.
-    Unconfirmed = b'0',
-    /// The pause has begun, and may be over.
-    Begun = b'1',
+    Unconfirmed,
+    /// The pause has begun because grants may be lost. It may be over.
+    LostGrants,
+    /// The pause is only the wait at a young server, as `young.lua` records it. It may be over.
+    YoungWait,
     /// No client knew an earlier replication id, so no grant is known to be lost: no pause.
-    Pristine = b'2',
+    Pristine,
 }
 
-impl EraState {
-    pub(super) fn parse(digit: &[u8]) -> Option<Self> {
-        [Self::Unconfirmed, Self::Begun, Self::Pristine].into_iter().find(|it| digit == [*it as u8])
+impl PauseKind {
+    /// Reads the stored fields `state` and `since`.
+    pub(super) fn parse(state: &str, since: &str) -> Option<Self> {
+        match state {
+            "0" => Some(Self::Unconfirmed),
+            "1" if since.ends_with("999999") => Some(Self::YoungWait),
+            "1" => Some(Self::LostGrants),
+            "2" => Some(Self::Pristine),
+            _ => None,
+        }
     }
-}
 
-/// Whether the pause that began at `since` is one that `young.lua` has recorded.
-pub(super) fn is_young_wait(state: EraState, since: &str) -> bool {
-    state == EraState::Begun && since.ends_with(YOUNG_WAIT_SUFFIX)
-}
+    /// The stored field `state`.
+    pub(super) fn state(self) -> &'static str {
+        match self {
+            Self::Unconfirmed => "0",
+            Self::LostGrants | Self::YoungWait => "1",
+            Self::Pristine => "2",
+        }
+    }
 
-pub(super) fn covers_lost_grants(state: EraState, since: &str) -> bool {
-    state != EraState::Pristine && !is_young_wait(state, since)
+    pub(super) fn has_begun(self) -> bool {
+        matches!(self, Self::LostGrants | Self::YoungWait)
+    }
+
+    /// Whether the pause accounts for the leases of earlier processes. The other kinds only say
+    /// that their writer knew of none.
+    pub(crate) fn covers_lost_grants(self) -> bool {
+        matches!(self, Self::Unconfirmed | Self::LostGrants)
+    }
 }
 
 /// The longest lease that a stored length stands for. In stored format 7, one with a leading zero
@@ -48,55 +65,45 @@ pub struct EraRecord {
     /// The replication id that clients saw last.
     pub history: String,
     /// The end of the pause, in microseconds by the server's clock.
-    pub over_us: u64,
+    over_us: u64,
     /// The start of the pause, likewise.
-    pub since_us: u64,
+    since_us: u64,
     /// The longest lease that the pause covers.
     pub longest: Duration,
-    /// Whether the pause has begun, waits for replicas, or is not needed.
-    pub state: EraState,
+    /// Why the server pauses, if it does.
+    pub kind: PauseKind,
 }
 
 impl EraRecord {
     /// `None` if `record` is no era record. Fields after the fifth are ignored.
     pub fn parse(record: &[u8]) -> Option<Self> {
         let record = String::from_utf8_lossy(record);
-        let mut fields = record.split(' ');
+        let fields: Vec<_> = record.splitn(6, ' ').collect();
+        let [history, over, since, length, state, ..] = fields[..] else { return None };
         Some(Self {
-            history: fields.next()?.to_owned(),
-            over_us: fields.next()?.parse().ok()?,
-            since_us: fields.next()?.parse().ok()?,
-            longest: longest_lease(fields.next()?)?,
-            state: EraState::parse(fields.next()?.as_bytes())?,
+            history: history.to_owned(),
+            over_us: over.parse().ok()?,
+            since_us: since.parse().ok()?,
+            longest: longest_lease(length)?,
+            kind: PauseKind::parse(state, since)?,
         })
     }
 
     /// The rest of the failover pause at the server's time `now_us`; `None` if it is over.
     pub fn left(&self, now_us: u64) -> Option<Duration> {
         let left = Duration::from_micros(self.over_us.checked_sub(now_us)?);
-        let limit = match self.state {
+        let limit = match self.kind {
             // The pause has no end yet, so it is reported as one longest lease.
-            EraState::Unconfirmed => self.longest,
-            EraState::Begun | EraState::Pristine => self.longest + ADDRESS_MOVE,
+            PauseKind::Unconfirmed => self.longest,
+            _ => self.longest + ADDRESS_MOVE,
         };
         Some(left.min(limit)).filter(|left| !left.is_zero())
-    }
-
-    /// Whether the record accounts for the leases of earlier processes. A pristine one, or the wait
-    /// at a young server, only says that its writer knew of none.
-    pub(crate) fn covers_lost_grants(&self) -> bool {
-        covers_lost_grants(self.state, &self.since_us.to_string())
-    }
-
-    /// Whether the record's pause is only the wait at a young server.
-    pub(crate) fn is_young_wait(&self) -> bool {
-        is_young_wait(self.state, &self.since_us.to_string())
     }
 
     /// How long before `now_us` the pause began, if it has begun.
     pub(crate) fn pause_age(&self, now_us: u64) -> Option<Duration> {
         let age = Duration::from_micros(now_us.saturating_sub(self.since_us));
-        (self.state == EraState::Begun).then_some(age)
+        self.kind.has_begun().then_some(age)
     }
 
     /// Whether a new client has to run `check_era.lua`: the server is in its failover pause, or it
@@ -150,6 +157,15 @@ mod tests {
         let plain = EraRecord::parse(b"a 2 1 7000 1").unwrap();
         assert_eq!(EraRecord::parse(b"a 2 1 7000 1 new=1 name=\xff"), Some(plain));
         assert_eq!(EraRecord::parse(b"a 2 1 7000 1new"), None);
+    }
+
+    #[test]
+    fn only_a_begun_pause_can_be_the_wait_at_a_young_server() {
+        use PauseKind::*;
+        let kinds = |since| ["0", "1", "2"].map(|state| PauseKind::parse(state, since).unwrap());
+        assert_eq!(kinds("1999999"), [Unconfirmed, YoungWait, Pristine]);
+        assert_eq!(kinds("2000000"), [Unconfirmed, LostGrants, Pristine]);
+        assert_eq!(kinds("1999999").map(PauseKind::state), ["0", "1", "2"]);
     }
 
     #[test]

@@ -3,8 +3,7 @@
 -- are the rows of the table in docs/internals/protocol.md.
 --
 -- The wait is stored as a pause that has begun. It is shorter than the longest lease, so its start
--- is moved back. That start is the last microsecond of a second, which tells it from a pause for
--- lost grants wherever it is copied: to a slot, to a replica, or into the lineage record.
+-- is moved back.
 
 --#include records.lua
 
@@ -12,9 +11,9 @@ local US_PER_S = 1000000
 
 -- When the recorded wait ends, or 0 if `pause` is none. A longer lease does not move that end.
 local function recorded_end_us(pause, facts)
-  if not is_young_wait(pause) then return 0 end
+  if kind_of(pause) ~= YOUNG_WAIT then return 0 end
   local is_recorded = facts.record and facts.record.since == pause.since
-  return pause.since + 1 + (is_recorded and facts.record.longest or facts.longest) * US_PER_MS
+  return young_start_us(pause) + (is_recorded and facts.record.longest or facts.longest) * US_PER_MS
 end
 
 -- The pause to store in place of the `decided` one.
@@ -30,7 +29,6 @@ local function with_young_wait(decided, facts)
   -- Row 21, the wait lasts until the latest end that a client has asked for.
   local start_s = math.ceil((end_us - facts.longest * US_PER_MS) / US_PER_S)
   -- A start in the future would look like a clock that was set back. A later call completes it.
-  local since = digits(math.min(start_s, math.floor(now_us / US_PER_S)) * US_PER_S - 1)
-  if since == decided.since then return decided end
-  return { since = since, state = BEGUN }
+  local wait = young_wait_from(math.min(start_s, math.floor(now_us / US_PER_S)))
+  return wait.since == decided.since and decided or wait
 end

@@ -9,7 +9,7 @@ use crate::engine::server_facts::{RecordState, ServerFacts, Uptime};
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::test_env::TestConnection;
 use crate::machine::exchange::Tries;
-use crate::protocol::failover::{EraState, Lineage};
+use crate::protocol::failover::{Lineage, PauseKind};
 use crate::protocol::{Command, Fault, LockKeys};
 use FirstStep::{CheckEra, CheckNode, CompleteSlotMap, RefreshSlotMap, Young};
 use ServerKind::{Cluster, Replicated, Standalone, Voter};
@@ -68,7 +68,7 @@ fn report(left_s: u32) -> EraReport {
         left: SECOND * left_s,
         longest: DEFAULT_LONGEST_LEASE,
         since: "1".to_owned(),
-        state: EraState::Begun,
+        kind: PauseKind::LostGrants,
         lineage: Lineage::default(),
     }
 }

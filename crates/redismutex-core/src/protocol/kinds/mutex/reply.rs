@@ -203,7 +203,8 @@ impl Inspection {
         let server_us = time.count()?;
         let era = rest.get(1).and_then(|era| failover::EraRecord::parse(era.bytes()?));
         let pause_left = era.as_ref().and_then(|era| era.left(server_us));
-        let is_young_wait = pause_left.is_some() && era.is_some_and(|era| era.is_young_wait());
+        let is_young_wait =
+            pause_left.is_some() && era.is_some_and(|it| it.kind == failover::PauseKind::YoungWait);
         let left = left.count().map(Duration::from_millis);
         let sole_share = || {
             let token = String::from_utf8(token.clone()?).ok()?;
