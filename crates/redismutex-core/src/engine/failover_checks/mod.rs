@@ -11,6 +11,8 @@
 //! | Does a pause begin, and how long is it? | the scripts `decide.lua` and `young.lua` in `protocol/failover` |
 //! | Do WAIT and INFO travel with the request? | `early_check` |
 //! | Which check follows a reply: a restore, or the replicas' word? | `request` |
+//! | Is the server that has replied still the primary? | `authority`, from the next three |
+//! | Does a lease from the primary of a Sentinel service count? | `sentinels` |
 //! | Does a lease from a primary behind one address count? | `one_address` |
 //! | Does a grant from a silent primary of a cluster count? | `waking` |
 //! | Is the request sent again? | [`machine::exchange`](crate::machine::exchange) |
@@ -24,6 +26,7 @@
 //!   empty. Meanwhile it obeys a pause that a returning holder begins, and begins none itself.
 
 pub(super) mod attempt;
+mod authority;
 mod dating;
 mod early_check;
 pub(super) mod era_check;
@@ -33,5 +36,6 @@ pub(super) mod phase;
 pub(super) mod preflight;
 mod replicas;
 pub(super) mod request;
+mod sentinels;
 mod waking;
 mod withholding;

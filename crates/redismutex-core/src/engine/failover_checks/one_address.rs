@@ -1,12 +1,13 @@
 //! Holds back a lease from a primary behind one address, until a reading or a question lets it
 //! count. `failover_state/standing.rs` decides.
 
+use crate::Instant;
 use crate::engine::connection::Connection;
 use crate::engine::failover_checks::attempt::RequestAttempt;
-use crate::engine::failover_checks::phase::{CheckPhase, NextStep};
+use crate::engine::failover_checks::authority::Authority;
+use crate::engine::failover_checks::phase::PrimaryCheck;
 use crate::engine::failover_state::address_watch::{AddressWatch, PendingReading};
 use crate::engine::failover_state::standing::Standing;
-use crate::machine::Response;
 use crate::protocol::failover::reading::Reading;
 use crate::protocol::failover::stop::{ALLOW_CUT_RECORD, Stop};
 use crate::protocol::{Effect, Fault, FaultKind, Value};
@@ -114,71 +115,69 @@ fn poll_reading(
     Poll::Ready(Ok(()))
 }
 
-/// The next step for a `response` that the caller would rely on.
+/// Judges the reply to a request that was written at `sent`.
 pub(super) fn judge(
     attempt: &impl RequestAttempt,
     connection: &impl Connection,
-    response: Response,
-) -> NextStep {
-    let Some(watch) = watch(attempt) else { return NextStep::Finish(response) };
-    let fault = match watch.with_state(connection, |state| state.standing(response.sent)) {
-        Some(Standing::Counts) => return NextStep::Finish(response),
+    sent: Instant,
+) -> Authority {
+    let Some(watch) = watch(attempt) else { return Authority::Confirmed };
+    match watch.with_state(connection, |state| state.standing(sent)) {
+        Some(Standing::Counts) => Authority::Confirmed,
         Some(Standing::NeedsReading) => {
             let reading = watch.queue_reading(attempt.lane(), connection, attempt.now());
             connection.send_queued();
-            return NextStep::Wait(match reading {
-                Some(reading) => CheckPhase::ReadingReplicas(reading, response),
-                // Another request has just taken one, so this phase ends at its first poll.
-                None => CheckPhase::AskingAddress(response),
-            });
+            Authority::Checking(match reading {
+                Some(reading) => PrimaryCheck::ReplicaPoll(reading),
+                // Another request has just taken one, so this check ends at its first poll.
+                None => PrimaryCheck::AddressProbe,
+            })
         }
-        Some(Standing::NeedsAnswer) => return NextStep::Wait(CheckPhase::AskingAddress(response)),
+        Some(Standing::NeedsAnswer) => Authority::Checking(PrimaryCheck::AddressProbe),
         Some(Standing::Stopped(Stop::Replaced)) if !must_stay(attempt, connection) => {
-            leave(attempt, FaultKind::Unknown)
+            Authority::Denied(leave(attempt, FaultKind::Unknown))
         }
-        Some(Standing::Stopped(stop)) => stop.fault(FaultKind::Unknown, &attempt.address()),
-        None => moved(attempt, FaultKind::Unknown),
-    };
-    NextStep::Finish(Response { reply: Err(fault), ..response })
+        Some(Standing::Stopped(stop)) => {
+            Authority::Denied(stop.fault(FaultKind::Unknown, &attempt.address()))
+        }
+        None => Authority::Denied(moved(attempt, FaultKind::Unknown)),
+    }
 }
 
-/// Polls [`CheckPhase::ReadingReplicas`].
+/// Polls [`PrimaryCheck::ReplicaPoll`].
 pub(super) fn poll_late_reading(
     attempt: &impl RequestAttempt,
     connection: &impl Connection,
     reading: &PendingReading,
-    response: &Response,
+    sent: Instant,
     cx: &Context<'_>,
-) -> Poll<NextStep> {
+) -> Poll<Authority> {
     Poll::Ready(match ready!(poll_reading(attempt, connection, reading, cx)) {
-        Ok(()) => judge(attempt, connection, response.clone()),
-        Err(fault) => {
-            // Only the reading has failed: the request itself was executed.
-            let reply = Err(Fault { kind: FaultKind::Unknown, ..fault });
-            NextStep::Finish(Response { reply, ..response.clone() })
-        }
+        Ok(()) => judge(attempt, connection, sent),
+        // Only the reading has failed: the request itself was executed.
+        Err(fault) => Authority::Denied(Fault { kind: FaultKind::Unknown, ..fault }),
     })
 }
 
-/// Polls [`CheckPhase::AskingAddress`].
+/// Polls [`PrimaryCheck::AddressProbe`].
 pub(super) fn poll_answer(
     attempt: &impl RequestAttempt,
     connection: &impl Connection,
-    response: &Response,
+    sent: Instant,
     cx: &Context<'_>,
-) -> Poll<NextStep> {
+) -> Poll<Authority> {
     if let Some(watch) = watch(attempt) {
         watch.wake_at_answer(cx.waker());
         ask_if_due(attempt, watch);
-        let standing = watch.with_state(connection, |state| state.standing(response.sent));
+        let standing = watch.with_state(connection, |state| state.standing(sent));
         if standing == Some(Standing::NeedsAnswer) {
             return Poll::Pending;
         }
     }
-    Poll::Ready(judge(attempt, connection, response.clone()))
+    Poll::Ready(judge(attempt, connection, sent))
 }
 
-/// The fault of a request whose time has ended in [`CheckPhase::AskingAddress`].
+/// The fault of a request whose time has ended in [`PrimaryCheck::AddressProbe`].
 pub(crate) fn unanswered(attempt: &impl RequestAttempt, connection: &impl Connection) -> Fault {
     let stop = |watch: &AddressWatch| watch.with_state(connection, |it| it.stop(attempt.sent()))?;
     match watch(attempt).and_then(stop) {

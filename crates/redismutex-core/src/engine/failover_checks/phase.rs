@@ -38,20 +38,26 @@ pub(crate) enum CheckPhase {
     /// connection, and the server would discard a release behind it if the process exited. So the
     /// response is held back, and stands whatever becomes of the check.
     Draining(Arc<ReplicaCheck>, Response),
-    /// The replicas did not confirm the primary, so a Sentinel has to. The response is held back.
-    AskingSentinels(Arc<SharedReply>, Response),
-    /// The reading that travelled with the request was not enough. The response is held back.
-    ReadingReplicas(Arc<PendingReading>, Response),
-    /// A replica is missing, so a question has to show where the address leads. Likewise.
-    AskingAddress(Response),
-    /// WAIT and INFO show whether a silent primary of a cluster was replaced. Likewise.
-    Waking(Arc<ReplicaCheck>, Response),
+    /// The response is held back until the server is known to be the primary.
+    CheckingPrimary(PrimaryCheck, Response),
     /// `check_era.lua` checks for a failover pause. The reply from a moving slot is held back.
     Verifying(Arc<SharedReply>, Option<u16>, SharedResult),
     /// The acquire met a pause, and waits for the proof that would end it.
     Proving,
     /// `restore.lua` restores the lock before its release.
     Restoring(Reply),
+}
+
+/// The evidence that a response is waiting for.
+pub(crate) enum PrimaryCheck {
+    /// The replicas did not confirm the primary, so a Sentinel has to.
+    Sentinels(Arc<SharedReply>),
+    /// The reading that travelled with the request was not enough.
+    ReplicaPoll(Arc<PendingReading>),
+    /// A replica is missing, so a question has to show where the address leads.
+    AddressProbe,
+    /// WAIT and INFO show whether a silent primary of a cluster was replaced.
+    Waking(Arc<ReplicaCheck>),
 }
 
 /// A command that was sent before the request, or instead of it.

@@ -5,7 +5,7 @@ use crate::engine::connection::Connection;
 use crate::engine::env::Env;
 use crate::engine::failover_checks::attempt::RequestAttempt as _;
 use crate::engine::failover_checks::one_address;
-use crate::engine::failover_checks::phase::CheckPhase;
+use crate::engine::failover_checks::phase::{CheckPhase, PrimaryCheck};
 use crate::engine::transport::target::RoutedRequest;
 use crate::machine::Response;
 use crate::protocol::failover::{confirmation, unanswered_wait};
@@ -85,9 +85,10 @@ impl<E: Env> Exchange<E> {
                 connecting.wrong_setting().or_else(|| self.last_refusal())
             }
             Phase::Connecting(connecting) => connecting.wrong_setting(),
-            Phase::Failover(connection, CheckPhase::AskingAddress(_)) => {
-                Some(one_address::unanswered(&self.target, &**connection))
-            }
+            Phase::Failover(
+                connection,
+                CheckPhase::CheckingPrimary(PrimaryCheck::AddressProbe, _),
+            ) => Some(one_address::unanswered(&self.target, &**connection)),
             _ => None,
         };
         fault.or_else(|| self.owner_watch.as_ref()?.fault())
@@ -97,7 +98,9 @@ impl<E: Env> Exchange<E> {
     fn unanswered(&self, address: &str) -> Fault {
         let needs_replicas = self.target.route.acknowledged_by() > 0;
         match &self.phase {
-            Phase::Failover(_, CheckPhase::AskingSentinels(..)) => confirmation::fault(address),
+            Phase::Failover(_, CheckPhase::CheckingPrimary(PrimaryCheck::Sentinels(_), _)) => {
+                confirmation::fault(address)
+            }
             Phase::Failover(_, CheckPhase::Acknowledging(..)) if needs_replicas => {
                 unanswered_wait(address)
             }

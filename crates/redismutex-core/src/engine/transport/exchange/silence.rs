@@ -4,7 +4,7 @@
 use super::{Exchange, Phase};
 use crate::engine::connection::Connection;
 use crate::engine::env::{DialStage, Env};
-use crate::engine::failover_checks::phase::CheckPhase;
+use crate::engine::failover_checks::phase::{CheckPhase, PrimaryCheck};
 use crate::engine::transport::node::Connecting;
 use crate::machine::Response;
 use crate::{Instant, ReplyDeadline};
@@ -244,9 +244,10 @@ impl<E: Env> Exchange<E> {
             self.phase,
             Phase::Failover(
                 _,
-                CheckPhase::AskingSentinels(..)
-                    | CheckPhase::AskingAddress(_)
-                    | CheckPhase::Proving
+                CheckPhase::CheckingPrimary(
+                    PrimaryCheck::Sentinels(_) | PrimaryCheck::AddressProbe,
+                    _
+                ) | CheckPhase::Proving
             )
         );
         let silent = if awaits_others { None } else { self.connection().map(|it| it.id()) };
