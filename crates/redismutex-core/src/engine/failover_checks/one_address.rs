@@ -8,7 +8,7 @@ use crate::engine::failover_checks::authority::Authority;
 use crate::engine::failover_checks::phase::PrimaryCheck;
 use crate::engine::failover_state::address_watch::{AddressWatch, PendingReading};
 use crate::engine::failover_state::standing::Standing;
-use crate::protocol::failover::reading::Reading;
+use crate::protocol::failover::reading::ReplicaPoll;
 use crate::protocol::failover::stop::{ALLOW_CUT_RECORD, Stop};
 use crate::protocol::{Effect, Fault, FaultKind, Value};
 use std::sync::Arc;
@@ -90,7 +90,7 @@ fn poll_reading(
         Err(fault) if fault.may_pass() && !fault.is_about_key() => {
             return Poll::Ready(Err(fault.clone()));
         }
-        reply => Reading::parse(reply.as_ref().unwrap_or(&Value::Nil)),
+        reply => ReplicaPoll::parse(reply.as_ref().unwrap_or(&Value::Nil)),
     };
     let sent = reading.reply.sent;
     let has_lost_readings = watch.with_state(connection, |state| match parsed {

@@ -23,7 +23,7 @@
 
 use crate::Instant;
 use crate::protocol::failover::reading::{
-    CUT_KEPT_FOR, CutRecord, ListedReplicas, MAX_LIVE_LAG, Reading, ReadingForm,
+    CUT_KEPT_FOR, CutRecord, ListedReplicas, MAX_LIVE_LAG, ReadingForm, ReplicaPoll,
 };
 use crate::protocol::failover::stop::{SILENT_REPLICAS_TO_STOP, Stop};
 use std::time::Duration;
@@ -64,9 +64,9 @@ pub(crate) enum Answer {
     Failed(Box<str>),
 }
 
-/// The last question.
+/// The progress of the last question.
 #[derive(Clone, Debug, Default)]
-enum Question {
+enum AddressProbe {
     #[default]
     None,
     Awaited(Instant),
@@ -97,7 +97,7 @@ struct Cut {
 #[derive(Default)]
 pub(crate) struct PrimaryState {
     /// The newest reading, and when it was sent. `None` if the server shows no replication id.
-    last: Option<(Reading, Instant)>,
+    last: Option<(ReplicaPoll, Instant)>,
     refuses_script: bool,
     /// When to try another reading, if INFO has been refused since the handshake.
     retries_at: Option<Instant>,
@@ -110,7 +110,7 @@ pub(crate) struct PrimaryState {
     /// have been demoted and promoted again, and so have lost all earlier writes.
     history_changed: Instant,
     loss: Loss,
-    question: Question,
+    question: AddressProbe,
     /// Why the last question has neither confirmed the server nor found another.
     failure: Option<Box<str>>,
     confirmed_until: Instant,
@@ -133,12 +133,12 @@ impl PrimaryState {
         let Some(replicas) = replicas else { return };
         // The ACL may allow the record by now.
         self.refuses_script = false;
-        self.on_reading(Reading { replicas, record: CutRecord::Unread }, dialled);
+        self.on_reading(ReplicaPoll { replicas, record: CutRecord::Unread }, dialled);
         self.confirm(dialled);
     }
 
     /// Takes the reply to a reading that was sent at `sent`.
-    pub(crate) fn on_reading(&mut self, reading: Reading, sent: Instant) {
+    pub(crate) fn on_reading(&mut self, reading: ReplicaPoll, sent: Instant) {
         if self.last.is_some_and(|(_, newest)| sent < newest) {
             return;
         }
@@ -238,9 +238,9 @@ impl PrimaryState {
             return Standing::NeedsReading;
         }
         let is_awaited = match self.question {
-            Question::Awaited(_) => true,
-            Question::Late(_) => self.needs_confirmation(),
-            Question::None | Question::Ended(_) => self.is_question_due(sent),
+            AddressProbe::Awaited(_) => true,
+            AddressProbe::Late(_) => self.needs_confirmation(),
+            AddressProbe::None | AddressProbe::Ended(_) => self.is_question_due(sent),
         };
         if self.is_unconfirmed(sent) && is_awaited {
             return Standing::NeedsAnswer;
@@ -277,9 +277,9 @@ impl PrimaryState {
     fn is_question_due(&self, sent: Instant) -> bool {
         let interval = if self.needs_confirmation() { URGENT_INTERVAL } else { CONFIRMED_FOR };
         let has_turn = match self.question {
-            Question::None => true,
-            Question::Awaited(_) | Question::Late(_) => false,
-            Question::Ended(begun) => begun + interval <= sent,
+            AddressProbe::None => true,
+            AddressProbe::Awaited(_) | AddressProbe::Late(_) => false,
+            AddressProbe::Ended(begun) => begun + interval <= sent,
         };
         has_turn && (self.is_unconfirmed(sent) || self.replaced_at.is_some())
     }
@@ -288,20 +288,22 @@ impl PrimaryState {
     pub(super) fn begin_question(&mut self, sent: Instant, now: Instant) -> bool {
         let is_due = self.is_question_due(sent);
         if is_due {
-            self.question = Question::Awaited(now);
+            self.question = AddressProbe::Awaited(now);
         }
         is_due
     }
 
     pub(super) fn on_late_question(&mut self) {
-        if let Question::Awaited(begun) = self.question {
-            self.question = Question::Late(begun);
+        if let AddressProbe::Awaited(begun) = self.question {
+            self.question = AddressProbe::Late(begun);
         }
     }
 
     pub(super) fn on_answer(&mut self, answer: Answer, now: Instant) {
-        let (Question::Awaited(begun) | Question::Late(begun)) = self.question else { return };
-        self.question = Question::Ended(begun);
+        let (AddressProbe::Awaited(begun) | AddressProbe::Late(begun)) = self.question else {
+            return;
+        };
+        self.question = AddressProbe::Ended(begun);
         self.failure = None;
         match answer {
             Answer::Confirmed(looked_up) => self.confirm(looked_up),
@@ -325,7 +327,7 @@ impl PrimaryState {
 }
 
 impl Cut {
-    fn after(self, reading: Reading, sent: Instant) -> Self {
+    fn after(self, reading: ReplicaPoll, sent: Instant) -> Self {
         let recorded = match reading.record {
             _ if reading.replicas.live > 0 => return Self::default(),
             CutRecord::Ended => return Self::default(),

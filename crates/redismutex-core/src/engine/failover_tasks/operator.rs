@@ -18,7 +18,7 @@ use crate::protocol::failover::operator::{Amendment, amend, get_record, send_sou
 use crate::protocol::failover::promotion::SoleGranter;
 use crate::protocol::failover::proof::ProvableFailover;
 use crate::protocol::failover::reading::{
-    CUT_KEPT_FOR, CutRecord, ListedReplicas, Reading, ReadingForm,
+    CUT_KEPT_FOR, CutRecord, ListedReplicas, ReadingForm, ReplicaPoll,
 };
 use crate::protocol::failover::{
     EraCall, EraRecord, EraReport, EraScope, INFO_MAY_BE_WITHHELD, KnownHistory, NeededReplicas,
@@ -272,7 +272,7 @@ impl<E: Env> Primary<E> {
             Some(stored) => {
                 let stored = stored.bytes().unwrap_or_default();
                 let record = CutRecord::parse(stored, replicas.history, CUT_KEPT_FOR);
-                state.on_reading(Reading { replicas, record }, sent);
+                state.on_reading(ReplicaPoll { replicas, record }, sent);
             }
             None => {
                 state.on_refused(ReadingForm::Script, sent);

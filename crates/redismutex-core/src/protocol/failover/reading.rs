@@ -136,14 +136,14 @@ impl ReadingForm {
     }
 }
 
-/// The reply to either [`ReadingForm`].
+/// One reading: the reply to either [`ReadingForm`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Reading {
+pub(crate) struct ReplicaPoll {
     pub(crate) replicas: ListedReplicas,
     pub(crate) record: CutRecord,
 }
 
-impl Reading {
+impl ReplicaPoll {
     /// `None` if the reply names no replication id.
     pub(crate) fn parse(reply: &Value) -> Option<Self> {
         let listed = |info: &Value| ListedReplicas::parse(&String::from_utf8_lossy(info.bytes()?));

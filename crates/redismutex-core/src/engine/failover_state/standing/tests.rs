@@ -19,12 +19,15 @@ fn connected(live: u32) -> PrimaryState {
 impl PrimaryState {
     /// Takes two equal readings, because the first sight of a cut decides nothing.
     fn read(&mut self, second: u64, replicas: ListedReplicas, record: CutRecord) -> Standing {
-        self.on_reading(Reading { replicas, record }, at(second).earlier(Duration::from_nanos(1)));
+        self.on_reading(
+            ReplicaPoll { replicas, record },
+            at(second).earlier(Duration::from_nanos(1)),
+        );
         self.read_once(second, replicas, record)
     }
 
     fn read_once(&mut self, second: u64, replicas: ListedReplicas, record: CutRecord) -> Standing {
-        self.on_reading(Reading { replicas, record }, at(second));
+        self.on_reading(ReplicaPoll { replicas, record }, at(second));
         self.standing(at(second))
     }
 
