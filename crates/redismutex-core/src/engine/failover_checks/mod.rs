@@ -10,7 +10,7 @@
 //! | What do we tell `check_era.lua`, and what do we learn? | `era_check` |
 //! | Does a pause begin, and how long is it? | the scripts `decide.lua` and `young.lua` in `protocol/failover` |
 //! | Do WAIT and INFO travel with the request? | `early_check` |
-//! | Which check follows a reply: a restore, or the replicas' word? | `request`, with `restore` and `after` |
+//! | Which check follows a reply: a restore, or the replicas' word? | `request` |
 //! | Is the server that has replied still the primary? | `authority`, from the next three |
 //! | Does a lease from the primary of a Sentinel service count? | `sentinels` |
 //! | Does a lease from a primary behind one address count? | `one_address` |
