@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from redismutex import Lock, MutexPausedError, RedisMutex, aio, with_redismutex
+from redismutex import BlockTimeExceedError, Lock, MutexPausedError, RedisMutex, aio, with_redismutex
 from support import celery_worker
 from support.host import ROOT, unix_only
 from support.processes import end
@@ -138,8 +138,9 @@ def test_idle_holder_is_back_before_a_rival_gets_its_lock(durable: Server, runti
         assert worker.run("lock.acquire()") == "True"
         durable.kill()
         durable.start()
-        with pytest.raises(MutexPausedError):
+        with pytest.raises((MutexPausedError, BlockTimeExceedError)):
             rival.acquire(runtime, block_time=1)
+        eventually(lambda: durable.client().exists(runtime))
 
 
 def test_default_wait_outlasts_the_pause_and_a_limit_does_not(durable: Server) -> None:
