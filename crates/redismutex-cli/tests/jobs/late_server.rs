@@ -68,6 +68,18 @@ fn wait_for_the_server_lasts_while_the_shard_of_the_key_is_down() {
 }
 
 #[test]
+fn wait_for_the_server_lasts_while_a_quorum_loads() {
+    let servers = [(); 3].map(|()| Server::start());
+    let proxies = servers.each_ref().map(|server| refusing(server, LOADING));
+    let urls = proxies.each_ref().map(|it| it.url() + "&after_failover=grant_at_once").join(" ");
+    let words = ["run", "-n", "--wait-for-server", ENDLESS, "job", "echo", "ran"];
+    let mut job = Logged::start(program_at(&urls, &words));
+    job.says("LOADING");
+    proxies.iter().for_each(Proxy::clear_rules);
+    job.end().code(0).stdout_is("ran\n");
+}
+
+#[test]
 fn wait_for_the_server_ends_at_its_time_or_at_a_signal() {
     let server = Server::start();
     let proxy = refusing(&server, LOADING);

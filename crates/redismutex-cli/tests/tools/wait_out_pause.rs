@@ -37,6 +37,17 @@ fn one_of_two_hosts_runs_the_job_after_an_unproved_failover() {
 }
 
 #[test]
+fn try_on_a_quorum_waits_out_the_pause() {
+    let servers = [(); 3].map(|()| Server::start());
+    let urls = servers.each_ref().map(|it| format!("{}&longest_lease={SHORT_LEASE}", it.url()));
+    for (server, url) in servers.iter().zip(&urls) {
+        pause(url, SHORT_LEASE, || server.restart_empty());
+    }
+    let words = ["run", "-n", "--wait-out-pause", "job", "true"];
+    call(&urls.join(" "), &words).code(0);
+}
+
+#[test]
 fn timeout_runs_only_after_the_pause() {
     let server = Server::start();
     let url = format!("{}&longest_lease={ENDLESS}", server.url());
