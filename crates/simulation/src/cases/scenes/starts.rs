@@ -192,19 +192,22 @@ async fn hands_on_a_restored_lock(workers: [Worker; 3]) {
     finish(&workers, None).await;
 }
 
-/// A new client tries at an emptied server, before a holder records a pause that outlasts the
-/// client's `longest_lease`. It tries again when it takes the server for old.
+/// A new client tries at an emptied server, before the holder of another key records a pause that
+/// outlasts the client's `longest_lease`. It tries again when it takes the server for old.
 async fn returns_after_the_wait(workers: [Worker; 3]) {
-    let [holder, rival, _] = &workers;
-    let held = holder.takes(KEY, LEASE * 2, LEASE).await;
-    holder.with(|world| {
+    let [frozen, rival, returning] = &workers;
+    let held = frozen.takes(KEY, LEASE * 2, LEASE).await;
+    let other = returning.takes(OTHER, LEASE * 2, LEASE).await;
+    frozen.with(|world| {
         world.restart_after_outage(Nothing, 0);
-        world.pause_for(holder.env.process, 2 * SECOND);
+        world.pause_for(frozen.env.process, FROZEN);
+        world.pause_for(returning.env.process, 2 * SECOND);
     });
     for _ in 0..2 {
         rival.releases(rival.takes(KEY, LEASE, Duration::ZERO).await).await;
         pause(&rival.env, LEASE + ms(5_000)).await;
     }
+    returning.releases(other).await;
     finish(&workers, held).await;
 }
 
