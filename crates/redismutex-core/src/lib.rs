@@ -49,4 +49,4 @@ pub use settings::{OnUnavailable, Settings, check_in_quorum, check_range};
 pub use time_limits::{
     DEFAULT_REPLY_TIMEOUT, ReplyDeadline, TimeLimits, reply_timeout_for_socket_timeout,
 };
-pub use wait::{InOutage, InPause, SERVER_BACKOFF, Wait};
+pub use wait::{AtYoungServer, InOutage, InPause, SERVER_BACKOFF, Wait};

@@ -15,6 +15,8 @@ pub struct Patience {
     longest_ms: u16,
     /// Zero if the client has no timeout of its own.
     silence_ms: u16,
+    /// Whether the client takes the call over if only its TLS library accepts a certificate.
+    has_tls_fallback: bool,
 }
 
 impl Patience {
@@ -30,6 +32,7 @@ impl Patience {
             loading_ms: in_ms(retries),
             longest_ms: in_ms(longest),
             silence_ms: silence.map_or(0, |silence| in_ms(silence).max(1)),
+            has_tls_fallback: false,
         }
     }
 
@@ -37,6 +40,12 @@ impl Patience {
     #[must_use]
     pub fn while_loading(self, retries: Duration) -> Self {
         Self { loading_ms: in_ms(retries), ..self }
+    }
+
+    /// Makes a rejected certificate end the call at once, so that the client can take it over.
+    #[must_use]
+    pub fn with_tls_fallback(self) -> Self {
+        Self { has_tls_fallback: true, ..self }
     }
 
     /// For how long the server may say nothing, if that is less than `reply_timeout`.
@@ -51,6 +60,7 @@ impl Patience {
     /// Whether `fault` ends the call, although the call has time left for retries.
     pub(crate) fn gives_up_at(self, fault: &Fault) -> bool {
         self.silence_ms > 0 && fault.is_timeout()
+            || self.has_tls_fallback && fault.is_rejected_certificate()
     }
 }
 
@@ -80,7 +90,7 @@ impl ClientRetries {
         let from_start_ms = if fault.is_loading() {
             self.loads_since.get_or_insert(now);
             0
-        } else if !fault.may_pass() || fault.is_timeout() {
+        } else if !fault.may_pass() || fault.is_timeout() || patience.gives_up_at(fault) {
             return false;
         } else if fault.lacks_primary() || fault.is_from_replica() {
             patience.down_ms

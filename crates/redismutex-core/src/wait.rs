@@ -7,14 +7,18 @@ use std::time::Duration;
 
 /// The sleep between two requests to a server that is not ready.
 pub const SERVER_BACKOFF: Duration = Duration::from_millis(100);
+/// No server is young for less. Living holders return within that time, and begin the pause.
+pub(crate) const SHORTEST_YOUTH: Duration = Duration::from_secs(3);
 
-/// What one call waits for. The wait at a server that has just started counts against no limit.
+/// What one call waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wait {
     /// The longest wait for a busy lock; zero tries once.
     pub block_time: Duration,
     /// How much of a failover pause counts against `block_time`.
     pub pause: InPause,
+    /// Whether the call stays at a server that has just started.
+    pub young: AtYoungServer,
     /// Whether faults are retried within `block_time`.
     pub outage: InOutage,
     /// The longest wait for a server that is down or loads its data, even beyond `block_time`.
@@ -32,6 +36,16 @@ pub enum InPause {
     FreeWithin(Duration),
     /// None of it.
     Free,
+}
+
+/// What a call does at a server that has just started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AtYoungServer {
+    /// It waits, and that counts against no limit.
+    Stays,
+    /// It fails once it knows that the wait is long, and at the latest after this time. The caller
+    /// has a better place to wait, as a task has in its broker.
+    LeavesWithin(Duration),
 }
 
 /// What a call does if its server is unavailable.
@@ -54,8 +68,13 @@ impl Default for Wait {
 impl Wait {
     /// The wait of a user who has set `block_time`.
     pub const fn at_most(block_time: Duration) -> Self {
-        let for_server = Duration::ZERO;
-        Self { block_time, pause: InPause::Counted, outage: InOutage::Retry, for_server }
+        Self {
+            block_time,
+            pause: InPause::Counted,
+            young: AtYoungServer::Stays,
+            outage: InOutage::Retry,
+            for_server: Duration::ZERO,
+        }
     }
 
     /// This wait with a `block_time` that the user has set.
@@ -64,10 +83,10 @@ impl Wait {
         Self { block_time, pause: InPause::Counted, ..self }
     }
 
-    /// A single try, which follows this wait only in an outage.
+    /// A single try, which follows this wait only at a young server and in an outage.
     #[must_use]
     pub fn single_try(self) -> Self {
-        Self { outage: self.outage, ..Self::at_most(Duration::ZERO) }
+        Self { young: self.young, outage: self.outage, ..Self::at_most(Duration::ZERO) }
     }
 
     /// What is left after `spent`.

@@ -146,6 +146,10 @@ class MutexUnavailableError(MutexError, ConnectionError):
     _allows_running = False
     # Whether TLS has failed over a certificate that the client's TLS library may accept.
     _is_rejected_certificate = False
+    # Whether the call would have gone on with a longer `block_time`.
+    _has_used_block_time = False
+    # Whether the call has left the wait at a server that has just started.
+    _is_young_wait = False
 
 
 @once_per_interpreter

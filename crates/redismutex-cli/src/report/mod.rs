@@ -10,6 +10,7 @@ pub(crate) mod json;
 pub(crate) mod last_run;
 mod lock_names;
 pub(crate) mod pause;
+pub(crate) mod trouble;
 pub(crate) mod wait_status;
 mod writer;
 

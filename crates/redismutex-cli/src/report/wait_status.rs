@@ -1,11 +1,12 @@
 //! The status line of a wait: the holder, how long the lock has been held, and the queue position.
 
-use super::Reporter;
 use super::holders::{HolderView, held_by, tokens};
 use super::pause::LockState;
+use super::{Reporter, trouble};
 use crate::text;
 use redismutex::blocking::RedisMutex;
-use redismutex::{Cause, Error, Inspection};
+use redismutex::{Error, Inspection};
+use redismutex_core::protocol::Fault;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -33,12 +34,12 @@ pub(crate) fn updater(
                 lock.pause = None;
             }
             let line = WaitStatus::of(&name, token.as_deref(), &lock);
-            let line = mutex.wait_trouble(key).iter().fold(line, WaitStatus::with_cause);
+            let line = trouble::current().iter().fold(line, WaitStatus::with_fault);
             if !report.waiting(&line) {
                 return;
             }
             // A standby waits for months, and its log needs a line only if the trouble changes.
-            let trouble = || mutex.wait_trouble(key).map(|cause| cause.to_string());
+            let trouble = || trouble::current().map(|fault| fault.to_string());
             let known = trouble();
             let is_settled = is_standby && line.error_text.is_none();
             std::thread::sleep(UPDATE_INTERVAL);
@@ -164,25 +165,25 @@ impl WaitStatus {
     }
 
     /// Adds the fault that the wait or the inspection has met.
-    fn with_cause(self, cause: &Cause) -> Self {
-        let state = match cause.code() {
-            Some(_) => WaitState::Refused { cause: cause.to_string() },
-            None => WaitState::Unreachable,
+    fn with_fault(self, fault: &Fault) -> Self {
+        let state = match fault.code.is_empty() {
+            false => WaitState::Refused { cause: fault.to_string() },
+            true => WaitState::Unreachable,
         };
-        let shows_outage = !self.has_reason() && !cause.fault().is_pause();
+        let shows_outage = !self.has_reason() && !fault.is_pause();
         let server = match shows_outage || self.server == ServerHealth::Unavailable {
             true => ServerHealth::Unavailable,
             false => ServerHealth::Unknown,
         };
-        let is_explained = self.holder.is_none() && cause.fault().is_young_wait();
-        Self { server, is_explained, ..self.with(state, cause.to_string()) }
+        let is_explained = self.holder.is_none() && fault.is_young_wait();
+        Self { server, is_explained, ..self.with(state, fault.to_string()) }
     }
 
     /// The status when the lock could not be inspected.
     pub(crate) fn unknown(name: &str, error: &Error) -> Self {
         let status = Self { key: name.to_owned(), ..Self::default() };
         if let Error::Unavailable { cause, .. } = error {
-            return status.with_cause(cause);
+            return status.with_fault(cause.fault());
         }
         let state = WaitState::HolderUnknown { error: error.to_string() };
         status.with(state, format!("the holder is unknown: {error}"))

@@ -10,7 +10,8 @@ use crate::args::RunArgs;
 use crate::exit::Failure;
 use crate::report::holders::{held_by, obstacle};
 use crate::report::last_run::Retry;
-use crate::report::{Event, Reporter, take_logged_setback, wait_status};
+use crate::report::wait_status::{self, MESSAGE_AFTER};
+use crate::report::{Event, Reporter, take_logged_setback};
 use crate::server::is_pause_skipped;
 use crate::server::refused_login::outage_cause;
 use crate::signals::Signals;
@@ -20,14 +21,10 @@ use redismutex::unstable::allows_running;
 use redismutex::{Error, LastRun, Once, Schedule};
 use redismutex_core::quorum::InspectGoal;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
-
-/// The check for faults reads all keys, so it must not run at each request of `--also`.
-const FAULT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[allow(clippy::large_enum_variant, reason = "there is one in the whole run")]
 pub(crate) enum AcquireOutcome {
@@ -84,16 +81,33 @@ pub(super) fn acquire(
     if !args.busy.timeout().is_zero() {
         args.keys().try_for_each(|key| check_nesting(key, mutex))?;
     }
-    let wait = WaitWatch::new(args, mutex);
-    let watch = FaultWatch::new(args, periods, began);
+    let token = identity::token();
+    let started = Instant::now();
+    let mut watch = FaultWatch::new(args, periods, began);
     let login = watch.login.clone();
-    let on_tick = wait.on_tick(watch, signals, report, is_standby);
-    let schedule = periods.map(OnceSchedule::schedule).transpose()?;
-    let waiter = match &wait.token {
-        Some(token) => mutex.clone().with_waiting_value(token.clone()),
-        None => mutex.clone(),
+    let mut status_line = (!args.quiet).then(|| {
+        let keys = args.keys().map(|key| key.as_bytes().to_vec()).collect();
+        let skips_pause = is_pause_skipped(&args.server);
+        wait_status::updater(mutex, keys, token.clone(), report, is_standby, skips_pause)
+    });
+    let stop = Rc::<Stop>::default();
+    let should_stop = {
+        let (stop, signals, report) = (stop.clone(), signals.clone(), report.clone());
+        let quiet = args.quiet;
+        move || {
+            stop.signal.set(interrupting_signal(&signals));
+            warn_of_pauses(quiet, &report);
+            if let Some(start) = status_line.take_if(|_| started.elapsed() >= MESSAGE_AFTER) {
+                start();
+            }
+            let mut failure = stop.failure.borrow_mut();
+            *failure = failure.take().or_else(|| watch.check(&report));
+            stop.signal.get().is_some() || failure.is_some()
+        }
     };
-    let outcome = interruptible(on_tick, || request(&waiter, args, schedule.as_ref()));
+    let schedule = periods.map(OnceSchedule::schedule).transpose()?;
+    let waiter = token.into_iter().fold(mutex.clone(), RedisMutex::with_waiting_value);
+    let outcome = interruptible(should_stop, || request(&waiter, args, schedule.as_ref()));
     // The error of a pause has the same text as its warning.
     let fails_in_pause = outcome.as_ref().is_err_and(|error| error.retry_after().is_some());
     warn_of_pauses(args.quiet || fails_in_pause, report);
@@ -101,7 +115,7 @@ pub(super) fn acquire(
     if outcome.is_ok() {
         report.end_outage();
     }
-    match (outcome, wait.interrupted.get()) {
+    match (outcome, stop.signal.get()) {
         (Ok(Err((last, next, server_time))), _) => {
             report_last_run(args, periods, &last, next, server_time, report);
             Ok(AcquireOutcome::HadTurn {
@@ -116,7 +130,7 @@ pub(super) fn acquire(
             }
             let quiet = !take_logged_setback() || args.quiet;
             for guard in lock.guards() {
-                report.emit(&Event::Acquired { guard, waited: wait.started.elapsed(), quiet });
+                report.emit(&Event::Acquired { guard, waited: started.elapsed(), quiet });
             }
             Ok(AcquireOutcome::Held(lock))
         }
@@ -133,7 +147,7 @@ pub(super) fn acquire(
         }
         (Err(Error::Interrupted), Some(number)) => Ok(AcquireOutcome::Interrupted(number)),
         (Err(Error::Interrupted), None) => {
-            Err(wait.failure.take().unwrap_or_else(|| Error::Interrupted.into()))
+            Err(stop.failure.take().unwrap_or_else(|| Error::Interrupted.into()))
         }
         (Err(error), None) if args.is_optional() && allows_running(&error) => {
             report.emit(&Event::RunsWithoutLock { message: &cause_of(&error, args) });
@@ -150,68 +164,12 @@ pub(super) fn acquire(
     }
 }
 
-/// Watches one wait for the lock, whose clock the library keeps.
-struct WaitWatch<'a> {
-    args: &'a RunArgs,
-    mutex: &'a RedisMutex,
-    /// The owner token of the request.
-    token: Option<String>,
-    started: Instant,
-    /// The signal that has ended the wait.
-    interrupted: Rc<Cell<Option<i32>>>,
-    /// The failure with which the [`FaultWatch`] has ended the wait.
-    failure: Rc<RefCell<Option<Failure>>>,
-}
-
-impl<'a> WaitWatch<'a> {
-    fn new(args: &'a RunArgs, mutex: &'a RedisMutex) -> Self {
-        Self {
-            args,
-            mutex,
-            token: identity::token(),
-            started: Instant::now(),
-            interrupted: Rc::default(),
-            failure: Rc::default(),
-        }
-    }
-
-    /// The callback that notices signals, pauses and faults, and starts the status line. It
-    /// returns whether the wait is to end.
-    fn on_tick(
-        &self,
-        mut watch: FaultWatch,
-        signals: &Rc<Signals>,
-        report: &Reporter,
-        is_standby: bool,
-    ) -> impl FnMut() -> bool + use<> {
-        let Self { args, mutex, started, .. } = *self;
-        let keys: BTreeSet<_> = args.keys().map(|key| key.as_bytes().to_vec()).collect();
-        let interrupted = self.interrupted.clone();
-        let failure = self.failure.clone();
-        let signals = signals.clone();
-        let token = self.token.clone();
-        let mutex = mutex.clone();
-        let report = report.clone();
-        let quiet = args.quiet;
-        let mut line = (!quiet).then(|| {
-            let skips_pause = is_pause_skipped(&args.server);
-            wait_status::updater(&mutex, keys.clone(), token, &report, is_standby, skips_pause)
-        });
-        let mut next_fault_check = started;
-        move || {
-            interrupted.set(interrupting_signal(&signals));
-            warn_of_pauses(quiet, &report);
-            if let Some(start) = line.take_if(|_| started.elapsed() >= wait_status::MESSAGE_AFTER) {
-                start();
-            }
-            if failure.borrow().is_none() && next_fault_check <= Instant::now() {
-                let faults = Vec::from_iter(keys.iter().filter_map(|key| mutex.wait_trouble(key)));
-                failure.replace(watch.check(&faults, &report));
-                next_fault_check = Instant::now() + FAULT_CHECK_INTERVAL;
-            }
-            interrupted.get().is_some() || failure.borrow().is_some()
-        }
-    }
+/// Why this process has ended its wait for the lock.
+#[derive(Default)]
+struct Stop {
+    signal: Cell<Option<i32>>,
+    /// From the [`FaultWatch`].
+    failure: RefCell<Option<Failure>>,
 }
 
 /// Reports that this period's run has already started, or was missed.

@@ -3,11 +3,10 @@
 use super::periods::OnceSchedule;
 use crate::args::RunArgs;
 use crate::exit::{self, Failure};
-use crate::report::{Event, Reporter, note_logged_outage};
+use crate::report::{Event, Reporter, note_logged_outage, trouble};
 use crate::server::lasting_refusal::LastingRefusal;
 use crate::server::refused_login::RefusedLogin;
 use crate::text;
-use redismutex::Cause;
 use std::os::unix::ffi::OsStrExt as _;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
@@ -31,6 +30,7 @@ pub(super) struct FaultWatch {
 impl FaultWatch {
     /// `began` is when the wait began, before connecting.
     pub(super) fn new(args: &RunArgs, periods: Option<&OnceSchedule<'_>>, began: Instant) -> Self {
+        trouble::listen();
         let period_end = match periods {
             Some(periods) if !periods.args.repeat && args.busy.wait.is_none() => {
                 periods.period_end(SystemTime::now() - began.elapsed())
@@ -50,17 +50,18 @@ impl FaultWatch {
         }
     }
 
-    /// Takes the present faults of the wait, and returns the failure that ends it.
-    pub(super) fn check(&mut self, faults: &[Cause], report: &Reporter) -> Option<Failure> {
+    /// Looks at the present fault of the wait, and returns the failure that ends it.
+    pub(super) fn check(&mut self, report: &Reporter) -> Option<Failure> {
+        let fault = trouble::current();
         let waits_for_server = self.began.elapsed() < self.wait_for_server;
-        if let Some(message) = self.login.ends_wait(faults.iter().cloned())
+        if let Some(message) = self.login.ends_wait(fault.as_ref())
             && !self.has_time_limit
             && !waits_for_server
         {
             return Some(Failure::new(exit::OTHER, message));
         }
-        let refusal = self.refusal.update(faults);
-        if self.has_warned && faults.is_empty() && self.refusal.is_over() {
+        let refusal = self.refusal.update(fault.as_ref());
+        if self.has_warned && fault.is_none() && self.refusal.is_over() {
             self.has_warned = false;
             report.end_outage();
         }

@@ -1,7 +1,7 @@
 //! Notices a server that keeps refusing a waiting command, which even `--quiet` must not hide.
 
 use crate::text::span;
-use redismutex::Cause;
+use redismutex_core::protocol::Fault;
 use std::time::{Duration, Instant};
 
 /// A shorter refusal may be a restart or a failover, which is worth no mail from cron.
@@ -20,10 +20,10 @@ struct Streak {
 }
 
 impl LastingRefusal {
-    /// Takes the present faults of the wait, and describes the refusal if it has lasted.
-    pub(crate) fn update(&mut self, faults: &[Cause]) -> Option<String> {
+    /// Takes the present fault of the wait, and describes the refusal if it has lasted.
+    pub(crate) fn update(&mut self, fault: Option<&Fault>) -> Option<String> {
         let now = Instant::now();
-        let Some(cause) = faults.iter().find(|cause| !cause.fault().is_pause()) else {
+        let Some(cause) = fault.filter(|fault| !fault.is_pause()) else {
             self.0.take_if(|streak| now - streak.latest > LONGEST_GAP);
             return None;
         };

@@ -9,6 +9,7 @@ use super::password;
 use crate::args::ServerArgs;
 use crate::exit::{self, Failure};
 use redismutex::{Cause, Error};
+use redismutex_core::protocol::Fault;
 use redismutex_core::sync::{Mutex, lock};
 use std::time::{Duration, Instant};
 
@@ -36,9 +37,9 @@ impl RefusedLogin {
         since.get_or_insert_with(Instant::now).elapsed() >= RETRIED_FOR
     }
 
-    /// Takes the faults of a wait, and returns the error's text if the command is to give up.
-    pub(crate) fn ends_wait(&self, faults: impl IntoIterator<Item = Cause>) -> Option<String> {
-        let refusal = faults.into_iter().find(|it| it.fault().is_refused_login());
+    /// Takes the fault of a wait, and returns the error's text if the command is to give up.
+    pub(crate) fn ends_wait(&self, fault: Option<&Fault>) -> Option<String> {
+        let refusal = fault.filter(|it| it.is_refused_login());
         if !self.gives_up(refusal.is_some()) {
             return None;
         }

@@ -123,9 +123,9 @@ fn until_free(
                 return Err(error.into());
             }
             Some(sample) => {
-                let fault = sample.as_ref().err().and_then(outage_cause).cloned();
+                let fault = sample.as_ref().err().and_then(outage_cause).map(|it| it.fault());
                 if args.quiet
-                    && let Some(refusal) = lasting.update(fault.as_slice())
+                    && let Some(refusal) = lasting.update(fault)
                     && let Some(message) = &lasting.take_warning(&name, &refusal)
                 {
                     report.emit(&Event::Warning { message });

@@ -50,6 +50,8 @@ pub enum EventKind {
         /// Names the server, the cause and the remedy.
         fault: Fault,
     },
+    /// The fault or the pause that a wait has just met, or `None` once it has neither.
+    WaitTrouble(Option<Fault>),
     /// An acquisition got a fault and keeps retrying. Reported once for each kind of fault.
     WaitFault(Fault),
     /// The server has answered a waiter again, after a [`WaitFault`](Self::WaitFault).

@@ -64,6 +64,11 @@ impl CallTimer {
         self.retries_until = until;
     }
 
+    /// Whether `fault` ends the call, although the call has time left for retries.
+    pub(crate) fn gives_up_at(&self, fault: &Fault) -> bool {
+        self.patience.gives_up_at(fault)
+    }
+
     pub(crate) fn faults(&self) -> u32 {
         self.faults
     }

@@ -17,9 +17,9 @@ from celery.exceptions import Ignore, Reject
 from .. import _core
 from .._guards.guard import Guard
 from .._log import logger
+from .._mutex.blocking_inner import leaving_young_server
 from .._runtime.suspended import is_coroutine, is_generator
 from .._settings import WHOLE_LOCK
-from .._transport.young_wait import leaving_young_server
 from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError, MutexUnavailableError
 from ..guard import Holder
 from ..mutex import RedisMutex

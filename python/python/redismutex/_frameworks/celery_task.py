@@ -14,8 +14,8 @@ from typing import Any, Callable, NoReturn, Optional, TypeVar
 from .._borrowed import celery as celery_internals
 from .._keys import Key
 from .._log import logger, rounded
+from .._mutex.blocking_inner import leaving_young_server
 from .._settings import seconds, waiting
-from .._transport.young_wait import leaving_young_server
 from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError, MutexUnavailableError
 from ..mutex import RedisMutex
 
@@ -174,7 +174,7 @@ def _time_limit(task: Any) -> float:
 
 
 def short_young_wait(task: Any) -> AbstractContextManager[None]:
-    """In the block, a long wait at a young server raises `YoungServerError`, so that the task can
+    """In the block, a long wait at a young server raises `MutexPausedError`, so that the task can
     be requeued. A hard time limit would kill it there, and Celery would acknowledge it."""
     return leaving_young_server(within=_time_limit(task) * _YOUNG_WAIT_SHARE)
 

@@ -7,7 +7,6 @@ from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, Callable
 
-from .._transport.young_wait import YoungServerError
 from ..errors import MutexError, MutexPausedError, MutexUnavailableError
 from ..mutex import RedisMutex
 from .celery_task import acquire_if_repeated, acquire_unless_far_off, requeue_later, retry_later, short_young_wait
@@ -35,7 +34,7 @@ class BusyMode:
 
     def failed(self, error: MutexError) -> None:
         """Handles any other error of the acquisition. If this returns, `error` is raised."""
-        if isinstance(error, YoungServerError):
+        if self._task is not None and isinstance(error, MutexPausedError) and error._is_young_wait:
             requeue_later(self._task, error, {})
 
 

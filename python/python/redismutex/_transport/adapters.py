@@ -9,7 +9,6 @@ from .._keys import Name
 from .._redis_py import ClientTraits, depends_on_context, profile_for_commands, unwrap
 from .._settings import remember
 from .._types import NativeSettings
-from .young_wait import send
 
 if TYPE_CHECKING:
     from .._types import AnyTransport
@@ -24,8 +23,8 @@ class KeyMappedTransport:
 
     def call(self, call: Call, settings: NativeSettings) -> Any:
         if isinstance(call, AcquireAll):
-            return send(self._transport, call._replace(keys=[self._names(key) for key in call.keys]), settings)
-        return send(self._transport, call._replace(key=self._names(call.key)), settings)
+            return self._transport.call(call._replace(keys=[self._names(key) for key in call.keys]), settings)
+        return self._transport.call(call._replace(key=self._names(call.key)), settings)
 
 
 def with_key_mapping(transport: AnyTransport, names: Optional[Callable[[Name], bytes]]) -> AnyTransport:
@@ -46,7 +45,7 @@ class ProxyTransport:
         if (transport := self._transports.get(client)) is None:
             transport = self._make_transport(client, settings)
             remember(self._transports, client, transport, most=32)
-        return send(transport, call, settings)
+        return transport.call(call, settings)
 
 
 def through_client(

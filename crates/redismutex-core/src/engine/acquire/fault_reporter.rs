@@ -31,7 +31,7 @@ impl<'a, E: Env> FaultReporter<'a, E> {
         Self { servers, keys, label, id, is_clear: true, last_reported: None }
     }
 
-    /// Stores why the acquisition waits, and reports no event.
+    /// Shows why the acquisition waits, without an event for the log.
     pub(super) fn store(&mut self, fault: Option<&Fault>) {
         if fault.is_none() && self.is_clear {
             return;
@@ -39,6 +39,7 @@ impl<'a, E: Env> FaultReporter<'a, E> {
         self.is_clear = fault.is_none();
         let entry = fault.map(|fault| (self.keys.lock.clone(), fault.clone()));
         self.servers.wait_faults().replace(self.id, entry);
+        self.report(EventKind::WaitTrouble(fault.cloned()));
     }
 
     /// Records the fault of the last request; `None` after a reply.

@@ -147,7 +147,8 @@ pub(super) async fn acquire_on_quorum<E: Env>(
                 call.faults.store(Some(&fault));
                 call.report_wait(settings, &fault);
                 env.waits_for(None);
-                env.sleep_until((now + LOOK_INTERVAL).min(block_time.resumes_at())).await;
+                let latest = block_time.resumes_at().min(block_time.end());
+                env.sleep_until((now + LOOK_INTERVAL).min(latest)).await;
                 caller.on_fault();
                 // The first waiter of this process asks as soon as the wait is over.
                 let has_slept = now < block_time.resumes_at();

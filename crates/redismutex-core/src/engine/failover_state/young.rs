@@ -31,13 +31,12 @@ use crate::engine::failover_state::server_state::UPTIME_ERROR;
 use crate::engine::server_facts::{Dataset, ServerFacts};
 use crate::protocol::{Fault, failover};
 use crate::sync::{Mutex, lock};
+use crate::wait::SHORTEST_YOUTH;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How often a client that waits looks for a pause that a holder or an operator has recorded.
 pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// No server is young for less. Living holders return within that time, and begin the pause.
-const SHORTEST_YOUTH: Duration = Duration::from_secs(3);
 
 /// What a request does at a young server, as in the table above.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

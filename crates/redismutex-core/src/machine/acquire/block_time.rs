@@ -2,7 +2,8 @@
 
 use super::schedule::AFTER_EXPIRY;
 use crate::protocol::Fault;
-use crate::{InPause, Instant, SERVER_BACKOFF, Wait};
+use crate::wait::SHORTEST_YOUTH;
+use crate::{AtYoungServer, InPause, Instant, SERVER_BACKOFF, Wait};
 use std::time::Duration;
 
 /// Two replies name the end of one pause with less than this difference.
@@ -23,6 +24,8 @@ pub(crate) struct BlockTime {
     wait: Wait,
     /// The end of the last pause that does not count, or else `started`.
     resumes_at: Instant,
+    /// Set while the call is at a young server that it will leave.
+    leaves_at: Option<Instant>,
     met: PausesMet,
 }
 
@@ -42,7 +45,7 @@ pub(crate) struct PausesMet {
 
 impl BlockTime {
     pub(crate) fn new(started: Instant, wait: Wait) -> Self {
-        Self { started, wait, resumes_at: started, met: PausesMet::default() }
+        Self { started, wait, resumes_at: started, leaves_at: None, met: PausesMet::default() }
     }
 
     pub(crate) fn pauses_met(&self) -> PausesMet {
@@ -66,7 +69,7 @@ impl BlockTime {
 
     /// When the call times out.
     pub(crate) fn end(&self) -> Instant {
-        self.resumes_at + self.wait.block_time
+        self.leaves_at.unwrap_or(self.resumes_at + self.wait.block_time)
     }
 
     /// Whether the call lasts noticeably longer than until `instant`.
@@ -83,6 +86,7 @@ impl BlockTime {
     pub(crate) fn resume(&mut self, now: Instant) {
         // The leader of a single flight may have sent its request before this call began.
         self.resumes_at = self.resumes_at.min(now).max(self.started);
+        self.leaves_at = None;
     }
 
     /// Takes the `pause` that a request has met. The wait at a young server never counts. Another
@@ -94,6 +98,7 @@ impl BlockTime {
             self.stop_until(now, until);
             return;
         }
+        let leaves_at = self.leaves_at;
         self.resume(now);
         if pause.is_young_wait() {
             if until > self.met.young_until + SAME_START {
@@ -102,6 +107,11 @@ impl BlockTime {
             }
             if self.met.starts <= MOST_STARTS {
                 self.resumes_at = until;
+            }
+            if let AtYoungServer::LeavesWithin(limit) = self.wait.young {
+                // By then a short wait is over, and an uptime that stands still has been noticed.
+                let latest = (now + SHORTEST_YOUTH + SAME_START).min(self.started + limit);
+                self.leaves_at = leaves_at.or(Some(latest));
             }
         } else if !allowance.is_zero() {
             let latest = *self.met.first_paused.get_or_insert(now) + allowance;
