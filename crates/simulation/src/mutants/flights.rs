@@ -48,7 +48,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "follower leaves a pause out of its wait twice",
         Failovers,
         "engine/acquire/flight.rs",
-        "Some(Box::new(block_time.pauses_met()))",
+        "Some(Box::new(block_time.met))",
         "None",
     )
     .in_flights(),

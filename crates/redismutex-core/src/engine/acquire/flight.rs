@@ -63,7 +63,7 @@ pub async fn join_flight<E: Env>(
     let skips_outage = settings.on_unavailable == OnUnavailable::Compute;
     let mut joined = AcquireCall::new(servers, keys, settings, started);
     joined.resumes_at = block_time.resumes_at().min(env.now());
-    joined.pauses_met = Some(Box::new(block_time.pauses_met()));
+    joined.pauses_met = Some(Box::new(block_time.met));
     joined.leader = leader;
     joined.skips_outage = skips_outage;
     let call = &mut joined;

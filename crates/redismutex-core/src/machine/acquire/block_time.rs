@@ -21,12 +21,13 @@ const MOST_FURTHER_PAUSES: u8 = 2;
 pub(crate) struct BlockTime {
     started: Instant,
     /// What is left at `resumes_at`.
-    wait: Wait,
+    pub(super) wait: Wait,
     /// The end of the last pause that does not count, or else `started`.
     resumes_at: Instant,
     /// Set while the call is at a young server that it will leave.
     leaves_at: Option<Instant>,
-    met: PausesMet,
+    /// A call carries these from one block time to the next.
+    pub(crate) met: PausesMet,
 }
 
 /// The pauses that a call has met, which limit how much of the next one it leaves out.
@@ -46,20 +47,6 @@ pub(crate) struct PausesMet {
 impl BlockTime {
     pub(crate) fn new(started: Instant, wait: Wait) -> Self {
         Self { started, wait, resumes_at: started, leaves_at: None, met: PausesMet::default() }
-    }
-
-    pub(crate) fn pauses_met(&self) -> PausesMet {
-        self.met
-    }
-
-    /// Takes the pauses that the same call has met before this block time began.
-    pub(super) fn set_pauses_met(&mut self, met: PausesMet) {
-        self.met = met;
-    }
-
-    /// Whether the call waits for a busy lock at all. A try does not.
-    pub(super) fn waits(&self) -> bool {
-        !self.wait.is_try()
     }
 
     /// From when the block time counts.
