@@ -40,7 +40,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "follower takes a result that was read before it began",
         Rough,
         "engine/waiting/flights.rs",
-        "it.started < current_until",
+        "it.block_time.started < current_until",
         "true",
     )
     .in_flights(),

@@ -27,11 +27,10 @@ struct LocalFlight<L> {
 }
 
 struct CallerState<L> {
-    started: Instant,
     /// Leaves out the pauses of which a leader has told the caller.
     block_time: BlockTime,
     /// For how long the caller does not count a failover pause as block time.
-    pause_allowance: Duration,
+    allowance: Duration,
     settings: Settings,
     /// Whether no role has been assigned yet.
     follows: bool,
@@ -67,13 +66,13 @@ impl<L> Default for LocalFlights<L> {
 
 impl<L> LocalFlights<L> {
     /// Adds a caller whose call began at `started`. It does not count a failover pause as block
-    /// time for up to `pause_allowance`.
+    /// time for up to `allowance`.
     pub fn join<'a>(
         &'a self,
         key: &'a Key,
         started: Instant,
         settings: &Settings,
-        pause_allowance: Duration,
+        allowance: Duration,
     ) -> LocalCaller<'a, L> {
         let mut flights = lock(&self.0);
         let flight = flights.entry(key.clone()).or_insert_with(|| LocalFlight {
@@ -87,18 +86,8 @@ impl<L> LocalFlights<L> {
         let block_time = BlockTime::new(started, settings.wait);
         let settings = settings.clone();
         let follows = role.is_none();
-        flight.callers.insert(
-            id,
-            CallerState {
-                started,
-                block_time,
-                pause_allowance,
-                settings,
-                follows,
-                role,
-                waker: None,
-            },
-        );
+        let caller = CallerState { block_time, allowance, settings, follows, role, waker: None };
+        flight.callers.insert(id, caller);
         let leader = flight.leader.and_then(|id| flight.callers.get_mut(&id)?.waker.take());
         drop(flights);
         leader.into_iter().for_each(wake);
@@ -163,7 +152,7 @@ impl<L> LocalCaller<'_, L> {
         self.with_flight(|flight| {
             flight.is_paused = true;
             for (_, follower) in flight.followers() {
-                follower.block_time.on_pause(now, fault, follower.pause_allowance);
+                follower.block_time.on_pause(now, fault, follower.allowance);
             }
         });
     }
@@ -183,7 +172,7 @@ impl<L> LocalCaller<'_, L> {
         let mut waker = waker.cloned();
         self.with_flight(|flight| {
             std::mem::swap(&mut flight.callers.get_mut(&self.id)?.waker, &mut waker);
-            flight.followers().next().map(|(_, newest)| newest.started)
+            flight.followers().next().map(|(_, newest)| newest.block_time.started)
         })
     }
 
@@ -192,7 +181,8 @@ impl<L> LocalCaller<'_, L> {
     pub fn serve(&self, result: &Arc<[u8]>, read_at: Instant) {
         let wakers: Vec<_> = self.with_flight(|flight| {
             let current_until = read_at.min(flight.invalidated_at);
-            let earlier = flight.followers().filter(|(_, it)| it.started < current_until);
+            let earlier =
+                flight.followers().filter(|(_, it)| it.block_time.started < current_until);
             earlier.filter_map(|(_, it)| it.assign(Role::Served(result.clone()))).collect()
         });
         wakers.into_iter().for_each(wake);

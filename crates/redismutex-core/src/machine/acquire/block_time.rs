@@ -19,7 +19,7 @@ const MOST_FURTHER_PAUSES: u8 = 2;
 /// count, because all calls that the pause has held up may want the same lock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BlockTime {
-    started: Instant,
+    pub(crate) started: Instant,
     /// What is left at `resumes_at`.
     pub(super) wait: Wait,
     /// The end of the last pause that does not count, or else `started`.
