@@ -62,7 +62,7 @@ impl<'a, E: Env> FaultReporter<'a, E> {
         }
     }
 
-    fn report(&self, kind: EventKind) {
+    pub(super) fn report(&self, kind: EventKind) {
         let key = self.keys.lock.clone();
         let label = self.label.clone();
         self.servers.env().report(Event { key, label, kind });

@@ -39,10 +39,9 @@ impl Caller {
         call: &mut AcquireCall<'_, E>,
         settings: &Settings,
         token: &str,
-        attempt: Attempt,
     ) -> (Self, Turn) {
         if settings.wait.is_try() {
-            let is_try = call.previous_token.is_none() && attempt == Attempt::Final;
+            let is_try = call.previous_token.is_none() && call.attempt == Attempt::Final;
             return (if is_try { Self::Tries(None) } else { Self::GivesUp }, Turn::Now);
         }
         let AcquireCall { servers, keys, started, .. } = *call;
@@ -95,15 +94,14 @@ pub(super) async fn acquire_on_quorum<E: Env>(
     call: &mut AcquireCall<'_, E>,
     settings: &Settings,
     token: Arc<str>,
-    attempt: Attempt,
 ) -> Result<HeldLock<E>, Failure> {
     let AcquireCall { servers, keys, started, .. } = *call;
     let env = servers.env();
     let channel = servers.release_channel();
     let no_wait = settings.for_single_try();
-    let outwaits_pauses = attempt == Attempt::Final && !settings.wait.is_optional();
+    let outwaits_pauses = call.attempt == Attempt::Final && !settings.wait.is_optional();
     let mut block_time = BlockTime::new(started, settings.wait);
-    let (mut caller, mut turn) = Caller::arrive(call, settings, &token, attempt).await;
+    let (mut caller, mut turn) = Caller::arrive(call, settings, &token).await;
     for round in 1u32.. {
         if let (Caller::Waits(waiter), Turn::AfterRelease) = (&mut caller, turn) {
             channel.wait_for_release(keys, waiter, block_time.end()).await;
@@ -145,7 +143,7 @@ pub(super) async fn acquire_on_quorum<E: Env>(
             }
             Err(Failure::Unavailable(fault)) if has_time && caller.sleeps_through(&fault) => {
                 call.faults.store(Some(&fault));
-                call.report_wait(settings, &fault);
+                call.report_wait(&fault);
                 env.waits_for(None);
                 let latest = block_time.resumes_at().min(block_time.end());
                 env.sleep_until((now + LOOK_INTERVAL).min(latest)).await;
