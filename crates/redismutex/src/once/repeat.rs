@@ -1,13 +1,12 @@
 //! A job that repeats: `once` in a loop.
 
-use super::shown_fault::ShownFault;
 use super::{Period, once};
 use crate::guard::inner::GuardInner;
 use crate::mutex::inner::MutexInner;
 use crate::{Error, Key, Once, RedisMutex, Schedule, Turn};
 use redismutex_core::Instant;
 use redismutex_core::engine::{Env as _, Event, EventKind};
-use redismutex_core::machine::{AttemptOutcome, Repeat};
+use redismutex_core::machine::{AttemptOutcome, Repeat, WaiterId};
 use std::fmt;
 
 impl RedisMutex {
@@ -80,8 +79,8 @@ pub(crate) struct TurnsInner {
     /// How the last attempt has ended. The delay after a run begins when the caller asks again.
     last: Option<AttemptOutcome>,
     ask_at: Instant,
-    /// `Some` from a failed attempt until the server answers.
-    fault: Option<ShownFault>,
+    /// The entry in the client's `WaitFaults`, from a failed attempt until the server answers.
+    fault: Option<WaiterId>,
 }
 
 impl TurnsInner {
@@ -97,10 +96,19 @@ impl TurnsInner {
         if self.fault.is_some() {
             // `once` may wait for another host's run, and would show the fault for as long.
             self.mutex.inspect_with(self.key.as_bytes(), 0).await?;
-            self.fault = None;
+            self.clear_fault();
             self.report(EventKind::WaitRecovered);
         }
         once(&self.mutex, self.key.as_bytes(), &self.schedule, |hold, period| (hold, period)).await
+    }
+
+    fn clear_fault(&mut self) {
+        // After a fork, a thread of the parent may have left the mutex of `WaitFaults` locked.
+        if let Some(id) = self.fault.take()
+            && self.mutex.client.env().is_of_this_process()
+        {
+            self.mutex.client.servers.wait_faults().replace(id, None);
+        }
     }
 
     fn report(&self, kind: EventKind) {
@@ -137,13 +145,19 @@ impl TurnsInner {
                     // Also after a permanent error, for a caller that only logs it.
                     self.last = Some(AttemptOutcome::Unavailable);
                     let Error::Unavailable { cause, .. } = error else { return Err(error) };
-                    let client = &self.mutex.client;
-                    self.fault =
-                        Some(ShownFault::new(client, self.key.clone(), cause.fault().clone()));
+                    let id = *self.fault.get_or_insert_with(|| servers.inbox().mailboxes.new_id());
+                    let entry = (self.key.clone(), cause.fault().clone());
+                    servers.wait_faults().replace(id, Some(entry));
                     self.report(EventKind::Unavailable(cause.fault().clone()));
                 }
             }
         }
+    }
+}
+
+impl Drop for TurnsInner {
+    fn drop(&mut self) {
+        self.clear_fault();
     }
 }
 
