@@ -10,7 +10,8 @@ use crate::report::wait_status::{MESSAGE_AFTER, WaitStatus};
 use crate::{identity, server, text};
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
-use redismutex_core::SERVER_BACKOFF;
+use redismutex::unstable::with_settings;
+use redismutex_core::{SERVER_BACKOFF, Settings};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Instant;
@@ -40,10 +41,10 @@ pub(super) fn connect(
         Some(kept) => kept.for_attempt(builder)?,
         None => new_mutex(builder)?,
     };
-    let mutex = redismutex::unstable::with_renewals_per_lease(mutex, RENEWALS_PER_LEASE);
+    let mutex = with_settings(mutex, |it| it.renewals_per_lease = RENEWALS_PER_LEASE.get());
     if args.is_optional() {
         // The acquisition connects, and gives up sooner than `connect` would.
-        return Ok(redismutex::unstable::optional(args.share.apply(mutex)));
+        return Ok(with_settings(args.share.apply(mutex), Settings::make_optional));
     }
     match kept {
         // `lead` and `once --repeat` retry by themselves, with a backoff.
@@ -58,7 +59,7 @@ pub(super) fn connect(
             .map_err(|error| with_default_limit(error.into(), args, server_wait))?,
     }
     let wait = server_wait.with_lock_wait(args, kept.is_some()).after(began.elapsed());
-    Ok(redismutex::unstable::with_wait(args.share.apply(mutex), wait))
+    Ok(with_settings(args.share.apply(mutex), |it| it.wait = wait))
 }
 
 /// One mutex makes all tries, so that it notices if one of its servers restarts meanwhile.

@@ -10,6 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+fn optional(mutex: redismutex::blocking::RedisMutex) -> redismutex::blocking::RedisMutex {
+    unstable::with_settings(mutex, redismutex_core::Settings::make_optional)
+}
+
 /// Gives `builder` the passwords of `ask`, which is told the number of the call.
 fn asking(
     builder: Builder,
@@ -71,7 +75,7 @@ fn single_failure_of_the_source_fails_no_call() {
 fn failing_source_is_an_error_for_optional_work() {
     let server = server_with("token");
     let (builder, _) = asking(RedisMutex::builder(server.url()), |_| Err("sealed".into()));
-    let error = unstable::optional(builder.build().unwrap()).acquire("k").unwrap_err();
+    let error = optional(builder.build().unwrap()).acquire("k").unwrap_err();
     assert!(!allows_running(&error) && error.to_string().contains("sealed"), "{error}");
 }
 
@@ -205,7 +209,7 @@ mod timed {
         let holder = RedisMutex::builder(server.url()).connect().unwrap();
         let _held = holder.acquire("k").unwrap();
         let (builder, _) = asking(RedisMutex::builder(server.url()), slow);
-        let mutex = unstable::optional(builder.block_time(ms(0)).build().unwrap());
+        let mutex = optional(builder.block_time(ms(0)).build().unwrap());
         let error = mutex.acquire("k").unwrap_err();
         assert!(matches!(error, Error::BlockTimeExceeded { .. }), "{error:?}");
     }
@@ -244,7 +248,7 @@ mod timed {
         });
         let mutex = builder.block_time(PATIENCE).build().unwrap();
         let begun = std::time::Instant::now();
-        let error = unstable::optional(mutex.clone()).acquire("k").unwrap_err();
+        let error = optional(mutex.clone()).acquire("k").unwrap_err();
         assert!(begun.elapsed() >= ms(5000) && allows_running(&error), "{error}");
         assert!(error.to_string().contains("reply_timeout"), "{error}");
         let Error::Unavailable { cause, .. } = &error else { panic!("{error:?}") };
