@@ -72,7 +72,8 @@ fn connect_with_retries(
 ) -> Result<(), Error> {
     loop {
         let Err(error) = redismutex::unstable::connect(mutex) else { return Ok(()) };
-        if !server_wait.may_retry(began) || !is_transient(args, server_wait, &error) {
+        let has_time = began.elapsed() + SERVER_BACKOFF < server_wait.limit();
+        if !has_time || !is_transient(args, server_wait, &error) {
             return Err(error);
         }
         if !args.quiet && began.elapsed() >= MESSAGE_AFTER {

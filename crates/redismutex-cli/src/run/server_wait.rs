@@ -2,9 +2,9 @@
 
 use super::periods::OnceSchedule;
 use crate::args::RunArgs;
-use redismutex_core::{InPause, SERVER_BACKOFF, Wait};
+use redismutex_core::{InPause, Wait};
 use std::io::{self, IsTerminal as _};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 const RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 const LONGEST_WAIT_IN_PERIOD: Duration = Duration::from_secs(600);
@@ -48,11 +48,6 @@ impl ServerWait {
             Self::Restart => RESTART_TIMEOUT,
             Self::InPeriod(limit) | Self::Explicit(limit) => limit,
         }
-    }
-
-    /// Whether the wait, which `began` then, has time for another try.
-    pub(super) fn may_retry(self, began: Instant) -> bool {
-        began.elapsed() + SERVER_BACKOFF < self.limit()
     }
 
     /// The whole wait of an attempt. A standby retries an outage by itself.

@@ -46,13 +46,6 @@ impl RefusedLogin {
         refusal.map(|refusal| with_remedy(&refusal.to_string()))
     }
 
-    /// The failure of a wait that has used up its time, and ended with `error`.
-    pub(crate) fn failure_at_end(&self, error: Error) -> Failure {
-        let is_unavailable = outage_cause(&error).is_some();
-        let failure = Failure::from(error);
-        if is_unavailable { self.judge_outage(failure) } else { failure }
-    }
-
     /// Blames the outage that has ended a wait on the login, if that has been refused for too long.
     pub(crate) fn judge_outage(&self, failure: Failure) -> Failure {
         // The last try may have had no time to hear the refusal again.

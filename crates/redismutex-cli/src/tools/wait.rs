@@ -103,7 +103,8 @@ fn until_free(
                 let message = format!("gave up after {waited}: lock {name} is not free");
                 report.emit(&Event::Failed { message: &message });
             }
-            return sample.map(|_| args.conflict_exit_code).map_err(|it| login.failure_at_end(it));
+            sample.map_err(|outage| login.judge_outage(outage.into()))?;
+            return Ok(args.conflict_exit_code);
         }
         let sample = poller.next_within(
             left.unwrap_or(SIGNAL_POLL_INTERVAL)
