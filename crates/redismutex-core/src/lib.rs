@@ -28,7 +28,6 @@ pub mod protocol;
 pub mod quorum;
 mod retention;
 mod settings;
-pub mod sort;
 pub mod sync;
 pub mod text;
 mod time_limits;

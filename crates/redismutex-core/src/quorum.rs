@@ -12,7 +12,6 @@ use crate::protocol::{
     AcquireReply, BusyReply, Effect, Fault, FaultKind, Inspection, OwnerReply, Request, Value,
     failover,
 };
-use crate::sort;
 use crate::{Instant, TimeLimits};
 use reading::{InspectTally, ReplyIndex};
 use std::time::Duration;
@@ -218,7 +217,7 @@ impl Ballot {
         let granted = self.votes.iter().filter(|(vote, _)| *vote == Vote::Granted);
         let mut granted: Vec<_> = granted.map(|(_, answered)| answered).collect();
         debug_assert!(granted.len() > self.voters / 2, "only a majority grants");
-        sort::by_key(&mut granted, |answered| std::cmp::Reverse(answered.sent));
+        granted.sort_by_key(|answered| std::cmp::Reverse(answered.sent));
         let fences = granted.iter().filter_map(|it| it.reply.as_ref().ok()?.count());
         let reply = match self.kind {
             RequestKind::Owner => Value::Int(1),

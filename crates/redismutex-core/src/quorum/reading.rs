@@ -1,7 +1,6 @@
 //! Combines the servers' replies to an inspect. A fault never counts as "free".
 
 use crate::protocol::Inspection;
-use crate::sort;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -119,7 +118,7 @@ impl InspectTally {
     /// If a majority shows no token, the reply whose pause lasts until a majority can grant.
     fn free(&self) -> Option<ReplyIndex> {
         let mut free: Vec<_> = self.matching(|shown| shown.is_none()).collect();
-        sort::by_key(&mut free, |index| self.reply(*index).pause_left);
+        free.sort_by_key(|index| self.reply(*index).pause_left);
         let earliest_majority = free.get(..self.majority())?;
         earliest_majority.last().copied()
     }

@@ -20,7 +20,6 @@ use crate::net::config::{Endpoint, HostPort, ServerAddress};
 use redismutex_core::engine::Reply;
 use redismutex_core::engine::handshake::replies::{sent, text, unless_refused};
 use redismutex_core::protocol::Fault;
-use redismutex_core::sort;
 use redismutex_core::sync::{Mutex, lock};
 
 const NO_NODE_IDS: &str = "the server refuses CLUSTER NODES: a node of another cluster at an \
@@ -113,7 +112,7 @@ impl ClusterMembers {
         known.seeds.iter_mut().for_each(|seed| seed.is_dropped = !hosts.contains(&seed.host));
         known.seeds.retain(|seed| seed.is_in_url || !seed.is_dropped);
         hosts.into_iter().for_each(|host| known.add(Seed::new(host, false)));
-        sort::by_key(&mut known.seeds, |seed| (seed.is_in_url, seed.is_dropped));
+        known.seeds.sort_by_key(|seed| (seed.is_in_url, seed.is_dropped));
     }
 
     pub(crate) fn on_failed_attempt(&self, address: &ServerAddress, fault: &Fault) {

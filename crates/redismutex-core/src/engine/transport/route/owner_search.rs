@@ -24,7 +24,6 @@ use crate::Instant;
 use crate::engine::env::Env;
 use crate::engine::shared_reply::SharedReply;
 use crate::protocol::Fault;
-use crate::sort;
 use crate::time_limits::NEXT_NODE_DELAY;
 pub(super) use phase::HEAD_START_STEPS_IF_SLOW;
 use phase::{FIRST_QUERIES_PER_STEP, KnownNodes, Phase};
@@ -228,7 +227,7 @@ impl<E: Env> OwnerSearch<E> {
         // An owner is asked only about the others: its own requests try to reach it.
         nodes.retain(|(address, _)| routes.iter().any(|route| route.owner != *address));
         let last_asked = |address: &String| self.ended.get(address).map(|query| query.at);
-        sort::by_key(&mut nodes, |(address, _)| last_asked(address));
+        nodes.sort_by_key(|(address, _)| last_asked(address));
         let never_asked = nodes.iter().filter(|(address, _)| last_asked(address).is_none()).count();
         nodes.truncate(never_asked.clamp(1, most));
         for (address, env) in nodes {
