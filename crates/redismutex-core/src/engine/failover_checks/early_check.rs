@@ -29,9 +29,9 @@ const MAX_SMALL_CROWD: usize = 8;
 
 /// What one request knows about its early check.
 #[derive(Default)]
-pub(super) struct EarlyCheckState {
+pub(crate) struct EarlyCheckState {
     /// Whether a message has said that the lock is the caller's.
-    pub(super) was_handed: bool,
+    pub(crate) was_handed: bool,
     /// The check behind the write that is under way.
     sent: Option<Arc<ReplicaCheck>>,
     crowd_member: Option<CrowdMember>,
@@ -39,7 +39,8 @@ pub(super) struct EarlyCheckState {
 
 impl EarlyCheckState {
     /// Sends the request's script, together with the check that its reply is likely to need.
-    pub(super) fn call(
+    /// `FailoverChecks::on_written` has to follow.
+    pub(crate) fn call(
         &mut self,
         attempt: &impl RequestAttempt,
         connection: &impl Connection,

@@ -12,7 +12,7 @@ use crate::protocol::failover::reading::ReplicaPoll;
 use crate::protocol::failover::stop::{ALLOW_CUT_RECORD, Stop};
 use crate::protocol::{Effect, Fault, FaultKind, Value};
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 
 const ADDRESS_HAS_MOVED: &str = "its address leads to another primary now";
 
@@ -68,17 +68,8 @@ fn moved(attempt: &impl RequestAttempt, kind: FaultKind) -> Fault {
     fault.without_outage().with_new_connection()
 }
 
-/// Takes a reading whose request has been answered, and whose own reply has thus arrived.
-pub(super) fn take_reading(
-    attempt: &impl RequestAttempt,
-    connection: &impl Connection,
-    reading: &PendingReading,
-) {
-    // After a failure, a reply that needs a reading takes another.
-    let _ = poll_reading(attempt, connection, reading, &Context::from_waker(Waker::noop()));
-}
-
-fn poll_reading(
+/// Polls the reply to `reading`, and passes it to the server's state.
+pub(super) fn poll_reading(
     attempt: &impl RequestAttempt,
     connection: &impl Connection,
     reading: &PendingReading,
