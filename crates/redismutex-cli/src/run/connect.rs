@@ -10,7 +10,7 @@ use crate::report::wait_status::{MESSAGE_AFTER, WaitStatus};
 use crate::{identity, server, text};
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
-use redismutex::unstable::with_settings;
+use redismutex::unstable::change_settings;
 use redismutex_core::{SERVER_BACKOFF, Settings};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -41,10 +41,10 @@ pub(super) fn connect(
         Some(kept) => kept.for_attempt(builder)?,
         None => new_mutex(builder)?,
     };
-    let mutex = with_settings(mutex, |it| it.renewals_per_lease = RENEWALS_PER_LEASE.get());
+    let mutex = change_settings(mutex, |it| it.renewals_per_lease = RENEWALS_PER_LEASE);
     if args.is_optional() {
         // The acquisition connects, and gives up sooner than `connect` would.
-        return Ok(with_settings(args.share.apply(mutex), Settings::make_optional));
+        return Ok(change_settings(args.share.apply(mutex), Settings::make_optional));
     }
     match kept {
         // `lead` and `once --repeat` retry by themselves, with a backoff.
@@ -59,7 +59,7 @@ pub(super) fn connect(
             .map_err(|error| with_default_limit(error.into(), args, server_wait))?,
     }
     let wait = server_wait.with_lock_wait(args, kept.is_some()).after(began.elapsed());
-    Ok(with_settings(args.share.apply(mutex), |it| it.wait = wait))
+    Ok(change_settings(args.share.apply(mutex), |it| it.wait = wait))
 }
 
 /// One mutex makes all tries, so that it notices if one of its servers restarts meanwhile.

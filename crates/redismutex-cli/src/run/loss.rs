@@ -9,7 +9,6 @@ use crate::text;
 use nix::libc::SIGKILL;
 use redismutex::blocking::{RedisMutex, interruptible};
 use redismutex::{Error, Key, Lease, Loss};
-use std::num::NonZeroU32;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
@@ -23,7 +22,7 @@ const LONGEST_MARGIN: Duration = Duration::from_secs(1);
 const GRACE_DIVISOR: u32 = 6;
 /// Twice as often as the libraries renew, so that the grace does not shorten the outage that a
 /// command survives.
-pub(super) const RENEWALS_PER_LEASE: NonZeroU32 = NonZeroU32::new(6).unwrap();
+pub(super) const RENEWALS_PER_LEASE: u32 = 6;
 
 /// The data needed to react to a lost lock and to explain the loss.
 pub(super) struct LossContext<'a> {

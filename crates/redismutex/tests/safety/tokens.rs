@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 fn optional(mutex: redismutex::blocking::RedisMutex) -> redismutex::blocking::RedisMutex {
-    unstable::with_settings(mutex, redismutex_core::Settings::make_optional)
+    unstable::change_settings(mutex, redismutex_core::Settings::make_optional)
 }
 
 /// Gives `builder` the passwords of `ask`, which is told the number of the call.
