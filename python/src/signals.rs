@@ -1,4 +1,4 @@
-//! Waits that a signal handler or another thread can interrupt, and the detection of forks.
+//! Waits that a signal handler or another thread can interrupt.
 
 use crate::callback::{call, call_method};
 use crate::errors::{log_warnings, to_exception};
@@ -112,19 +112,5 @@ pub(crate) fn interruptible_until<T: Send>(
         // Dropping `outcome` releases a lock that was acquired meanwhile.
         Some(error) => Err(error),
         None => log_warnings(py).and_then(|()| outcome.map_err(|error| to_exception(py, &error))),
-    }
-}
-
-/// The process that created an object. A forked child must not use that object.
-#[derive(Clone, Copy)]
-pub(crate) struct OwnerProcess(u32);
-
-impl OwnerProcess {
-    pub(crate) fn this() -> Self {
-        Self(std::process::id())
-    }
-
-    pub(crate) fn is_this(self) -> bool {
-        self.0 == std::process::id()
     }
 }

@@ -8,8 +8,8 @@ use crate::convert::{HolderRecord, KeyBytes, RunPeriod, Seconds, holder_and_paus
 use crate::errors::{LOSS_BY_FORK, to_exception};
 use crate::events::EventQueue;
 use crate::settings::Settings;
-use crate::signals::OwnerProcess;
 use pyo3::prelude::*;
+use redismutex::unstable::OwnerProcess;
 use redismutex::{Error, Inspection, clock};
 use redismutex_core::external;
 use redismutex_core::machine::Subscription;
@@ -133,7 +133,7 @@ pub(crate) struct Grant {
 impl Grant {
     pub(crate) fn new(grant: external::Grant, due: Option<RunPeriod>) -> Self {
         own_leases::add(grant.lease());
-        Self { grant, due, process: OwnerProcess::this() }
+        Self { grant, due, process: OwnerProcess::here() }
     }
 }
 
@@ -150,7 +150,7 @@ impl Grant {
     }
 
     fn remaining(&self) -> f64 {
-        if self.process.is_this() { self.grant.remaining(clock::now()).as_secs_f64() } else { 0.0 }
+        if self.process.is_here() { self.grant.remaining(clock::now()).as_secs_f64() } else { 0.0 }
     }
 
     /// The same as `remaining`, because this driver relies on a reply for the whole lease.
@@ -168,7 +168,7 @@ impl Grant {
 
     fn begin_release(&self) -> Option<EarlyRelease> {
         // A forked child may find the mutex of the lease locked.
-        if !self.process.is_this() {
+        if !self.process.is_here() {
             return None;
         }
         self.grant.lease().begin_release(clock::now()).map(EarlyRelease)
@@ -179,16 +179,16 @@ impl Grant {
     }
 
     fn is_valid(&self) -> bool {
-        self.process.is_this() && self.grant.is_valid(clock::now())
+        self.process.is_here() && self.grant.is_valid(clock::now())
     }
 
     fn is_lost(&self) -> bool {
-        !self.process.is_this() || self.grant.loss(clock::now()).is_some()
+        !self.process.is_here() || self.grant.loss(clock::now()).is_some()
     }
 
     /// Why the lock is lost, for a message.
     fn loss(&self) -> Option<String> {
-        if !self.process.is_this() {
+        if !self.process.is_here() {
             return Some(LOSS_BY_FORK.to_owned());
         }
         self.grant.loss(clock::now()).map(|reason| reason.to_string())
@@ -231,7 +231,7 @@ impl Grant {
 
     fn leak(&self) {
         // A forked child may find the mutex of the lease locked.
-        if self.process.is_this() {
+        if self.process.is_here() {
             self.grant.leak();
         }
     }

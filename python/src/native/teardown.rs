@@ -3,9 +3,9 @@
 //! Closing and releasing may wait for the server, which must not block whichever Python code drops
 //! the object. At exit, the process waits up to two seconds for these threads.
 
-use crate::signals::OwnerProcess;
 use pyo3::prelude::*;
 use redismutex::blocking::{Guard, interruptible};
+use redismutex::unstable::OwnerProcess;
 use redismutex_core::sync::may_enter_python;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread;
@@ -20,12 +20,12 @@ pub(crate) struct ConnectionOwner<M: Send + 'static> {
 
 impl<M: Send> ConnectionOwner<M> {
     pub(crate) fn new(mutex: M) -> Self {
-        Self { mutex: Some(mutex), process: OwnerProcess::this() }
+        Self { mutex: Some(mutex), process: OwnerProcess::here() }
     }
 
     /// Whether this process opened the connection. A forked child must not use it.
     pub(crate) fn is_in_this_process(&self) -> bool {
-        self.process.is_this()
+        self.process.is_here()
     }
 
     /// `None` in a forked child.
@@ -37,7 +37,7 @@ impl<M: Send> ConnectionOwner<M> {
 impl<M: Send> Drop for ConnectionOwner<M> {
     fn drop(&mut self) {
         let mutex = self.mutex.take();
-        if !self.process.is_this() {
+        if !self.process.is_here() {
             // In a forked child, a drop could block forever on a mutex that the parent had locked.
             return std::mem::forget(mutex);
         }

@@ -2,10 +2,11 @@
 
 /// The id of the process that created a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct OwnerProcess(u32);
+pub struct OwnerProcess(u32);
 
 impl OwnerProcess {
-    pub(crate) fn here() -> Self {
+    /// The current process.
+    pub fn here() -> Self {
         Self(std::process::id())
     }
 
@@ -16,7 +17,7 @@ impl OwnerProcess {
     }
 
     /// Whether the current process created the value. Costs a `getpid` call.
-    pub(crate) fn is_here(self) -> bool {
+    pub fn is_here(self) -> bool {
         self == Self::here()
     }
 }
