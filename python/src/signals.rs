@@ -38,7 +38,7 @@ fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
 /// Raises the exception that `PyThreadState_SetAsyncExc` has left for this thread, as the time
 /// limits of Dramatiq and Prefect do. Python delivers it only while it runs bytecode. Then logs the
 /// warnings, because one may say why this thread waits.
-fn check_now_and_then(py: Python<'_>) -> PyResult<()> {
+fn raise_async_exception(py: Python<'_>) -> PyResult<()> {
     // Under mod_wsgi, the thread may have attached to an interpreter that lacks the package.
     let Ok(run_bytecode) = kept(py, "run_bytecode") else { return Ok(()) };
     call(&run_bytecode, ())?;
@@ -62,16 +62,17 @@ pub(crate) fn interruptible_until<T: Send>(
     check_stop: Option<Py<PyAny>>,
     wait: impl FnOnce() -> Result<T, Error> + Send,
 ) -> PyResult<T> {
-    // `is_main_thread` comes last, because it registers a foreign thread with `threading`.
+    // Only the main thread gets signals. That test comes last, because it registers a foreign
+    // thread with `threading`.
     let checks_each_wakeup = cancelled.is_some() || check_stop.is_some() || is_main_thread(py)?;
     // Shared, so that the last reference is dropped with the GIL.
     let check_stop = check_stop.map(Arc::new);
     let (outcome, interrupt) = py.detach(|| {
         let interrupt = Rc::new(Cell::new(None));
-        let seen = interrupt.clone();
+        let interrupt_of_check = interrupt.clone();
         let check_stop = check_stop.clone();
         let mut checked_at = Instant::now();
-        let check = move || {
+        let should_stop = move || {
             if cancelled.as_ref().is_some_and(|it| it.load(Ordering::Relaxed)) {
                 return true;
             }
@@ -85,7 +86,7 @@ pub(crate) fn interruptible_until<T: Send>(
             // A daemon thread may still wait while the interpreter shuts down.
             let checked = Python::try_attach(|py| {
                 if is_due {
-                    check_now_and_then(py)?;
+                    raise_async_exception(py)?;
                 }
                 if !checks_each_wakeup {
                     return Ok(());
@@ -94,17 +95,13 @@ pub(crate) fn interruptible_until<T: Send>(
                 check_stop.as_ref().map(|check| call(check.bind(py), ())).transpose()?;
                 log_warnings(py)
             });
-            let error = checked.and_then(Result::err);
-            let is_raised = error.is_some();
-            // Store only an exception, so that a later check cannot overwrite it with `None`.
-            if is_raised {
-                seen.set(error);
-            }
-            is_raised
+            let Some(Err(error)) = checked else { return false };
+            interrupt_of_check.set(Some(error));
+            true
         };
         let outcome = match checks_each_wakeup {
-            true => blocking::interruptible(check, wait),
-            false => blocking::interruptible_every(ASYNC_EXCEPTION_INTERVAL, check, wait),
+            true => blocking::interruptible(should_stop, wait),
+            false => blocking::interruptible_every(ASYNC_EXCEPTION_INTERVAL, should_stop, wait),
         };
         (outcome, interrupt.take())
     });
