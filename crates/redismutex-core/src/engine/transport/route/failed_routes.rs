@@ -1,6 +1,7 @@
-//! The owners of slots that requests have failed to reach, and what other nodes say of them.
+//! A failed route is a cluster node that owns a slot, and that a request has failed to reach.
 //!
-//! Requests write here, and the watchdog's [`OwnerSearch`](super::OwnerSearch) answers.
+//! Requests report it here. The watchdog's [`OwnerSearch`](super::OwnerSearch) then asks other
+//! nodes for a successor, which is a new owner of the slot, and records a [`Finding`].
 
 use super::Cluster;
 use crate::Instant;
@@ -36,19 +37,19 @@ pub(super) struct FailedRoute {
     pub(super) finding: Finding,
 }
 
-/// Why a slot has no other owner.
-#[derive(Clone, Default)]
+/// Why a failed route has no successor.
+#[derive(Clone)]
 pub(super) enum Finding {
-    #[default]
+    /// The search has no result yet.
     Searching,
-    /// Another node has named the same owner, or that has served another request.
+    /// The owner is unchanged: another node has named it, or it has itself served a request since.
     Confirmed { by: String, at: Instant },
     /// No node has named an owner. One may have refused the client's login or settings.
     NoAnswer { refusal: Option<Fault> },
 }
 
 impl<E: Env> Cluster<E> {
-    /// Starts a search if `fault` suggests that `node` was replaced. Returns the caller's fault.
+    /// Starts a search if `fault` suggests that `node` was replaced. Returns the fault to report.
     pub(super) fn request_failed(
         &self,
         keys: &Arc<LockKeys>,
@@ -60,7 +61,7 @@ impl<E: Env> Cluster<E> {
             return fault;
         }
         let is_outage = fault.is_silence() && !fault.may_have_run();
-        match self.route_failed(keys, node) {
+        match self.report_failure(keys, node) {
             // The node that refuses the login may be the new owner, so this is no outage.
             Finding::NoAnswer { refusal: Some(refusal) } if is_outage => refusal,
             _ => fault,
@@ -76,41 +77,41 @@ impl<E: Env> Cluster<E> {
     ) -> Poll<Option<Arc<Node<E>>>> {
         self.failed.wake_later(cx.waker());
         let successor = self.successor(keys, node);
-        if successor.is_none() && matches!(self.route_failed(keys, node), Finding::Searching) {
+        if successor.is_none() && matches!(self.report_failure(keys, node), Finding::Searching) {
             return Poll::Pending;
         }
         Poll::Ready(successor)
     }
 
-    /// Takes a request whose reply from `node` is late. Returns whether its slot has a new owner.
+    /// Whether `node`, whose reply is late, has a successor. If not, starts a search for one.
     pub(crate) fn is_silent_node_replaced(&self, keys: &Arc<LockKeys>, node: &Node<E>) -> bool {
         let is_replaced = self.successor(keys, node).is_some();
         if !is_replaced {
-            self.route_failed(keys, node);
+            self.report_failure(keys, node);
         }
         is_replaced
     }
 
-    /// A tool may send only raw commands, which report no route, and its default node may be stale.
+    /// Reports the failures that the raw commands of a tool, which have no lock, cannot report.
     pub(super) fn search_for_owners_that_are_down(&self) {
         let first_slots = lock(&self.state).slots.first_slots();
         for slot in first_slots {
             let owner = self.node(slot);
             if owner.down_since().is_some() {
-                self.route_failed(&Arc::new(LockKeys::unused_in(slot)), &owner);
+                self.report_failure(&Arc::new(LockKeys::unused_in(slot)), &owner);
             }
         }
     }
 
     /// Makes the watchdog search for a successor of `owner`, and returns what it has found so far.
-    pub(super) fn route_failed(&self, keys: &Arc<LockKeys>, owner: &Node<E>) -> Finding {
-        let finding = self.failed.report(owner.env().address(), keys, self.env.now());
-        if finding.is_none() {
-            // The owner may return with other slots.
-            lock(&self.state).slots.is_current = false;
-            self.inbox.background.check_now();
+    pub(super) fn report_failure(&self, keys: &Arc<LockKeys>, owner: &Node<E>) -> Finding {
+        if let Some(finding) = self.failed.record(owner.env().address(), keys, self.env.now()) {
+            return finding;
         }
-        finding.unwrap_or_default()
+        // The owner may return with other slots.
+        lock(&self.state).slots.is_current = false;
+        self.inbox.background.check_now();
+        Finding::Searching
     }
 
     /// The server of a lock, if that is no longer `node`.
@@ -119,14 +120,14 @@ impl<E: Env> Cluster<E> {
     }
 
     /// Whether the slot of `route` has the same owner as when it failed.
-    pub(super) fn still_has(&self, route: &FailedRoute) -> bool {
+    pub(super) fn has_same_owner(&self, route: &FailedRoute) -> bool {
         self.node(route.keys.slot()).env().address() == route.owner
     }
 }
 
 impl FailedRoutes {
     /// Returns what is known of the route to `owner`, or `None` if its failure is new.
-    fn report(&self, owner: String, keys: &Arc<LockKeys>, now: Instant) -> Option<Finding> {
+    fn record(&self, owner: String, keys: &Arc<LockKeys>, now: Instant) -> Option<Finding> {
         let keys = keys.clone();
         let mut routes = lock(&self.routes);
         if let Some(route) = routes.get_mut(&owner) {
@@ -158,7 +159,7 @@ impl FailedRoutes {
         lock(&self.routes).remove(owner);
     }
 
-    /// A search without a finding outlives its callers, or those with a short timeout would never
+    /// Keeps the routes that are still being searched, or callers with a short timeout would never
     /// learn of the new owner.
     pub(super) fn remove_idle(&self, now: Instant) {
         lock(&self.routes).retain(|_, route| {

@@ -140,7 +140,7 @@ impl<E: Env> Questions<E> {
             self.replies.pop_front();
         }
         // A faster node has named the new owner, and this one may know less.
-        self.moved.retain(|(route, _)| cluster.still_has(route));
+        self.moved.retain(|(route, _)| cluster.has_same_owner(route));
         if self.moved.is_empty() {
             return Poll::Ready(());
         }

@@ -238,7 +238,7 @@ impl<E: Env> OwnerSearch<E> {
     /// Removes the routes whose slot has a new owner, and returns the others.
     fn open_routes(&self) -> Vec<FailedRoute> {
         let routes = self.cluster.failed.all().into_iter();
-        let (open, mended): (Vec<_>, _) = routes.partition(|route| self.cluster.still_has(route));
+        let (open, mended): (Vec<_>, _) = routes.partition(|it| self.cluster.has_same_owner(it));
         mended.iter().for_each(|route| self.cluster.failed.remove(&route.owner));
         open
     }

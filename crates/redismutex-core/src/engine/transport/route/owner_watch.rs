@@ -99,7 +99,7 @@ impl<E: Env> OwnerWatch<E> {
             if let Some(successor) = cluster.successor(keys, connecting.node()) {
                 return Poll::Ready(Ok(Reached::Successor(successor)));
             }
-            let finding = cluster.route_failed(keys, connecting.node());
+            let finding = cluster.report_failure(keys, connecting.node());
 
             let Some(fault) = self.fault() else {
                 // The owner is only silent, and may still answer whatever the search has found.
