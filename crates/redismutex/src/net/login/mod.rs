@@ -47,10 +47,9 @@ impl LoginFetcher {
         Arc::new(Self { ask, source, state: Mutex::default() })
     }
 
-    /// Whether a fetch may be slow or fail, so that an open connection is worth more than a new
-    /// one.
+    /// Whether a fetch may be slow or fail. Connections then share one, and are worth keeping open.
     pub(crate) fn is_costly(&self) -> bool {
-        self.source.is_shared()
+        matches!(self.source, LoginSource::Callback | LoginSource::Command { .. })
     }
 
     /// The logins for one attempt to connect.
@@ -65,8 +64,7 @@ impl LoginFetcher {
             Lane::Callers => Purpose::Calls,
             Lane::Background => Purpose::Leases,
         };
-        // Unlike a reply, a login may be awaited for longer by a holder too: hung calls are
-        // repeated.
+        // A holder gets this long limit too, because a fetch that hangs is repeated within it.
         let limit = connector.link.limits().for_connecting().system_step();
         let mut state = lock(&self.state);
         state.next_waiter += 1;
@@ -75,6 +73,7 @@ impl LoginFetcher {
     }
 
     fn start(self: &Arc<Self>, number: FetchNumber, now: Instant) {
+        // The command line has run its first fetch ahead, and that time counts as the fetch's.
         let begun = if number == 1 { now.earlier(self.source.head_start()) } else { now };
         let this = self.clone();
         let fetch = move || {
@@ -99,14 +98,10 @@ impl LoginFetcher {
 
     /// Adds the likely cause and its remedy to the fact that a wait `took` too long.
     fn explain_delay(&self, took: &str) -> (String, &'static str) {
+        let fact = format!("the credentials took {took}");
         match lock(&self.state).fetches.unanswered() {
-            0 | 1 => (format!("the credentials took {took}"), IF_SLOW),
-            hung => (
-                format!(
-                    "the credentials took {took}: {hung} calls of their source hang or are slow"
-                ),
-                IF_HUNG,
-            ),
+            0 | 1 => (fact, IF_SLOW),
+            hung => (format!("{fact}: {hung} calls of their source hang or are slow"), IF_HUNG),
         }
     }
 }
@@ -156,9 +151,10 @@ impl Logins<'_> {
             let now = clock::now();
             let mut state = lock(&self.fetcher.state);
             let step = state.fetches.step(&mut self.wait, now);
-            let former = replace_waker(state.wakers.entry(self.id).or_default(), cx.waker());
+            let former_waker = replace_waker(state.wakers.entry(self.id).or_default(), cx.waker());
             drop(state);
-            drop(former);
+            // Dropped after the unlock, because a waker may own a future.
+            drop(former_waker);
             match step {
                 Step::Done(outcome) => return Poll::Ready(outcome),
                 Step::Start(number) => self.fetcher.start(number, now),

@@ -29,10 +29,6 @@ pub enum LoginSource {
 }
 
 impl LoginSource {
-    pub(super) fn is_shared(self) -> bool {
-        matches!(self, Self::Callback | Self::Command { .. })
-    }
-
     /// For how long the source had worked on its first answer before the mutex asked for it.
     pub(super) fn head_start(self) -> Duration {
         match self {
