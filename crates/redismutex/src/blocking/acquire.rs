@@ -87,7 +87,7 @@ impl RedisMutex {
         token: impl AsRef<str>,
         expiry: Duration,
     ) -> Result<(), Error> {
-        self.wait(self.0.by_token(key.as_ref(), token.as_ref(), Some(expiry)))
+        self.wait(self.0.extend_or_release(key.as_ref(), token.as_ref(), Some(expiry)))
     }
 
     /// Releases the lock that `token` holds. The release is not retried after the call.
@@ -99,7 +99,7 @@ impl RedisMutex {
         key: impl AsRef<[u8]>,
         token: impl AsRef<str>,
     ) -> Result<(), Error> {
-        self.wait(self.0.by_token(key.as_ref(), token.as_ref(), None))
+        self.wait(self.0.extend_or_release(key.as_ref(), token.as_ref(), None))
     }
 
     /// Acquires the lock, runs `work`, and releases the lock. Losing the lock cannot stop `work`,

@@ -161,7 +161,7 @@ impl RedisMutex {
         token: impl AsRef<str>,
         expiry: Duration,
     ) -> Result<(), Error> {
-        self.0.by_token(key.as_ref(), token.as_ref(), Some(expiry)).await
+        self.0.extend_or_release(key.as_ref(), token.as_ref(), Some(expiry)).await
     }
 
     /// Releases the lock that `token` holds, and hands it to the next waiter. `min_hold` does not
@@ -181,7 +181,7 @@ impl RedisMutex {
         key: impl AsRef<[u8]>,
         token: impl AsRef<str>,
     ) -> Result<(), Error> {
-        self.0.by_token(key.as_ref(), token.as_ref(), None).await
+        self.0.extend_or_release(key.as_ref(), token.as_ref(), None).await
     }
 
     /// Acquires the lock, runs `work` until it is done or the lock is lost, and releases the lock.

@@ -191,7 +191,7 @@ pub(crate) async fn next_holder(
     let delay = mutex.settings.delay.unwrap_or(DEFAULT_DELAY);
     let mut watch = HolderWatch::default();
     loop {
-        let lock = mutex.inspect_with(&mutex.prefixed(key), 0).await?;
+        let lock = mutex.inspect_with_waiters(&mutex.prefixed(key), 0).await?;
         let [seen, found] = [seen, lock.holder.as_ref()].map(|it| Some(it?.value.as_str()));
         if watch.has_changed(seen, found, lock.settles.is_some()) {
             return Ok(lock.holder);

@@ -95,7 +95,7 @@ impl TurnsInner {
     async fn attempt(&mut self) -> Result<Once<(GuardInner, Period)>, Error> {
         if self.fault.is_some() {
             // `once` may wait for another host's run, and would show the fault for as long.
-            self.mutex.inspect_with(self.key.as_bytes(), 0).await?;
+            self.mutex.inspect_with_waiters(self.key.as_bytes(), 0).await?;
             self.clear_fault();
             self.report(EventKind::WaitRecovered);
         }
