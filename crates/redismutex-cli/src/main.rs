@@ -26,17 +26,17 @@ mod tools;
 mod unstoppable;
 
 use args::{Command, RunArgs};
-use redismutex::unstable::set_refused_login_handler;
+use redismutex::unstable::{set_refusal_handler, set_refused_login_handler};
 use std::process::ExitCode;
 use std::time::Instant;
 
 fn main() -> ExitCode {
     signals::pid_one::arm();
     // Hidden subcommands run without clap, because building its parser would delay every command.
-    let code = run::guardian::step()
-        .or_else(hold::step)
-        .or_else(local::step)
-        .or_else(server::password_command::step)
+    let code = run::guardian::run_if_invoked()
+        .or_else(hold::run_if_invoked)
+        .or_else(local::run_if_invoked)
+        .or_else(server::password_command::run_if_invoked)
         .unwrap_or_else(|| dispatch(parse::command()));
     releases::await_all();
     exit::finish(code)
@@ -44,36 +44,11 @@ fn main() -> ExitCode {
 
 fn dispatch(command: Command) -> u8 {
     local::set_warning_style(&command);
-    // `doctor` has rows for the flaws of a quorum, and begins with its verdict.
-    let warned_server = if matches!(command, Command::Doctor(_)) { None } else { command.server() };
     // The background run of `redismutex hold` has the same arguments, and must not warn again.
     if !env::is_background_hold() {
-        let job = command.job();
-        let warnings = [
-            command.key_warning(),
-            warned_server.and_then(server::protection_warning),
-            job.and_then(|job| executable::crlf_warning(job.command.first()?)),
-            job.and_then(container_client::warning),
-            unstoppable::warning(&command),
-        ];
-        for warning in warnings.into_iter().flatten() {
-            report::warn(&warning, command.has_json_errors());
-        }
+        warn_of_arguments(&command);
     }
-    let json = command.has_json_errors();
-    if matches!(command, Command::Run(_) | Command::Once(_) | Command::Lead(_) | Command::Hold(_)) {
-        let is_verbose = command.is_verbose();
-        redismutex::unstable::set_refusal_handler(move |warning| {
-            // Every healthy run behind such a proxy has this warning, which cron would mail.
-            if is_verbose || !warning.lacks_history() {
-                report::queue_warning(&warning.message, json);
-            }
-        });
-        set_refused_login_handler(move |warning| report::queue_warning(warning, json));
-    } else if warned_server.is_some() {
-        // A tool renews no lease, so its warning may block.
-        set_refused_login_handler(move |warning| report::warn(warning, json));
-    }
+    print_library_warnings(&command);
     fetch_first_login(&command);
     let outcome = match command {
         Command::Run(args) => return run::run(&args),
@@ -97,6 +72,40 @@ fn dispatch(command: Command) -> u8 {
         Command::Pictures(args) => tools::pictures::run(&args),
     };
     outcome.unwrap_or_else(|failure| failure.report())
+}
+
+fn warn_of_arguments(command: &Command) {
+    // `doctor` reports the flaws of a quorum in its own rows.
+    let servers = if matches!(command, Command::Doctor(_)) { None } else { command.server() };
+    let job = command.job();
+    let warnings = [
+        command.key_warning(),
+        servers.and_then(server::protection_warning),
+        job.and_then(|job| executable::crlf_warning(job.command.first()?)),
+        job.and_then(container_client::warning),
+        unstoppable::warning(command),
+    ];
+    for warning in warnings.into_iter().flatten() {
+        report::warn(&warning, command.has_json_errors());
+    }
+}
+
+/// From now on, prints the library's warnings about refused commands and refused logins.
+fn print_library_warnings(command: &Command) {
+    let json = command.has_json_errors();
+    if matches!(command, Command::Run(_) | Command::Once(_) | Command::Lead(_) | Command::Hold(_)) {
+        let is_verbose = command.is_verbose();
+        set_refusal_handler(move |warning| {
+            // Some proxies hide the replication id. Cron would mail that after every healthy run.
+            if is_verbose || !warning.lacks_history() {
+                report::queue_warning(&warning.message, json);
+            }
+        });
+        set_refused_login_handler(move |warning| report::queue_warning(warning, json));
+    } else if command.server().is_some() && !matches!(command, Command::Doctor(_)) {
+        // These commands renew no lease, so their warning may block.
+        set_refused_login_handler(move |warning| report::warn(warning, json));
+    }
 }
 
 /// Runs `--password-command` before any wait begins, and while a signal still ends the process.

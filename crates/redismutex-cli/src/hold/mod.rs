@@ -31,7 +31,7 @@ pub(crate) use start::{fail, hold};
 use protocol::{ATTACH, BACKUP, HOLDER};
 
 /// Runs `__holder`, `__backup` or `__attach`. Returns `None` for any other subcommand.
-pub(crate) fn step() -> Option<u8> {
+pub(crate) fn run_if_invoked() -> Option<u8> {
     let mut args = std::env::args_os().skip(1);
     let subcommand = args.next()?;
     let outcome = if subcommand == ATTACH {

@@ -2,7 +2,7 @@
 
 mod start;
 
-pub(crate) use start::{close_inherited, step};
+pub(crate) use start::{close_inherited, run_if_invoked};
 
 use crate::args::{Command, LocalAction, LocalArgs};
 use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE};

@@ -39,7 +39,7 @@ pub(super) fn launch(launch: &Launch<'_>) -> io::Result<bool> {
 }
 
 /// Runs `__serve` if this process was started with it, and returns `None` otherwise.
-pub(crate) fn step() -> Option<u8> {
+pub(crate) fn run_if_invoked() -> Option<u8> {
     let mut words = std::env::args_os().skip(1);
     if words.next()? != SUBCOMMAND {
         return None;

@@ -9,7 +9,7 @@ mod monitor;
 mod protocol;
 mod signal_log;
 
-pub(crate) use monitor::step;
+pub(crate) use monitor::run_if_invoked;
 pub(super) use protocol::{BootInstant, Deadline, GuardianMessage, MessageReader, Request};
 
 use super::program::Program;

@@ -23,7 +23,7 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 /// Runs the guardian if this process was started as one, and returns `None` otherwise.
-pub(crate) fn step() -> Option<u8> {
+pub(crate) fn run_if_invoked() -> Option<u8> {
     let mut args = std::env::args_os().skip(1);
     if args.next()? != SUBCOMMAND {
         return None;

@@ -10,7 +10,7 @@ mod output;
 mod watcher;
 
 pub(crate) use fetch::discard_errors;
-pub(crate) use watcher::step;
+pub(crate) use watcher::run_if_invoked;
 
 use output::Login;
 use redismutex::blocking::Builder;

@@ -22,7 +22,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 pub(super) const SUBCOMMAND: &str = "__login";
 
 /// Runs `__login LINE`. Returns `None` for any other subcommand.
-pub(crate) fn step() -> Option<u8> {
+pub(crate) fn run_if_invoked() -> Option<u8> {
     let mut args = std::env::args_os().skip(1);
     args.next().filter(|subcommand| subcommand == SUBCOMMAND)?;
     let report = match watch(&args.next()?) {
