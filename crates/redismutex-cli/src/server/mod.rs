@@ -51,12 +51,12 @@ pub(crate) fn default_expiry(args: &ServerArgs, usual: Duration) -> Duration {
 
 /// The builder for commands that take a lock with this `--expiry`.
 pub(crate) fn builder(args: &ServerArgs, expiry: Duration) -> Result<Builder, Failure> {
-    Ok(configured(&ServerUrls::of(args)?, args)?.expiry(expiry))
+    Ok(builder_for(&ServerUrls::of(args)?, args)?.expiry(expiry))
 }
 
 /// The builder for commands that only inspect locks.
 pub(crate) fn inspection_builder(args: &ServerArgs) -> Result<Builder, Failure> {
-    configured(&ServerUrls::of(args)?, args).map(for_inspection)
+    builder_for(&ServerUrls::of(args)?, args).map(for_inspection)
 }
 
 /// The URL of each voter, without its secrets.
@@ -84,9 +84,10 @@ pub(crate) fn is_pause_skipped(args: &ServerArgs) -> bool {
     deployment(args).is_ok_and(|it| it.after_failover == Some(AfterFailover::GrantAtOnce))
 }
 
-pub(crate) fn voters(args: &ServerArgs) -> Result<Vec<Builder>, Failure> {
+/// An inspection builder for each server of a quorum, to ask that server alone.
+pub(crate) fn voter_builders(args: &ServerArgs) -> Result<Vec<Builder>, Failure> {
     let ServerUrls { origin, urls, .. } = ServerUrls::of(args)?;
-    let voter = |url| configured(&ServerUrls::parse(origin, vec![url])?, args).map(for_inspection);
+    let voter = |url| builder_for(&ServerUrls::parse(origin, vec![url])?, args).map(for_inspection);
     urls.into_iter().map(voter).collect()
 }
 
@@ -103,6 +104,7 @@ pub(crate) fn connect_quietly(args: &ServerArgs) -> Result<RedisMutex, Failure> 
 /// Like [`connect_quietly`], with the settings of `builder`.
 pub(crate) fn connect_with(builder: Builder, args: &ServerArgs) -> Result<RedisMutex, Failure> {
     let mutex = build_with_login(builder, args)?;
+    // Listing the servers is what connects.
     mutex.servers()?;
     crate::releases::watch(&mutex);
     Ok(mutex)
@@ -123,7 +125,7 @@ pub(crate) fn fetch_login_ahead(args: &ServerArgs) {
     }
 }
 
-fn configured(urls: &ServerUrls, args: &ServerArgs) -> Result<Builder, Failure> {
+fn builder_for(urls: &ServerUrls, args: &ServerArgs) -> Result<Builder, Failure> {
     let (roots, client) = pem_files(args)?;
     let option = if roots.is_some() { "--ca-file" } else { "--cert-file" };
     let has_files = roots.is_some() || client.is_some();
@@ -134,10 +136,9 @@ fn configured(urls: &ServerUrls, args: &ServerArgs) -> Result<Builder, Failure> 
     }
     let mut nodes = urls.urls.iter();
     let first = RedisMutex::builder(nodes.next().cloned().unwrap_or_default());
-    let builder = nodes.fold(first, Builder::node);
-    let builder = builder.tls_pem(roots, client);
-    // A service comes here for each attempt, and its TLS files may be wrong during a rotation. Its
-    // mutex reads them for each connection, and takes a wrong one for an outage.
+    let builder = nodes.fold(first, Builder::node).tls_pem(roots, client);
+    // A trial build turns a wrong setting into a usage error. It is not repeated once it has
+    // passed: a TLS file may be wrong during a rotation, which a service must take for an outage.
     static WAS_VALID: AtomicBool = AtomicBool::new(false);
     if !WAS_VALID.load(Ordering::Relaxed)
         && let Err(error @ Error::Config { .. }) = builder.clone().build()
@@ -145,10 +146,8 @@ fn configured(urls: &ServerUrls, args: &ServerArgs) -> Result<Builder, Failure> 
         // An error about a TLS file or a variable already begins with the option or the variable.
         let message = error.to_string();
         let is_named = message.starts_with("--") || message.starts_with("REDISMUTEX_");
-        return Err(Failure::usage(match is_named {
-            true => message,
-            false => format!("{}: {message}", urls.origin),
-        }));
+        let message = if is_named { message } else { format!("{}: {message}", urls.origin) };
+        return Err(Failure::usage(message));
     }
     WAS_VALID.store(true, Ordering::Relaxed);
     match (&args.password_file, &args.password_command) {

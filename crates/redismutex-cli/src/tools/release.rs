@@ -7,7 +7,7 @@ use crate::args::ReleaseArgs;
 use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE, print_error};
 use crate::hold::release::{adopt_and_release, signal_holder};
 use crate::report::holders::held_by;
-use crate::server::{build_with_login, connect, summaries, voters};
+use crate::server::{build_with_login, connect, summaries, voter_builders};
 use crate::text::quoted;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::is_quorum;
@@ -136,7 +136,7 @@ fn stray_votes(args: &ReleaseArgs, mutex: &RedisMutex) -> Result<Vec<Vote>, Fail
 fn votes_of(args: &ReleaseArgs) -> Result<Vec<Vote>, Failure> {
     let key = args.key.as_bytes();
     let mut votes = Vec::new();
-    for voter in voters(&args.server)? {
+    for voter in voter_builders(&args.server)? {
         let voter = build_with_login(voter, &args.server)?;
         // As the client of a single server, it would record a pause by that server's rules.
         ignore_pauses(&voter);

@@ -4,7 +4,7 @@ use super::steps::Tester;
 use crate::args::ServerArgs;
 use crate::exit::Failure;
 use crate::report::pause::Pause;
-use crate::server::{build_with_login, shard, voters};
+use crate::server::{build_with_login, shard, voter_builders};
 use crate::text::span;
 use crate::tools::doctor::finding::{Blocker, Finding, Kind, Row};
 use crate::tools::doctor::host::{Evidence, Host};
@@ -43,7 +43,7 @@ pub(super) fn try_each(tester: &Tester<'_>) -> Result<(), String> {
 pub(crate) fn at_voters(args: &ServerArgs, evidence: Evidence<'_>) -> Result<Vec<Row>, Failure> {
     let mut rows = Vec::new();
     let mut voting = 0;
-    for (at, builder) in voters(args)?.into_iter().enumerate() {
+    for (at, builder) in voter_builders(args)?.into_iter().enumerate() {
         let shards = evidence.primaries().filter(|it| it.node().voter == at);
         let Some(first) = shards.min_by_key(|it| it.facts().is_none()) else { continue };
         let row = |text| Row {
