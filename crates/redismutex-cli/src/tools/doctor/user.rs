@@ -9,28 +9,28 @@ use redismutex_core::protocol::LockKeys;
 
 /// The test key is the user's prefix, this mark and a random token.
 const MARK: &str = "doctor:";
-/// The prefix of the test key for a user that may use all keys.
-const ANYWHERE: &[u8] = b"redismutex:";
+/// The prefix of the library's own keys, and of the test key if the user has no prefix.
+const LIBRARY_PREFIX: &[u8] = b"redismutex:";
 pub(super) const ASK_FOR_PATTERN: &str =
     "to see the rules for its keys, give their pattern, as in `redismutex doctor 'app:*'`";
 
 /// The current ACL user, and the keys of a test lock that the user should be able to take.
 pub(super) struct AclUser {
     pub(super) name: String,
-    /// Whether the user's key prefix is unknown, so that [`ANYWHERE`] is used instead.
+    /// Whether the user's key prefix is unknown, so that [`LIBRARY_PREFIX`] is used instead.
     pub(super) is_guess: bool,
     pub(super) key: Vec<u8>,
     /// The test lock's `:grant` key, which stores the holder's fence and label.
     pub(super) grant: Vec<u8>,
     /// The test lock's `:last` key, which stores the last run of `once`.
     pub(super) last: Vec<u8>,
-    /// The rule for the user's locks.
-    pub(super) keys: String,
-    /// The rule for their companion keys.
-    pub(super) companions: String,
-    /// `None` if the prefix is a guess, or if `companions` covers keys with a hash tag too.
+    /// The ACL rule for the user's locks, such as `~app:*`.
+    pub(super) lock_rule: String,
+    /// The ACL rule for the keys that the library stores beside each lock, such as `:grant`.
+    pub(super) companion_rule: String,
+    /// `None` if the prefix is a guess, or if `companion_rule` covers keys with a hash tag too.
     pub(super) tagged: Option<TaggedKeys>,
-    /// Whether the user's clients keep the cut record.
+    /// Whether the user's clients need the key that records a primary's silent replicas.
     pub(super) needs_cut: bool,
 }
 
@@ -61,29 +61,27 @@ impl AclUser {
         let name = name.or_else(|| urls.first()?.user.clone()).unwrap_or_else(|| "default".into());
         let prefix = prefix.map(<[u8]>::to_vec).or_else(|| own_prefix(server?, &name));
         let is_guess = prefix.is_none();
-        let prefix = prefix.unwrap_or_else(|| ANYWHERE.to_vec());
+        let prefix = prefix.unwrap_or_else(|| LIBRARY_PREFIX.to_vec());
         let random = identity::token().unwrap_or_else(|| std::process::id().to_string());
         let key = [&prefix, MARK.as_bytes(), random.as_bytes()].concat();
         let lock = LockKeys::of(&key)?;
-        let grant = lock.grant().to_vec();
-        let last = lock.last().to_vec();
-        let companions = String::from_utf8_lossy(&grant);
-        let companions = companions.split(MARK).next().unwrap_or_default();
+        let grant_text = String::from_utf8_lossy(lock.grant());
+        let companion_prefix = grant_text.split(MARK).next().unwrap_or_default();
         let tagged_key = [&key[..], b"{#}"].concat();
         let tagged = TaggedKeys {
             prefix: String::from_utf8_lossy(&prefix).into_owned(),
             grant: LockKeys::of(&tagged_key)?.grant().to_vec(),
         };
-        let is_covered = tagged.grant.starts_with(companions.as_bytes());
+        let is_covered = tagged.grant.starts_with(companion_prefix.as_bytes());
         Ok(Self {
             name,
             is_guess,
-            keys: key_rule(&String::from_utf8_lossy(&prefix)),
-            companions: key_rule(companions),
+            lock_rule: key_rule(&String::from_utf8_lossy(&prefix)),
+            companion_rule: key_rule(companion_prefix),
             tagged: (!is_guess && !is_covered).then_some(tagged),
+            grant: lock.grant().to_vec(),
+            last: lock.last().to_vec(),
             key,
-            grant,
-            last,
             needs_cut: can_stop(urls),
         })
     }
@@ -108,12 +106,14 @@ fn own_prefix(server: &Server, name: &str) -> Option<Vec<u8>> {
     let patterns = patterns.split(' ').map(|pattern| pattern.trim_start_matches('~').as_bytes());
     let prefixes: Vec<&[u8]> = patterns.filter_map(prefix_of).collect();
     if prefixes.contains(&&b""[..]) {
-        return Some(ANYWHERE.to_vec());
+        return Some(LIBRARY_PREFIX.to_vec());
     }
-    prefixes.into_iter().find(|prefix| !prefix.starts_with(ANYWHERE)).map(<[u8]>::to_vec)
+    // The patterns for the library's own keys do not show where the user's locks are.
+    prefixes.into_iter().find(|prefix| !prefix.starts_with(LIBRARY_PREFIX)).map(<[u8]>::to_vec)
 }
 
-/// The literal prefix of a pattern of the form `app:*`. `None` for any other pattern.
+/// The literal prefix of a pattern of the form `app:*`. `None` for any other pattern, and for
+/// one that allows only reads or only writes, as `%R~app:*` does.
 pub(super) fn prefix_of(pattern: &[u8]) -> Option<&[u8]> {
     let prefix = pattern.strip_suffix(b"*")?;
     let is_literal = !prefix.iter().any(|byte| b"*?[]\\%".contains(byte));

@@ -183,8 +183,8 @@ fn sends(url: &UrlSummary, sender: Sender) -> bool {
 }
 
 fn key_rules(url: &UrlSummary, user: &AclUser) -> Vec<KeyRule> {
-    let own = KeyRule { rule: user.keys.clone(), example: user.key.clone() };
-    let companions = KeyRule { rule: user.companions.clone(), example: user.grant.clone() };
+    let own = KeyRule { rule: user.lock_rule.clone(), example: user.key.clone() };
+    let companions = KeyRule { rule: user.companion_rule.clone(), example: user.grant.clone() };
     let records = record_rules(url).into_iter().chain(user.needs_cut.then(cut_rule));
     if user.is_guess {
         records.collect()
