@@ -75,7 +75,7 @@ def test_new_process_requeues_its_task_unless_the_uptime_stands_still(server, re
             eventually(lambda: "requeued" in worker.log() or result.ready())
             assert not result.ready(), result.result
             relay.stands_still.set()
-            assert result.get(timeout=PATIENCE) == 1
+            assert worker.send("counts", f"{key}:next").get(timeout=PATIENCE) == 1
 
 
 def test_each_kind_of_task_is_requeued_and_uses_up_no_retry(restarted, caplog):
@@ -92,7 +92,7 @@ def test_each_kind_of_task_is_requeued_and_uses_up_no_retry(restarted, caplog):
     with ThreadPoolExecutor(len(tasks)) as pool:
         outcomes = dict(zip(tasks, pool.map(outcome, tasks.values())))
     assert outcomes == dict.fromkeys(tasks, (0, True))
-    assert 'could not acquire lock "once": the server has just started' in caplog.text
+    assert re.search('requeued .* lock "once".* the server has just started', caplog.text)
 
 
 @pytest.mark.timed
