@@ -28,7 +28,12 @@ pub fn patient(url: impl Into<String>) -> String {
     format!("{url}{separator}reply_timeout={}", PATIENCE.as_secs())
 }
 
-const PAUSE: Duration = Duration::from_millis(5);
+/// Sleeps between two polls of a wait that ends at `deadline`, after `patience` in all. A long wait
+/// polls less often, because its polls would otherwise be much of its test's CPU time.
+fn pause(deadline: Instant, patience: Duration) {
+    let waited = (Instant::now() + patience).saturating_duration_since(deadline);
+    thread::sleep((waited / 20).clamp(ms(5), ms(50)));
+}
 
 /// Polls `ask` until it returns `Ok`. Panics after [`PATIENCE`], with `what` and the last error.
 pub(crate) fn until<T>(what: &str, mut ask: impl FnMut() -> Result<T, String>) -> T {
@@ -39,7 +44,7 @@ pub(crate) fn until<T>(what: &str, mut ask: impl FnMut() -> Result<T, String>) -
             Err(why) if Instant::now() > deadline => {
                 panic!("waited {PATIENCE:?} in vain until {what}: {why}")
             }
-            Err(_) => thread::sleep(PAUSE),
+            Err(_) => pause(deadline, PATIENCE),
         }
     }
 }
@@ -57,7 +62,7 @@ pub fn within(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
         if Instant::now() > deadline {
             return false;
         }
-        thread::sleep(PAUSE);
+        pause(deadline, patience);
     }
     true
 }

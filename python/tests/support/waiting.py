@@ -27,12 +27,17 @@ PATIENT = dict(block_time=PATIENCE, expiry=LONG_LEASE)
 """
 
 
+def _pause(began: float) -> float:
+    """A long wait polls less often, or its polls would be much of its test's CPU time."""
+    return min(max((time.monotonic() - began) / 20, 0.01), 0.05)
+
+
 def eventually(holds: Callable[[], Any], patience: float = PATIENCE) -> Any:
     """Waits until `holds()` is true and returns what it is; fails after `patience` seconds."""
-    until = time.monotonic() + patience
+    began = time.monotonic()
     while not (result := holds()):
-        assert time.monotonic() < until, "it did not come about"
-        time.sleep(0.01)
+        assert time.monotonic() < began + patience, "it did not come about"
+        time.sleep(_pause(began))
     return result
 
 
@@ -46,10 +51,10 @@ def wait_for(holds: Callable[[], Any]) -> None:
 
 async def eventually_async(holds: Callable[[], Any]) -> Any:
     """`eventually` for a task: the event loop runs meanwhile."""
-    until = time.monotonic() + PATIENCE
+    began = time.monotonic()
     while not (result := holds()):
-        assert time.monotonic() < until, "it did not come about"
-        await asyncio.sleep(0.01)
+        assert time.monotonic() < began + PATIENCE, "it did not come about"
+        await asyncio.sleep(_pause(began))
     return result
 
 
