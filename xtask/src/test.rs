@@ -43,13 +43,13 @@ static PREPARE_CI: Stage =
 /// steps that only compute use the time for which those tests wait.
 static CHECK_CI: Stage = &[
     Foreground(&[&PYTHON, &PYTHON_TIMED, &RUST, &RUST_HEAVY, &CHAOS, &DEMO, &DOC]),
-    Background(&[&BUILD, &CHECK, &GENERICS, &SITE]),
+    Background(&[&BUILD, &CHECK, &GENERICS]),
     Background(&[&SIMULATION, &THREAD_MODELS]),
 ];
 
 static SLOW: [Stage; 2] = [
     &[Foreground(&[&SERVERS, &WHEEL, &BUILD])],
-    &[Foreground(&[&SLOW_RUST, &SLOW_PYTHON, &OLDER_CLIENTS])],
+    &[Foreground(&[&SLOW_RUST, &SLOW_PYTHON, &OLDER_CLIENTS, &SITE])],
 ];
 
 static MAIN_BUILD: Step =
@@ -97,7 +97,7 @@ static RUST_HEAVY: Step = Step::new(
     || binaries::run_alone(&other_batches(Load::Heavy)?),
 );
 static SIMULATION: Step =
-    Step::new("simulation", "the simulation, and the macro's errors", &[&TOOLS, &BUILD], || {
+    Step::new("simulation", "the tests of the simulation", &[&TOOLS, &BUILD], || {
         binaries::run_all(&other_batches(Load::OnlyComputes)?)
     });
 static THREAD_MODELS: Step =

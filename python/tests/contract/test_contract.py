@@ -131,7 +131,7 @@ async def refused(cell, cause):
     assert time.monotonic() - begin < PATIENCE
 
 
-@pytest.mark.parametrize("name", slow_except(SETUPS, "one server", "Sentinel", "Cluster", "quorum"))
+@pytest.mark.parametrize("name", slow_except(SETUPS, "one server"))
 def test_each_interface_works_or_is_refused(name, own_server, request):
     setup = SETUPS[name](own_server, request, PATIENCE)
     rival = redismutex.RedisMutex(setup.urls, expiry=10 * LONG_LEASE, block_time=PATIENCE, delay=0.1)

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from support.host import unix_only
+from support.marks import slow_except
 from support.waiting import LONG_LEASE, PATIENCE, SHORT_LEASE
 
 pytestmark = [unix_only, pytest.mark.timed]
@@ -69,7 +70,7 @@ def test_work_does_not_start_in_an_outage(quiet_server):
     check(quiet_server, lambda: None, promised, wait=1)
 
 
-@pytest.mark.parametrize("outage", ["SIGKILL", "SIGSTOP"])
+@pytest.mark.parametrize("outage", slow_except(["SIGKILL", "SIGSTOP"], "SIGKILL"))
 def test_work_that_ends_within_its_lease_is_a_success(quiet_server, outage):
     def promised(name, form, *_):
         if ignores_a_loss(name, form):

@@ -44,6 +44,7 @@ def test_no_cell_of_the_sample_is_wrong(quiet_server):
     check_rows(quiet_server.url, first=0, step=97, names=SAMPLE)
 
 
+@pytest.mark.slow
 def test_only_default_keys_skip_the_search(quiet_server):
     command = [sys.executable, "-m", "support.django_key_cases", quiet_server.url]
     ran = run_program(command, cwd=Path(__file__).parents[1])
@@ -60,6 +61,7 @@ def test_each_kind_of_cache_makes_the_key_of_the_tenant(project, key, serve):
     project.script(LIMITS + TENANTS + script)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_middleware", [True, False])
 def test_task_that_outlives_its_view_locks_and_warns_once(project, key, has_middleware):
     script = f"""
@@ -83,6 +85,7 @@ left_running("a", job, {has_middleware})
     assert "has outlived its request" in line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_middleware", [True, False])
 def test_task_that_outlives_its_view_shares_nothing_until_it_follows_the_warning(project, key, has_middleware):
     script = f"""

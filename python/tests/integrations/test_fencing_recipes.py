@@ -161,6 +161,7 @@ def site(request, database, own_server):
         worker.kill()
 
 
+@pytest.mark.slow
 def test_frozen_holder_loses_an_update_without_the_recipe(site):
     site.edit(site.recipe.protection, "")
     assert site.overlap(site.start_worker(), site.start_worker(), site.last_point) == ("added", 10)
@@ -205,6 +206,7 @@ def test_recipe_loses_no_update(site):
     assert site.total() == before + 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("site", "routing"),
     [("django", "router"), ("django", "replica"), ("sqlalchemy", "binds"), ("sqlalchemy", "get_bind")],

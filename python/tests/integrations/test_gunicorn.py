@@ -12,6 +12,8 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
+import pytest
+
 from support.processes import end, read_program
 from support.servers import free_port
 from support.waiting import LIMITS, PATIENCE, eventually
@@ -31,6 +33,7 @@ def answers(url):
         return False
 
 
+@pytest.mark.slow
 def test_gevent_workers_keep_the_contract(sentinel_failover, quiet_server, tmp_path):
     """One server with --preload and one without share a lock. The first worker of each blocks its
     hub for three leases, while workers that are forked later serve requests through a failover."""

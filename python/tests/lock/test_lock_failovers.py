@@ -18,6 +18,7 @@ import redis
 from redismutex import MutexPausedError
 from support.host import ROOT, unix_only
 from support.lock_holders import cells, connect, timed_lock
+from support.marks import slow_except
 from support.runtimes import PATCH
 from support.servers import follows, port_of, promoted
 from support.waiting import PATIENCE, eventually
@@ -123,7 +124,7 @@ def holder_process(runtime, topology, ports):
 
 @unix_only
 @pytest.mark.timed
-@pytest.mark.parametrize("topology", ["single", "sentinel", "cluster", "quorum"])
+@pytest.mark.parametrize("topology", slow_except(["single", "sentinel", "cluster", "quorum"], "sentinel"))
 def test_blocks_and_heartbeats_stay_alone_when_the_server_forgets_them(topology, request):
     servers = request.getfixturevalue(f"forgetful_{topology}")
     conn = connect(redis, topology, servers.ports)

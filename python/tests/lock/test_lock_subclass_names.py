@@ -21,6 +21,7 @@ _Lock__release_by_shortcut _key _token _lock _client
 TABLE = LIMITS + f"NAMES = {NAMES.split()}\n" + read_program("subclass_names")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("library", "how"),
     [

@@ -22,6 +22,7 @@ def record_ttl(conn, key):
     return conn.ttl(f"redismutex:{{{key}}}:grant")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lease", [60, 3600])
 @pytest.mark.parametrize("is_lock", [False, True])
 def test_client_with_many_locks_keeps_their_records_for_a_minute(quiet_conn, transport, is_lock, lease):
@@ -69,6 +70,7 @@ def running(*words):
             tool.terminate()
 
 
+@pytest.mark.slow
 @unix_only
 def test_exporter_checks_released_locks_within_a_budget(quiet_server, quiet_conn):
     release_orders(quiet_conn, 20_000)

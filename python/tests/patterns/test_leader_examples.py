@@ -32,6 +32,7 @@ def publish_batch(fence):
 """
 
 
+@pytest.mark.slow
 @unix_only
 @pytest.mark.timed
 @pytest.mark.parametrize("name", COMMANDS)

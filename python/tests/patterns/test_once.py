@@ -53,6 +53,7 @@ while not conn.exists(key + ":end"):
 )
 
 
+@pytest.mark.slow
 def test_each_period_has_one_run_among_processes(server: Server, conn: redis.StrictRedis, key: str) -> None:
     command = [sys.executable, "-c", HOST, str(server.port), key]
     hosts = [subprocess.Popen([*command, transport]) for transport in ("native", "client") * 2]

@@ -2,6 +2,8 @@
 
 import sys
 
+import pytest
+
 from support.host import ROOT, unix_only
 from support.processes import run_program
 from support.waiting import PATIENCE
@@ -34,6 +36,7 @@ MISTAKES = {
 }
 
 
+@pytest.mark.slow
 @unix_only
 def test_mypy_rejects_mistakes_in_the_package(tmp_path):
     command = [sys.executable, "-m", "mypy", "--no-site-packages", "--cache-dir", str(tmp_path)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from support.marks import slow_except
 from support.processes import read_program, run_script
 from support.waiting import LIMITS
 
@@ -20,7 +21,7 @@ HISTORIES = [
 ]
 
 
-@pytest.mark.parametrize("history", HISTORIES)
+@pytest.mark.parametrize("history", slow_except(HISTORIES, "dropped"))
 def test_errors_are_caught_as_after_a_plain_import(server, key, transport, history, tmp_path):
     ran = run_script(PROGRAM, server.url, key, transport, history, str(tmp_path / "none"), APPLICATION)
     assert ran.stdout == "done\n", ran.stderr

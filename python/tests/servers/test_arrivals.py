@@ -79,6 +79,7 @@ def wait_until_loaded(server: Server) -> None:
         eventually(lambda: not conn.info("persistence")["loading"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "persistence", [("--save", "3600 1000000"), ("--appendonly", "yes")], ids=["snapshot", "append-only file"]
 )
@@ -129,6 +130,7 @@ def test_always_pause_stops_those_who_cannot_know_of_an_empty_restart(
     table.expect_refusals()
 
 
+@pytest.mark.slow
 def test_crash_to_an_older_snapshot_gives_no_second_holder(
     start_server: Callable[..., Server], make_table: Callable[..., Table]
 ) -> None:

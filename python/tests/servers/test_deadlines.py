@@ -166,6 +166,7 @@ class Cell:
             await guard.release()
 
 
+@pytest.mark.slow
 async def test_deadline_near_a_time_limit_does_not_prolong_a_stall(own_server):
     cells = [Cell(own_server(patient=False), limit + offset) for limit in LIMITS for offset in (-NEAR, 0, NEAR)]
     for cell in cells:

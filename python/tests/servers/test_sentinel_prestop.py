@@ -228,6 +228,7 @@ def test_writes_stay_paused_while_the_promotion_is_stuck(service):
     assert service.state["role"] == "master" and service.state["blocked_clients"] > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failing", [1, 2, 3])
 def test_failed_query_does_not_make_the_server_its_own_replica(service, failing):
     service.intercept("*GET-MASTER*", f"echo >>$0.n; [ $(wc -l <$0.n) = {failing} ] && exit 1")
@@ -333,6 +334,7 @@ def test_sync_tool_is_left_alone(start):
     assert tool.execute_command("ROLE")[2] == service.settings["PORT"]
 
 
+@pytest.mark.slow
 def test_no_replica_is_redirected_once_the_sentinel_names_a_third_primary(skipping):
     third, _ = skipping.start("", "")
     ask = f"$cli -p {skipping.settings['SENTINEL_PORT']}"
@@ -365,6 +367,7 @@ def failover_at(sentinel_port, service):
     )
 
 
+@pytest.mark.slow
 def test_no_other_hook_may_run_after_the_failover_of_somebody_else(start):
     service = start(replicas=["replica-priority 1", ""])
     deny("-client +client|setname +client|list", service.primary)
@@ -438,6 +441,7 @@ def installed(text, service):
     return yaml.safe_load(re.sub(rf"(timeout\W+){limit}", rf"\g<1>{3 * PATIENCE}", text))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("values", sorted((ROOT / "deploy/values").iterdir()), ids=lambda it: it.stem)
 def test_hook_of_a_values_file_hands_over_or_falls_back(start, tmp_path, values):
     (tmp_path / "secret").write_text(f"{PASSWORD}\n")

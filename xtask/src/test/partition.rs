@@ -54,25 +54,24 @@ const RUST: List = &[
 ];
 
 /// The tests of [`Load::Heavy`].
-const HEAVY: List = &[
-    ("faults", &["time_limits::deadlines::"]),
-    ("hygiene", ALL),
-    ("safety", &["load::two_thousand_"]),
-    ("tls", &["ten_thousand_"]),
-];
+const HEAVY: List =
+    &[("hygiene", ALL), ("safety", &["load::two_thousand_"]), ("tls", &["ten_thousand_"])];
 
 /// The tests of [`Load::Slow`]. Each has a test in the gate or the simulation for its promise.
 const SLOW: List = &[
     ("chaos", &["threads::no_call_hangs_while_shards_fail_over"]),
+    ("faults", &["time_limits::deadlines::"]),
+    ("macro_errors", ALL),
     ("pause", &["late_client::"]),
     ("simulation", &["arrivals::promised_cells_", "mutants::mutants_of_scripts_and_world_"]),
     ("simulation", &["external::mistakes_around_"]),
-    ("tools", &["alerts::each_alert_fires_"]),
+    ("tools", &["alerts::each_alert_fires_", "exporter_grants::"]),
+    ("tools", &["doctor_failover::", "doctor_risks::"]),
     ("without_lock", ALL),
 ];
 
-/// The test targets of [`Load::OnlyComputes`].
-const ONLY_COMPUTE: &[&str] = &["simulation", "macro_errors"];
+/// The test target of [`Load::OnlyComputes`].
+const ONLY_COMPUTES: &str = "simulation";
 
 /// The test targets and modules in which all or most tests have `cfg(target_os = "linux")`.
 const LINUX_ONLY: &[&str] =
@@ -163,7 +162,7 @@ impl Load {
     fn of(binary: &TestBinary, test: &str) -> Self {
         if is_listed(SLOW, binary, test) {
             Self::Slow
-        } else if ONLY_COMPUTE.contains(&binary.name.as_str()) {
+        } else if binary.name == ONLY_COMPUTES {
             Self::OnlyComputes
         } else if is_listed(HEAVY, binary, test) {
             Self::Heavy

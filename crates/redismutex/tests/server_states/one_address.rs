@@ -311,7 +311,8 @@ fn holder_follows_the_address_when_its_replaced_primary_is_demoted() {
     let _guard = mutex.acquire("key").unwrap();
     assert_stopped(move_address(&bench, &replica, &mutex), MOVED);
     bench.server.follow(&replica);
-    assert!(take_free_lock(&mutex).unwrap_err().to_string().contains("READONLY"));
+    let refusal = take_free_lock(&mutex).unwrap_err().to_string();
+    assert!(refusal.contains("READONLY"), "{refusal}");
     assert_at_the_new_primary(take_free_lock(&mutex));
 }
 
