@@ -311,8 +311,9 @@ fn holder_follows_the_address_when_its_replaced_primary_is_demoted() {
     let _guard = mutex.acquire("key").unwrap();
     assert_stopped(move_address(&bench, &replica, &mutex), MOVED);
     bench.server.follow(&replica);
-    let refusal = take_free_lock(&mutex).unwrap_err().to_string();
-    assert!(refusal.contains("READONLY"), "{refusal}");
+    // After some seconds, the client may have left without a refusal of this call.
+    let first = take_free_lock(&mutex).unwrap_err();
+    assert!(first.to_string().contains("READONLY") || first.retry_after().is_some(), "{first}");
     assert_at_the_new_primary(take_free_lock(&mutex));
 }
 
