@@ -92,7 +92,7 @@ def test_each_kind_of_task_is_requeued_and_uses_up_no_retry(restarted, caplog):
     with ThreadPoolExecutor(len(tasks)) as pool:
         outcomes = dict(zip(tasks, pool.map(outcome, tasks.values())))
     assert outcomes == dict.fromkeys(tasks, (0, True))
-    assert re.search('requeued .* lock "once".* the server has just started', caplog.text)
+    assert re.search('requeued .* "once": .* the server has just started', caplog.text)
 
 
 @pytest.mark.timed
