@@ -147,4 +147,4 @@ def test_first_lock_succeeds_if_the_program_starts_together_with_its_server(own_
 
     with ThreadPoolExecutor(1) as pool:
         pool.submit(start_late)
-        RedisMutex(server.url, expiry=LONG_LEASE).acquire(key, block_time=PATIENCE).release()
+        RedisMutex(server.url, expiry=5).acquire(key, block_time=PATIENCE).release()

@@ -214,9 +214,10 @@ fn optional_job_is_not_repeated_within_its_min_hold_after_a_clean_restart() {
 fn job_that_starts_together_with_its_server_runs() {
     let server = young_server();
     server.kill9();
-    let words = ["run", "--wait-for-server", patience(), "-n", "job", "echo", "ran"];
+    let words = ["run", "--wait-for-server", patience(), "--expiry=5", "-n", "job", "echo", "ran"];
     let mut run = Logged::start(program_at(&server.url(), &words));
     run.says("waiting for");
     server.restart_empty();
     run.end().code(0).stdout_is("ran\n");
+    assert!(uptime(&server) >= 5, "the outage may have been a restart");
 }

@@ -25,6 +25,9 @@ pub struct ServerFacts {
     /// Whether the URL's hosts and the server's own address all name this host. The
     /// [`Env`](super::Env) sets it.
     pub is_local: bool,
+    /// Whether this is the user's private server, which only our launcher starts. The
+    /// [`Env`](super::Env) sets it.
+    pub is_private: bool,
     /// Whether the server has a policy that evicts keys, and may have a memory limit. Only the
     /// callers' connection asks.
     pub may_evict: bool,

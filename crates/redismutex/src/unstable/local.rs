@@ -15,6 +15,8 @@ pub use orphans::server_pids;
 
 use crate::Value;
 use crate::blocking::RedisMutex;
+pub(crate) use crate::net::config::private_server::SOCKET_FILE;
+use crate::net::config::private_server::{self, DIRECTORY_VARIABLE};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::Uid;
@@ -25,12 +27,9 @@ use std::os::unix::net::{SocketAddr, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Overrides the server's directory, for tests and for users who want a separate server.
-const DIRECTORY_VARIABLE: &str = "REDISMUTEX_LOCAL_DIR";
 /// The process that starts or stops the server holds a `flock` on this file.
 const LOCK_FILE: &str = "lock";
 pub(crate) const LOG_FILE: &str = "server.log";
-pub(crate) const SOCKET_FILE: &str = "redis.sock";
 /// The prefix of the keys that redismutex keeps beside a lock, such as its queue.
 const COMPANION_PREFIX: &[u8] = b"redismutex:";
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -97,8 +96,7 @@ impl<F: Frontend> LocalServer<F> {
     /// Opens the user's directory, and creates it if needed. The default is below `/tmp`, which is
     /// the same for a shell, a cron job and a service, and survives a logout.
     pub fn open(frontend: F) -> Result<Self, Error> {
-        let default = || format!("/tmp/redismutex-{}", Uid::current()).into();
-        let directory = path_variable(DIRECTORY_VARIABLE).unwrap_or_else(default);
+        let directory = private_server::directory();
         // Make the path absolute, because clients may have another working directory.
         let directory = std::path::absolute(&directory).map_err(with_path(&directory))?;
         match DirBuilder::new().mode(0o700).create(&directory) {

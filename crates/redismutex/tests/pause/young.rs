@@ -151,6 +151,20 @@ fn new_local_client_waits_for_a_lease_if_the_server_has_loaded_data() {
 }
 
 #[test]
+fn new_local_client_that_has_found_the_server_down_waits_for_a_lease() {
+    let server = Server::start();
+    let link = Proxy::start(server.address());
+    let guard = connect(link.url(), LEASE).acquire("key").unwrap();
+    link.cut();
+    server.kill9();
+    let rival = plain(server.url(), LEASE).build().unwrap();
+    rival.try_acquire("key").unwrap_err();
+    server.restart_empty();
+    let _taken = rival.with_block_time(LEASE / 2).acquire("key").unwrap();
+    assert!(!guard.is_valid(), "two holders");
+}
+
+#[test]
 fn new_local_client_waits_until_a_stalled_holder_has_returned() {
     let server = Server::start();
     let link = Proxy::start(server.address());

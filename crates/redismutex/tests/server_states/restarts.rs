@@ -18,16 +18,16 @@ fn assert_waits(mutex: &RedisMutex) -> String {
 }
 
 #[test]
-fn client_that_was_refused_waits_at_a_young_server_as_any_new_client() {
+fn client_that_was_refused_waits_for_a_lease_at_a_young_server() {
     let server = Server::start();
     server.kill9();
-    let mutex = crate::builder(server.url()).build().unwrap();
+    let mutex = crate::builder(server.url()).expiry(ms(6000)).block_time(ms(3000)).build().unwrap();
     mutex.try_acquire("k").unwrap_err();
     assert_eq!(mutex.try_acquire("k").unwrap_err().retry_after(), None);
     let restart = Instant::now();
     server.restart_empty();
     drop(mutex.acquire("k").unwrap());
-    assert!(restart.elapsed() > ms(2000), "{:?}", restart.elapsed());
+    assert!(restart.elapsed() > ms(6000), "{:?}", restart.elapsed());
 }
 
 #[test]

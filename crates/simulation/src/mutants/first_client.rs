@@ -32,7 +32,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "every server counts as local",
         Restarts,
         YOUNG,
-        "facts.is_local || hosts == LocalHosts::Any",
+        "facts.is_local && may_be_first_start",
+        "may_be_first_start",
+    ),
+    source(
+        "local server that was down counts as new",
+        Restarts,
+        YOUNG,
+        "evidence == RestartEvidence::None",
         "true",
     ),
     source(

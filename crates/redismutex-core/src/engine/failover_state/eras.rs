@@ -14,7 +14,7 @@ use crate::engine::failover_state::protection::{
 use crate::engine::failover_state::recent_checks::RecentChecks;
 use crate::engine::failover_state::server_state::{ServerRun, ServerState, ServerWatch, Sighting};
 use crate::engine::failover_state::wakefulness::Wakefulness;
-use crate::engine::failover_state::young::{self, YoungWatch};
+use crate::engine::failover_state::young::{self, RestartEvidence, YoungWatch};
 use crate::engine::shared_reply::SharedReply;
 use crate::protocol::failover::{EraCall, EraScope, ReplicaConfirmation, ScriptForm};
 use crate::protocol::{Effect, Gate, LockKeys, Request, slot_of};
@@ -31,6 +31,9 @@ pub(crate) struct SharedKnowledge {
     histories: Mutex<HashMap<u16, Arc<str>>>,
     /// Whether any of the servers has served a request.
     has_served: AtomicBool,
+    /// Whether an attempt to connect has ever found one of them down. A cluster's node may return
+    /// at another address, and so with another tracker.
+    was_down: AtomicBool,
 }
 
 /// All that a client keeps about the failovers and restarts of one server.
@@ -166,6 +169,7 @@ impl EraTracker {
     /// Takes an attempt to connect that began at `begun`, and found no server.
     pub(crate) fn on_unreachable(&self, begun: Instant) {
         self.server.on_unreachable(begun);
+        self.shared.was_down.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn on_served(&self) {
@@ -196,10 +200,20 @@ impl EraTracker {
         let facts = connection.facts();
         let run = self.run_of(connection);
         if !self.server.knows_process(run.id) {
-            self.young.on_new_process(&facts, self.server.knows_run_id());
+            self.young.on_new_process(&facts, self.restart_evidence());
         }
         let last_close = if is_connected { facts.read } else { self.leases.last_close() };
         self.server.on_handshake(&Sighting { run, facts, last_close }, self.protection.longest);
+    }
+
+    fn restart_evidence(&self) -> RestartEvidence {
+        if self.server.knows_run_id() {
+            RestartEvidence::OtherProcess
+        } else if self.shared.was_down.load(Ordering::Relaxed) {
+            RestartEvidence::Outage
+        } else {
+            RestartEvidence::None
+        }
     }
 
     /// Whether the ACL denies the era record of a single server. The scripts of all others read

@@ -66,6 +66,16 @@ pub(crate) struct YoungRequest<'a> {
     pub(crate) has_looked: bool,
 }
 
+/// What a client has seen before its first handshake with a server process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RestartEvidence {
+    None,
+    /// It has found the server down, as it also does just before a first start.
+    Outage,
+    /// It has known an earlier process.
+    OtherProcess,
+}
+
 /// Knows whether one server is young.
 pub(crate) struct YoungWatch {
     protection: Protection,
@@ -191,13 +201,17 @@ impl YoungWatch {
     }
 
     /// Takes the first handshake with a server process. A later one could only move the end by the
-    /// rounding of the uptime. `knew_other`: this client has known an earlier process.
-    pub(super) fn on_new_process(&self, facts: &ServerFacts, knew_other: bool) {
+    /// rounding of the uptime.
+    pub(super) fn on_new_process(&self, facts: &ServerFacts, evidence: RestartEvidence) {
+        // A local address only suggests a developer's machine, and an outage outweighs that.
+        let may_be_first_start = evidence == RestartEvidence::None || facts.is_private;
         let is_local = match self.protection.when_young {
-            YoungRule::Waits(hosts) => facts.is_local || hosts == LocalHosts::Any,
+            YoungRule::Waits(LocalHosts::ThisHost) => facts.is_local && may_be_first_start,
+            YoungRule::Waits(LocalHosts::Any) => true,
             YoungRule::AlwaysPauses | YoungRule::PausesInFallback | YoungRule::Grants => false,
         };
-        let may_be_brief = facts.dataset == Dataset::StartedEmpty && !knew_other;
+        let may_be_brief =
+            facts.dataset == Dataset::StartedEmpty && evidence != RestartEvidence::OtherProcess;
         let youth = facts.uptime.seconds().map(|uptime_s| Youth {
             read: facts.read,
             uptime_s,

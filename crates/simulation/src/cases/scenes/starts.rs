@@ -21,6 +21,10 @@ use std::time::Duration;
 const AGEING: Duration = ms(70_000);
 /// The lease of a call that asks for more than its mutex's `expiry`.
 const LONG_LEASE: Duration = ms(38_000);
+/// For how long a server is young for a call with `LEASE`.
+const YOUTH: Duration = ms(31_000);
+/// An outage that a try outlasts.
+const MOMENT: Nanos = 200 * MILLISECOND;
 /// The process of the second worker.
 const RIVAL: usize = 1;
 const NO_DOWNTIME: Downtime = Downtime { outage: 0, loading: 0 };
@@ -33,11 +37,16 @@ pub(super) fn play_all(mutant: Option<&'static Mutant>) -> Vec<(&'static str, Ou
     let always = Fleet { always_pauses: true, ..declared };
     let mixed = Fleet { has_defaults: true, strict_process: Some(RIVAL), ..always };
     let local = Plan { has_local_servers: true, ..plan(defaults) };
-    let starts = |plan, youth| play(plan, |it| starts_with_its_server(it, youth));
+    let starts = |plan, outage, youth| play(plan, |it| starts_with_its_server(it, outage, youth));
     let comes = |plan, kept, lease| play(plan, |it| new_client_comes(it, kept, lease));
     vec![
-        ("a try fails or lingers at a first start", starts(plan(defaults), LEASE + ms(1_000))),
-        ("a try fails or lingers at a local start", starts(local.clone(), ms(3_000))),
+        ("a try fails or lingers at a first start", starts(plan(defaults), MOMENT, YOUTH)),
+        ("a try fails or lingers at a local start", starts(local.clone(), 0, ms(3_000))),
+        ("a try fails or lingers at a late local start", starts(local.clone(), MOMENT, YOUTH)),
+        (
+            "a local server that was down grants early",
+            play(local.clone(), new_client_finds_it_down),
+        ),
         ("a young server grants", comes(plan(defaults), Nothing, LEASE)),
         ("a young server grants a longer lease early", comes(plan(defaults), Nothing, LONG_LEASE)),
         ("a local server with old data grants early", comes(local, OldData, LEASE)),
@@ -90,10 +99,10 @@ impl Worker {
     }
 }
 
-/// A client finds its new server down for a moment, and tries a lock.
-async fn starts_with_its_server(workers: [Worker; 3], youth: Duration) {
+/// A client tries a lock at a new server, which is still down for `outage`.
+async fn starts_with_its_server(workers: [Worker; 3], outage: Nanos, youth: Duration) {
     let client = &workers[0];
-    client.with(|world| world.restart_after_outage(Nothing, 200 * MILLISECOND));
+    client.with(|world| world.restart_after_outage(Nothing, outage));
     client.must_get_a_free_lock().await;
     // The client needs up to a second to reconnect, and the uptime is in whole seconds.
     if client.with(|world| world.now) > nanos(youth) + 2 * SECOND {
@@ -115,6 +124,18 @@ async fn new_client_comes(workers: [Worker; 3], kept: SurvivingData, lease: Dura
         world.restart_after_outage(kept, 0);
     });
     new.releases(new.takes(KEY, lease, Duration::ZERO).await).await;
+    finish(&workers, held).await;
+}
+
+/// An empty restart loses the lock of a frozen holder, and a new client comes during the outage.
+async fn new_client_finds_it_down(workers: [Worker; 3]) {
+    let [holder, new, _] = &workers;
+    let held = holder.takes(KEY, LEASE, Duration::ZERO).await;
+    holder.with(|world| {
+        world.pause_for(holder.env.process, FROZEN);
+        world.restart_after_outage(Nothing, SECOND);
+    });
+    new.releases(new.takes(KEY, LEASE, ms(5_000)).await).await;
     finish(&workers, held).await;
 }
 

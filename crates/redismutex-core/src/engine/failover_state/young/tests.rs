@@ -30,7 +30,7 @@ fn aged(seconds: u32) -> ServerFacts {
 
 fn watch(settings: Deployment, facts: ServerFacts) -> YoungWatch {
     let watch = YoungWatch::new(Protection::of(ServerKind::Standalone, settings));
-    watch.on_new_process(&facts, false);
+    watch.on_new_process(&facts, RestartEvidence::None);
     watch
 }
 
@@ -65,8 +65,22 @@ fn server_is_young_for_a_second_more_than_the_horizon() {
 fn client_that_knew_another_process_gets_no_brief_wait() {
     let local = ServerFacts { dataset: Dataset::StartedEmpty, is_local: true, ..aged(0) };
     let watch = watch(plain(), local);
-    watch.on_new_process(&local, true);
+    watch.on_new_process(&local, RestartEvidence::OtherProcess);
     assert_eq!(watch.left(START), Some(SECOND * 8));
+}
+
+#[test]
+fn outage_leaves_the_brief_wait_only_to_the_setting_and_the_private_server() {
+    let local = ServerFacts { dataset: Dataset::StartedEmpty, is_local: true, ..aged(0) };
+    let as_local = Deployment { after_restart: Some(AfterRestart::Local), ..plain() };
+    let private = ServerFacts { is_private: true, ..local };
+    for (settings, facts, seconds) in
+        [(plain(), local, 8), (as_local, local, 3), (plain(), private, 3)]
+    {
+        let watch = watch(settings, facts);
+        watch.on_new_process(&facts, RestartEvidence::Outage);
+        assert_eq!(watch.left(START), Some(SECOND * seconds), "{settings:?} {facts:?}");
+    }
 }
 
 #[test]
