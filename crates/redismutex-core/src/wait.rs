@@ -7,7 +7,8 @@ use std::time::Duration;
 
 /// The sleep between two requests to a server that is not ready.
 pub const SERVER_BACKOFF: Duration = Duration::from_millis(100);
-/// No server is young for less. Living holders return within that time, and begin the pause.
+/// No server is young for less. An uptime may be a second too long, which leaves living holders
+/// 2 s to return and begin the pause.
 pub(crate) const SHORTEST_YOUTH: Duration = Duration::from_secs(3);
 
 /// What one call waits for.
