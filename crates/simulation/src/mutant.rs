@@ -108,6 +108,8 @@ pub enum InjectedBug {
     PingCountsAsHello,
     /// The first hellos after a partition count.
     CutIsForgotten,
+    /// The hellos in a client's first reading of a Sentinel count.
+    FirstHellosCount,
     /// A question goes to the server that the client is connected to.
     QuestionSkipsLookUp,
     /// A replica that has closed its link stays listed, as a silent one does.

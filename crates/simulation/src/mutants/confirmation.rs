@@ -1,5 +1,5 @@
-//! Mistakes in the confirmation of a primary, and in dating its promotion. The first six make the
-//! engine misjudge its evidence without a change of its source, so they need no build.
+//! Mistakes in the confirmation of a primary, and in dating its promotion. The first seven make
+//! the engine misjudge its evidence without a change of its source, so they need no build.
 
 use crate::mutant::{InjectedBug, Mutant, script, source, world};
 use crate::plan::FaultMix::Failovers;
@@ -14,6 +14,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     world("restarted Sentinel confirms the primary", Failovers, InjectedBug::StartCountsAsReply),
     world("Sentinel confirms before a hello", Failovers, InjectedBug::PingCountsAsHello),
     world("Sentinel confirms after an old hello", Failovers, InjectedBug::CutIsForgotten),
+    world("Sentinel confirms at its first reading", Failovers, InjectedBug::FirstHellosCount),
     source(
         "freshest replica confirms the primary",
         Failovers,

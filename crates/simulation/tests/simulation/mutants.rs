@@ -113,6 +113,7 @@ fn primary_that_is_confirmed_too_easily_grants_twice() {
         "restarted Sentinel confirms the primary",
         "Sentinel confirms before a hello",
         "Sentinel confirms after an old hello",
+        "Sentinel confirms at its first reading",
     ] {
         let wrong = wrong_steps(mutant(name));
         assert!(wrong.iter().any(|(_, promise)| promise == "P15"), "`{name}`: {wrong:?}");

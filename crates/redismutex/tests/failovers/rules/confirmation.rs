@@ -145,11 +145,13 @@ fn client_of_one_sentinel_outlives_a_freeze_of_the_others() {
         assert!(!sentinel.admin().cmd(&["ACL", "SETUSER", "default", "-sentinel"]).is_error());
     }
     service.servers()[1].kill9();
-    let mutex = connect(format!("redis+sentinel://{}/{}", reached.address(), Sentinels::SERVICE));
-    let guard = mutex.with_expiry(Duration::from_secs(15)).acquire("held").unwrap();
+    let url = format!("redis+sentinel://{}/{}", reached.address(), Sentinels::SERVICE);
+    // The client doubts its Sentinel for 10 s at first, and again after the freeze.
+    let mutex = RedisMutex::builder(url).expiry(FAULT * 3).block_time(FAULT * 2).connect().unwrap();
+    let guard = mutex.acquire("held").unwrap();
     let frozen: Vec<_> = others.iter().map(Server::pause).collect();
     sleep(Duration::from_secs(7));
     drop(frozen);
-    sleep(FAULT);
+    sleep(FAULT * 3);
     assert!(guard.is_valid());
 }

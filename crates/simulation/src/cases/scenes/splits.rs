@@ -22,8 +22,9 @@ const BLOCK_TIME: Duration = ms(8_000);
 const LENGTH: Nanos = 40 * SECOND;
 
 /// Runs each scene, and returns a description of the bug that it looks for, and its outcome.
-pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 11] {
+pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 13] {
     let plan = || quiet_plan(FaultMix::Failovers, mutant);
+    let hellos = |arrival| play(plan(), |it| hears_old_hellos(it, arrival));
     [
         ("an isolated primary grants", play(plan(), |it| is_isolated(it, |_| {}))),
         ("one of two replicas confirms", play(plan(), |it| is_isolated(it, with_a_replica))),
@@ -31,7 +32,9 @@ pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outco
         ("a forced failover is missed", play(plan(), |it| is_isolated(it, with_forced_failover))),
         ("a restarted Sentinel confirms", play(plan(), |it| is_isolated(it, with_a_restart))),
         ("a ping counts as news", play(plan(), |it| is_isolated(it, with_early_pings))),
-        ("an old hello counts as news", play(plan(), hears_old_hellos)),
+        ("an old hello counts as news", hellos(Arrival::BeforeCut)),
+        ("an old hello misleads a client of one Sentinel", hellos(Arrival::DuringCut)),
+        ("an old hello misleads a new client", hellos(Arrival::AfterHellos)),
         ("a client without Sentinels misses a failover", play(plan(), is_replaced_unheard)),
         ("a dead replica stops locks", play(plan(), |it| goes_on(it, lose_a_replica))),
         ("a dead primary stops locks", play(plan(), |it| goes_on(it, World::replace_primary))),
@@ -101,15 +104,29 @@ fn with_early_pings(split: &mut Split) {
     split.pings_resume = split.since + 6 * SECOND;
 }
 
+/// When the process on the old primary's side first reads a Sentinel.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Arrival {
+    BeforeCut,
+    DuringCut,
+    AfterHellos,
+}
+
 /// The isolated Sentinel gets its peers' replies, and hellos from before the failover.
-async fn hears_old_hellos([stale, holder, idle]: [Worker; 3]) {
-    stale.releases(stale.acquires("before", BLOCK_TIME).await).await;
+async fn hears_old_hellos([stale, holder, idle]: [Worker; 3], arrival: Arrival) {
+    let first = if arrival == Arrival::BeforeCut { &stale } else { &holder };
+    first.releases(first.acquires("before", BLOCK_TIME).await).await;
     let side = Some(stale.env.process % 2);
     stale.with(|world| world.begin_split(Split { side, ..world.split_of(&[OLD], LENGTH) }));
     pause(&stale.env, BLOCK_TIME).await;
     let rival = async {
         stale.with(|world| {
-            world.read_sentinels(stale.env.process);
+            if arrival != Arrival::BeforeCut {
+                world.processes[stale.env.process].known.readings.clear();
+            }
+            if arrival != Arrival::AfterHellos {
+                world.read_sentinels(stale.env.process);
+            }
             let split = world.split.as_mut().expect("the partition lasts");
             (split.pings_resume, split.old_hellos) = (world.now, Some(world.now));
         });
