@@ -10,6 +10,8 @@ pub const SERVER_BACKOFF: Duration = Duration::from_millis(100);
 /// No server is young for less. An uptime may be a second too long, which leaves living holders
 /// 2 s to return and begin the pause.
 pub(crate) const SHORTEST_YOUTH: Duration = Duration::from_secs(3);
+/// The wait at a young server for a default lease. Only a longer one can count against a limit.
+pub(crate) const USUAL_YOUTH: Duration = Duration::from_secs(8);
 
 /// What one call waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +44,9 @@ pub enum InPause {
 /// What a call does at a server that has just started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AtYoungServer {
+    /// As `Stays`, but a [long wait](Fault::is_long_young_wait) counts against a block time that
+    /// the user has set, as a pause does.
+    KeepsLimit,
     /// It waits, and that counts against no limit.
     Stays,
     /// It fails once it knows that the wait is long, and at the latest after this time. The caller
@@ -72,7 +77,7 @@ impl Wait {
         Self {
             block_time,
             pause: InPause::Counted,
-            young: AtYoungServer::Stays,
+            young: AtYoungServer::KeepsLimit,
             outage: InOutage::Retry,
             for_server: Duration::ZERO,
         }
@@ -114,6 +119,12 @@ impl Wait {
     /// Whether the call does not wait for a busy lock.
     pub fn is_try(&self) -> bool {
         self.block_time.is_zero()
+    }
+
+    /// Whether the wait at a young server, which `fault` reports, counts against the block time.
+    pub(crate) fn counts_youth(&self, fault: &Fault) -> bool {
+        let has_limit = self.young == AtYoungServer::KeepsLimit && self.pause == InPause::Counted;
+        has_limit && fault.is_long_young_wait()
     }
 
     /// Whether the caller's work goes on without the lock if the server is unavailable.

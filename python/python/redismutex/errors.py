@@ -148,7 +148,7 @@ class MutexUnavailableError(MutexError, ConnectionError):
     _is_rejected_certificate = False
     # Whether the call would have gone on with a longer `block_time`.
     _has_used_block_time = False
-    # Whether the call has left the wait at a server that has just started.
+    # Whether the pause is only the wait at a server that has just started.
     _is_young_wait = False
 
 

@@ -22,6 +22,7 @@ SETTINGS: NativeSettings = {
     "block_time": 0.0, "delay": 0.5, "expiry": 200.0, "renew": False, "max_hold": None, "label": "",
     "has_block_time": True,
     "young_wait": None,
+    "stays_at_young_server": False,
     "has_tls_fallback": False,
     "share": ShareOptions(), "wait_for_release": True, "min_hold": 0.0, "on_unavailable": "raise",
     "lock": None, "fence_retention": None,

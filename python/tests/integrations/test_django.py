@@ -337,6 +337,17 @@ def test_command_waits_out_a_pause(own_server, tmp_path, key):
     assert process.returncode == 0
 
 
+def test_command_without_a_wait_outlasts_the_start_of_a_server_with_data(own_server, tmp_path, key):
+    server = own_server()
+    with server.client() as conn:
+        conn.set("data", 1)
+        conn.save()
+    server.kill()
+    server.start()
+    words = ("with_redismutex", "-n", "--expiry", "14", key, "job", "0")
+    assert Project(tmp_path, server.url).run(*words)[:2] == (0, "works\n")
+
+
 def test_command_with_the_server_down_says_so_in_one_line(own_server, tmp_path, key):
     server = own_server()
     server.kill()

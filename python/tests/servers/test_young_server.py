@@ -1,4 +1,4 @@
-"""The wait at a server that has just started: it fails no call, is logged, and can be ended."""
+"""The wait at a server that has just started: which calls it fails, its warning, and what ends it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import fakeredis
 import pytest
 import redis
 
-from redismutex import Lock, MutexConfigError, RedisMutex, aio, with_redismutex
+from redismutex import Lock, MutexConfigError, MutexPausedError, RedisMutex, aio, with_redismutex
 from redismutex.celery import MutexTask
 from support.celery_worker import Worker
 from support.host import linux_only
@@ -43,6 +43,18 @@ def young(own_server: Callable[..., Server]) -> Server:
 def remote_url(own_server: Callable[..., Server]) -> str:
     """A server that is young for longer than PATIENCE, if the lease is LONG_LEASE."""
     return own_server(*REMOTE_OPTIONS, young=True).url.replace("127.0.0.1", REMOTE_HOST)
+
+
+@pytest.fixture
+def restarted(own_server: Callable[..., Server]) -> Server:
+    """A server that has loaded data, and so is young for a whole lease."""
+    server = own_server()
+    with server.client() as conn:
+        conn.set("data", 1)
+        conn.save()
+    server.kill()
+    server.start()
+    return server
 
 
 def uptime(server: Server) -> int:
@@ -108,6 +120,54 @@ def test_no_entry_fails_or_cuts_the_wait_short(young: Server, caplog: pytest.Log
     assert [name for name, one in uptimes.items() if not 2 <= one.result() < PATIENCE] == []
     warnings = [line for line in caplog.messages if f":{young.port}" in line]
     assert len(warnings) <= 1 and all("grant_at_once" in line for line in warnings)
+
+
+def test_long_wait_at_a_server_with_data_counts_against_a_limit(restarted: Server) -> None:
+    url = restarted.url
+    mutex = RedisMutex(url, expiry=LONG_LEASE)
+    calls: list[Callable[[], Any]] = [
+        lambda: mutex.try_acquire("key"),
+        lambda: mutex.acquire("key", block_time=0.1),
+        lambda: Lock(url, "key", 300, blocking_timeout=0.1).__enter__(),
+        lambda: asyncio.run(aio.Lock(url, "key", 300, blocking_timeout=0.1).__aenter__()),
+    ]
+    with Stopwatch() as watch:
+        for call in calls:
+            with pytest.raises(MutexPausedError, match="the server has just started"):
+                call()
+    assert watch.seconds < PATIENCE
+
+
+@pytest.mark.timed
+def test_calls_of_1_0_0_outlast_a_long_wait_at_a_server_with_data(restarted: Server) -> None:
+    settings: dict[str, Any] = {"expiry": 11, "block_time": 1}
+
+    async def awaited() -> None:
+        async with aio.RedisMutex(restarted.url, **settings).acquire_lock("awaited"):
+            pass
+
+    calls: list[Callable[[], Any]] = [
+        lambda: RedisMutex(restarted.url, **settings).acquire_lock("waits").release_lock(),
+        lambda: RedisMutex(restarted.url, blocking=False, **settings).acquire_lock("tries").release_lock(),
+        lambda: asyncio.run(awaited()),
+    ]
+    with ThreadPoolExecutor(len(calls)) as pool:
+        list(pool.map(lambda call: call(), calls))
+
+
+def test_greenlet_has_its_whole_limit_at_a_server_with_data(restarted: Server) -> None:
+    script = f"""{PATCHES["gevent without sockets"]}
+import gevent, sys, time, redismutex
+def wait():
+    began = time.monotonic()
+    try:
+        redismutex.RedisMutex(sys.argv[1], expiry={LONG_LEASE}).acquire("key", block_time=1)
+    except redismutex.MutexPausedError:
+        print(0.9 < time.monotonic() - began < {PATIENCE})
+gevent.spawn(wait).get()
+"""
+    ran = run_script(script, restarted.url)
+    assert ran.stdout == "True\n", ran.stderr
 
 
 @linux_only

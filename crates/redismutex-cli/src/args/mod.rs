@@ -208,7 +208,7 @@ pub(crate) struct InspectArgs {
 /// in a pause and the lock shows no holder, it exits with 69. The same holds while locks are
 /// stopped, because the primary is cut off from its replicas.
 ///
-/// At a server that has just started, it waits as `run` does. That does not count against --wait.
+/// At a server that has just started, it waits as `run` does, and `--wait 0` as `run -n` does.
 #[derive(Args)]
 pub(crate) struct WaitArgs {
     /// The name of the lock.

@@ -216,9 +216,10 @@ pub(crate) struct BusyArgs {
     /// With --nonblock or --wait, do not count the time in which new locks are paused after a
     /// failover or a restart. Without this, a wait that ends in that pause exits with 69.
     ///
-    /// The wait at a server that has just started never counts, unless the URL has
-    /// after_restart=always_pause. It lasts for one lease, or for 3 seconds if the server is on
-    /// this host and has started empty.
+    /// The wait at a server that has just started lasts for one lease, or for 3 seconds if the
+    /// server is on this host and has started empty. It counts only against --wait, and only if
+    /// over 8 seconds are left at a server with data. With after_restart=always_pause it is a
+    /// pause.
     #[arg(long)]
     pub(crate) wait_out_pause: bool,
     /// Exit with this code if the lock is busy.

@@ -2,7 +2,7 @@
 
 use super::periods::OnceSchedule;
 use crate::args::RunArgs;
-use redismutex_core::{InPause, Wait};
+use redismutex_core::{AtYoungServer, InPause, Wait};
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, SystemTime};
 
@@ -59,7 +59,9 @@ impl ServerWait {
             Self::InPeriod(limit) | Self::Explicit(limit) if !is_standby => limit,
             _ => Duration::ZERO,
         };
-        Wait { pause, for_server, ..Wait::at_most(args.busy.timeout()) }
+        let wait = Wait { pause, for_server, ..Wait::at_most(args.busy.timeout()) };
+        // `--nonblock` keeps cron's jobs from piling up, and must not drop one for a restart.
+        if wait.is_try() { Wait { young: AtYoungServer::Stays, ..wait } } else { wait }
     }
 
     /// Whether no option has set the limit.

@@ -15,7 +15,7 @@ use crate::signals::Signals;
 use crate::text::{quoted, span};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
-use redismutex::unstable::pause::Primary;
+use redismutex::unstable::pause::{Primary, is_long_young_wait};
 use redismutex_core::DEFAULT_LONGEST_LEASE;
 use redismutex_core::external::{self, Operation};
 use redismutex_core::protocol::Key;
@@ -45,9 +45,10 @@ pub(crate) fn run(args: &WaitArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes().to_vec();
     let longest_lease = deployment(&args.server)?.longest_lease.unwrap_or(DEFAULT_LONGEST_LEASE);
     let mut memory = HolderMemory::new(longest_lease);
-    let read = move || unless_stopped(memory.read(&mutex, &key)?, &mutex, &key);
+    let reader = mutex.clone();
+    let read = move || unless_stopped(memory.read(&reader, &key)?, &reader, &key);
     let poller = Poller::start(POLL_INTERVAL, read)?;
-    let code = until_free(args, &poller, &signals, &report);
+    let code = until_free(args, &mutex, &poller, &signals, &report);
     report.end_waiting();
     code
 }
@@ -61,6 +62,7 @@ fn unless_stopped(lock: LockState, mutex: &RedisMutex, key: &[u8]) -> InspectRes
 
 fn until_free(
     args: &WaitArgs,
+    mutex: &RedisMutex,
     poller: &Poller<InspectResult>,
     signals: &Signals,
     report: &Reporter,
@@ -71,8 +73,10 @@ fn until_free(
         pause_of(sample.as_ref().ok()?).filter(|pause| pause.is_young && !always_pauses)
     };
     let began = Instant::now();
-    // The timeout begins anew after the wait at a server that has just started.
+    // The timeout begins anew after the wait at a server that has just started, unless that
+    // wait counts, as it would for `run`.
     let mut counts_from = began;
+    let mut counts_youth = false;
     let mut has_explained = false;
     let mut last = None::<InspectResult>;
     let mut shown = None::<Instant>;
@@ -83,11 +87,14 @@ fn until_free(
         if let Some(number) = signals.first_pending() {
             return Ok(exit::of_signal(number));
         }
-        let is_young = last.as_ref().and_then(young_wait).is_some();
-        if is_young {
+        let young = last.as_ref().and_then(young_wait);
+        counts_youth |= args.wait != Some(Duration::ZERO)
+            && young.is_some_and(|it| is_long_young_wait(mutex, args.key.as_bytes(), it.left));
+        let is_free_time = young.is_some() && !counts_youth;
+        if is_free_time {
             counts_from = Instant::now();
         }
-        let timeout = if is_young { None } else { args.wait };
+        let timeout = if is_free_time { None } else { args.wait };
         let left = timeout.map(|wait| wait.saturating_sub(counts_from.elapsed()));
         // Even a zero timeout waits for the first sample.
         if let Some(sample) = last.take_if(|_| left == Some(Duration::ZERO)) {

@@ -21,6 +21,15 @@ fn endless_wait(server: &Server) -> String {
     format!("{}&longest_lease={ENDLESS}", remote(&server.url()))
 }
 
+/// A server that has just started, and has loaded data.
+fn restarted() -> Server {
+    let server = Server::start();
+    server.admin().cmd(&["SET", "data", "1"]);
+    server.admin().cmd(&["SAVE"]);
+    server.restart();
+    server
+}
+
 fn uptime(server: &Server) -> u32 {
     server.admin().info("server", "uptime_in_seconds").unwrap().parse().unwrap()
 }
@@ -98,6 +107,22 @@ fn job_at_a_server_on_another_host_waits_for_its_lease() {
     let words = ["run", "-n", "--expiry", "5", "job", "true"];
     output(program_at(&remote(&server.url()), &words)).code(0);
     assert!(uptime(&server) >= 6);
+}
+
+#[test]
+fn long_wait_at_a_server_with_data_counts_only_against_a_timeout() {
+    let server = restarted();
+    let url = endless_wait(&server);
+    let job = |line: &str| Logged::start(program_at(&url, &line.split(' ').collect::<Vec<_>>()));
+    let waiting = ["run -n a true", "run -w 1 --wait-out-pause b true", "wait -w 0 c"].map(job);
+    for mut limited in ["run -w 1 d true", "wait -w 1 e"].map(job) {
+        limited.end().code(69);
+        limited.says(JUST_STARTED);
+    }
+    for mut job in waiting {
+        job.says(JUST_STARTED);
+        job.terminate().code(143);
+    }
 }
 
 #[test]

@@ -31,6 +31,11 @@ pub fn shows_young_wait(inspection: &Inspection) -> bool {
     inspection.is_young_wait
 }
 
+/// Whether a wait at a young server for `left` more counts against a call's own limit.
+pub fn is_long_young_wait(mutex: &RedisMutex, key: &[u8], left: Duration) -> bool {
+    LockKeys::of(key).is_ok_and(|keys| mutex.0.client.servers.is_long_young_wait(&keys, left))
+}
+
 /// See [`engine::Primary::run_ids`]. Empty for an invalid key.
 pub fn run_ids(mutex: &RedisMutex, key: &[u8]) -> Vec<Option<Arc<str>>> {
     let of = |keys| engine::Primary::run_ids(&mutex.0.client.servers, &keys);

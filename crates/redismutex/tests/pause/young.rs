@@ -1,5 +1,5 @@
 //! By default, a server that has just started grants nothing for one lease, or for 3 s if it is
-//! local and empty. That wait counts against no limit.
+//! local and empty. That wait counts against a limit only if it is long, and the server has data.
 
 use crate::TryUntilAnswered;
 use crate::remote::remote;
@@ -135,6 +135,37 @@ fn new_client_waits_for_a_lock_that_an_empty_restart_has_lost() {
         try_takes(&connect(remote(url), LEASE), "key");
         assert!(!guard.is_valid(), "two holders");
     }
+}
+
+/// A server that has just started, and has loaded data.
+fn restarted() -> Server {
+    let server = Server::start();
+    server.admin().cmd(&["SET", "data", "1"]);
+    server.admin().cmd(&["SAVE"]);
+    server.restart();
+    server
+}
+
+#[test]
+fn every_call_keeps_its_limit_in_a_long_wait_at_a_server_with_data() {
+    let [single, primary, voters @ ..] = [(); 5].map(|()| restarted());
+    let sentinel = ManualSentinel::start(primary.address());
+    let [first, second, third] = voters.each_ref().map(Server::url);
+    let clients = [
+        (plain(single.url(), LONG_LEASE), &CALLS[..]),
+        (plain(sentinel.url(), LONG_LEASE), &CALLS),
+        (plain(first, LONG_LEASE).node(second).node(third), &CALLS[..4]),
+    ];
+    let started = Instant::now();
+    for (client, calls) in clients {
+        let mutex = client.block_time(ms(100)).connect().unwrap();
+        for (number, call) in calls.iter().enumerate() {
+            let error = call(mutex.clone()).unwrap_err();
+            assert!(error.retry_after().is_some_and(|it| it > LEASE), "call {number}: {error}");
+            assert!(error.to_string().contains("the server has just started"), "{error}");
+        }
+    }
+    assert!(started.elapsed() < PATIENCE);
 }
 
 #[test]

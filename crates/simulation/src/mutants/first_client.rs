@@ -29,6 +29,20 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "false",
     ),
     source(
+        "long wait ignores the block time",
+        Restarts,
+        "wait.rs",
+        "has_limit && fault.is_long_young_wait()",
+        "false",
+    ),
+    source(
+        "long wait at an empty server fails a try",
+        Restarts,
+        YOUNG,
+        "facts.dataset != Dataset::StartedEmpty",
+        "true",
+    ),
+    source(
         "every server counts as local",
         Restarts,
         YOUNG,

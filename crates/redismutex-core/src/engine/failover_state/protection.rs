@@ -61,7 +61,7 @@ pub(super) enum PromotionCheck {
 /// How a server that has just started is kept from granting locks: see `young.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum YoungRule {
-    /// The default: calls wait for their horizon, and that counts against no limit.
+    /// The default: calls wait for their horizon, as their [`Wait`](crate::Wait) says.
     Waits(LocalHosts),
     /// With `always_pause`: calls meet an ordinary pause for the longest lease.
     AlwaysPauses,

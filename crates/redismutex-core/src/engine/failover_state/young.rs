@@ -31,7 +31,7 @@ use crate::engine::failover_state::server_state::UPTIME_ERROR;
 use crate::engine::server_facts::{Dataset, ServerFacts};
 use crate::protocol::{Fault, failover};
 use crate::sync::{Mutex, lock};
-use crate::wait::SHORTEST_YOUTH;
+use crate::wait::{SHORTEST_YOUTH, USUAL_YOUTH};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -94,6 +94,9 @@ struct Youth {
     is_brief: bool,
     /// Whether it would be brief with `after_restart=local`.
     may_be_brief: bool,
+    /// Whether the first handshake has found loaded data, or has not asked because the client knew
+    /// an earlier process. That one may have started empty just before, which then counts.
+    may_have_data: bool,
     has_checked_uptime: bool,
     /// Whether a `check_era.lua` has got no replication id from this process. The other lane and
     /// later connections may have no reason to run that script, so they rely on this.
@@ -212,11 +215,15 @@ impl YoungWatch {
         };
         let may_be_brief =
             facts.dataset == Dataset::StartedEmpty && evidence != RestartEvidence::OtherProcess;
+        // A planned failover during the first wait of a service must fail no call.
+        let follows_empty_start =
+            self.get().is_some_and(|it| !it.may_have_data && facts.read < self.latest_end(it));
         let youth = facts.uptime.seconds().map(|uptime_s| Youth {
             read: facts.read,
             uptime_s,
             is_brief: is_local && may_be_brief,
             may_be_brief,
+            may_have_data: facts.dataset != Dataset::StartedEmpty && !follows_empty_start,
             has_checked_uptime: false,
             lacks_history: false,
             awaited_until: facts.read,
@@ -265,7 +272,16 @@ impl YoungWatch {
     /// The fault for an acquire that the server at `address` makes wait for `left`.
     pub(crate) fn fault_at(&self, address: &str, left: Duration) -> Fault {
         let local_would_help = self.get().is_some_and(|it| it.may_be_brief && !it.is_brief);
-        failover::young_fault_at(address, left, local_would_help)
+        match self.is_long(left) {
+            true => failover::long_young_fault_at(address, left, local_would_help),
+            false => failover::young_fault_at(address, left, local_would_help),
+        }
+    }
+
+    /// Whether a wait for `left` is [long](Fault::is_long_young_wait). None is at a negative
+    /// uptime, where each new process waits anew, so that one with a limit would never get a lock.
+    pub(crate) fn is_long(&self, left: Duration) -> bool {
+        left > USUAL_YOUTH && self.get().is_some_and(|it| it.may_have_data && it.uptime_s >= 0)
     }
 
     /// Whether the server counts as young because its uptime is negative.

@@ -31,6 +31,15 @@ impl<E: Env> Servers<E> {
         waits[waits.len() / 2]
     }
 
+    /// Whether a wait at young servers for `left` more is a
+    /// [long one](crate::protocol::Fault::is_long_young_wait).
+    pub fn is_long_young_wait(&self, keys: &LockKeys, left: Duration) -> bool {
+        let is_long = |route: &&Route<E>| {
+            route.node(keys).eras().is_some_and(|eras| eras.young.is_long(left))
+        };
+        2 * self.voters.iter().filter(is_long).count() >= self.voters.len()
+    }
+
     /// How long a holder may rely on one reply: the shortest failover pause of the servers. After
     /// that, a server that has forgotten the lock may grant it again.
     pub fn reply_validity(&self) -> Duration {

@@ -39,6 +39,8 @@ pub(crate) struct PausesMet {
     young_until: Instant,
     /// How many young servers the call has met.
     starts: u8,
+    /// Whether the wait at a young server counts. Its last seconds then do too.
+    counts_youth: bool,
     /// How many further pauses [`InPause::FreeWithin`] has left out, and when the last one ends.
     further_pauses: u8,
     further_until: Instant,
@@ -76,8 +78,8 @@ impl BlockTime {
         self.leaves_at = None;
     }
 
-    /// Takes the `pause` that a request has met. The wait at a young server never counts. Another
-    /// pause counts only after the `allowance`.
+    /// Takes the `pause` that a request has met. The wait at a young server counts only if
+    /// [`Wait::counts_youth`] says so, and another pause only after the `allowance`.
     pub(crate) fn on_pause(&mut self, now: Instant, pause: &Fault, allowance: Duration) {
         let Some(left) = pause.pause_left() else { return };
         let until = now + left + AFTER_EXPIRY;
@@ -88,6 +90,10 @@ impl BlockTime {
         let leaves_at = self.leaves_at;
         self.resume(now);
         if pause.is_young_wait() {
+            self.met.counts_youth |= self.wait.counts_youth(pause);
+            if self.met.counts_youth {
+                return;
+            }
             if until > self.met.young_until + SAME_START {
                 self.met.young_until = until;
                 self.met.starts = self.met.starts.saturating_add(1);

@@ -50,6 +50,7 @@ pub(super) fn play_all(mutant: Option<&'static Mutant>) -> Vec<(&'static str, Ou
         ("a young server grants", comes(plan(defaults), Nothing, LEASE)),
         ("a young server grants a longer lease early", comes(plan(defaults), Nothing, LONG_LEASE)),
         ("a local server with old data grants early", comes(local, OldData, LEASE)),
+        ("a long wait ignores a limit", play(plan(defaults), keeps_its_limit)),
         ("a restored lock is handed on late", play(plan(always), hands_on_a_restored_lock)),
         ("a late client misses a longer pause", play(plan(mixed), returns_after_the_wait)),
         ("a late reply hides a failback", play(plan(declared), reads_a_reply_after_a_failback)),
@@ -137,6 +138,23 @@ async fn new_client_finds_it_down(workers: [Worker; 3]) {
     });
     new.releases(new.takes(KEY, LEASE, ms(5_000)).await).await;
     finish(&workers, held).await;
+}
+
+/// A new client comes just after a clean restart, with a long lease and short limits.
+async fn keeps_its_limit(workers: [Worker; 3]) {
+    let [old, new, _] = &workers;
+    old.must_get_a_free_lock().await;
+    old.with(|world| world.restart_after_outage(All, 0));
+    for limit in [Duration::ZERO, ms(2_000)] {
+        let began = new.with(|world| world.now);
+        new.releases(new.takes(KEY, LEASE, limit).await).await;
+        if new.with(|world| world.now) > began + nanos(limit) + SECOND {
+            let text = format!("a call has outlasted its limit of {limit:?}");
+            new.env.judge(|judge, world| judge.report(world, "P5 (every wait ends)", &text));
+        }
+    }
+    new.must_get_within(YOUTH).await;
+    finish(&workers, None).await;
 }
 
 /// A primary restarts empty under a frozen holder. While a new client waits there, a replica that

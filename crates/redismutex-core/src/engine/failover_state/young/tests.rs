@@ -99,6 +99,19 @@ fn hint_names_the_variable_only_where_that_shortens_the_wait() {
 }
 
 #[test]
+fn wait_is_long_beyond_eight_seconds_at_a_server_with_data() {
+    let empty = ServerFacts { dataset: Dataset::StartedEmpty, ..aged(0) };
+    let set_back = ServerFacts { uptime: Uptime::Negative(-99), ..aged(0) };
+    for (facts, seconds, is_long) in
+        [(aged(0), 8, false), (aged(0), 9, true), (empty, 61, false), (set_back, 61, false)]
+    {
+        let fault = watch(plain(), facts).fault_at("URL", SECOND * seconds);
+        assert!(fault.is_young_wait());
+        assert_eq!(fault.is_long_young_wait(), is_long, "{facts:?} {seconds}");
+    }
+}
+
+#[test]
 fn each_request_waits_for_its_own_lease() {
     let watch = watch(plain(), aged(10));
     assert_eq!(watch.step(NEW, START), None);

@@ -1,7 +1,7 @@
 //! Which pauses count as block time.
 
 use super::*;
-use crate::{InPause, SERVER_BACKOFF};
+use crate::{AtYoungServer, InPause, SERVER_BACKOFF};
 
 const PAUSE: Duration = Duration::from_secs(8);
 const NO_ALLOWANCE: Duration = Duration::ZERO;
@@ -62,6 +62,23 @@ fn block_time_begins_after_the_part_of_a_pause_that_does_not_count() {
         let mut acquisition = with_block_time(ms(2000));
         meet(&mut acquisition, START, pause, ms(allowance_ms));
         assert_eq!(acquisition.block_time.end(), START + ms(timeout_ms), "{pause} {allowance_ms}");
+    }
+}
+
+#[test]
+fn long_wait_counts_to_its_end_but_only_against_a_limit_that_is_kept() {
+    let limited = Wait::at_most(ms(15_000));
+    for (wait, end_ms) in [
+        (limited, 15_000),
+        (Wait { young: AtYoungServer::Stays, ..limited }, 35_002),
+        (Wait { pause: InPause::Free, ..limited }, 35_002),
+        (Wait::default(), 25_002),
+    ] {
+        let mut block_time = BlockTime::new(START, wait);
+        let long = failover::long_young_fault_at("URL", ms(20_000), false);
+        block_time.on_pause(START, &long, NO_ALLOWANCE);
+        block_time.on_pause(START + ms(12_000), &young(), NO_ALLOWANCE);
+        assert_eq!(block_time.end(), START + ms(end_ms), "{wait:?}");
     }
 }
 
