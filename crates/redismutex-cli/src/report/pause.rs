@@ -16,7 +16,7 @@ pub(crate) const JUST_STARTED: &str =
 
 /// How to shorten that wait, unless the URL has `after_restart=always_pause`.
 pub(crate) const SHORTER_WAIT: &str = "only for development and tests, \
-    REDISMUTEX_AFTER_RESTART=local limits the wait at an empty server to 3s";
+    REDISMUTEX_AFTER_RESTART=local limits this wait to 3s";
 
 /// Whom a pause concerns, if the URL skips it.
 pub(crate) const SKIPPED: &str =

@@ -21,7 +21,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ),
     (
         "REDISMUTEX_AFTER_RESTART",
-        "if local, the wait at an empty server that has just started is 3 seconds on any host; \
+        "if local, the wait at a server that has just started is 3 seconds on any host; \
          only for development and tests",
     ),
     ("NO_COLOR", "if set, no colours and no live status line"),

@@ -233,6 +233,26 @@ fn empty_server_is_young_only_briefly_if_it_is_local_or_declared_so() {
 }
 
 #[test]
+fn declared_local_covers_a_server_with_data() {
+    let (started, server) = (Instant::now(), restarted());
+    let client = plain(remote(server.url()), LONG_LEASE).after_restart(AfterRestart::Local);
+    try_takes(&client.connect().unwrap(), "key");
+    assert!((LOCAL_WAIT..PATIENCE).contains(&started.elapsed()));
+}
+
+#[test]
+fn declared_local_shortens_no_pause() {
+    let server = Server::start();
+    let client = || plain(server.url(), LONG_LEASE).after_restart(AfterRestart::Local);
+    let knew = client().connect().unwrap();
+    try_takes(&knew, "lost");
+    server.restart_empty();
+    let is_paused = |error: Error| error.retry_after().is_some_and(|left| left > LEASE);
+    eventually(|| knew.try_acquire("key").is_err_and(is_paused));
+    assert!(client().connect().unwrap().try_acquire("key").is_err_and(is_paused));
+}
+
+#[test]
 fn local_is_refused_with_acknowledged_by() {
     let server = Server::start();
     let in_url = plain(server.url() + "&after_restart=local&acknowledged_by=1", LEASE);

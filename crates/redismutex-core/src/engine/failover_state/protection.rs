@@ -72,11 +72,12 @@ pub(crate) enum YoungRule {
     Grants,
 }
 
-/// The hosts at which an empty server gets only the shortest wait.
+/// The hosts at which a server gets only the shortest wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LocalHosts {
+    /// The default, which covers only a server that has started empty.
     ThisHost,
-    /// With `after_restart=local`.
+    /// With `after_restart=local`, which covers loaded data too.
     Any,
 }
 

@@ -90,7 +90,7 @@ struct Youth {
     /// When the first handshake has read `uptime_s`.
     read: Instant,
     uptime_s: i64,
-    /// Whether the server is local and has started empty, which makes its youth the shortest.
+    /// Whether the server counts as a developer's, which makes its youth the shortest.
     is_brief: bool,
     /// Whether it would be brief with `after_restart=local`.
     may_be_brief: bool,
@@ -208,13 +208,15 @@ impl YoungWatch {
     pub(super) fn on_new_process(&self, facts: &ServerFacts, evidence: RestartEvidence) {
         // A local address only suggests a developer's machine, and an outage outweighs that.
         let may_be_first_start = evidence == RestartEvidence::None || facts.is_private;
+        let is_empty = facts.dataset == Dataset::StartedEmpty;
         let is_local = match self.protection.when_young {
-            YoungRule::Waits(LocalHosts::ThisHost) => facts.is_local && may_be_first_start,
+            YoungRule::Waits(LocalHosts::ThisHost) => {
+                is_empty && facts.is_local && may_be_first_start
+            }
             YoungRule::Waits(LocalHosts::Any) => true,
             YoungRule::AlwaysPauses | YoungRule::PausesInFallback | YoungRule::Grants => false,
         };
-        let may_be_brief =
-            facts.dataset == Dataset::StartedEmpty && evidence != RestartEvidence::OtherProcess;
+        let may_be_brief = evidence != RestartEvidence::OtherProcess;
         // A planned failover during the first wait of a service must fail no call.
         let follows_empty_start =
             self.get().is_some_and(|it| !it.may_have_data && facts.read < self.latest_end(it));

@@ -50,7 +50,7 @@ fn server_is_young_for_a_second_more_than_the_horizon() {
         (plain(), local, 3),
         (plain(), ServerFacts { dataset: Dataset::MayHaveData, ..local }, 8),
         (as_local, empty, 3),
-        (as_local, aged(0), 8),
+        (as_local, aged(0), 3),
         (always_pause(), local, 16),
         (always_pause(), aged(16), 0),
         (plain(), ServerFacts { uptime: Uptime::Unknown, ..empty }, 0),
@@ -90,7 +90,7 @@ fn hint_names_the_variable_only_where_that_shortens_the_wait() {
     for (settings, facts, hint) in [
         (plain(), empty, "REDISMUTEX_AFTER_RESTART=local"),
         (plain(), ServerFacts { is_local: true, ..empty }, "grant_at_once"),
-        (plain(), aged(0), "grant_at_once"),
+        (plain(), aged(0), "REDISMUTEX_AFTER_RESTART=local"),
         (as_local, empty, "grant_at_once"),
     ] {
         let fault = watch(settings, facts).fault_at("URL", SECOND);
