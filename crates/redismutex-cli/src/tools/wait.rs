@@ -77,7 +77,8 @@ fn until_free(
     // wait counts, as it would for `run`.
     let mut counts_from = began;
     let mut counts_youth = false;
-    let mut has_explained = false;
+    // The brief wait after each start of the private server is no news.
+    let mut has_explained = args.server.is_local();
     let mut last = None::<InspectResult>;
     let mut shown = None::<Instant>;
     let login = RefusedLogin::new(&args.server);

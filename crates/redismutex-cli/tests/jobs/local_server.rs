@@ -96,6 +96,18 @@ impl Drop for Home {
     }
 }
 
+/// cron mails whatever a job prints.
+#[test]
+fn first_jobs_wait_for_the_private_server_in_silence() {
+    let home = Home::new();
+    let waiter = std::thread::scope(|scope| {
+        let waiter = scope.spawn(|| output(home.program(&["wait", "--local", "other"])));
+        home.run("true").code(0).stderr_is("");
+        waiter.join().unwrap()
+    });
+    waiter.code(0).stderr_is("");
+}
+
 #[test]
 fn local_lives_in_directories_of_any_name_that_a_socket_fits_in() {
     let home = Home::new();

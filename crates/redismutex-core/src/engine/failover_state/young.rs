@@ -94,6 +94,7 @@ struct Youth {
     is_brief: bool,
     /// Whether it would be brief with `after_restart=local`.
     may_be_brief: bool,
+    is_private: bool,
     /// Whether the first handshake has found loaded data, or has not asked because the client knew
     /// an earlier process. That one may have started empty just before, which then counts.
     may_have_data: bool,
@@ -225,6 +226,7 @@ impl YoungWatch {
             uptime_s,
             is_brief: is_local && may_be_brief,
             may_be_brief,
+            is_private: facts.is_private,
             may_have_data: facts.dataset != Dataset::StartedEmpty && !follows_empty_start,
             has_checked_uptime: false,
             lacks_history: false,
@@ -284,6 +286,11 @@ impl YoungWatch {
     /// uptime, where each new process waits anew, so that one with a limit would never get a lock.
     pub(crate) fn is_long(&self, left: Duration) -> bool {
         left > USUAL_YOUTH && self.get().is_some_and(|it| it.may_have_data && it.uptime_s >= 0)
+    }
+
+    /// Whether the wait is the brief one that follows each start of the private server.
+    pub(crate) fn is_routine(&self) -> bool {
+        self.get().is_some_and(|youth| youth.is_private && youth.is_brief)
     }
 
     /// Whether the server counts as young because its uptime is negative.
