@@ -34,6 +34,9 @@ pub struct Settings {
     pub delay: Option<Duration>,
     /// How long a grant lasts on the server.
     pub expiry: Duration,
+    /// The mutex's own expiry, for a front end whose calls replace `expiry`, and whose mutexes
+    /// share connections. It takes the place of [`Deployment::expiry`](crate::Deployment::expiry).
+    pub mutex_expiry: Option<Duration>,
     /// Whether leases are renewed while their guard lives.
     pub renew: bool,
     /// How often a lease is renewed within its length.
@@ -75,6 +78,7 @@ impl Default for Settings {
             wait: Wait::default(),
             delay: None,
             expiry: DEFAULT_EXPIRY,
+            mutex_expiry: None,
             renew: true,
             renewals_per_lease: DEFAULT_RENEWALS_PER_LEASE,
             max_hold: None,

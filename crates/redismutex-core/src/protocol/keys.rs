@@ -94,6 +94,8 @@ pub struct LockKeys {
     pub lock: Key,
     /// How long the grant record outlives the lease.
     pub fence_retention: Duration,
+    /// See [`Settings::mutex_expiry`](crate::Settings::mutex_expiry).
+    pub mutex_expiry: Option<Duration>,
     /// The names of the companion keys, concatenated.
     companions: Box<[u8]>,
     /// Where each name ends in `companions`, in the order of `COMPANIONS`.
@@ -139,7 +141,18 @@ impl LockKeys {
         let companions = companions.into();
         let (slot, era, of_group, result) = Default::default();
         let fence_retention = DEFAULT_FENCE_RETENTION;
-        Ok(Self { lock, fence_retention, companions, ends, slot, era, of_group, result })
+        let mutex_expiry = None;
+        Ok(Self {
+            lock,
+            fence_retention,
+            mutex_expiry,
+            companions,
+            ends,
+            slot,
+            era,
+            of_group,
+            result,
+        })
     }
 
     /// The names for a key of a cluster's `slot` that is never locked.

@@ -225,7 +225,7 @@ impl EraTracker {
     /// Takes a `request` that is about to be sent.
     pub(crate) fn on_request(&self, request: &Request, now: Instant) {
         if self.protection.is_single && request.effect() == Effect::Takes {
-            let horizon = self.protection.pause_for(request.lease_length());
+            let horizon = self.pause_for_lease(request);
             self.server.on_acquire(horizon, self.protection.longest, now);
         }
     }
@@ -259,8 +259,12 @@ impl EraTracker {
     pub(crate) fn pause_for(&self, request: &Request, now: Instant) -> Duration {
         match self.always_pauses(now) {
             true => self.protection.longest.length,
-            false => self.protection.pause_for(request.lease_length()),
+            false => self.pause_for_lease(request),
         }
+    }
+
+    fn pause_for_lease(&self, request: &Request) -> Duration {
+        self.protection.of_mutex(request.keys.mutex_expiry).pause_for(request.lease_length())
     }
 
     /// Returns true only once, so that the warning of an unknown replication id is not repeated.

@@ -172,6 +172,16 @@ impl Protection {
         protection
     }
 
+    /// This protection for a call whose mutex shares the connection, and has its own `expiry`.
+    pub(crate) fn of_mutex(self, expiry: Option<Duration>) -> Self {
+        match expiry {
+            Some(expiry) if !self.longest.is_declared => {
+                Self { least_horizon: expiry.min(self.longest.length), ..self }
+            }
+            _ => self,
+        }
+    }
+
     pub(crate) fn is_by_slot(&self) -> bool {
         self.record == RecordScope::Slot
     }

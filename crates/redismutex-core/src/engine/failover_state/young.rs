@@ -53,6 +53,7 @@ pub(crate) enum YoungStep {
 #[derive(Clone, Copy)]
 pub(crate) struct YoungRequest<'a> {
     pub(crate) lease: Duration,
+    pub(crate) mutex_expiry: Option<Duration>,
     /// The pause that the request would ask `check_era.lua` for.
     pub(crate) pause: Duration,
     /// The last reply of `check_era.lua` about the server, on the request's connection.
@@ -263,8 +264,15 @@ impl YoungWatch {
     /// As [`left`](Self::left), if the client withholds its acquires for that long even where
     /// scripts work, and has found no recorded pause that decides instead.
     pub(crate) fn wait(&self, now: Instant) -> Option<Duration> {
-        let is_undecided = self.get()?.found_pause.is_none();
-        if is_undecided && is_awaited(&self.protection) { self.left(now) } else { None }
+        self.wait_of_mutex(None, now)
+    }
+
+    /// As [`wait`](Self::wait), for a mutex that may have its own `expiry`.
+    pub(crate) fn wait_of_mutex(&self, expiry: Option<Duration>, now: Instant) -> Option<Duration> {
+        let youth = self.get()?;
+        let until = youth.until(&self.protection.of_mutex(expiry), Duration::ZERO);
+        let is_undecided = youth.found_pause.is_none();
+        if is_undecided && is_awaited(&self.protection) { left_until(until, now) } else { None }
     }
 
     /// The rest of the wait that `check_era.lua` is to record.
@@ -308,9 +316,10 @@ impl YoungWatch {
     pub(crate) fn step(&self, request: YoungRequest<'_>, now: Instant) -> Option<YoungStep> {
         let watched = &mut *lock(&self.youth);
         let youth = watched.as_mut()?;
-        let step = youth.step(&self.protection, request, now);
+        let protection = self.protection.of_mutex(request.mutex_expiry);
+        let step = youth.step(&protection, request, now);
         if step.is_some() {
-            let until = youth.until(&self.protection, request.lease);
+            let until = youth.until(&protection, request.lease);
             youth.awaited_until = youth.awaited_until.max(until);
         } else if self.latest_end(*youth) <= now {
             self.set(watched, None);

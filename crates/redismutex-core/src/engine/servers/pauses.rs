@@ -17,6 +17,7 @@ impl<E: Env> Servers<E> {
             return Duration::ZERO;
         }
         let protections = self.voters.iter().filter_map(Route::protection);
+        let protections = protections.map(|it| it.of_mutex(settings.mutex_expiry));
         let horizon = protections.map(|it| it.horizon(settings.first_lease())).max();
         horizon.map_or(Duration::ZERO, |horizon| horizon + UPTIME_ERROR)
     }
@@ -24,7 +25,8 @@ impl<E: Env> Servers<E> {
     /// For how long this mutex takes no free lock, because too many of its servers are young.
     pub fn young_wait(&self, keys: &LockKeys) -> Option<Duration> {
         let now = self.env.now();
-        let wait = |route: &Route<E>| route.node(keys).eras()?.young.wait(now);
+        let wait =
+            |route: &Route<E>| route.node(keys).eras()?.young.wait_of_mutex(keys.mutex_expiry, now);
         let mut waits: Vec<_> = self.voters.iter().map(wait).collect();
         waits.sort();
         // The last server of the first majority.

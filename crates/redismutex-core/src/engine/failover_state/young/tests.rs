@@ -7,6 +7,7 @@ const START: Instant = Instant(1_000_000_000);
 const SECOND: Duration = Duration::from_secs(1);
 const NEW: YoungRequest<'_> = YoungRequest {
     lease: Duration::ZERO,
+    mutex_expiry: None,
     pause: Duration::ZERO,
     era: None,
     needs_gate: false,
