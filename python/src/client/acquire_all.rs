@@ -1,5 +1,6 @@
 //! The locks of several keys, over the user's own client.
 
+use super::operations::Grant;
 use crate::convert::KeyBytes;
 use crate::errors::exception;
 use crate::settings::Settings;
@@ -38,6 +39,12 @@ impl AcquireAll {
             Step::Release => ("release",).into_py_any(py),
             Step::Done => Ok(py.None()),
             Step::TryAll | Step::SetRenewal { .. } => unreachable!("keys are acquired one by one"),
+        }
+    }
+
+    fn acquired(&self, grant: &Grant) {
+        if let Some(resumed_at) = grant.resumed_at() {
+            lock(&self.0).resume_at(resumed_at);
         }
     }
 

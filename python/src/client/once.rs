@@ -1,7 +1,7 @@
 //! Exactly one run in each period, over the user's own client.
 
 use super::Machine;
-use super::operations::{Cleanup, Grant};
+use super::operations::{Cleanup, Grant, wait_fault};
 use super::request_runner::ClientReply;
 use super::step::{map, step_error, step_object};
 use crate::convert::{DoneRecord, KeyBytes, LastRunRecord, ScheduleArgs, Seconds, seconds_of_ms};
@@ -74,8 +74,12 @@ impl Once {
         step_object(py, started)
     }
 
+    fn awaits_young_server(&self) -> bool {
+        lock(&self.0).awaits_young_server()
+    }
+
     fn last_fault(&self) -> Option<String> {
-        lock(&self.0).last_fault().map(ToString::to_string)
+        wait_fault(lock(&self.0).last_fault())
     }
 
     fn answered(&self, reply: ClientReply) {

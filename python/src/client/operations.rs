@@ -13,6 +13,7 @@ use redismutex::unstable::OwnerProcess;
 use redismutex::{Error, Inspection, clock};
 use redismutex_core::external;
 use redismutex_core::machine::Subscription;
+use redismutex_core::protocol::Fault;
 use redismutex_core::sync::lock;
 
 /// The clock that leases are measured by, in nanoseconds.
@@ -25,6 +26,11 @@ pub(crate) fn now() -> u64 {
 #[pyfunction]
 pub(crate) fn now_seconds() -> f64 {
     now() as f64 / 1e9
+}
+
+/// The text of a fault that a wait retries. A young server fails no wait, and has its own warning.
+pub(super) fn wait_fault(fault: Option<&Fault>) -> Option<String> {
+    fault.filter(|fault| !fault.is_young_wait()).map(ToString::to_string)
 }
 
 /// The state machine that acquires a lock. Python sends its requests and passes back the replies.
@@ -90,8 +96,12 @@ impl Acquisition {
         lock(&self.0).warning()
     }
 
+    fn awaits_young_server(&self) -> bool {
+        lock(&self.0).awaits_young_server()
+    }
+
     fn last_fault(&self) -> Option<String> {
-        lock(&self.0).last_fault().map(ToString::to_string)
+        wait_fault(lock(&self.0).last_fault())
     }
 
     /// Ends the current wait, so that the next `step` asks the server. Python calls this when the
@@ -134,6 +144,11 @@ impl Grant {
     pub(crate) fn new(grant: external::Grant, due: Option<RunPeriod>) -> Self {
         own_leases::add(grant.lease());
         Self { grant, due, process: OwnerProcess::here() }
+    }
+
+    /// From when its acquisition has counted the block time, if a young server has moved that.
+    pub(super) fn resumed_at(&self) -> Option<redismutex_core::Instant> {
+        self.grant.lease().resumed_at
     }
 }
 

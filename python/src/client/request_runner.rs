@@ -2,11 +2,13 @@
 
 use super::Machine;
 use super::step::Request;
-use pyo3::exceptions::PyTypeError;
+use crate::errors::exception;
+use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyInt, PyList, PyString};
+use redismutex::{clock, unstable};
 use redismutex_core::external::{self, KnownDialect, Reply, Task};
-use redismutex_core::protocol::{self, Arg, Value};
+use redismutex_core::protocol::{self, Value};
 use redismutex_core::sync::lock;
 use std::sync::Arc;
 
@@ -41,6 +43,33 @@ impl Dialect {
         self.0.take_warning().map(|warning| warning.to_string())
     }
 }
+
+/// The server processes that have answered the acquires of one pool.
+#[pyclass(frozen, module = "redismutex._core")]
+pub(crate) struct KnownServers(Arc<external::KnownServers>);
+
+#[pymethods]
+impl KnownServers {
+    #[new]
+    fn new(address: String, hosts: Option<Vec<String>>) -> Self {
+        let is_local = hosts.is_some_and(|all| all.iter().all(|it| unstable::is_local_host(it)));
+        Self(Arc::new(external::KnownServers::new(address, is_local)))
+    }
+
+    fn check(&self, py: Python<'_>, after_restart: Option<&str>) -> PyResult<Option<UptimeCheck>> {
+        let after_restart = match after_restart {
+            Some(word) => word.parse().map_err(PyValueError::new_err)?,
+            None => unstable::after_restart_of_environment()
+                .map_err(|message| exception(py, "MutexConfigError", message, None))?
+                .unwrap_or_default(),
+        };
+        Ok(external::UptimeCheck::new(self.0.clone(), after_restart).map(UptimeCheck))
+    }
+}
+
+/// Makes an acquire wait at a server that has just started.
+#[pyclass(frozen, module = "redismutex._core")]
+pub(crate) struct UptimeCheck(external::UptimeCheck);
 
 /// A Lua script call for Python to send.
 #[pyclass(frozen, get_all, module = "redismutex._core")]
@@ -82,8 +111,16 @@ pub(crate) struct RequestRunner(Machine<external::ClientRequest>);
 #[pymethods]
 impl RequestRunner {
     #[new]
-    fn new(dialect: &Dialect, request: &Request) -> Self {
-        Self(Machine::new(external::ClientRequest::new(request.0.clone(), dialect.0.clone())))
+    fn new(dialect: &Dialect, request: &Request, check: Option<&UptimeCheck>) -> Self {
+        let exchange = external::ClientRequest::new(request.0.clone(), dialect.0.clone());
+        Self(Machine::new(match check {
+            Some(check) => exchange.checking(check.0.clone(), clock::now()),
+            None => exchange,
+        }))
+    }
+
+    fn warning(&self) -> Option<String> {
+        lock(&self.0).warning().map(str::to_owned)
     }
 
     /// The next command to send. `None` means that the exchange is finished, and can be passed as
@@ -94,14 +131,17 @@ impl RequestRunner {
         // Safe under the mutex: a new `bytes` starts no garbage collection, and keeps the GIL.
         let bytes = |text: &[u8]| PyBytes::new(py, text).unbind();
         Some(match exchange.step()? {
-            Task::Run { script, in_full } => ClientAction::Run(Run {
-                source: script.source(),
-                digest: script.digest(),
-                in_full: *in_full,
-                is_binary: script.has_binary_reply(),
-                keys: request.keys_of(*script).map(bytes).collect(),
-                args: request.args_of(*script).map(|arg: Arg<'_>| bytes(&arg.to_bytes())).collect(),
-            }),
+            Task::Run { script, in_full } => {
+                let (source, digest) = exchange.source_and_digest(*script);
+                ClientAction::Run(Run {
+                    source,
+                    digest,
+                    in_full: *in_full,
+                    is_binary: script.has_binary_reply(),
+                    keys: request.keys_of(*script).map(bytes).collect(),
+                    args: exchange.args_of(*script).map(|arg| bytes(&arg.to_bytes())).collect(),
+                })
+            }
             Task::Send(words) => {
                 ClientAction::Send(words.iter().map(|it| PyBytes::new(py, it)).collect())
             }
@@ -115,7 +155,7 @@ impl RequestRunner {
     }
 
     fn answered(&self, reply: ClientReply) {
-        lock(&self.0).answered(reply.0);
+        lock(&self.0).answered(clock::now(), reply.0);
     }
 }
 

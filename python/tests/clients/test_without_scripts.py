@@ -23,6 +23,7 @@ SETTINGS: NativeSettings = {
     "has_block_time": True,
     "young_wait": None,
     "stays_at_young_server": False,
+    "after_restart": None,
     "mutex_expiry": 200.0,
     "has_tls_fallback": False,
     "share": ShareOptions(), "wait_for_release": True, "min_hold": 0.0, "on_unavailable": "raise",

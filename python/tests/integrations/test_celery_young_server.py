@@ -127,6 +127,12 @@ def test_task_of_a_proxied_client_is_requeued(restarted, key):
         assert outcome(based(LocalProxy(lambda: conn), key, body, time_limit=1)) == (0, True)
 
 
+@pytest.mark.parametrize("kind", [based, decorated])
+def test_task_on_the_client_transport_is_requeued(restarted, key, kind):
+    with restarted.client() as conn:
+        assert outcome(kind(conn, key, body, {"transport": "client"}, time_limit=1)) == (0, True)
+
+
 @pytest.mark.parametrize("patch", ["patch_time", "patch_all"])
 def test_task_in_a_greenlet_is_requeued(restarted, patch):
     script = f"from gevent import monkey; monkey.{patch}()\n{read_program('greenlet_task')}"

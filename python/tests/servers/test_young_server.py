@@ -9,7 +9,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import celery
-import fakeredis
 import pytest
 import redis
 
@@ -20,7 +19,7 @@ from support.host import linux_only
 from support.processes import read_program, run_script
 from support.runtimes import PATCH
 from support.servers import REMOTE_HOST, REMOTE_OPTIONS, Server
-from support.waiting import LONG_LEASE, PATIENCE, PATIENT, Stopwatch, eventually
+from support.waiting import LONG_LEASE, PATIENCE, Stopwatch, eventually
 
 VARIABLE = "REDISMUTEX_AFTER_RESTART"
 PATCHES = {
@@ -208,23 +207,6 @@ def test_local_shortens_the_wait_on_any_host(remote_url: str, monkeypatch: pytes
     settings: dict[str, Any] = {"after_restart": "local"} if place == "code" else {}
     with Stopwatch() as watch, Lock(redis.from_url(remote_url), "key", LONG_LEASE, **settings):
         assert watch.seconds < PATIENCE
-
-
-@linux_only
-@pytest.mark.parametrize("value", ["pause", "local", "nonsense"])
-def test_client_transport_never_waits_and_ignores_the_variable(
-    remote_url: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, value: str
-) -> None:
-    monkeypatch.setenv(VARIABLE, value)
-    client = redis.from_url(remote_url)
-    mutexes = [RedisMutex(client, transport="client", **PATIENT), RedisMutex(fakeredis.FakeRedis(), **PATIENT)]
-    with Stopwatch() as watch:
-        for mutex in mutexes:
-            mutex.acquire("key").release()
-            assert mutex.transport == "client"
-        with Lock(client, "key", LONG_LEASE, transport="client"), Lock(fakeredis.FakeRedis(), "key", LONG_LEASE):
-            pass
-    assert watch.seconds < PATIENCE and VARIABLE not in caplog.text
 
 
 def test_native_transport_refuses_a_wrong_variable(quiet_server: Server, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,6 +4,7 @@
 //! asked, or has refused to say.
 
 use crate::Instant;
+use crate::protocol::failover::info_field;
 use crate::protocol::failover::reading::ListedReplicas;
 use std::time::Duration;
 
@@ -51,6 +52,13 @@ pub enum Uptime {
 }
 
 impl Uptime {
+    pub(crate) fn of_seconds(seconds: i64) -> Self {
+        match u64::try_from(seconds) {
+            Ok(seconds) => Self::Known(Duration::from_secs(seconds)),
+            Err(_) => Self::Negative(seconds),
+        }
+    }
+
     /// The number that INFO has shown.
     pub(crate) fn seconds(self) -> Option<i64> {
         match self {
@@ -80,6 +88,19 @@ pub enum Dataset {
     Loading,
     /// It is young, and has loaded no data.
     StartedEmpty,
+}
+
+impl Dataset {
+    /// Reads `INFO persistence`. Redis 6 does not say there that it has loaded a snapshot.
+    pub(crate) fn of_young_server(info: &str) -> Self {
+        let counts =
+            ["rdb_last_load_keys_loaded:", "rdb_last_load_keys_expired:", "aof_base_size:"];
+        let count = |name: &str| info_field(info, name)?.parse::<u64>().ok();
+        match counts.iter().any(|name| count(name).is_some_and(|count| count > 0)) {
+            true => Self::MayHaveData,
+            false => Self::StartedEmpty,
+        }
+    }
 }
 
 /// What a new client has to make of the era record.

@@ -4,7 +4,7 @@
 //! waiter is idle until it wakes, so a waiter without a subscription polls often near the front.
 
 use super::{Cleanup, Error, Grant, Operation, Reply, Step, keys_of, response};
-use crate::engine::Lease;
+use crate::engine::{Lease, UptimeCheck};
 use crate::machine::{
     self, AFTER_LEASE, Doubt, Failure, GrantedLease, LeaseState, PendingRelease, Requester,
     Subscription, WaiterId,
@@ -141,6 +141,7 @@ impl Acquisition {
         let mut keys = keys_of(key)?;
         let label = settings.label.clone();
         Arc::make_mut(&mut keys).fence_retention = settings.fence_retention;
+        Arc::make_mut(&mut keys).mutex_expiry = settings.mutex_expiry;
         let requester = Requester { keys, token, label, id: WaiterId::NONE, previous_token };
         let queues = has_scripts && !settings.wait.is_try();
         let mut acquisition = Self {
@@ -220,6 +221,12 @@ impl Acquisition {
         self.machine.misses_messages().then(|| format!("waiters poll: {PUBLISH_REFUSED}"))
     }
 
+    /// Whether the driver should send its requests with an [`UptimeCheck`]. A caller that would
+    /// work without the lock does not wait, because a lock can only protect it.
+    pub fn awaits_young_server(&self) -> bool {
+        !self.machine.fails_fast()
+    }
+
     /// The fault that is being retried, if any.
     pub fn last_fault(&self) -> Option<&crate::protocol::Fault> {
         self.machine.last_fault()
@@ -253,6 +260,9 @@ impl Acquisition {
                 queued.ahead = place.ahead;
                 queued.since = sent_at;
             }
+        }
+        if let Err(fault) = &parsed {
+            self.machine.on_pause(now, fault, UptimeCheck::pause_allowance(&self.settings));
         }
         self.machine.on_response(now, response(sent_at, now, reply));
     }
@@ -305,6 +315,8 @@ impl Acquisition {
         let Requester { keys, token, label, .. } = self.requester.clone();
         let mut lease = Lease::new(keys, token, label, granted.fence, state);
         lease.patience = self.settings.patience;
+        let resumes_at = self.machine.block_time.resumes_at();
+        lease.resumed_at = (self.started < resumes_at).then(|| resumes_at.min(now));
         Grant(Arc::new(lease))
     }
 

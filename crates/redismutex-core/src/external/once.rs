@@ -124,6 +124,11 @@ impl Once {
         Self { machine, ..self }.lasting(true)
     }
 
+    /// See [`Acquisition::awaits_young_server`].
+    pub fn awaits_young_server(&self) -> bool {
+        !self.settings.wait.is_optional()
+    }
+
     /// The fault that the wait for the lock is retrying, if any.
     pub fn last_fault(&self) -> Option<&crate::protocol::Fault> {
         let LockState::Acquiring(acquisition) = &self.lock else { return None };

@@ -5,7 +5,7 @@ use crate::clients::env::{SimEnv, with_timeout};
 use crate::mutant::InjectedBug;
 use crate::time::ms;
 use crate::world::message::Call;
-use redismutex_core::engine::{CallMode, Connection as _};
+use redismutex_core::engine::{CallMode, Connection as _, Env as _};
 use redismutex_core::external::{ClientRequest, KnownDialect, Reply, Task};
 use redismutex_core::protocol::{Command, Fault, Request, Value};
 use std::cell::RefCell;
@@ -45,7 +45,7 @@ impl Pool {
             };
             let mode = if in_full { CallMode::InFull } else { CallMode::ByDigest };
             let reply = self.send(Call::Script { script, mode, request: request.clone() }).await;
-            exchange.answered(reply);
+            exchange.answered(self.env.now(), reply);
         }
         let bug = self.env.sim.with(|world| world.plan.injected_bug());
         let is_faked = matches!(request.command, Command::Renew { .. })

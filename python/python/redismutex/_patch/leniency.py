@@ -10,7 +10,7 @@ from .. import _core, _log
 from .._mutex.aio_inner import AsyncInner
 from .._mutex.blocking_inner import BlockingInner
 from .._mutex.inner import MutexInner
-from .._settings import NO_FAILOVER, Options, UnsetInt, seconds
+from .._settings import NO_FAILOVER, Options, UnsetInt, obeyed_through_client, seconds
 from .._settings.server import server_at
 from ..errors import MutexConfigError
 
@@ -28,7 +28,7 @@ class _LenientInner(MutexInner):
             super().bind(given_client, options)
         except MutexConfigError as error:
             super().bind(given_client, _for_client_transport(options))
-            # The client transport makes no pause anyway.
+            # The client transport obeys these two, apart from the default's failover pause.
             failover = {**options.failover, "skips_failover_pause": None}
             if failover["after_restart"] != "always_pause":
                 failover["after_restart"] = None
@@ -59,7 +59,7 @@ def _falling_back(options: Options) -> Options:
 
 @lru_cache(maxsize=256)
 def _for_client_transport(options: Options) -> Options:
-    return replace(options, failover=NO_FAILOVER, wanted="client")
+    return replace(options, failover=obeyed_through_client(options.failover), wanted="client")
 
 
 @lru_cache(maxsize=256)

@@ -11,7 +11,7 @@ from .library import errors_of, library_of
 from .overrides import is_mocked
 from .patches import patch_state
 from .patience import LOCK_REPLY_TIMEOUT_SECONDS, patience_of
-from .places import lock_place, wait_place
+from .places import known_servers, lock_place, wait_place
 from .pools import may_be_open, owner_of, pool_of
 from .profiles import profile_for_commands
 from .proxies import depends_on_context, unwrap
@@ -41,6 +41,7 @@ __all__ = [
     "is_defined_in",
     "is_mock",
     "is_mocked",
+    "known_servers",
     "library_of",
     "lock_place",
     "may_be_open",

@@ -1,19 +1,23 @@
-"""Tells whether two mutexes have the same server, whatever their clients and transports."""
+"""Tells where the server of a mutex is, whatever its client and transport."""
 
 from __future__ import annotations
 
 import weakref
 from typing import Any, Callable, Optional
 
+from .. import _core
 from .._keys import Name
+from .._runtime.interrupts import ignoring_errors
 from .._settings import NO_FAILOVER
 from .._settings.server import identity
 from .._types import ServerConfig
 from . import overrides, profiles, topology
+from .address_remap import Address
 from .kinds import describe
 from .native_config import from_settings
 from .pools import pool_of
 from .reasons import UnsupportedClient
+from .startup_nodes import addresses_of
 
 # The results of `lock_place` by pool, because each acquisition of a reentrant lock asks for one.
 _places: weakref.WeakKeyDictionary[Any, object] = weakref.WeakKeyDictionary()
@@ -46,6 +50,29 @@ def wait_place(connection: Any, server: Optional[ServerConfig]) -> object:
             return id(pool or getattr(client, "nodes_manager", client))
         server = found
     return describe([server["url"], *server["others"]])
+
+
+def known_servers(client: Any) -> _core.KnownServers:
+    """A new record of the servers of a client whose locks go through it."""
+    addresses: list[Address] = []
+    # A wrapper or a pool of the user's may show anything, and then counts as remote.
+    with ignoring_errors():
+        settings = getattr(pool_of(client), "connection_kwargs", {})
+        if isinstance(path := settings.get("path"), (str, bytes)):
+            return _core.KnownServers(ascii(path), [])
+        addresses = _addresses(client)
+    name = ",".join(topology.host_port(*address) for address in addresses)
+    return _core.KnownServers(name or "the client's server", [host for host, _ in addresses] or None)
+
+
+def _addresses(client: Any) -> list[Address]:
+    """The hosts and ports in the settings of a client: its server, its Sentinels or its nodes."""
+    if topology.is_cluster(client):
+        return [*addresses_of(client)]
+    pools = [client.connection_pool]
+    if (manager := getattr(pools[0], "sentinel_manager", None)) is not None:
+        pools = [sentinel.connection_pool for sentinel in manager.sentinels]
+    return [(str(it.connection_kwargs["host"]), int(it.connection_kwargs.get("port") or 6379)) for it in pools]
 
 
 def _place(server: ServerConfig) -> object:

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple, Optional, Union
 
 from .._settings import NO_FAILOVER, Options, refuse_through_client
 from .._types import FailoverSettings, ServerConfig
-from . import detection, key_mapping, tls_verdict
+from . import detection, fallback_log, key_mapping, tls_verdict
 from .kinds import is_async_client
 from .profiles import profile
 from .reasons import UnsupportedClient
@@ -47,6 +47,8 @@ def read_client(connection: Any, options: Options) -> Union[Native, UseClient]:
         key_mapping.warn_if_lock_differs(connection)
     if isinstance(found, UnsupportedClient):
         refuse_through_client(options.failover, found.reason)
+        if options.wanted == "auto":
+            _report_fallback(connection, options.failover, found.reason)
         return _use_client(connection, found.reason, snapshot)
     server: ServerConfig = {**found, "failover": options.failover}
     if _needs_client(server):
@@ -62,8 +64,15 @@ def read_proxied_client(client: Any, failover: FailoverSettings) -> Optional[Ser
     found = detection.from_client(client, falls_back=failover == NO_FAILOVER)
     if isinstance(found, UnsupportedClient):
         refuse_through_client(failover, found.reason)
+        _report_fallback(client, failover, found.reason)
         return None
     return {**found, "failover": failover}
+
+
+def _report_fallback(client: Any, failover: FailoverSettings, reason: str) -> None:
+    """`after_restart` keeps the detection from warning, but leaves a failover's pause wanted."""
+    if failover["after_restart"] is not None and not failover["skips_failover_pause"]:
+        fallback_log.report(client, reason)
 
 
 def _needs_client(server: ServerConfig) -> bool:

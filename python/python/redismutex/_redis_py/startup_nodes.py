@@ -25,20 +25,20 @@ class StartupNodes:
 
     @classmethod
     def of(cls, client: Any) -> StartupNodes:
-        hosts = _addresses_of(client)
+        hosts = addresses_of(client)
         nodes = _by_hosts.setdefault(hosts, cls(hosts))
         nodes._clients[id(client)] = client
         return nodes
 
     def __call__(self) -> list[Address]:
         clients = [reference() for reference in self._clients.valuerefs()]
-        present = [_addresses_of(client) for client in clients if client is not None]
+        present = [addresses_of(client) for client in clients if client is not None]
         # An idle client still has the hosts of the URL, and must not vouch for them.
         refreshed = [addresses for addresses in present if {*addresses} != {*self.hosts}]
         return [address for addresses in refreshed or present for address in addresses]
 
 
-def _addresses_of(client: Any) -> tuple[Address, ...]:
+def addresses_of(client: Any) -> tuple[Address, ...]:
     # Copied in one step, because another thread may be refreshing them.
     nodes = [*client.nodes_manager.startup_nodes.values()]
     return tuple((str(node.host or "localhost"), int(node.port or 6379)) for node in nodes)

@@ -2,7 +2,7 @@
 
 from .attributes import SETTINGS, Settings, check_settings
 from .cache import remember
-from .connection import NO_FAILOVER, failover, refuse_through_client
+from .connection import NO_FAILOVER, failover, obeyed_through_client, refuse_through_client
 from .defaults import (
     DEFAULT_BLOCK_TIME,
     DEFAULT_DELAY,
@@ -58,6 +58,7 @@ __all__ = [
     "count",
     "failover",
     "mutex_on_unavailable",
+    "obeyed_through_client",
     "refuse_through_client",
     "remember",
     "seconds",

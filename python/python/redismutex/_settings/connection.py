@@ -47,15 +47,29 @@ def failover(
     }
 
 
+def obeyed_through_client(settings: FailoverSettings) -> FailoverSettings:
+    """The part of `settings` that the client transport obeys: a shorter wait at a young server."""
+    after_restart = settings["after_restart"]
+    return {
+        **NO_FAILOVER,
+        "after_restart": after_restart if after_restart in ("local", "grant_at_once") else None,
+        "skips_failover_pause": settings["skips_failover_pause"] or None,
+    }
+
+
+def after_restart_through_client(settings: FailoverSettings) -> Optional[str]:
+    return "grant_at_once" if settings["skips_failover_pause"] else settings["after_restart"]
+
+
 def refuse_through_client(settings: FailoverSettings, reason: str) -> None:
-    """Raises `MutexConfigError` if a failover setting is given: the client transport has none."""
+    """Raises `MutexConfigError` if a setting asks for more than the client transport can do."""
     if settings["reply_timeout"] is not None:
         raise MutexConfigError(
             f"reply_timeout needs the native transport, but locks go through the client: {reason}. "
             "Set the client's socket_timeout instead"
         )
-    if settings != NO_FAILOVER:
+    if settings != obeyed_through_client(settings):
         raise MutexConfigError(
-            "fence_retention, longest_lease, after_failover, after_restart and acknowledged_by need the native "
-            f"transport, but locks go through the client: {reason}"
+            "fence_retention, longest_lease, acknowledged_by, and a pause by after_failover or after_restart "
+            f"need the native transport, but locks go through the client: {reason}"
         )

@@ -13,7 +13,7 @@
 //! |---|---|
 //! | What does this kind of server need? | `protection` |
 //! | What has the handshake shown, and may the server have forgotten grants? | `server_state` |
-//! | Is it too young to grant? | `young` |
+//! | Is it too young to grant? | `young`; `uptime_check` for a driver with its own client |
 //! | What has `check_era.lua` last said? | `era_cache` |
 //! | Behind one address, may it be cut off and replaced? | `standing`, shared by `address_watch` |
 //! | In a cluster, may it have hung and been replaced? | `wakefulness` |
@@ -30,6 +30,7 @@ pub(super) mod protection;
 pub(super) mod recent_checks;
 pub(super) mod server_state;
 pub(super) mod standing;
+pub(super) mod uptime_check;
 pub(super) mod wakefulness;
 mod write_log;
 pub(super) mod young;

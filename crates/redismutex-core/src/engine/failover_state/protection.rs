@@ -15,7 +15,8 @@
 //! A request's *horizon* is the longest lease that it has to expect of an earlier holder. That is
 //! `longest_lease`, or else the greater of the mutex's `expiry` and its own lease, up to a minute.
 
-use crate::{AfterFailover, AfterRestart, DEFAULT_EXPIRY, Deployment};
+use crate::engine::failover_state::server_state::UPTIME_ERROR;
+use crate::{AfterFailover, AfterRestart, DEFAULT_EXPIRY, Deployment, Settings};
 use std::time::Duration;
 
 /// The kind of a server, which [`Route::choose`](crate::engine::Route::choose) takes from the URL.
@@ -195,6 +196,15 @@ impl Protection {
     /// holder relies on a reply for longer.
     pub(crate) fn horizon(&self, lease: Duration) -> Duration {
         lease.clamp(self.least_horizon, self.longest.length)
+    }
+
+    /// For how long a call with `settings` does not count a failover pause as block time, if it
+    /// has the [default wait](crate::InPause::FreeForOneLease).
+    pub(crate) fn pause_allowance(&self, settings: &Settings) -> Duration {
+        if !settings.wait.is_default() || settings.wait.is_try() {
+            return Duration::ZERO;
+        }
+        self.of_mutex(settings.mutex_expiry).horizon(settings.first_lease()) + UPTIME_ERROR
     }
 
     /// Whether the leases of the clients, and no setting, give the length of a pause.

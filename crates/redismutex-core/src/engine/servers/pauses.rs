@@ -3,23 +3,16 @@
 use super::Servers;
 use crate::engine::connection::Lane;
 use crate::engine::env::Env;
-use crate::engine::failover_state::server_state::UPTIME_ERROR;
 use crate::engine::transport::route::Route;
 use crate::protocol::LockKeys;
 use crate::{ConnectionId, LONGEST, Settings};
 use std::time::Duration;
 
 impl<E: Env> Servers<E> {
-    /// For how long a call with `settings` does not count a failover pause as block time, if it
-    /// has the [default wait](crate::InPause::FreeForOneLease).
+    /// For how long a call with `settings` does not count a failover pause as block time.
     pub(crate) fn pause_allowance(&self, settings: &Settings) -> Duration {
-        if !settings.wait.is_default() || settings.wait.is_try() {
-            return Duration::ZERO;
-        }
         let protections = self.voters.iter().filter_map(Route::protection);
-        let protections = protections.map(|it| it.of_mutex(settings.mutex_expiry));
-        let horizon = protections.map(|it| it.horizon(settings.first_lease())).max();
-        horizon.map_or(Duration::ZERO, |horizon| horizon + UPTIME_ERROR)
+        protections.map(|it| it.pause_allowance(settings)).max().unwrap_or_default()
     }
 
     /// For how long this mutex takes no free lock, because too many of its servers are young.

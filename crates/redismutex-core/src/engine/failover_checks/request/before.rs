@@ -14,6 +14,7 @@ use crate::engine::handshake::replies::{text, unless_refused};
 use crate::engine::handshake::signed_uptime;
 use crate::protocol::failover::EraRecord;
 use crate::protocol::failover::operator::get_record;
+use crate::protocol::failover::{STILL_UPTIME, STILL_UPTIME_COST};
 use crate::protocol::{Effect, Fault, Value};
 
 impl FailoverChecks {
@@ -120,9 +121,7 @@ pub(super) fn on_uptime(
         Err(fault) => return NextStep::Reply(Err(fault), read),
     };
     if attempt.eras().is_some_and(|eras| eras.young.on_uptime(uptime_s)) {
-        let cost = "a new process does not wait for the locks that a restart has lost, so a lock \
-                    may have two holders";
-        attempt.degraded(cost, Fault::not_sent("the uptime in INFO does not grow"));
+        attempt.degraded(STILL_UPTIME_COST, Fault::not_sent(STILL_UPTIME));
     }
     NextStep::Passed
 }
