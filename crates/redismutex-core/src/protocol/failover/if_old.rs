@@ -21,9 +21,8 @@ pub(crate) fn wrapped(script: Script) -> &'static Wrapped {
         let acquire = script.source();
         let is_flight = matches!(script, Script::AcquireFlight(_));
         let check = assemble(include_str!("if_old.lua"), Gate::Off);
-        let source = format!(
-            "local function acquire() {acquire}end\nlocal is_flight = {is_flight}\n{check}"
-        );
+        let call = format!("return if_old(acquire, {is_flight}, ARGV)");
+        let source = format!("local function acquire() {acquire}end\n{check}{call}\n");
         let digest = sha1_smol::Sha1::from(&source).digest().to_string();
         Wrapped { source, digest }
     })
