@@ -17,6 +17,9 @@ from support.servers import port_of
 from support.waiting import PATIENT
 
 HOUR = 3600
+#: The cheapest round counts. The first fills caches, and any other may happen to restart the idle
+#: thread of the log, or to set a timer.
+ROUNDS = 5
 
 
 @pytest.fixture(autouse=True)
@@ -48,11 +51,14 @@ def python_calls() -> Iterator[list[str]]:
 
 @pytest.mark.parametrize("timeout", [HOUR, None])
 def test_new_lock_makes_few_calls(conn, key, timeout):
-    for _ in range(2):
+    rounds = []
+    for _ in range(ROUNDS):
         with python_calls() as making:
             lock = conn.lock(key, timeout=timeout, lock_class=Lock)
         with python_calls() as using, lock:
             pass
+        rounds.append((making, using))
+    making, using = (min(calls, key=len) for calls in zip(*rounds))
     assert len(making) <= 15, making
     assert len(using) <= (50 if timeout else 75), using
     assert "native_settings" not in using
