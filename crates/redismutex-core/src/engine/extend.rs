@@ -83,7 +83,9 @@ pub(super) async fn send_extension<E: Env>(
     }
     let last_fault = if now > retries_until { response.reply.clone().err() } else { None };
     match (in_flight.finish(response), last_fault) {
-        (ExtensionResult::RetryAt(_), Some(fault)) => ExtensionResult::Refused(fault),
+        (ExtensionResult::RetryAt(_), Some(fault)) if !fault.is_unsettled_raise() => {
+            ExtensionResult::Refused(fault)
+        }
         (result, _) => result,
     }
 }

@@ -109,6 +109,11 @@ pub enum RecordState {
     /// The record is missing or unread, or has never had a pause.
     #[default]
     Quiet,
+    /// The record is missing at a young server, whose loaded data has old declarations.
+    Declared {
+        /// The longest lease that they name.
+        greatest: Duration,
+    },
     /// The ACL denies this user the record.
     Denied,
     /// Its pause is over for the client that has recorded it.

@@ -4,6 +4,7 @@
 //! must share its Redis Cluster slot, whatever braces the key has, so that one script may use them
 //! all.
 
+use super::failover::declaration::Family;
 use crate::DEFAULT_FENCE_RETENTION;
 use crate::retention::SHORT_RETENTION;
 use std::fmt;
@@ -22,13 +23,15 @@ const GROUP_COMPANIONS: [&str; 2] = [":shares", ":labels"];
 /// The suffix of the key that stores the result of a single flight.
 const RESULT: &str = ":result";
 /// The suffixes of the keys that describe a server or a cluster slot.
-const SERVER_RECORDS: [&str; 4] = [":era", ":lineage", ":inherited", ":cut"];
+const SERVER_RECORDS: [&str; 5] = [":era", ":lineage", ":inherited", ":cut", ":leases"];
 
 /// The key of a server's era record: its replication id and failover pause. In a cluster each slot
 /// has its own ([`era_of`]).
 pub const ERA: &[u8] = b"redismutex:{0}:era";
 /// The key of a primary's cut record, which remembers its silent replicas.
 pub const CUT: &[u8] = b"redismutex:{0}:cut";
+/// The key of the hash in which clients declare their longer leases.
+pub const LEASES: &[u8] = b"redismutex:{0}:leases";
 
 /// The name of one lock: the bytes of the user's key, verbatim.
 ///
@@ -103,6 +106,8 @@ pub struct LockKeys {
     /// `slot` and `era` are computed on first use, because only a cluster needs them.
     slot: OnceLock<u16>,
     era: OnceLock<Box<[u8]>>,
+    /// Computed on first use, because only a longer lease needs it.
+    family: OnceLock<Family>,
     /// Computed on first use, because only a share needs them.
     of_group: OnceLock<[Box<[u8]>; 2]>,
     /// Computed on first use, because only a single flight needs it.
@@ -139,7 +144,7 @@ impl LockKeys {
         });
         let lock = Key::new(key);
         let companions = companions.into();
-        let (slot, era, of_group, result) = Default::default();
+        let (slot, era, family, of_group, result) = Default::default();
         let fence_retention = DEFAULT_FENCE_RETENTION;
         let mutex_expiry = None;
         Ok(Self {
@@ -150,6 +155,7 @@ impl LockKeys {
             ends,
             slot,
             era,
+            family,
             of_group,
             result,
         })
@@ -196,6 +202,11 @@ impl LockKeys {
     /// The key that stores the replication id and failover pause of the lock's cluster slot.
     pub fn era(&self) -> &[u8] {
         self.era.get_or_init(|| era_of(self.slot()).into())
+    }
+
+    /// The family whose declared leases decide when a failover pause ends for this lock.
+    pub(crate) fn family(&self) -> Family {
+        *self.family.get_or_init(|| Family::of(self.lock.as_bytes()))
     }
 
     /// The sorted set of a shared lock's holders, and the hash of their labels.

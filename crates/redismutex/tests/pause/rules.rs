@@ -301,7 +301,15 @@ fn slot_pauses_with_its_server_unless_it_came_from_one_that_had_not() {
             "2" => PauseKind::Pristine,
             other => panic!("unknown era state {other}"),
         };
-        EraReport { history, left, longest, since, kind, lineage: Lineage::default() }
+        EraReport {
+            history,
+            left,
+            first_keys_left: None,
+            longest,
+            since,
+            kind,
+            lineage: Lineage::default(),
+        }
     };
     let [home, used, unused, moved, moved_early, confirmed] = [1, 2, 3, 4, 8, 7];
     let before = ask(&pair.old, home, "", EraScope::Server);

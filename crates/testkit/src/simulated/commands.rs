@@ -62,7 +62,7 @@ pub(super) fn run(keys: &mut Keyspace, words: &[&[u8]]) -> Reply {
         (b"ZCARD", [key]) => zcard(keys, key),
         (b"ZRANGE", [key, from, to, options @ ..]) => zrange(keys, key, from, to, options),
         (b"ZPOPMIN", [key]) => zpopmin(keys, key),
-        (b"HSET", [key, field, value]) => hset(keys, key, field, value),
+        (b"HSET", [key, pairs @ ..]) => hset(keys, key, pairs),
         (b"HGET", [key, field]) => hget(keys, key, field),
         (b"HDEL", [key, field]) => hdel(keys, key, field),
         (b"PUBLISH", [channel, message]) => Ok(publish(keys, channel, message, false)),
@@ -310,12 +310,14 @@ fn zpopmin(keys: &mut Keyspace, key: &[u8]) -> CommandResult {
     Ok(Reply::Array(parts.unwrap_or_default()))
 }
 
-fn hset(keys: &mut Keyspace, key: &[u8], field: &[u8], value: &[u8]) -> CommandResult {
+fn hset(keys: &mut Keyspace, key: &[u8], pairs: &[&[u8]]) -> CommandResult {
+    let (pairs @ [_, ..], []) = pairs.as_chunks() else { panic!("HSET takes pairs") };
     if !keys.exists(key) {
         keys.put(key, Value::Hash(Fields::new()), None);
     }
-    let before = keys.hash(key)?.and_then(|fields| fields.insert(field.into(), value.into()));
-    Ok(Reply::Int(before.is_none().into()))
+    let fields = keys.hash(key)?.expect("the hash exists");
+    let before = pairs.iter().map(|&[field, value]| fields.insert(field.into(), value.into()));
+    Ok(count(before.filter(Option::is_none).count()))
 }
 
 fn hget(keys: &mut Keyspace, key: &[u8], field: &[u8]) -> CommandResult {

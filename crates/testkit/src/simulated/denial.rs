@@ -19,7 +19,7 @@ pub enum Denial {
     CompanionKeys,
     /// The ACL has `-eval`, and allows `EVALSHA`.
     Eval,
-    /// The ACL allows every key but the era records and the lineage records.
+    /// The ACL allows every key but the era records, the lineage records and the declared leases.
     EraRecord,
     /// Scripts may not call `INFO`, which clients still get in full.
     InfoInScripts,
@@ -76,7 +76,9 @@ impl Denial {
     fn denies_key(self, key: &[u8]) -> bool {
         match self {
             Self::CompanionKeys => key.starts_with(b"redismutex:"),
-            Self::EraRecord => key.ends_with(b"}:era") || key.ends_with(b"}:lineage"),
+            Self::EraRecord => {
+                [&b"}:era"[..], b"}:lineage", b"}:leases"].iter().any(|it| key.ends_with(it))
+            }
             Self::Time | Self::SortedSets | Self::Eval | Self::InfoInScripts => false,
         }
     }

@@ -174,6 +174,13 @@ impl Keyspace {
         }
     }
 
+    pub(super) fn peek_field(&self, key: &[u8], field: &[u8]) -> Option<Vec<u8>> {
+        match &self.entries.get(key).filter(|entry| !self.is_over(entry))?.value {
+            Value::Hash(fields) => fields.get(field).cloned(),
+            Value::Text(_) | Value::Sorted(_) => None,
+        }
+    }
+
     pub(super) fn members(&self, key: &[u8]) -> Members {
         match self.entries.get(key).filter(|entry| !self.is_over(entry)) {
             Some(Entry { value: Value::Sorted(set), .. }) => set.0.clone(),

@@ -125,8 +125,14 @@ fn bind(lua: &Lua, state: Rc<RefCell<Rc<RefCell<Keyspace>>>>) -> mlua::Result<()
     }
     let error = |lua: &Lua, text: LuaString| lua.create_table_from([("err", text)]);
     redis.set("error_reply", lua.create_function(error)?)?;
+    let sha1 = |_: &Lua, text: LuaString| Ok(sha1hex(&text.as_bytes()));
+    redis.set("sha1hex", lua.create_function(sha1)?)?;
     lua.globals().set("redis", redis)?;
     lua.load(NO_GLOBALS).exec()
+}
+
+pub(super) fn sha1hex(bytes: &[u8]) -> String {
+    sha1_smol::Sha1::from(bytes).digest().to_string()
 }
 
 enum CommandArgument {

@@ -36,6 +36,11 @@ function redis.call(...)
   return reply
 end
 
+function redis.sha1hex(text)
+  write('sha1hex', text)
+  return read()
+end
+
 function redis.error_reply(text) return { err = text } end
 
 local compiled = {}

@@ -55,6 +55,7 @@ pub(super) fn run(
                     let words: Vec<_> = value.parts().iter().map(word).collect();
                     lua.write(&expression(&commands::run(&mut state.borrow_mut(), &words)));
                 }
+                "sha1hex" => lua.write(&string(super::lua::sha1hex(word(value)).as_bytes())),
                 _ => panic!("a script failed in Lua 5.4: {}", value.text().unwrap_or_default()),
             }
         }

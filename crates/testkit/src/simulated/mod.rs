@@ -235,6 +235,12 @@ impl SimulatedServer {
         self.state.borrow().peek(key)
     }
 
+    /// A field of a hash, without side effects.
+    #[must_use]
+    pub fn peek_field(&self, key: &[u8], field: &[u8]) -> Option<Vec<u8>> {
+        self.state.borrow().peek_field(key, field)
+    }
+
     /// The members of a sorted set, without side effects.
     #[must_use]
     pub fn members(&self, key: &[u8]) -> Members {

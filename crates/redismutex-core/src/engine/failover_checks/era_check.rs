@@ -151,6 +151,7 @@ fn with_call<T>(
             linked: SoleGranter::linked_under(evidence.dated, evidence.confirmed),
         },
         scope,
+        opening: eras.key_opening(connection),
         young_wait: None,
     })
 }

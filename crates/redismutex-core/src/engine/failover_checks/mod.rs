@@ -5,6 +5,7 @@
 //!
 //! | question | module |
 //! |---|---|
+//! | Does a longer lease have to be declared, and has that settled? | `declaring` |
 //! | Do we ask first, and does the script get its gate? | `preflight` |
 //! | What does an acquire hear at a server that is too young? | `withholding` |
 //! | What do we tell `check_era.lua`, and what do we learn? | `era_check` |
@@ -28,6 +29,7 @@
 pub(super) mod attempt;
 mod authority;
 mod dating;
+mod declaring;
 mod early_check;
 pub(super) mod era_check;
 pub(super) mod moving;

@@ -4,6 +4,7 @@ use crate::Instant;
 use crate::engine::failover_checks::dating::Dating;
 use crate::engine::failover_checks::withholding::HolderQuery;
 use crate::engine::failover_state::address_watch::PendingReading;
+use crate::engine::failover_state::declarations::Declaration;
 use crate::engine::replica_check::ReplicaCheck;
 use crate::engine::reply::Reply;
 use crate::engine::shared_reply::{SharedReply, SharedResult};
@@ -40,6 +41,8 @@ pub(crate) enum CheckPhase {
     Draining(Arc<ReplicaCheck>, Response),
     /// The response is held back until the server is known to be the primary.
     CheckingPrimary(PrimaryCheck, Response),
+    /// The response is held back until the declaration of its lease has settled.
+    Settling(Arc<Declaration>, Response),
     /// `check_era.lua` checks for a failover pause. The reply from a moving slot is held back.
     Verifying(Arc<SharedReply>, Option<u16>, SharedResult),
     /// The acquire met a pause, and waits for the proof that would end it.

@@ -63,6 +63,13 @@ impl Confirmation {
         self.extend(lane, connection, replicas_confirm_until(sent, lags, listed));
     }
 
+    /// The most replicas that a Sentinel lists, or that INFO has shown since.
+    pub(crate) fn known_replicas(&self, connection: &impl Connection) -> u32 {
+        let readings = connection.sentinel_readings().unwrap_or_default();
+        let (seen, _) = lock(&self.0).most_replicas;
+        readings.iter().map(|it| it.replicas).fold(seen, Ord::max) as u32
+    }
+
     /// Asks the Sentinels, or shares the query that is in flight.
     pub(crate) fn ask_sentinels(
         &self,

@@ -288,6 +288,7 @@ mod tests {
         EraReport {
             history: "a1".to_owned(),
             left,
+            first_keys_left: None,
             longest: Duration::from_secs(60),
             since: "1".to_owned(),
             kind: PauseKind::LostGrants,

@@ -5,23 +5,27 @@ use crate::engine::connection::{Connection, Lane};
 use crate::engine::failover_state::acknowledgements::WaitCommands;
 use crate::engine::failover_state::address_watch::AddressWatch;
 use crate::engine::failover_state::confirmation::Confirmation;
+use crate::engine::failover_state::declarations::{Declarations, Settlement};
 use crate::engine::failover_state::era_cache::{Era, EraCache, PendingCheck, SlotRole};
 use crate::engine::failover_state::lease_watch::LeaseWatch;
 use crate::engine::failover_state::proof_state::ProofState;
 use crate::engine::failover_state::protection::{
-    GateUse, PromotionCheck, Protection, RecordScope, YoungRule,
+    GateUse, LocalHosts, PromotionCheck, Protection, RecordScope, YoungRule,
 };
 use crate::engine::failover_state::recent_checks::RecentChecks;
 use crate::engine::failover_state::server_state::{ServerRun, ServerState, ServerWatch, Sighting};
 use crate::engine::failover_state::wakefulness::Wakefulness;
 use crate::engine::failover_state::young::{self, RestartEvidence, YoungWatch};
+use crate::engine::server_facts::RecordState;
 use crate::engine::shared_reply::SharedReply;
-use crate::protocol::failover::{EraCall, EraScope, ReplicaConfirmation, ScriptForm};
+use crate::protocol::failover::declaration::UNDECLARED_LEASE;
+use crate::protocol::failover::{EraCall, EraScope, KeyOpening, ReplicaConfirmation, ScriptForm};
 use crate::protocol::{Effect, Gate, LockKeys, Request, slot_of};
 use crate::sync::{Mutex, lock};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// What a client knows of all servers behind one URL, of which only a cluster has several.
@@ -43,6 +47,7 @@ pub(crate) struct EraTracker {
     pub(crate) server: ServerWatch,
     pub(crate) acknowledgements: WaitCommands,
     pub(crate) recent_checks: RecentChecks,
+    pub(crate) declarations: Declarations,
     /// `None` unless the protection confirms the primary.
     pub(crate) confirmation: Option<Confirmation>,
     /// `None` unless the protection watches the address.
@@ -69,6 +74,7 @@ impl EraTracker {
             server: ServerWatch::default(),
             acknowledgements: WaitCommands::default(),
             recent_checks: RecentChecks::default(),
+            declarations: Declarations::default(),
             confirmation: protection.confirms_primary.then(Confirmation::default),
             address: protection.watches_address.then(AddressWatch::default),
             wakefulness: protection.doubts_silence.then(Wakefulness::default),
@@ -101,6 +107,43 @@ impl EraTracker {
             && self.confirmation.as_ref().is_none_or(is_confirmed)
             && self.address.as_ref().is_none_or(|watch| watch.trusts(connection, now))
             && self.wakefulness.as_ref().is_none_or(|watch| watch.holds(now))
+    }
+
+    /// Whether a `lease` that is handed over on `connection` has its declaration at `now`. Sends
+    /// nothing.
+    pub(crate) fn is_declared(
+        &self,
+        connection: &impl Connection,
+        (keys, lease): (&LockKeys, Duration),
+        now: Instant,
+    ) -> bool {
+        let needed = self.protection.declaration_for(keys, lease);
+        let Some(needed) = needed.filter(|_| lease > UNDECLARED_LEASE) else { return true };
+        let serving = self.declarations.serving((Lane::Callers, connection.id()), needed, now);
+        let cx = Context::from_waker(Waker::noop());
+        serving.is_some_and(|it| {
+            it.is_done()
+                || matches!(
+                    it.poll(self.known_replicas(connection), &cx),
+                    Poll::Ready(Settlement::Settled)
+                )
+        })
+    }
+
+    /// How many replicas the Sentinels know of, or this client has lately seen behind one address.
+    pub(crate) fn known_replicas(&self, connection: &impl Connection) -> u32 {
+        let of_sentinels = self.confirmation.as_ref().map(|it| it.known_replicas(connection));
+        let seen =
+            |watch: &AddressWatch| watch.with_state(connection, |state| state.expected_replicas());
+        of_sentinels.or_else(|| self.address.as_ref().and_then(seen)).unwrap_or(0)
+    }
+
+    /// Whether this client lets keys open early at the server of `connection`.
+    pub(crate) fn key_opening(&self, connection: &impl Connection) -> KeyOpening {
+        // Without Sentinels that answer, the replies of a replaced primary count without a limit.
+        let is_unconfirmed =
+            self.protection.confirms_primary && connection.sentinel_readings().is_none();
+        if is_unconfirmed { KeyOpening::Never } else { self.protection.key_opening }
     }
 
     /// Whether the address has left the server of `connection`, but a lease still runs there. Its
@@ -154,6 +197,14 @@ impl EraTracker {
         }
     }
 
+    /// Whether a handshake with a young server has to look for declared leases. Only a single server
+    /// can lack an era record beside them, and `after_restart=local` begins no pause.
+    pub(crate) fn reads_declarations(&self) -> bool {
+        let Protection { is_single, key_opening, when_young, .. } = self.protection;
+        let waits_for_leases = when_young == YoungRule::Waits(LocalHosts::ThisHost);
+        is_single && key_opening == KeyOpening::Early && waits_for_leases
+    }
+
     fn run_of<'a>(&self, connection: &'a impl Connection) -> ServerRun<'a> {
         let facts = connection.facts();
         let promotion =
@@ -203,7 +254,12 @@ impl EraTracker {
             self.young.on_new_process(&facts, self.restart_evidence());
         }
         let last_close = if is_connected { facts.read } else { self.leases.last_close() };
-        self.server.on_handshake(&Sighting { run, facts, last_close }, self.protection.longest);
+        let has_longer_leases = match facts.record {
+            RecordState::Declared { greatest } => greatest > self.protection.least_horizon,
+            _ => false,
+        };
+        let sighting = Sighting { run, facts, last_close, has_longer_leases };
+        self.server.on_handshake(&sighting, self.protection.longest);
     }
 
     fn restart_evidence(&self) -> RestartEvidence {

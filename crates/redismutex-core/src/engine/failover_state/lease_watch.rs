@@ -88,21 +88,20 @@ impl LeaseWatch {
         std::mem::take(&mut lock(&self.state).is_check_due)
     }
 
-    /// The requests for whose leases the watchdog checks the servers: one for each value of
-    /// `server_of` among the leases that run.
-    pub(crate) fn begin_check<S: Ord>(
+    /// For each value of `group_of` among the leases that run, a request for the longest one.
+    pub(crate) fn longest_running<S: Ord>(
         &self,
         now: Instant,
-        server_of: impl Fn(&LockKeys) -> S,
+        group_of: impl Fn(&LockKeys) -> S,
     ) -> Vec<Request> {
         let state = lock(&self.state);
         if !state.writes.has_running(now) {
             return Vec::new();
         }
-        // `server_of` locks a cluster's slot map, so it gets a copy of the log.
+        // `group_of` may lock a cluster's slot map, so it gets a copy of the log.
         let writes = state.writes.clone();
         drop(state);
-        let longest = writes.longest_running(now, server_of);
+        let longest = writes.longest_running(now, group_of);
         longest.into_iter().map(|(keys, length)| Request::unsent_renewal(keys, length)).collect()
     }
 

@@ -7,6 +7,7 @@
 //! | a proof can end the pause | no | no | yes | yes |
 //! | a handshake looks for a promotion | the first | never | each | never |
 //! | the length of a pause | the horizon | the longest lease | the longest lease | the longest lease |
+//! | keys open early, and leases are declared | yes | no | yes | no |
 //! | the wait at a young server is recorded | no | no | yes | yes |
 //! | the primary must be confirmed | no | no | without `acknowledged_by` | no |
 //! | a missing replica casts doubt on the address | without `acknowledged_by` | no | no | no |
@@ -16,6 +17,9 @@
 //! `longest_lease`, or else the greater of the mutex's `expiry` and its own lease, up to a minute.
 
 use crate::engine::failover_state::server_state::UPTIME_ERROR;
+use crate::protocol::LockKeys;
+use crate::protocol::failover::KeyOpening;
+use crate::protocol::failover::declaration::{Family, bound_for};
 use crate::{AfterFailover, AfterRestart, DEFAULT_EXPIRY, Deployment, Settings};
 use std::time::Duration;
 
@@ -111,6 +115,10 @@ pub(crate) struct Protection {
     /// Whether the mutex has `after_failover=grant_at_once`.
     pub(crate) grants_at_once: bool,
     pub(crate) when_young: YoungRule,
+    pub(super) key_opening: KeyOpening,
+    /// Whether a lease of over 7 s is declared. With `acknowledged_by` none needs to be: no grant
+    /// reaches the replicas ahead of the client's [`KeyOpening::Never`].
+    pub(crate) declares_leases: bool,
     /// The mutex's `longest_lease`.
     pub(crate) longest: LongestLease,
     /// The horizon of a request whose lease is no longer than the mutex's `expiry`.
@@ -129,6 +137,17 @@ impl Protection {
             Some(AfterRestart::Local) => YoungRule::Waits(LocalHosts::Any),
             _ => YoungRule::Waits(LocalHosts::ThisHost),
         };
+        let is_strict = is_declared || replicas > 0 || when_young == YoungRule::AlwaysPauses;
+        let key_opening = match kind {
+            _ if grants_at_once => KeyOpening::Indifferent,
+            // A primary that has hung may grant held locks when it wakes, however late.
+            ServerKind::Cluster => KeyOpening::Indifferent,
+            ServerKind::Standalone | ServerKind::Replicated if !is_strict => KeyOpening::Early,
+            ServerKind::Standalone | ServerKind::Replicated | ServerKind::Voter => {
+                KeyOpening::Never
+            }
+        };
+        let has_one_primary = matches!(kind, ServerKind::Standalone | ServerKind::Replicated);
         let voter = Self {
             gate: GateUse::Always,
             record: RecordScope::Server,
@@ -141,6 +160,8 @@ impl Protection {
             replicas,
             grants_at_once,
             when_young,
+            key_opening,
+            declares_leases: has_one_primary && replicas == 0 && !grants_at_once,
             longest: LongestLease { length: deployment.longest(), is_declared },
             least_horizon: deployment.restart_pause(),
         };
@@ -196,6 +217,20 @@ impl Protection {
     /// holder relies on a reply for longer.
     pub(crate) fn horizon(&self, lease: Duration) -> Duration {
         lease.clamp(self.least_horizon, self.longest.length)
+    }
+
+    /// The family and the bound in seconds that a request for `lease` declares, if it does. That
+    /// is its horizon, so it also waits for such a lease of a holder that has declared nothing.
+    pub(crate) fn declaration_for(
+        &self,
+        keys: &LockKeys,
+        lease: Duration,
+    ) -> Option<(Family, u64)> {
+        if !self.declares_leases {
+            return None;
+        }
+        let bound_s = bound_for(self.of_mutex(keys.mutex_expiry).horizon(lease))?;
+        Some((keys.family(), bound_s))
     }
 
     /// For how long a call with `settings` does not count a failover pause as block time, if it

@@ -5,6 +5,7 @@
 //! | A handshake shows another `run_id`. | any | `Restarted` |
 //! | A handshake shows that a single server was a replica and has been promoted since the last one. | any | `Restarted` |
 //! | The first handshake finds the server loading. | any | `Restarted` |
+//! | It finds no era record, and older declarations of longer leases than the client waits for. | any | `Restarted` |
 //! | The first handshake finds an era record with a pause, or from before the server's start. | `Intact` | `Suspect` |
 //! | A handshake finds a recent or undated promotion that has no pause yet. | `Intact` | `Suspect` |
 //! | An acquire expects longer leases than a recent pause has covered. | `Intact` | `Suspect` |
@@ -62,6 +63,8 @@ pub(super) struct Sighting<'a> {
     pub(super) facts: ServerFacts,
     /// When this client's last connection to the server closed, or now if one is still open.
     pub(super) last_close: Instant,
+    /// Whether the server may have lost longer leases than this client's wait at a young server.
+    pub(super) has_longer_leases: bool,
 }
 
 /// Keeps the [`ServerState`] of one server up to date.
@@ -158,6 +161,7 @@ impl Knowledge {
         match self.run_id.as_deref().zip(sighting.run.id) {
             _ if self.is_later(sighting.run) => ServerState::Restarted,
             None if self.run_id.is_none() && is_loading => ServerState::Restarted,
+            None if self.run_id.is_none() && sighting.has_longer_leases => ServerState::Restarted,
             // Without two run ids to compare, trust what other clients have stored.
             None if is_unsettled => ServerState::Suspect,
             _ if is_promotion_recent => ServerState::Suspect,

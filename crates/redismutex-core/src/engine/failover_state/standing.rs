@@ -190,6 +190,11 @@ impl PrimaryState {
         self.refuses_script && self.most_listed >= SILENT_REPLICAS_TO_STOP
     }
 
+    /// How many replicas this client has seen, unless it has accepted the loss of one.
+    pub(super) fn expected_replicas(&self) -> u32 {
+        if self.loss == Loss::Accepted { 0 } else { self.most_listed }
+    }
+
     /// The end of the server's replication id.
     pub(super) fn history(&self) -> Option<u64> {
         self.last.map(|(reading, _)| reading.replicas.history)

@@ -1,6 +1,7 @@
 //! The grants and extensions that a client relies on. They tell which servers it has to check.
 
 use crate::engine::lease::Lease;
+use crate::protocol::failover::declaration::Family;
 use crate::protocol::{Effect, Key, LockKeys, Request};
 use crate::{Instant, lease};
 use std::collections::{BTreeMap, HashMap};
@@ -29,8 +30,8 @@ struct LoggedLease {
 #[derive(Clone, Default)]
 pub(super) struct WriteLog {
     leases: HashMap<HolderId, LoggedLease>,
-    /// The greatest end and length of the leases that were dropped to save memory.
-    dropped: Option<LoggedLease>,
+    /// For each family, the greatest end and length of the leases that were dropped to save memory.
+    dropped: BTreeMap<Family, LoggedLease>,
     writes: u64,
 }
 
@@ -39,7 +40,8 @@ impl WriteLog {
         let logged = LoggedLease {
             keys: lease.keys.clone(),
             holder: Arc::downgrade(lease),
-            length: lease.expiry(),
+            // The first lease may be longer, to cover `min_hold`.
+            length: lease.expiry().max(now.until(lease.ends_at())),
             end: lease.ends_at(),
             number: 0,
         };
@@ -74,13 +76,16 @@ impl WriteLog {
             return;
         }
         let first_kept = self.writes - KEPT_LEASES as u64;
-        let old = self.leases.extract_if(|_, it| it.number < first_kept).map(|(_, it)| it);
-        self.dropped = greatest(old.chain(self.dropped.take()), now);
+        for (_, old) in self.leases.extract_if(|_, it| it.number < first_kept) {
+            let family = old.keys.family();
+            let kept = greatest(self.dropped.remove(&family).into_iter().chain([old]), now);
+            self.dropped.extend(kept.map(|kept| (family, kept)));
+        }
         debug_assert!(self.leases.len() <= KEPT_LEASES + 1, "each lease has a number of its own");
     }
 
     fn running(&self, now: Instant) -> impl Iterator<Item = &LoggedLease> {
-        self.leases.values().chain(&self.dropped).filter(move |it| now < it.end)
+        self.leases.values().chain(self.dropped.values()).filter(move |it| now < it.end)
     }
 
     pub(super) fn running_count(&self, now: Instant) -> usize {
@@ -91,19 +96,19 @@ impl WriteLog {
         self.running(now).next().is_some()
     }
 
-    /// For each server: the keys of a lease that still runs there, and the greatest length of all
-    /// such leases.
+    /// For each group, such as a server: the keys of a lease that still runs, and the greatest
+    /// length of all such leases.
     pub(super) fn longest_running<S: Ord>(
         &self,
         now: Instant,
-        server_of: impl Fn(&LockKeys) -> S,
+        group_of: impl Fn(&LockKeys) -> S,
     ) -> Vec<(Arc<LockKeys>, Duration)> {
-        let mut by_server = BTreeMap::<S, Vec<&LoggedLease>>::new();
+        let mut by_group = BTreeMap::<S, Vec<&LoggedLease>>::new();
         for lease in self.running(now) {
-            by_server.entry(server_of(&lease.keys)).or_default().push(lease);
+            by_group.entry(group_of(&lease.keys)).or_default().push(lease);
         }
         let longest =
-            by_server.into_values().filter_map(|all| greatest(all.into_iter().cloned(), now));
+            by_group.into_values().filter_map(|all| greatest(all.into_iter().cloned(), now));
         longest.map(|it| (it.keys, it.length)).collect()
     }
 

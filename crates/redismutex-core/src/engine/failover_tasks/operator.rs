@@ -53,8 +53,11 @@ pub struct PauseStatus {
     history: String,
     /// Whether `check_era.lua` would report a pause, even if clients have no reason to run it.
     pauses_if_checked: bool,
-    /// For how long the server grants no new lock; zero if it does not pause.
+    /// The rest of the whole pause, after which the server grants every lock; zero without one.
     pub left: Duration,
+    /// The rest of the pause for the keys whose family has no longer lease than 7 s. It is at most
+    /// `left`, and less if keys open early.
+    pub first_keys_left: Duration,
     /// Whether the only reason for `left` is that the server has just started. Only Sentinel and a
     /// cluster have a record of that. With `after_restart=always_pause` it `is_pending` there too,
     /// and the next acquire records an ordinary pause.
@@ -242,8 +245,11 @@ impl<E: Env> Primary<E> {
         let lineage = &report.lineage;
         let setter =
             if_old.lineage.setter.filter(|(name, set)| !name.is_empty() && length == Some(*set));
+        let left = left.max(young_wait.unwrap_or_default());
+        let opens_early = report.first_keys_left.filter(|_| young_wait.is_none());
         Ok(PauseStatus {
-            left: left.max(young_wait.unwrap_or_default()),
+            left,
+            first_keys_left: opens_early.map_or(left, |first| first.min(left)),
             is_young: young_wait.is_some() || is_recorded_wait || is_presumed,
             is_pending: (pauses && !is_recorded) || is_presumed,
             pauses_if_checked: !report.left.is_zero(),
@@ -472,7 +478,10 @@ impl<E: Env> Primary<E> {
         let inherits = matches!(scope, EraScope::Slot(_));
         let is_young = eras.is_some_and(|eras| eras.presumes_restart(self.node.env().now()));
         let known = KnownHistory { id: "", has_restarted: is_young && !inherits };
-        EraCall { known, confirmed, ..EraCall::new(key, length, scope) }
+        let connection = self.node.current(Lane::Background);
+        let opening = eras.zip(connection).map(|(eras, connection)| eras.key_opening(&*connection));
+        let opening = opening.unwrap_or_default();
+        EraCall { known, confirmed, opening, ..EraCall::new(key, length, scope) }
     }
 
     fn scope(&self) -> EraScope<'_> {

@@ -28,7 +28,7 @@ impl RestartCheck {
                 continue;
             }
             let server_of = |keys: &LockKeys| route.node(keys).env().address();
-            for request in leases.begin_check(now, server_of) {
+            for request in leases.longest_running(now, server_of) {
                 let check = Self { began: now, _pending: leases.pending_check() };
                 let ask =
                     Exchange::new(route, Lane::Background, request, now, Instant::NEVER.into());

@@ -101,7 +101,7 @@ impl Lease {
             response.reply = Err(release.doubt().unwrap_or_else(gone));
             failure = FailureReport::Muted;
         }
-        let fault = response.reply.as_ref().err().cloned();
+        let fault = response.reply.as_ref().err().filter(|it| !it.is_unsettled_raise()).cloned();
         let ((fault, result), new_loss) = self.change(|lease| {
             let cause = fault.map(|fault| lease.cause_of(fault));
             (cause, lease.on_response(now, extension, response))

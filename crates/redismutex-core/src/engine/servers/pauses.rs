@@ -46,16 +46,25 @@ impl<E: Env> Servers<E> {
         self.voters.iter().any(|voter| voter.acknowledged_by() > 0)
     }
 
-    /// Whether a grant that is pushed over `connection` counts without a check of the replicas.
-    pub(crate) fn trusts_pushes(&self, keys: &LockKeys, connection: ConnectionId) -> bool {
+    /// Whether a grant of `lease` that is pushed over `connection` counts without a request.
+    pub(crate) fn trusts_pushes(
+        &self,
+        keys: &LockKeys,
+        lease: Duration,
+        connection: ConnectionId,
+    ) -> bool {
         let node = self.node(keys);
         let now = self.env.now();
         node.eras().is_none_or(|eras| match node.open_connection(connection) {
-            Some(connection) => eras.trusts(Lane::Callers, &*connection, now),
+            Some(connection) => {
+                eras.trusts(Lane::Callers, &*connection, now)
+                    && eras.is_declared(&*connection, (keys, lease), now)
+            }
             None => {
                 !eras.protection.checks_replicas()
                     && eras.address.is_none()
                     && eras.wakefulness.is_none()
+                    && eras.protection.declaration_for(keys, lease).is_none()
             }
         })
     }

@@ -10,6 +10,7 @@
 --#include role.lua
 --#include clock.lua
 --#include records.lua
+--#include leases.lua
 
 local info, refusal = read_replication()
 if refusal then return refusal end
@@ -38,6 +39,8 @@ else
     lineage.ancestors = lineage.ancestors and string.gsub(lineage.ancestors, '!' .. record.since, '!' .. since)
   end
   longest, lineage.longest, lineage.setter = new, ARGV[3], ARGV[4]
+  -- Declared leases would raise the length again.
+  if is_server then redis.pcall('DEL', leases_beside(KEYS[1])) end
 end
 local record_ttl = math.max(redis.call('PTTL', KEYS[1]), 2 * longest)
 write_era(KEYS[1], record, history, { since = since, state = state }, longest, record_ttl)

@@ -87,6 +87,28 @@ pub struct KnownHistory<'a> {
     pub has_restarted: bool,
 }
 
+/// Whether a client lets a key leave a pause once the leases of its family have ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum KeyOpening {
+    /// It does.
+    Early,
+    /// It relies on the whole pause, and keeps other clients from shortening that.
+    Never,
+    /// It leaves that to the other clients.
+    #[default]
+    Indifferent,
+}
+
+impl KeyOpening {
+    pub(super) fn argument(self) -> Option<Vec<u8>> {
+        match self {
+            Self::Early => Some("keys=early".into()),
+            Self::Never => Some("keys=never".into()),
+            Self::Indifferent => None,
+        }
+    }
+}
+
 /// How a command names `check_era.lua`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptForm {
@@ -113,6 +135,8 @@ pub struct EraCall<'a> {
     pub replicas: NeededReplicas,
     /// What the record describes.
     pub scope: EraScope<'a>,
+    /// Whether keys may open early.
+    pub opening: KeyOpening,
     /// The rest of the client's wait at a young server, for `young.lua`. Only without replicas.
     pub young_wait: Option<Duration>,
 }
@@ -127,6 +151,7 @@ impl<'a> EraCall<'a> {
             confirmed: ReplicaConfirmation::NotNeeded,
             replicas: NeededReplicas::default(),
             scope,
+            opening: KeyOpening::default(),
             young_wait: None,
         }
     }
@@ -156,6 +181,7 @@ impl<'a> EraCall<'a> {
         let PauseLength { longest, client } = self.length;
         let mut args = vec![millis(longest), known.into(), followed.into(), client.into()];
         args.extend(scope_args(self.scope));
+        args.extend(self.opening.argument());
         let NeededReplicas { count, linked } = self.replicas;
         if count > 0 {
             args.push(format!("replicas={count},{}", linked.as_millis()).into());

@@ -5,7 +5,7 @@
 
 -- During the failover pause, returns the ms for which this lock must not be granted.
 local function read_pause(now_us)
-  local left, pause, _, failure = server_pause(KEYS[5], now_us)
+  local left, pause, _, failure = server_pause(KEYS[5], now_us, KEYS[1])
   if not left then
     return nil, failure
       or redis.error_reply('SETTLING no client has checked yet whether this server may have forgotten grants')

@@ -1,6 +1,6 @@
 -- preview.lua: replies as check_era.lua would, and changes nothing. It has the same KEYS and ARGV.
 
-local READS = { GET = true, INFO = true, TIME = true }
+local READS = { GET = true, HGET = true, INFO = true, TIME = true }
 local function only_reads(run)
   return function(command, ...) if READS[command] then return run(command, ...) end end
 end

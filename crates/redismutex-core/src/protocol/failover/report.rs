@@ -9,9 +9,12 @@ use std::time::Duration;
 pub struct EraReport {
     /// The replication id; empty if scripts may not call INFO.
     pub history: String,
-    /// For how long the server grants no new lock. That can exceed `longest`, because the pause
+    /// The rest of the whole pause. That can exceed `longest`, because the pause
     /// may count from a start that another server's clock has recorded.
     pub left: Duration,
+    /// The rest of the pause for the keys whose family has no longer lease than 7 s. `None` unless
+    /// keys open early.
+    pub first_keys_left: Option<Duration>,
     /// The longest lease that the pause covers.
     pub longest: Duration,
     /// The start of the pause, in microseconds by the server's clock, as text.
@@ -39,13 +42,24 @@ impl EraReport {
 
     /// Reads the reply to [`check_era`](super::check_era).
     pub fn parse(value: &Value) -> Option<Self> {
-        let [history, left, longest, since, state, lineage] = value.list()? else { return None };
+        let [history, left, longest, since, state, lineage, opening @ ..] = value.list()? else {
+            return None;
+        };
+        let first_keys_left = opening.first().and_then(Value::count).map(Duration::from_millis);
         let text = |value: &Value| String::from_utf8(value.bytes()?.to_vec()).ok();
         let [left, longest] = [left, longest].map(|it| it.count().map(Duration::from_millis));
         let history = text(history)?;
         let since = text(since)?;
         let kind = PauseKind::parse(&text(state)?, &since)?;
         let lineage = Lineage::parse(lineage.bytes()?).unwrap_or_default();
-        Some(Self { history, left: left?, longest: longest?, since, kind, lineage })
+        Some(Self {
+            history,
+            left: left?,
+            first_keys_left,
+            longest: longest?,
+            since,
+            kind,
+            lineage,
+        })
     }
 }

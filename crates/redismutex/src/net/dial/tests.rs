@@ -26,6 +26,7 @@ fn options() -> ConnectOptions {
         dates_promotion: false,
         is_first: false,
         young_for: std::time::Duration::ZERO,
+        reads_declarations: false,
         gate: redismutex_core::protocol::Gate::Off,
         release_probe: None,
         is_visit: false,

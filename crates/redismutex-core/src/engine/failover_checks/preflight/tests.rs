@@ -64,6 +64,7 @@ struct Attempt {
 
 fn report(left_s: u32) -> EraReport {
     EraReport {
+        first_keys_left: None,
         history: "a1".to_owned(),
         left: SECOND * left_s,
         longest: DEFAULT_LONGEST_LEASE,

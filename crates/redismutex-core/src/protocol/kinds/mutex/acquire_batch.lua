@@ -24,6 +24,7 @@ if failure then return failure end
 local era_key = keys[4 * count + 1]
 if era_key then
   --#include era.lua
+  -- The keys may open at different times, so a batch waits for the whole pause.
   local left, _, _, refusal = server_pause(era_key, now_us)
   if refusal then return refusal end
   if left ~= 0 then return redis.error_reply('SETTLING ask for each lock by itself') end

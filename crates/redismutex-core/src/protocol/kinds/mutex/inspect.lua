@@ -8,7 +8,8 @@
 --                 needs
 -- returns {server time us, token or nil, left ms, grant or nil, number of waiters,
 --          {waiter, ticket, waiter, ticket, ...}, last run or nil, era record or nil,
---          the holders of a group (see list_holders.lua) or nil}
+--          the holders of a group (see list_holders.lua) or nil, when the failover pause ends for
+--          this lock in us}; the last is absent unless the key opens early
 
 --#include clock.lua
 local now_us, failure = read_clock()
@@ -32,6 +33,15 @@ if ARGV[2] then
   end
   waiters = own
 end
+local era, pause_ends_us = KEYS[6] and redis.call('GET', KEYS[6]) or false, nil
+if era then
+  --#include era_record.lua
+  --#include pause_end.lua
+  local record = parse_era(era)
+  local is_paused = record and record.state == BEGUN and now_us < record.over
+  local end_us = is_paused and pause_end_us(KEYS[6], record, KEYS[1])
+  if end_us and end_us < tonumber(record.over) then pause_ends_us = end_us end
+end
 return {
   tonumber(now_us),
   holder,
@@ -40,6 +50,7 @@ return {
   redis.call('ZCARD', KEYS[2]),
   waiters,
   redis.call('GET', KEYS[5]),
-  KEYS[6] and redis.call('GET', KEYS[6]) or false,
+  era,
   holders,
+  pause_ends_us,
 }

@@ -171,7 +171,7 @@ pub struct Inspection {
     pub waiters: Vec<(Waiter, u64)>,
     /// The last run of `once`, if any.
     pub last_run: Option<LastRun>,
-    /// The rest of the failover pause, during which the server grants no new lock.
+    /// The rest of the failover pause for this lock, during which the server does not grant it.
     pub pause_left: Option<Duration>,
     /// Whether that pause is only the wait at a young server.
     pub is_young_wait: bool,
@@ -203,6 +203,11 @@ impl Inspection {
         let server_us = time.count()?;
         let era = rest.get(1).and_then(|era| failover::EraRecord::parse(era.bytes()?));
         let pause_left = era.as_ref().and_then(|era| era.left(server_us));
+        let pause_left = match rest.get(3).and_then(Value::count) {
+            Some(end_us) if end_us <= server_us => None,
+            Some(end_us) => pause_left.min(Some(Duration::from_micros(end_us - server_us))),
+            None => pause_left,
+        };
         let is_young_wait =
             pause_left.is_some() && era.is_some_and(|it| it.kind == failover::PauseKind::YoungWait);
         let left = left.count().map(Duration::from_millis);

@@ -45,6 +45,6 @@ fn restart_check_finds_its_servers_after_unlocking_the_watch() {
     let state = LeaseState::new(now + length, length, None);
     let lease = Arc::new(Lease::new(keys, "token".into(), "".into(), None, state));
     leases.on_grant(&lease, None, now);
-    let checks = leases.begin_check(now, |keys| route.node(keys).env().address());
+    let checks = leases.longest_running(now, |keys| route.node(keys).env().address());
     assert_eq!(checks.len(), 1);
 }
