@@ -58,6 +58,7 @@ impl SimEnv {
             dates_promotion: false,
             is_first: false,
             young_for: Duration::ZERO,
+            reads_declarations: false,
             gate: redismutex_core::protocol::Gate::Off,
             release_probe: None,
             is_visit: false,

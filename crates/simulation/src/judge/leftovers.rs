@@ -135,8 +135,9 @@ impl Judge {
             server.machine.keys()
         });
         // Ignore a server's failover state, which lasts for 400 days.
-        let is_beside_era =
-            |key: &[u8]| key.ends_with(b"}:lineage") || key.ends_with(b"}:inherited");
+        let is_beside_era = |key: &[u8]| {
+            [&b"}:lineage"[..], b"}:inherited", b"}:leases"].iter().any(|it| key.ends_with(it))
+        };
         if let Some(key) = left.find(|key| !is_era(key) && !is_beside_era(key)) {
             let text = format!("{:?} is still there", String::from_utf8_lossy(&key));
             self.report(world, "P13 (nothing lives forever)", &text);

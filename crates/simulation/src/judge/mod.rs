@@ -65,6 +65,7 @@ mod pauses;
 mod recovery;
 mod shares;
 mod timed;
+mod unequal;
 mod waits;
 
 pub(crate) use confirmations::ONE_DEAD_HOST;
@@ -141,6 +142,7 @@ pub(crate) struct Judge {
     restores_locks: bool,
     excuses: excuses::Excuses,
     gaps: gaps::Gaps,
+    unequal: unequal::UnequalLeases,
     denials: denials::DenialExcuses,
     cost: RequestBudget,
     crowd: overload::CrowdCalls,
@@ -216,6 +218,7 @@ impl Judge {
         }
         self.update_excuses(world);
         self.update_gaps(world);
+        self.update_unequal_leases(world);
         self.update_denial_excuses(world);
         self.check_causes_of_pauses(world);
         if world.plan.fault_mix == FaultMix::Calm && world.tally.losses > 0 {

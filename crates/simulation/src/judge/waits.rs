@@ -21,7 +21,7 @@ pub(super) struct TrackedWait {
     begun: Nanos,
     block_time: Duration,
     has_block_time: bool,
-    expiry: Duration,
+    pub(super) expiry: Duration,
     /// The total pause time of the process when the wait began.
     paused: Nanos,
     /// The number of waiters ahead, according to the last reply.

@@ -7,6 +7,7 @@
 mod confirmation;
 pub(crate) mod copy;
 mod engine;
+mod families;
 mod fills;
 mod first_client;
 mod flights;
@@ -54,6 +55,7 @@ pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
         one_address::UNSAFE,
         one_address::STOPPING,
         stand_ins::MUTANTS,
+        families::MUTANTS,
     ]
     .into_iter()
     .flatten()

@@ -36,7 +36,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "arrival: holder does not return by itself",
         Restarts,
         "engine/holding/restart_check.rs",
-        "leases.begin_check(now, server_of)",
+        "leases.longest_running(now, server_of)",
         "Vec::new()",
     ),
     source(

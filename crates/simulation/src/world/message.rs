@@ -71,6 +71,12 @@ impl Call {
         matches!(self, Self::Command(argv) if argv.get(1).is_some_and(is_it))
     }
 
+    /// Whether this call runs `declare.lua`.
+    pub(crate) fn is_declaration(&self) -> bool {
+        let is_it = |source: &Vec<u8>| source.starts_with(b"-- declare.lua");
+        matches!(self, Self::Command(argv) if argv.get(1).is_some_and(is_it))
+    }
+
     /// Whether this call runs `withheld.lua`.
     pub(crate) fn is_withheld(&self) -> bool {
         let is_it = |source: &Vec<u8>| source.starts_with(b"-- withheld.lua");

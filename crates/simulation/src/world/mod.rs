@@ -188,7 +188,7 @@ impl World {
             std::iter::once(first).chain(replicas).collect()
         };
         let named =
-            |key| Arc::new(LockKeys::of(format!("key{key}").as_bytes()).expect("a valid key"));
+            |key| Arc::new(LockKeys::of(plan.key_name(key).as_bytes()).expect("a valid key"));
         Self {
             now: 0,
             servers,

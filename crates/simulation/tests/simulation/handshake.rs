@@ -40,6 +40,7 @@ impl Refusing {
             dates_promotion: true,
             is_first: false,
             young_for: Duration::ZERO,
+            reads_declarations: false,
             gate: redismutex_core::protocol::Gate::Off,
             release_probe: None,
             is_visit: false,

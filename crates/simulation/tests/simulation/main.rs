@@ -7,6 +7,7 @@ mod arrivals;
 mod denials;
 mod external;
 mod failover;
+mod families;
 mod flights;
 mod handshake;
 mod lua54;

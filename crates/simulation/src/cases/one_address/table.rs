@@ -20,6 +20,7 @@ use std::time::Duration;
 /// By this time after the cut, the new primary has ended its pause. The former one still lists its
 /// silent replicas.
 const SOON: Nanos = 28 * SECOND;
+const WITNESS_LEASE: Duration = ms(50_000);
 /// By this time it has dropped them.
 const LATE: Nanos = 66 * SECOND;
 /// The replica that may stay with the former primary.
@@ -176,6 +177,10 @@ impl Scene<'_> {
                 "a free lock was refused before the cut",
             );
         }
+        if cell.caller == Caller::Waiter {
+            // A first lease of this length would not count after the cut.
+            witness.releases(witness.takes(OTHER, WITNESS_LEASE, Duration::ZERO).await).await;
+        }
         // The replicas get these writes.
         pause(&caller.env, ms(1_500)).await;
         let (own, restored) = match cell.caller {
@@ -272,7 +277,7 @@ impl Scene<'_> {
     /// caller sleeps until that is released.
     async fn wait_for_message(&self, cut: Nanos) {
         let Self { cell, caller, witness, .. } = self;
-        let settings = Settings { expiry: ms(50_000), renew: false, ..Settings::default() };
+        let settings = Settings { expiry: WITNESS_LEASE, renew: false, ..Settings::default() };
         let Ok(mut blocking) = witness.waits_for(KEY, "witness", &settings).await else { return };
         blocking.set_mode(HoldMode::Bare);
         let releases = async {

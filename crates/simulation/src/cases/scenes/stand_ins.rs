@@ -70,20 +70,20 @@ impl World {
     }
 
     /// The value of the lock's key at the primary.
-    pub(super) fn stored_holder(&self) -> Option<Vec<u8>> {
+    pub(crate) fn stored_holder(&self) -> Option<Vec<u8>> {
         self.server().set_time(self.now);
         self.server().machine.peek(self.keys[KEY].lock.as_bytes()).map(|(value, _)| value)
     }
 
     /// Runs `name` with the lock's key and `args` at the primary.
-    pub(super) fn run_on_lock(&self, name: &str, args: &[&str]) {
+    pub(crate) fn run_on_lock(&self, name: &str, args: &[&str]) {
         self.server().set_time(self.now);
         let mut words = vec![name.as_bytes(), self.keys[KEY].lock.as_bytes()];
         words.extend(args.iter().map(|arg| arg.as_bytes()));
         drop(self.server().machine.command(&words));
     }
 
-    fn disconnect(&mut self, process: usize, time: Nanos) {
+    pub(crate) fn disconnect(&mut self, process: usize, time: Nanos) {
         self.processes[process].offline_until = self.now + time;
         for wire in self.wires_of(process) {
             self.close_at_server(wire);
@@ -136,7 +136,7 @@ impl Worker {
         self.checks(holder.is_some_and(|it| it.starts_with(STAND_IN)) == is_expected, otherwise);
     }
 
-    pub(super) fn checks(&self, holds: bool, otherwise: &str) {
+    pub(crate) fn checks(&self, holds: bool, otherwise: &str) {
         if !holds {
             let promise = "P9 (a lock lasts as long as its work)";
             self.env.judge(|judge, world| judge.report(world, promise, otherwise));
