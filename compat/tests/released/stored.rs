@@ -8,13 +8,14 @@ use redismutex::unstable::pause::Primary;
 use redismutex::{Error, Once};
 use redismutex_core::protocol::failover::ReplicaConfirmation::NotNeeded;
 use redismutex_core::protocol::failover::{EraScope, check_era};
-use redismutex_testkit::{LONG_LEASE, ManualSentinel, Server, eventually};
+use redismutex_testkit::{LONG_LEASE, ManualSentinel, PATIENCE, Server, eventually};
 use std::time::{Duration, UNIX_EPOCH};
 
 const LINEAGE: &str = "redismutex:{0}:lineage";
 const INHERITED: &str = "redismutex:{0}:inherited";
 const CUT: &str = "redismutex:{0}:cut";
-/// The formats that have records of their own for a lock or a pause.
+const LEASES: &str = "redismutex:{0}:leases";
+/// The formats that have records of their own for a lock, or for a pause of ten minutes.
 const FORMATS: [&str; 7] = ["1", "2", "3", "4", "5", "6", "7"];
 /// The length of the recorded failover pauses.
 const PAUSE: Duration = Duration::from_secs(600);
@@ -28,8 +29,13 @@ fn primary_of(client: &RedisMutex) -> Primary {
 }
 
 fn record(format: &str, key: &str) -> Option<&'static str> {
+    lines_of(format, key).next()
+}
+
+/// A string has one line, and a hash has one for each field.
+fn lines_of(format: &str, key: &str) -> impl Iterator<Item = &'static str> + use<> {
     let head = format!("{format} {key} ");
-    include_str!("stored.txt").lines().find_map(|line| line.strip_prefix(&head))
+    include_str!("stored.txt").lines().filter_map(move |line| line.strip_prefix(&head))
 }
 
 /// The records of `key` from the format `first` on. Prints each format, so that a failure shows it.
@@ -50,12 +56,18 @@ fn number(record: &str, index: usize) -> u64 {
 
 /// Stores the era and lineage records of `format`, as if `server` had begun their pause just now.
 /// Only the server's ids and the times of the pause are replaced. Returns both as stored.
+fn load_pause(server: &Server, format: &str) -> (String, Option<String>) {
+    load_pause_of_age(server, format, Duration::ZERO)
+}
+
+/// As [`load_pause`], for a pause that began `age` ago.
 ///
 /// A byte count names a replication id by its last 16 digits, so those are replaced too.
-fn load_pause(server: &Server, format: &str) -> (String, Option<String>) {
+fn load_pause_of_age(server: &Server, format: &str, age: Duration) -> (String, Option<String>) {
     let (admin, era) = (server.admin(), record(format, "era").unwrap());
     let time = admin.cmd(&["TIME"]);
     let [seconds, micros] = [0, 1].map(|it| number(&time.parts()[it].text().unwrap(), 0));
+    let seconds = seconds - age.as_secs();
     // The last digits of its start mark a pause as the wait at a young server.
     let is_wait = field(era, 2).ends_with("999999");
     let since = if is_wait { seconds * 1_000_000 - 1 } else { seconds * 1_000_000 + micros };
@@ -368,4 +380,80 @@ fn cut_record_with_unknown_fields_stops_locks_and_keeps_them_when_it_is_ended() 
     store_cut_record(&server, &(record("7", "cut").unwrap().to_owned() + UNKNOWN_FIELDS));
     primary.end_stop().unwrap();
     assert_eq!(server.admin().get(CUT), Some(cut_record(&server, "7-ended")));
+}
+
+/// Stores the records of format 8, as if their pause had begun just over 7 s ago. All times of the
+/// hash move with the pause. Returns the hash's fields as stored.
+fn load_pause_with_open_keys(server: &Server) -> Vec<(&'static str, String)> {
+    let then = record("8", "era").unwrap();
+    let (now, _) = load_pause_of_age(server, "8", Duration::from_secs(8));
+    let moved = |word: &str| match word.parse::<u64>() {
+        Ok(time_us) if word.len() == 16 => {
+            (time_us + number(&now, 2) - number(then, 2)).to_string()
+        }
+        _ => word.replace(field(then, 0), field(&now, 0)),
+    };
+    let store = |line: &'static str| {
+        let (name, value) = line.split_once(' ').unwrap();
+        let value = value.split(' ').map(moved).collect::<Vec<_>>().join(" ");
+        server.admin().cmd(&["HSET", LEASES, name, &value]);
+        (name, value)
+    };
+    lines_of("8", "leases").map(store).collect()
+}
+
+/// A client with the default lease, which declares nothing.
+fn default_client(server: &Server) -> RedisMutex {
+    RedisMutex::builder(server.url()).reply_timeout(PATIENCE).connect().unwrap()
+}
+
+#[test]
+fn declared_lease_keeps_only_its_own_family_in_the_pause() {
+    let server = Server::start();
+    let (admin, stored) = (server.admin(), load_pause_with_open_keys(&server));
+    let (era, current) = (admin.get(ERA), default_client(&server));
+
+    current.try_acquire("invoice:8").unwrap().unwrap().release().unwrap();
+    assert!(current.try_acquire("report:8").unwrap_err().retry_after().is_some());
+    let status = primary_of(&current).status().unwrap();
+    assert_eq!(status.length, Some(Duration::from_secs(60)));
+    assert!(status.first_keys_left.is_zero() && !status.left.is_zero(), "{status:?}");
+
+    // The client has written the records again, which gives them an expiry.
+    assert!(admin.pttl(LEASES) > 0);
+    assert_eq!(admin.get(ERA), era);
+    for (name, value) in stored {
+        assert_eq!(admin.cmd(&["HGET", LEASES, name]).text(), Some(value), "{name}");
+    }
+}
+
+#[test]
+fn released_client_waits_for_the_whole_pause_beside_a_key_that_has_opened() {
+    let server = Server::start();
+    load_pause_with_open_keys(&server);
+    let (released, current) = (ReleasedClient::connect(&server, "old"), default_client(&server));
+    assert_eq!(released.acquire(None), None);
+
+    let guard = current.try_acquire(KEY).unwrap().unwrap();
+    assert_eq!(released.acquire(None), None);
+    assert!(!released.renew() && !released.release());
+    guard.release().unwrap();
+
+    assert!(released.check_era("").1 > 0);
+    assert_eq!(released.acquire(None), None);
+    current.try_acquire(KEY).unwrap().unwrap().release().unwrap();
+}
+
+#[test]
+fn released_holder_keeps_a_key_that_has_opened() {
+    let server = Server::start();
+    let released = ReleasedClient::connect(&server, "old");
+    let fence = released.acquire(None).unwrap();
+    load_pause_with_open_keys(&server);
+    let current = default_client(&server);
+
+    assert!(current.try_acquire(KEY).unwrap().is_none());
+    assert!(released.renew() && released.release());
+    assert!(current.try_acquire(KEY).unwrap().unwrap().fence().unwrap().0 > fence);
+    assert!(released.check_era("").1 > 0);
 }
