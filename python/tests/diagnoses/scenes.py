@@ -26,7 +26,7 @@ from diagnoses.sites import (
     Unacknowledged,
 )
 from server_settings.columns import ACKNOWLEDGED, ALWAYS_PAUSE
-from server_settings.rows import ERA_KEYS, LOCK_KEYS, MANUAL_COMMANDS
+from server_settings.rows import ERA_KEYS, LEASES_KEY, LOCK_KEYS, MANUAL_COMMANDS
 
 #: The servers that a scene changes. The last of a kind is the easiest to overlook.
 PLACES = {
@@ -136,7 +136,7 @@ CLUSTER_REPLICA = (Cluster, "replica")
 UNACKNOWLEDGED = [(Unacknowledged, "primary"), (Unacknowledged, "replica")]
 MAJORITY = (Quorum, "two primaries")
 
-MANUAL_ACL = do.acl(f"resetkeys {LOCK_KEYS} {ERA_KEYS} resetchannels &redismutex:* {MANUAL_COMMANDS}")
+MANUAL_ACL = do.acl(f"resetkeys {LOCK_KEYS} {ERA_KEYS} {LEASES_KEY} resetchannels &redismutex:* {MANUAL_COMMANDS}")
 EVICTS = do.together(do.config("maxmemory", "1gb"), do.config("maxmemory-policy", "volatile-lru"))
 FULL = do.config("maxmemory", 1, repair=0)
 MINORITY = f"{LEASES_WITH_MARGIN}&{ACKNOWLEDGED}"

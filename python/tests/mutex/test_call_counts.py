@@ -118,11 +118,19 @@ def test_new_objects_do_not_inspect_their_client_again(request, topology, key):
 
 
 def test_free_lock_makes_three_writes(quiet_conn):
-    for lock in lambda: Lock(quiet_conn, "a", 60), lambda: RedisMutex(quiet_conn, **PATIENT).acquire("b"):
+    def writes(lock):
         before = quiet_conn.info()["rdb_changes_since_last_save"]
         with lock():
             pass
-        assert quiet_conn.info()["rdb_changes_since_last_save"] - before == 3
+        return quiet_conn.info()["rdb_changes_since_last_save"] - before
+
+    mutex = RedisMutex(quiet_conn, **PATIENT)
+    assert writes(lambda: Lock(quiet_conn, "timed", 7)) == 3
+    assert writes(lambda: RedisMutex(quiet_conn).acquire("default")) == 3
+    # The first longer lease of a family is declared too.
+    assert writes(lambda: mutex.acquire("long:1")) > 3
+    assert writes(lambda: mutex.acquire("long:2")) == 3
+    assert writes(lambda: Lock(quiet_conn, "long:3", 60)) == 3
 
 
 def log_in(connection):

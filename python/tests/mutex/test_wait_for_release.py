@@ -118,8 +118,8 @@ def test_exit_flushes_a_release_that_is_sent_again(quiet_server, quiet_conn, key
     done = run_script(EXIT, quiet_server.url, key, str(forks))
     assert done.returncode == 0, done.stderr
     assert not quiet_conn.exists(key)
-    # The script of the release was sent once, so the child has not repeated it.
-    assert quiet_conn.info("commandstats")["cmdstat_eval"]["calls"] == 1
+    # One script declares the lease, and the other is the release, which the child has not repeated.
+    assert quiet_conn.info("commandstats")["cmdstat_eval"]["calls"] == 2
 
 
 @pytest.mark.parametrize("kind", [RedisMutex, aio.RedisMutex, with_redismutex])

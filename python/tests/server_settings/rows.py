@@ -16,6 +16,7 @@ ALL_RULES = f"{ALL_KEYS} +@all"
 # The rules of docs/operations/connecting.md, for a lock whose key begins with `app:`.
 LOCK_KEYS = "~app:* ~redismutex:{app:* ~redismutex:{*}:app:*"
 ERA_KEYS = "~redismutex:*:era ~redismutex:*:lineage ~redismutex:*:inherited"
+LEASES_KEY = "~redismutex:{0}:leases"
 CUT_KEY = "~redismutex:{0}:cut"
 MANUAL_COMMANDS = "+@all -@dangerous +info +client|info +client|list +cluster|slots +cluster|nodes"
 # The commands that redis-py's lock needs besides scripts, also in a cluster.
@@ -172,8 +173,8 @@ CLUSTER_ROWS = [
 ]
 
 ACL_ROWS = [
-    acl("of the manual", f"{LOCK_KEYS} {ERA_KEYS} {CUT_KEY} &redismutex:* {MANUAL_COMMANDS}"),
-    acl("without the cut record", f"{LOCK_KEYS} {ERA_KEYS} &redismutex:* {MANUAL_COMMANDS}"),
+    acl("of the manual", f"{LOCK_KEYS} {ERA_KEYS} {LEASES_KEY} {CUT_KEY} &redismutex:* {MANUAL_COMMANDS}"),
+    acl("without the cut record", f"{LOCK_KEYS} {ERA_KEYS} {LEASES_KEY} &redismutex:* {MANUAL_COMMANDS}"),
     acl("without the era record", f"{LOCK_KEYS} &* +@all"),
     acl("with only the lock's key", "~app:* resetchannels +@all"),
     acl("without channels", "~* resetchannels +@all"),

@@ -27,6 +27,7 @@ from redismutex import (
     with_redismutex,
 )
 from redismutex.celery import MutexTask
+from support.families import LEASES
 from support.host import unix_only
 from support.replicas import PRIMARY_OPTIONS, add_replicas, silence, thaw
 from support.servers import Server
@@ -85,7 +86,7 @@ async def test_mutex_is_unavailable_and_leaves_no_lock(stopped, key, is_async):
 
 
 def test_user_without_the_cut_record_is_stopped_too_and_warned_once(stopped, key, caplog):
-    keys = ["~test:*", "~redismutex:{test:*", "~redismutex:*:era", "~redismutex:*:lineage"]
+    keys = ["~test:*", "~redismutex:{test:*", "~redismutex:*:era", "~redismutex:*:lineage", f"~{LEASES}"]
     stopped.admin().execute_command("ACL", "SETUSER", "app", "on", ">secret", *keys, "&*", "+@all")
     mutex = RedisMutex(stopped.url.replace("//", "//app:secret@"), expiry=LONG_LEASE)
     for _ in range(2):
