@@ -22,8 +22,17 @@ use std::time::Duration;
 ///
 /// The cause is `failover`, `restart`, `flush`, `eviction`, or `acknowledged_by` for the first
 /// client with that setting. It is `unknown` if the server holds no record of the reason. A pause
-/// lasts until lost locks would have expired. Where one address leads to a replica that has been
-/// promoted, it lasts 10 seconds longer than the stored length.
+/// lasts until lost locks would have expired. The whole pause has the stored length, and 10 seconds
+/// more where one address leads to a replica that has been promoted.
+///
+/// At one address and with Sentinel, each key opens as soon as it is safe. After a restart with
+/// data, it waits for the longest lease of its family, which is the keys that differ only in their
+/// numbers, and for at least 7 seconds. After a promotion it waits for 10 seconds more. The line
+/// `first` shows when the first keys open, and `inspect` shows the time for one key. The exit code
+/// is 1 until the whole pause is over.
+///
+/// All keys wait for the whole pause in a cluster, on a quorum, and after a restart without data.
+/// They also do if any client has `longest_lease`, `acknowledged_by` or `always_pause`.
 ///
 /// At one address without `acknowledged_by`, a failover looks like a restart, so a note adds "or a
 /// failover". With that setting, Sentinel or a cluster, a primary that has replicas and restarts
@@ -64,6 +73,9 @@ pub(crate) struct PauseArgs {
     pub(crate) end: bool,
     /// Store the length of future pauses; asks before raising it. Clients with a greater
     /// longest_lease raise it again.
+    ///
+    /// It also forgets the longest lease of each family of keys. If a pause begins in the next 70
+    /// seconds, no key opens early.
     #[arg(long, value_name = "SECS", value_parser = length)]
     pub(crate) set_length: Option<Duration>,
     /// Do not ask for confirmation.

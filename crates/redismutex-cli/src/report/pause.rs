@@ -4,6 +4,7 @@ use crate::text::span;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::pause::{PauseStatus, shows_young_wait, young_wait};
 use redismutex::{Error, Inspection};
+use redismutex_core::DEFAULT_EXPIRY;
 use std::fmt;
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ pub(crate) const SKIPPED: &str =
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pause {
     pub(crate) left: Duration,
+    /// The time until the first keys open. Less than `left` only in the pause of a whole server.
+    pub(crate) first_keys_left: Duration,
     /// Whether the only cause is [`JUST_STARTED`].
     pub(crate) is_young: bool,
 }
@@ -33,23 +36,27 @@ pub(crate) struct Pause {
 impl Pause {
     /// The pause after a restart or a failover.
     pub(crate) fn ordinary(left: Duration) -> Self {
-        Self { left, is_young: false }
+        Self::for_all_keys(left, false)
     }
 
-    /// The pause that an inspection shows.
+    fn for_all_keys(left: Duration, is_young: bool) -> Self {
+        Self { left, first_keys_left: left, is_young }
+    }
+
+    /// The pause that an inspection shows for its key.
     pub(crate) fn shown_by(inspection: &Inspection) -> Option<Self> {
-        Some(Self { left: inspection.settles?, is_young: shows_young_wait(inspection) })
+        Some(Self::for_all_keys(inspection.settles?, shows_young_wait(inspection)))
     }
 
     /// The pause of `key`, given the one that an inspection has just `shown`.
     pub(crate) fn of(mutex: &RedisMutex, key: &[u8], shown: Option<Self>) -> Option<Self> {
         match young_wait(mutex, key) {
-            Some(left) => Some(Self { left: shown.map_or(left, |it| it.left), is_young: true }),
+            Some(left) => Some(Self::for_all_keys(shown.map_or(left, |it| it.left), true)),
             None => shown,
         }
     }
 
-    /// The server's pause, without a lock to inspect.
+    /// The pause of a key without long leases, if there is no lock to inspect.
     pub(crate) fn current(mutex: &RedisMutex) -> Option<Self> {
         // An error is ignored, because the ACL may forbid this key.
         let shown = mutex.inspect(PROBE_KEY).ok().and_then(|probe| Self::shown_by(&probe));
@@ -58,9 +65,42 @@ impl Pause {
 
     /// The longest pause in a server's `status`, which may be that of a single slot.
     pub(crate) fn of_status(status: &PauseStatus) -> Self {
-        Self {
-            left: status.slots.values().copied().fold(status.left, Ord::max),
-            is_young: status.is_young && status.slots.is_empty(),
+        let Some(of_slot) = status.slots.values().max() else {
+            let first_keys_left = status.first_keys_left.min(status.left);
+            return Self { left: status.left, first_keys_left, is_young: status.is_young };
+        };
+        Self::ordinary(status.left.max(*of_slot))
+    }
+
+    /// Whether some keys open before the whole pause is over.
+    pub(crate) fn opens_keys_early(&self) -> bool {
+        self.first_keys_left < self.left
+    }
+
+    /// Whether some keys have opened already.
+    pub(crate) fn has_open_keys(&self) -> bool {
+        self.opens_keys_early() && self.first_keys_left.is_zero()
+    }
+
+    /// The rest of the whole pause in words.
+    pub(crate) fn time_left(&self) -> String {
+        let left = span(self.left);
+        if self.opens_keys_early() { format!("up to {left}") } else { left }
+    }
+
+    /// Says when the first keys open, if that is before the end.
+    pub(crate) fn first_keys(&self) -> Option<String> {
+        let keys = format!("keys with leases of at most {}s", DEFAULT_EXPIRY.as_secs());
+        self.opens_keys_early().then(|| match self.has_open_keys() {
+            true => format!("{keys} are open"),
+            false => format!("{keys} open in {}", span(self.first_keys_left)),
+        })
+    }
+
+    fn with_first_keys(&self, text: String) -> String {
+        match self.first_keys() {
+            Some(first_keys) => format!("{text}; {first_keys}"),
+            None => text,
         }
     }
 
@@ -71,11 +111,11 @@ impl Pause {
 
     /// The words for a message. `Display` is for standard output, which scripts may parse.
     pub(crate) fn sentence(&self) -> String {
-        let paused = format!("new locks are paused for {}", span(self.left));
-        match self.is_young {
+        let paused = format!("new locks are paused for {}", self.time_left());
+        self.with_first_keys(match self.is_young {
             true => format!("{paused}: {JUST_STARTED}"),
             false => format!("{paused}, in case Redis lost locks that are still in use"),
-        }
+        })
     }
 }
 
@@ -85,7 +125,7 @@ impl fmt::Display for Pause {
             true => JUST_STARTED,
             false => "the server may have forgotten who holds its locks",
         };
-        write!(f, "paused for {} more: {cause}", span(self.left))
+        f.write_str(&self.with_first_keys(format!("paused for {} more: {cause}", self.time_left())))
     }
 }
 

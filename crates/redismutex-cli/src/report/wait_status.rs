@@ -104,6 +104,8 @@ pub(super) enum WaitState {
     ServerYoung,
     /// New locks are paused after a failover or a restart.
     Paused,
+    /// The lock is granted, but the replicas have yet to confirm the length of its lease.
+    UnsettledRaise,
     /// The server gives no answer. The words of such faults change, but they are one outage.
     Unreachable,
     /// The wait has a fault with an error code.
@@ -167,6 +169,7 @@ impl WaitStatus {
     /// Adds the fault that the wait or the inspection has met.
     fn with_fault(self, fault: &Fault) -> Self {
         let state = match fault.code.is_empty() {
+            _ if fault.is_unsettled_raise() => WaitState::UnsettledRaise,
             false => WaitState::Refused { cause: fault.to_string() },
             true => WaitState::Unreachable,
         };

@@ -41,8 +41,8 @@ pub(super) enum JsonRecord {
         last_run: last_run::LastRunJson,
         server_time_ms: u64,
     },
-    /// `ls`: the server grants no new lock for `settles_ms`, as it may have forgotten holders.
-    Settling { settles_ms: u64, young: bool },
+    /// `ls`: new locks wait for up to `settles_ms`, as the server may have forgotten holders.
+    Settling { settles_ms: u64, first_keys_left_ms: u64, young: bool },
     /// `inspect`: a lock, held or not.
     Inspected {
         #[serde(flatten)]
@@ -61,6 +61,7 @@ pub(super) enum JsonRecord {
         server: String,
         state: &'static str,
         left_ms: u64,
+        first_keys_left_ms: u64,
         cause: Option<&'static str>,
         young: bool,
         provable: bool,
@@ -172,6 +173,7 @@ impl JsonRecord {
             server,
             state,
             left_ms: millis(status.left),
+            first_keys_left_ms: millis(status.first_keys_left),
             cause,
             young: status.is_young,
             provable: status.is_provable,
@@ -204,7 +206,11 @@ impl JsonRecord {
     }
 
     pub(super) fn paused(pause: Pause) -> Self {
-        Self::Settling { settles_ms: millis(pause.left), young: pause.is_young }
+        Self::Settling {
+            settles_ms: millis(pause.left),
+            first_keys_left_ms: millis(pause.first_keys_left),
+            young: pause.is_young,
+        }
     }
 
     pub(super) fn inspected(key: &[u8], lock: &LockState) -> Self {

@@ -125,7 +125,9 @@ impl LockFinder {
         // A deeper survey would wait for the replicas of each busy server.
         let survey = Survey::take(&self.mutex, urls, Depth::Glance);
         if let Readiness::No(obstacle) = without_pending_pauses(survey) {
-            snapshot.pause = snapshot.pause.or(obstacle.pause);
+            // An inspection shows the end for its own key, and only the survey shows both ends.
+            let with_both_ends = obstacle.pause.filter(Pause::opens_keys_early);
+            snapshot.pause = with_both_ends.or(snapshot.pause).or(obstacle.pause);
             snapshot.obstacle = obstacle.unless_paused();
         }
     }

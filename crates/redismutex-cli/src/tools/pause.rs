@@ -6,15 +6,16 @@ use super::json::{JsonRecord, cause_name};
 use super::output::Stdout;
 use super::survey::facts::Facts;
 use super::survey::readiness::{Readiness, at_server, readiness};
-use super::survey::{Node, Survey, can_stop};
+use super::survey::{Node, Survey, can_stop, opens_keys_early};
 use crate::args::PauseArgs;
 use crate::exit::{BUSY, Failure, OTHER, fault_of, print_error, without_hint};
-use crate::report::pause::{JUST_STARTED, SHORTER_WAIT, SKIPPED};
+use crate::report::pause::{JUST_STARTED, Pause, SHORTER_WAIT, SKIPPED};
 use crate::server::{connect, is_pause_skipped, summaries};
 use crate::text::{clean, span};
 use redismutex::Error;
 use redismutex::unstable::TopologyKind;
 use redismutex::unstable::pause::{PauseStatus, Primary};
+use redismutex_core::DEFAULT_EXPIRY;
 use redismutex_core::protocol::Fault;
 use redismutex_core::protocol::failover::PauseCause;
 use redismutex_core::protocol::failover::promotion::ADDRESS_MOVE;
@@ -147,7 +148,7 @@ impl Report {
                     return Ok(());
                 }
             }
-            describe(out, primary, status, node, self.is_skipped)
+            describe(out, primary, status, node, self)
         })
     }
 }
@@ -348,8 +349,11 @@ fn set_length(
     }
     let mut answers = report.answers.iter();
     let raises = answers.any(|it| length > it.status.length.unwrap_or(it.primary.declared()));
-    let risk =
-        format!("after each crash or restart, no new lock can be acquired for {}", span(length));
+    let up_to = if opens_keys_early(&report.survey.urls) { "up to " } else { "" };
+    let risk = format!(
+        "after each crash or restart, no new lock can be acquired for {up_to}{}",
+        span(length)
+    );
     if raises && !is_confirmed && !agrees(report, &risk, "Raise the length?")? {
         return Ok(Err("nothing was changed".into()));
     }
@@ -377,9 +381,11 @@ fn describe(
     primary: &Primary,
     status: &PauseStatus,
     node: &Node,
-    is_skipped: bool,
+    report: &Report,
 ) -> io::Result<()> {
+    let is_skipped = report.is_skipped;
     let address = primary.address();
+    let pause = Pause::of_status(status);
     let left = span(status.left);
     let state = match status {
         _ if status.left.is_zero() => "no pause".into(),
@@ -392,9 +398,13 @@ fn describe(
                 "the next acquire meets a pause of up to {left}: the replication id has changed"
             )
         }
+        _ if pause.opens_keys_early() => format!("new locks are paused for up to {left} more"),
         _ => format!("new locks are paused for {left} more"),
     };
     writeln!(out, "{address}: {state}")?;
+    if let Some(first_keys) = pause.first_keys() {
+        writeln!(out, "  first   {first_keys}")?;
+    }
     if !status.left.is_zero() {
         let remark = match status.cause {
             _ if status.is_young => &format!(": {JUST_STARTED}"),
@@ -412,7 +422,11 @@ fn describe(
         if status.cause == Some(PauseCause::Restart) && !primary.fails_over() {
             writeln!(out, "  note    or a failover, which looks like a restart to this URL")?;
         }
-        let is_longer = status.left > status.length.unwrap_or(primary.declared());
+        let is_longer = match status.is_pending && pause.opens_keys_early() {
+            // A declared lease can also make the pause longer than the length that is stored.
+            true => pause.first_keys_left >= ADDRESS_MOVE,
+            false => status.left > status.length.unwrap_or(primary.declared()),
+        };
         if is_longer && !status.is_young && !primary.fails_over() {
             writeln!(
                 out,
@@ -445,6 +459,13 @@ fn describe(
     match status.length {
         Some(length) => writeln!(out, "  length  {}, set by {setter}", span(length))?,
         None => writeln!(out, "  length  not stored yet")?,
+    }
+    let outlasts_first_keys = status.length.is_some_and(|length| length > DEFAULT_EXPIRY);
+    if outlasts_first_keys && !status.pauses() && opens_keys_early(&report.survey.urls) {
+        writeln!(
+            out,
+            "  note    keys with shorter leases can open earlier: see `redismutex doctor`"
+        )?;
     }
     // A first start looks like a restart without data. At an older server, neither matters.
     let uptime = node.facts.as_ref().ok().and_then(|it| it.number("uptime_in_seconds"));

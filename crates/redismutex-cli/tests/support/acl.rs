@@ -11,6 +11,8 @@ pub(crate) const LINEAGE_RULE: &str = "~redismutex:{0}:lineage";
 pub(crate) const TAGS_RULE: &str = "~redismutex:{*}:app:*";
 /// The rule for the key that remembers a primary's silent replicas.
 pub(crate) const CUT_RULE: &str = "~redismutex:{0}:cut";
+/// The rule for the hash in which clients declare their longer leases.
+pub(crate) const LEASES_RULE: &str = "~redismutex:{0}:leases";
 
 pub(crate) fn on_each_version(test: impl Fn(Flavor) + Sync) {
     thread::scope(|scope| {

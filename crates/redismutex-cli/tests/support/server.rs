@@ -87,7 +87,11 @@ pub(crate) fn keyspace(servers: &[Server]) -> BTreeMap<(u16, String), Option<Str
     for server in servers.iter().filter(|server| server.is_primary()) {
         let admin = server.admin();
         for key in admin.keys_matching("*") {
-            keyspace.insert((server.port(), key.clone()), admin.get(&key));
+            let value = match admin.cmd(&["TYPE", &key]).text().as_deref() {
+                Some("hash") => Some(format!("{:?}", admin.cmd(&["HGETALL", &key]))),
+                _ => admin.get(&key),
+            };
+            keyspace.insert((server.port(), key), value);
         }
     }
     keyspace

@@ -1,8 +1,8 @@
 //! The ACL rules that `doctor` prints: one round of them suffices, and they follow the source.
 
 use crate::support::{
-    CUT_RULE, ERA_RULE, LINEAGE_RULE, acl_advice, assert_nothing_was_denied, call, on_each_version,
-    patience, until,
+    CUT_RULE, ERA_RULE, LEASES_RULE, LINEAGE_RULE, acl_advice, assert_nothing_was_denied, call,
+    on_each_version, patience, until,
 };
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
@@ -127,6 +127,7 @@ fn one_round_of_rules_allows_every_kind_of_lock_and_no_other_keys() {
                 ERA_RULE,
                 LINEAGE_RULE,
                 CUT_RULE,
+                LEASES_RULE,
                 "&redismutex:*",
             ];
             let is_narrow = |it: &String| keys.contains(&&**it) || it.starts_with('+');

@@ -1,8 +1,8 @@
 //! The manual's ACL without the keys that record the failover pause.
 
 use crate::support::{
-    CommandOutput, ERA_RULE, LINEAGE_RULE, acl_advice, call, keyspace, level, on_each_version,
-    run_documented_lines, until, url_of,
+    CommandOutput, ERA_RULE, LEASES_RULE, LINEAGE_RULE, acl_advice, call, keyspace, level,
+    on_each_version, run_documented_lines, until, url_of,
 };
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{Cluster, ManualSentinel, Server};
@@ -58,6 +58,24 @@ fn user_without_the_lineage_record_is_warned_by_doctor_and_still_pauses() {
         mutex.try_acquire("app:1").is_err_and(|error| error.retry_after().is_some())
     });
     call(&url, &["run", "-n", "app:1", "true"]).code(69);
+}
+
+#[test]
+fn user_without_the_hash_of_leases_is_told_its_cost_and_its_rule() {
+    let server = Server::start();
+    let sentinel = ManualSentinel::start(server.address());
+    user_without(&server, &[LEASES_RULE]);
+    let url = sentinel.url().replacen("://", "://app:pw@", 1);
+    let doctor = call(&url, &["doctor", "app:*"]).code(1).stdout_has("may not declare its leases");
+    assert_eq!((&*level(&doctor, "leases"), advice(&doctor)), ("remedy", vec![LEASES_RULE]));
+    doctor.stdout_has("new locks wait for 1m 00s");
+    call(&url, &["run", "app:1", "true"]).code(0).stderr_has(LEASES_RULE);
+
+    server.admin().acl_setuser("app", &[LEASES_RULE, "-hset"]);
+    let doctor = call(&url, &["doctor", "app:*"]).code(1);
+    assert_eq!((&*level(&doctor, "leases"), advice(&doctor)), ("remedy", vec!["+hset"]));
+    server.admin().acl_setuser("app", &["+hset"]);
+    call(&url, &["doctor", "app:*"]).code(0).stdout_has("new locks wait for 17s");
 }
 
 #[test]

@@ -27,6 +27,8 @@ pub(super) enum Blocker {
     NoMajority,
     /// The URL has `grant_at_once`, so the pause may not apply to it.
     SkippablePause,
+    /// The keys without longer leases have opened.
+    KeyPause,
     /// The other shards of the cluster may work.
     ShardPause,
     Pause,
@@ -71,7 +73,7 @@ impl Kind {
 
 impl Blocker {
     pub(super) fn is_pause(self) -> bool {
-        matches!(self, Self::SkippablePause | Self::ShardPause | Self::Pause)
+        matches!(self, Self::SkippablePause | Self::KeyPause | Self::ShardPause | Self::Pause)
     }
 }
 

@@ -72,7 +72,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let user = user_of(server.as_ref())?;
     let acl_obstacle = server.and_then(|server| probes::acl::obstacle(&server, &user));
     let (survey, probes) = Survey::with_probe(&mutex, &urls, Depth::Everything, &|visit| {
-        probes::run(visit, &urls[visit.node.voter], &user)
+        probes::run(visit, &urls, &user)
     });
     // An inspection would wait for a silent server once more.
     let all_answer = survey.with_role(Role::Primary).all(|it| it.facts.is_ok());

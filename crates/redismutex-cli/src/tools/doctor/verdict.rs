@@ -19,6 +19,7 @@ pub(super) fn state(worst: Kind) -> &'static str {
         Kind::Blocks(Blocker::NoMajority) => "Too few nodes accept new locks",
         Kind::Blocks(Blocker::Servers) => "New locks are refused",
         Kind::Blocks(Blocker::Pause) => "New locks are paused",
+        Kind::Blocks(Blocker::KeyPause) => "New locks are paused on keys with longer leases",
         Kind::Blocks(Blocker::ShardPause) => "New locks are paused on at least one shard",
         Kind::Blocks(Blocker::SkippablePause) => {
             "New locks are paused for clients that do not skip the pause"

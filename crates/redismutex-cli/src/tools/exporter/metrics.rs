@@ -2,6 +2,7 @@
 
 use super::gauges::{GaugeSpec, register};
 use super::runs::RunMetrics;
+use crate::report::pause::Pause;
 use crate::text::clean_key;
 use crate::tools::locks::Snapshot;
 use crate::tools::table::prefix_of;
@@ -12,6 +13,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use redismutex::Shares;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 /// The most values of the `prefix` label. Keys may contain ids, and each value makes a series.
@@ -57,6 +59,8 @@ pub(super) struct Metrics {
     pub(super) status: ScanStatus,
     /// Whether a free lock would be granted; `None` while that is unknown.
     pub(super) is_grantable: Option<bool>,
+    /// The wait for a free lock, which may be zero; `None` while its end is unknown.
+    pub(super) pause: Option<Pause>,
     runs: RunMetrics,
     /// The times at which a prefix was replaced, within the last `REPLACEMENT_WINDOW`.
     replacements: Vec<Instant>,
@@ -138,6 +142,9 @@ impl Metrics {
             grantable.set(is_grantable.into());
             registry.register("grantable", "Whether a new lock can be acquired", grantable);
         }
+        if let Some(pause) = self.pause {
+            register_pause(&mut registry, pause);
+        }
         // Unless the last scan succeeded, the gauges are stale and so are omitted.
         if self.status == ScanStatus::Scanned {
             self.gauges(&mut registry);
@@ -181,6 +188,21 @@ impl Metrics {
             }),
         ];
         register(registry, &gauges, "prefix", &self.groups);
+    }
+}
+
+fn register_pause(registry: &mut Registry, pause: Pause) {
+    for (name, help, left) in [
+        ("pause_left_seconds", "What is left of the whole failover pause", pause.left),
+        (
+            "pause_first_keys_left_seconds",
+            "What is left of the pause for the keys that open first",
+            pause.first_keys_left,
+        ),
+    ] {
+        let gauge = Gauge::<f64, AtomicU64>::default();
+        gauge.set(left.as_secs_f64());
+        registry.register(name, help, gauge);
     }
 }
 

@@ -15,6 +15,7 @@ use super::poller::interval_after;
 use super::survey::readiness::Readiness;
 use crate::args::ExporterArgs;
 use crate::exit::{Failure, OTHER, print_error};
+use crate::report::pause::Pause;
 use crate::server::{inspection_builder, shard};
 use crate::signals::pid_one;
 use grants::GrantProbe;
@@ -108,7 +109,16 @@ fn check_forever(mut grants: GrantProbe, delay: Duration, metrics: &Mutex<Metric
             Readiness::No(_) => Some(false),
             Readiness::Unknown => None,
         };
-        let before = std::mem::replace(&mut lock(metrics).is_grantable, is_grantable);
+        let pause = match &readiness {
+            Readiness::Yes => Some(Pause::ordinary(Duration::ZERO)),
+            Readiness::No(obstacle) => obstacle.pause,
+            Readiness::Unknown => None,
+        };
+        let before = {
+            let mut metrics = lock(metrics);
+            metrics.pause = pause;
+            std::mem::replace(&mut metrics.is_grantable, is_grantable)
+        };
         match readiness {
             Readiness::No(obstacle) if before != is_grantable => print_error(&obstacle.sentence()),
             Readiness::Yes if before == Some(false) => print_error("locks can be granted again"),

@@ -7,7 +7,7 @@ mod sentinel;
 mod visit;
 
 pub(crate) use facts::text_of;
-pub(crate) use plan::{Depth, can_stop, has_sentinels, is_cluster};
+pub(crate) use plan::{Depth, can_stop, has_sentinels, is_cluster, opens_keys_early};
 
 use crate::exit::{Failure, UNAVAILABLE};
 use facts::{Facts, PrimaryFacts};

@@ -36,3 +36,14 @@ pub(crate) fn can_stop(urls: &[UrlSummary]) -> bool {
         && url.deployment.acknowledged_by.is_none()
         && !url.deployment.grants_at_once()
 }
+
+/// Whether clients with `urls` let a key leave a pause once the leases of its family have ended.
+pub(crate) fn opens_keys_early(urls: &[UrlSummary]) -> bool {
+    let [url] = urls else { return false };
+    let settings = url.deployment;
+    !is_cluster(url)
+        && settings.longest_lease.is_none()
+        && settings.acknowledged_by.unwrap_or(0) == 0
+        && !settings.always_pauses()
+        && !settings.grants_at_once()
+}

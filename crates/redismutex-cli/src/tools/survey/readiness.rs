@@ -93,7 +93,10 @@ impl Obstacle {
     }
 
     pub(crate) fn sentence(&self) -> String {
-        format!("no lock can be granted: {self}")
+        match self.pause.is_some_and(|it| it.has_open_keys()) {
+            true => format!("some locks cannot be granted: {self}"),
+            false => format!("no lock can be granted: {self}"),
+        }
     }
 }
 

@@ -16,17 +16,8 @@ use redismutex_core::protocol::failover::INFO_MAY_BE_WITHHELD;
 
 const ROW: &str = "acl";
 /// The rules without which locks are only slower, or lack a feature.
-const OPTIONAL_RULES: &[&str] = &[
-    CHANNELS,
-    "+publish",
-    "+subscribe",
-    "+spublish",
-    "+ssubscribe",
-    "+pubsub",
-    "+hget",
-    "+hdel",
-    "+hset",
-];
+const OPTIONAL_RULES: &[&str] =
+    &[CHANNELS, "+publish", "+subscribe", "+spublish", "+ssubscribe", "+pubsub"];
 
 pub(super) static ACL: Requirement = Requirement {
     name: "acl",
@@ -36,6 +27,7 @@ pub(super) static ACL: Requirement = Requirement {
         Check::many(ROW, read_servers, rules_to_add),
         Check::one("era", |it| it.is_read_primary() && !it.skips_pause(), pause_records),
         Check::one("cut", |it| it.is_read_primary() && it.replica_count() > 1, partition_record),
+        Check::one("leases", relies_on_declarations, declared_leases),
         Check::one("tags", read_primaries, tagged_keys),
         Check::many("fallback", read_primaries, fallbacks),
     ],
@@ -125,6 +117,20 @@ fn partition_record(host: Host<'_>) -> Option<Finding> {
     let text = "this user may not record that the primary is cut off from its replicas, so a new \
                 process can miss the stop, and a lock can have two holders";
     let is_denied = missing_rules(host)?.lacks_cut();
+    is_denied.then(|| Finding::new(Kind::TwoHolders, text).with_hint(SEE_RULES))
+}
+
+/// No key opens early in a cluster or a quorum.
+fn relies_on_declarations(host: Host<'_>) -> bool {
+    let has_one_primary = !host.is_cluster() && !host.evidence.is_quorum();
+    host.is_read_primary() && has_one_primary && !host.skips_pause()
+}
+
+fn declared_leases(host: Host<'_>) -> Option<Finding> {
+    let text = "this user may not declare its leases, so it waits for the whole of each pause. \
+                Other users may wait only 7s for its longer leases, which can give a lock two \
+                holders";
+    let is_denied = missing_rules(host)?.lacks_leases();
     is_denied.then(|| Finding::new(Kind::TwoHolders, text).with_hint(SEE_RULES))
 }
 

@@ -59,8 +59,11 @@ fn pause(evidence: Evidence<'_>) -> Option<Finding> {
     const NO_TEST_LOCK: &str =
         "no test lock was tried, so its rows are missing: run doctor again after the pause";
     let mut primaries = evidence.primaries();
+    let has_open_keys = |status| Pause::of_status(status).has_open_keys();
     let kind = Kind::Blocks(if primaries.clone().all(Host::skips_pause) {
         Blocker::SkippablePause
+    } else if pauses(evidence).into_iter().any(has_open_keys) {
+        Blocker::KeyPause
     } else if !evidence.is_quorum() && primaries.clone().all(Host::is_cluster) {
         Blocker::ShardPause
     } else {

@@ -1,12 +1,16 @@
 //! Whether clients notice a restart, and how long new locks then wait.
 
+use super::sentinels::any_confirms;
 use super::table::{Check, Requirement};
 use crate::text::{clean, span};
 use crate::tools::doctor::finding::{Finding, Kind};
 use crate::tools::doctor::host::Host;
+use crate::tools::doctor::probes::opening::KeyOpening;
 use crate::tools::survey::Role;
+use redismutex_core::DEFAULT_EXPIRY;
 use redismutex_core::protocol::failover::INFO_MAY_BE_WITHHELD;
 use redismutex_core::protocol::failover::promotion::ADDRESS_MOVE;
+use std::time::Duration;
 
 const UNPLANNED: &str = "unplanned";
 const HIDES_RESTARTS: &str = "INFO is refused or names no run_id or master_replid, as behind some \
@@ -90,7 +94,8 @@ fn cost(host: Host<'_>) -> Option<Finding> {
     if host.skips_pause() {
         return Some(Finding::ok("grant_at_once: a restart or failover pauses no new locks"));
     }
-    let pause = span(host.pause_length()?);
+    let first_wait = wait_of_first_keys(host);
+    let pause = span(first_wait.or(host.pause_length())?);
     let needed = host.acknowledged_by();
     // A failover promotes one of the replicas, so the new primary has one fewer.
     let lacks_spare = needed > 0 && host.connected().is_some_and(|it| it <= needed);
@@ -100,6 +105,9 @@ fn cost(host: Host<'_>) -> Option<Finding> {
             format!("a node that restarts accepts no new locks for {pause}")
         }
         true if lacks_spare => format!("after a crash, new locks wait for a replica, then {pause}"),
+        true if first_wait.is_some() => {
+            format!("after a crash and its failover, new locks wait for {pause} or longer")
+        }
         true => format!("after a crash and its failover, new locks wait for {pause}"),
         false if is_fixed => format!("after a restart, new locks wait for {pause}"),
         false => format!("after a restart, new locks wait for {pause} or longer"),
@@ -107,9 +115,36 @@ fn cost(host: Host<'_>) -> Option<Finding> {
     Some(Finding::ok(text).with_notes(conditions_of_cost(host)?))
 }
 
+/// How long a lock with this URL's lease waits, if its key opens before the whole pause is over.
+fn wait_of_first_keys(host: Host<'_>) -> Option<Duration> {
+    let is_unconfirmed = host.has_sentinels() && !any_confirms(host);
+    if host.probe()?.opening != KeyOpening::Early || is_unconfirmed {
+        return None;
+    }
+    let lease = host.settings().expiry.unwrap_or_default().max(DEFAULT_EXPIRY);
+    // Sentinels confirm a former primary for as long as an address takes to move.
+    let wait = if host.fails_over() { lease + ADDRESS_MOVE } else { lease };
+    (wait < host.pause_length()?).then_some(wait)
+}
+
 fn conditions_of_cost(host: Host<'_>) -> Option<Vec<String>> {
     let probe = host.probe()?;
     let mut notes = Vec::new();
+    if wait_of_first_keys(host).is_some() {
+        let whole = span(host.pause_length()?);
+        notes.push(format!("keys that have had a longer lease wait for up to {whole}"));
+        notes.push(format!(
+            "all keys can wait for {whole} after a restart without data, and in the 70s after the \
+             first lock"
+        ));
+    }
+    if probe.opening == KeyOpening::Prevented {
+        notes.push(
+            "no key opens earlier, because a client has relied on the whole pause in the last two \
+             days, as one with longest_lease, acknowledged_by or always_pause does"
+                .into(),
+        );
+    }
     if !host.evidence.is_quorum() && !host.fails_over() && host.connected() > Some(0) {
         let more = span(ADDRESS_MOVE);
         notes.push(format!(
@@ -147,7 +182,7 @@ fn other_clients(host: Host<'_>) -> Vec<Finding> {
         && let Some(stored) = status.length.filter(|stored| *stored > probe.declared)
     {
         let setter = status.setter.as_deref().map_or("another client".into(), clean);
-        let text = format!("a pause lasts {}, set by {setter}", span(stored));
+        let text = format!("the whole pause lasts {}, set by {setter}", span(stored));
         let note =
             "each client raises the pause to its own expiry or longest_lease, which is normal";
         findings.push(Finding::ok(text).with_notes([note]));

@@ -52,12 +52,19 @@ fn silence(sentinel: Host<'_>) -> Option<Finding> {
     Some(Finding::new(Kind::Slows, text).with_hint("bring it back"))
 }
 
+fn confirms(view: &SentinelView) -> bool {
+    view.service.is_some() && view.peers.is_some()
+}
+
+/// Whether some Sentinel of `host` answers the commands that confirm a primary.
+pub(super) fn any_confirms(host: Host<'_>) -> bool {
+    host.peers(Role::Sentinel).filter_map(Host::sentinel).any(confirms)
+}
+
 fn refusal(sentinel: Host<'_>) -> Option<Finding> {
     const FACT: &str = "a Sentinel refuses SENTINEL MASTER or SENTINEL SENTINELS";
-    let confirms = |view: &SentinelView| view.service.is_some() && view.peers.is_some();
     let view = sentinel.sentinel().filter(|view| !confirms(view))?;
-    let any_confirms = sentinel.peers(Role::Sentinel).filter_map(Host::sentinel).any(confirms);
-    let (kind, harm) = match sentinel.needs_confirmation() && !any_confirms {
+    let (kind, harm) = match sentinel.needs_confirmation() && !any_confirms(sentinel) {
         true => {
             (Kind::TwoHolders, "clients trust a replaced primary, which gives a lock two holders")
         }

@@ -12,12 +12,14 @@ use redismutex::blocking::Server;
 use redismutex::unstable::UrlSummary;
 use redismutex::{Error, Value};
 use redismutex_core::protocol::era_of;
-use redismutex_core::protocol::failover::{CUT, ERA};
+use redismutex_core::protocol::failover::{CUT, ERA, LEASES};
 
 /// A connection to any other database than 0 fails at its SELECT.
 pub(crate) const DENIED_DATABASE: &str = "this user may not use database 0; hint: add it to the list in the \
                                user's rule db=, or name one from that list in the URL";
 pub(crate) const CHANNELS: &str = "&redismutex:*";
+/// The rules for the commands that read and write the hash of declared leases.
+const HASH_COMMANDS: [&str; 3] = ["+hget", "+hdel", "+hset"];
 /// The last part of the name of each key that records the failover pause. Without the first, there
 /// is no pause.
 const RECORDS: &[&str] = &["era", "lineage"];
@@ -50,6 +52,12 @@ struct KeyRule {
     rule: String,
     /// A key that it matches.
     example: Vec<u8>,
+}
+
+impl KeyRule {
+    fn exactly(key: &[u8]) -> Self {
+        Self { rule: format!("~{}", String::from_utf8_lossy(key)), example: key.to_vec() }
+    }
 }
 
 /// The rules that a user lacks at one server.
@@ -161,7 +169,13 @@ impl MissingRules {
     }
 
     pub(crate) fn lacks_cut(&self) -> bool {
-        self.denied.contains(&cut_rule().rule)
+        self.denied.contains(&KeyRule::exactly(CUT).rule)
+    }
+
+    /// Whether the hash of declared leases is denied, or a command for it.
+    pub(crate) fn lacks_leases(&self) -> bool {
+        let key = KeyRule::exactly(LEASES).rule;
+        self.denied.iter().any(|rule| *rule == key || HASH_COMMANDS.contains(&rule.as_str()))
     }
 
     /// The last part of the name of the first record of the failover pause that is denied.
@@ -185,7 +199,9 @@ fn sends(url: &UrlSummary, sender: Sender) -> bool {
 fn key_rules(url: &UrlSummary, user: &AclUser) -> Vec<KeyRule> {
     let own = KeyRule { rule: user.lock_rule.clone(), example: user.key.clone() };
     let companions = KeyRule { rule: user.companion_rule.clone(), example: user.grant.clone() };
-    let records = record_rules(url).into_iter().chain(user.needs_cut.then(cut_rule));
+    let cut = user.needs_cut.then(|| KeyRule::exactly(CUT));
+    let leases = (!is_cluster(url)).then(|| KeyRule::exactly(LEASES));
+    let records = record_rules(url).into_iter().chain(cut).chain(leases);
     if user.is_guess {
         records.collect()
     } else if own.rule == "~*" {
@@ -199,10 +215,6 @@ fn key_rules(url: &UrlSummary, user: &AclUser) -> Vec<KeyRule> {
 fn tagged_rule(user: &AclUser) -> Option<KeyRule> {
     let tagged = user.tagged.as_ref()?;
     Some(KeyRule { rule: tagged.rule()?, example: tagged.grant.clone() })
-}
-
-fn cut_rule() -> KeyRule {
-    KeyRule { rule: format!("~{}", String::from_utf8_lossy(CUT)), example: CUT.to_vec() }
 }
 
 fn record_rules(url: &UrlSummary) -> Vec<KeyRule> {

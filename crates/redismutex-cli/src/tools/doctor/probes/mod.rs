@@ -2,6 +2,7 @@
 
 pub(super) mod acl;
 pub(super) mod commands;
+pub(super) mod opening;
 mod records;
 pub(super) mod scripts;
 
@@ -11,6 +12,7 @@ use crate::tools::pause::mixed_settings;
 use crate::tools::survey::facts::Facts;
 use crate::tools::survey::{Visit, is_cluster, text_of};
 use acl::Denial;
+use opening::KeyOpening;
 use redismutex::blocking::Server;
 use redismutex::unstable::UrlSummary;
 use redismutex_core::protocol::failover::info_field;
@@ -41,12 +43,14 @@ pub(super) struct PrimaryProbe {
     /// The pause that a client with this URL asks for.
     pub(super) declared: Duration,
     pub(super) pauses_for_leases: bool,
+    pub(super) opening: KeyOpening,
     /// The signs of clients with other settings in the server's records.
     pub(super) mixed_settings: Vec<String>,
 }
 
-pub(super) fn run(visit: &Visit<'_>, url: &UrlSummary, user: &AclUser) -> Probe {
+pub(super) fn run(visit: &Visit<'_>, urls: &[UrlSummary], user: &AclUser) -> Probe {
     let Visit { node, server, primary } = *visit;
+    let url = &urls[node.voter];
     let denial = Denial::at(server, url, user);
     let at_primary = primary.zip(node.facts.as_ref().ok()).map(|(primary, facts)| {
         let keys = if is_cluster(url) { keys_of(server, user) } else { vec![user.key.clone()] };
@@ -60,6 +64,7 @@ pub(super) fn run(visit: &Visit<'_>, url: &UrlSummary, user: &AclUser) -> Probe 
             has_growing_uptime: has_growing_uptime(server, url, facts),
             declared: primary.declared(),
             pauses_for_leases: primary.pauses_for_leases(),
+            opening: KeyOpening::at(server, urls, denial.as_ref()),
             mixed_settings: status.map(|it| mixed_settings(primary, it)).unwrap_or_default(),
             keys,
         }
