@@ -161,8 +161,9 @@ class MutexPausedError(MutexUnavailableError):
     Args:
         message: The text of the error. The default is empty.
         key: The key of the affected lock, or by default `None`.
-        retry_after: The rest of the pause, in seconds, or by default 0. The pause ends sooner if an
-            operator ends it, or if a client proves that the server has forgotten no lock.
+        retry_after: The rest of the pause for this lock, in seconds, or by default 0. Other keys
+            may open sooner or later. The pause ends sooner if an operator ends it, or if a client
+            proves that the server has forgotten no lock.
     """
 
     retry_after: float
