@@ -11,8 +11,8 @@ from ..errors import MutexPausedError
 from .protocols import AnyLock
 from .state import inner_mutex, key_of
 
-# Two replies name the same end with less than this difference, in seconds. Keys that open at another
-# time get a line of their own, because the line says how long the lock waits.
+# Two replies name the same end with less than this difference, in seconds. Keys that open at
+# another time get a line of their own, because the line says how long the lock waits.
 _SAME_END = 1.5
 
 

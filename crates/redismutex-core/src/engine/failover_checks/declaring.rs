@@ -11,7 +11,7 @@ use crate::engine::replica_check::CheckRequest;
 use crate::engine::server_facts::Replication;
 use crate::machine::Response;
 use crate::protocol::failover::declaration::{
-    self, ALLOW_LEASES, UNDECLARED_COST, UNDECLARED_LEASE,
+    self, ALLOW_LEASES, DeclareCall, UNDECLARED_COST, UNDECLARED_LEASE,
 };
 use crate::protocol::{Effect, Fault, FaultKind, Request, Verdict};
 use std::sync::Arc;
@@ -35,8 +35,8 @@ pub(super) fn queue(
     }
     let (family, bound_s) = needed;
     let opening = eras.key_opening(connection);
-    let command = declaration::declare(family, bound_s, &attempt.client_name(), opening);
-    eras.declarations.queue((lane, connection), needed, command, now)
+    let call = DeclareCall { family, bound_s, client: &attempt.client_name(), opening };
+    eras.declarations.queue(lane, connection, call, now)
 }
 
 /// Declares each lease that runs, because the server may have lost its earlier declaration. A

@@ -7,8 +7,7 @@
 use crate::engine::connection::{Connection, Lane};
 use crate::engine::replica_check::{CheckRequest, ReplicaCheck};
 use crate::engine::shared_reply::SharedReply;
-use crate::protocol::failover::declaration::{Family, LastRaise};
-use crate::protocol::plain::RawCommand;
+use crate::protocol::failover::declaration::{DeclareCall, Family, LastRaise};
 use crate::protocol::{Fault, FaultKind};
 use crate::sync::{Mutex, lock, rank};
 use crate::{ConnectionId, Instant};
@@ -60,19 +59,35 @@ impl Declarations {
         (family, bound_s): (Family, u64),
         now: Instant,
     ) -> Option<Arc<Declaration>> {
-        let last = lock(&self.sent)[lane as usize].get(&family).cloned()?;
-        let is_current = last.connection == connection && now < last.reply.sent + SERVES_FOR;
-        (is_current && bound_s <= last.bound_s && !last.has_failed()).then_some(last)
+        let last = self.last(lane, connection, family)?;
+        let covers = now < last.reply.sent + SERVES_FOR && bound_s <= last.bound_s;
+        let has_failed = || last.fault().is_some_and(|fault| is_passing(&fault));
+        (covers && !has_failed()).then_some(last)
     }
 
-    /// Queues `command`, which declares `bound_s` for `family`. The caller calls `send_queued`.
+    fn last(
+        &self,
+        lane: Lane,
+        connection: ConnectionId,
+        family: Family,
+    ) -> Option<Arc<Declaration>> {
+        let sent = lock(&self.sent);
+        sent[lane as usize].get(&family).filter(|it| it.connection == connection).cloned()
+    }
+
+    /// Queues `call`. The caller calls `send_queued`.
     pub(crate) fn queue(
         &self,
-        (lane, connection): (Lane, &impl Connection),
-        (family, bound_s): (Family, u64),
-        command: RawCommand,
+        lane: Lane,
+        connection: &impl Connection,
+        call: DeclareCall<'_>,
         now: Instant,
     ) -> Option<Arc<Declaration>> {
+        let DeclareCall { family, bound_s, .. } = call;
+        // A holder repeats its declaration for as long as the server refuses writes.
+        let last = self.last(lane, connection.id(), family);
+        let is_repeat = last.and_then(|it| it.fault()).is_some_and(|it| it.is_write_stop());
+        let command = if is_repeat { call.repeated_command() } else { call.command() };
         let declaration = Arc::new(Declaration {
             connection: connection.id(),
             bound_s,
@@ -97,12 +112,15 @@ impl Declaration {
         self.is_done.load(Ordering::Relaxed)
     }
 
-    fn has_failed(&self) -> bool {
+    /// The fault of a declaration that is not done, if that has arrived.
+    fn fault(&self) -> Option<Fault> {
         if self.is_done() || !self.reply.is_there() {
-            return false;
+            return None;
         }
-        let reply = self.reply.poll(&Context::from_waker(Waker::noop()));
-        matches!(reply, Poll::Ready(reply) if reply.0.as_ref().is_err_and(is_passing))
+        let Poll::Ready(reply) = self.reply.poll(&Context::from_waker(Waker::noop())) else {
+            return None;
+        };
+        reply.0.as_ref().err().cloned()
     }
 
     /// Reads the replies. `known_replicas` counts those that the server may not list too.
@@ -153,5 +171,6 @@ impl Declaration {
 }
 
 fn is_passing(fault: &Fault) -> bool {
-    (fault.may_pass() || fault.needs_login()) && !fault.is_about_key()
+    let needs_source = fault.lacks_script() || fault.refuses_digests();
+    (fault.may_pass() || fault.needs_login() || needs_source) && !fault.is_about_key()
 }

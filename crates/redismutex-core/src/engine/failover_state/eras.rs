@@ -197,8 +197,8 @@ impl EraTracker {
         }
     }
 
-    /// Whether a handshake with a young server has to look for declared leases. Only a single server
-    /// can lack an era record beside them, and `after_restart=local` begins no pause.
+    /// Whether a handshake with a young server has to look for declared leases. Only a single
+    /// server can lack an era record beside them, and `after_restart=local` begins no pause.
     pub(crate) fn reads_declarations(&self) -> bool {
         let Protection { is_single, key_opening, when_young, .. } = self.protection;
         let waits_for_leases = when_young == YoungRule::Waits(LocalHosts::ThisHost);

@@ -117,6 +117,8 @@ struct Knowledge {
     last_loading: Option<Instant>,
     /// The earliest end of this run's pause, as `check_era.lua` has last reported it.
     pause_end: Option<Instant>,
+    /// [`Sighting::has_longer_leases`] of this run, until a pause has covered them.
+    has_longer_leases: bool,
     /// The last pause, for as long as a longer lease would resume it.
     recent_pause: Option<RecentPause>,
 }
@@ -200,6 +202,11 @@ impl ServerWatch {
         lock(&self.known).down_since
     }
 
+    /// Whether a new client begins a pause here, for the leases that the loaded data declares.
+    pub(crate) fn has_longer_leases(&self) -> bool {
+        lock(&self.known).has_longer_leases
+    }
+
     pub(super) fn denies_record(&self) -> bool {
         self.denies_record.load(Ordering::Relaxed)
     }
@@ -237,7 +244,9 @@ impl ServerWatch {
         if known.is_later(run) {
             known.former_close = Some(sighting.last_close);
             known.pause_end = None;
+            known.has_longer_leases = false;
         }
+        known.has_longer_leases |= sighting.has_longer_leases;
         if known.is_failback(run) {
             known.failback_seen = run.read;
         }
@@ -276,6 +285,7 @@ impl ServerWatch {
         if let Some(report) = &era.report {
             known.former_close = None;
             known.last_loading = None;
+            known.has_longer_leases = false;
             known.pause_end = Some((era.asked + report.left).earlier(ROUNDING_MARGIN));
         }
         let longest = era.longest();

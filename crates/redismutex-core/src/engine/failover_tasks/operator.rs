@@ -222,7 +222,7 @@ impl<E: Env> Primary<E> {
         let call = |longest| self.call(&key, PauseLength { longest, client: "" }, self.scope());
         let young_length = self.length_when_young();
         let asked = length.or(young_length).unwrap_or(self.declared);
-        let known = KnownHistory { id: "", has_restarted: false };
+        let known = KnownHistory { id: "", has_restarted: self.has_longer_leases() };
         let if_old = self.report(EraCall { known, ..call(asked) }, ScriptForm::Preview).await?;
         let report = match young_length {
             Some(longest) => self.report(call(asked.max(longest)), ScriptForm::Preview).await?,
@@ -467,6 +467,10 @@ impl<E: Env> Primary<E> {
         self.node.eras().is_some_and(EraTracker::needs_gate)
     }
 
+    fn has_longer_leases(&self) -> bool {
+        self.node.eras().is_some_and(|eras| eras.server.has_longer_leases())
+    }
+
     fn replicas(&self) -> u32 {
         self.node.eras().map_or(0, |eras| eras.protection.replicas)
     }
@@ -477,7 +481,8 @@ impl<E: Env> Primary<E> {
         let confirmed = eras.map_or(ReplicaConfirmation::NotNeeded, |eras| eras.confirmed(None));
         let inherits = matches!(scope, EraScope::Slot(_));
         let is_young = eras.is_some_and(|eras| eras.presumes_restart(self.node.env().now()));
-        let known = KnownHistory { id: "", has_restarted: is_young && !inherits };
+        let has_restarted = (is_young && !inherits) || self.has_longer_leases();
+        let known = KnownHistory { id: "", has_restarted };
         let connection = self.node.current(Lane::Background);
         let opening = eras.zip(connection).map(|(eras, connection)| eras.key_opening(&*connection));
         let opening = opening.unwrap_or_default();

@@ -57,12 +57,32 @@ pub(crate) fn bound_for(horizon: Duration) -> Option<u64> {
     (horizon > UNDECLARED_LEASE).then(|| horizon.as_secs() + u64::from(horizon.subsec_nanos() > 0))
 }
 
-/// The command that declares leases of up to `bound_s`. It is short and rare, so it is sent in full
-/// and never meets NOSCRIPT.
-pub fn declare(family: Family, bound_s: u64, client: &str, opening: KeyOpening) -> RawCommand {
-    let mut args = vec![family.field().into(), bound_s.to_string().into(), client.into()];
-    args.extend(opening.argument());
-    script("EVAL", DECLARE.source(Gate::Off), &[LEASES], args)
+/// A call of `declare.lua`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DeclareCall<'a> {
+    pub(crate) family: Family,
+    pub(crate) bound_s: u64,
+    pub(crate) client: &'a str,
+    pub(crate) opening: KeyOpening,
+}
+
+impl DeclareCall<'_> {
+    /// The script is short and rare, so it is sent in full and meets no NOSCRIPT.
+    pub(crate) fn command(self) -> RawCommand {
+        script("EVAL", DECLARE.source(Gate::Off), &[LEASES], self.args())
+    }
+
+    /// The command for a server that has just run the script.
+    pub(crate) fn repeated_command(self) -> RawCommand {
+        script("EVALSHA", DECLARE.digest(Gate::Off), &[LEASES], self.args())
+    }
+
+    fn args(self) -> RawCommand {
+        let mut args =
+            vec![self.family.field().into(), self.bound_s.to_string().into(), self.client.into()];
+        args.extend(self.opening.argument());
+        args
+    }
 }
 
 /// The greatest bound, from the hash's fields of these names. `None` unless the hash had every
