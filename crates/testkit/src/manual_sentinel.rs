@@ -31,6 +31,12 @@ impl ManualSentinel {
         }
     }
 
+    /// Waits until the Sentinel lists `count` replicas.
+    pub fn wait_for_replicas(&self, count: usize) {
+        let listed = || self.0.admin().cmd(&["SENTINEL", "REPLICAS", Sentinels::SERVICE]);
+        crate::eventually(|| listed().parts().len() == count);
+    }
+
     /// Swaps the roles of `primary` and `replica` with `FAILOVER`, and names `replica`.
     pub fn fail_over(&self, primary: &Server, replica: &Server) {
         primary.failover_to(replica);

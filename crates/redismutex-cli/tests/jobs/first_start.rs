@@ -21,15 +21,6 @@ fn endless_wait(server: &Server) -> String {
     format!("{}&longest_lease={ENDLESS}", remote(&server.url()))
 }
 
-/// A server that has just started, and has loaded data.
-fn restarted() -> Server {
-    let server = Server::start();
-    server.admin().cmd(&["SET", "data", "1"]);
-    server.admin().cmd(&["SAVE"]);
-    server.restart();
-    server
-}
-
 fn uptime(server: &Server) -> u32 {
     server.admin().info("server", "uptime_in_seconds").unwrap().parse().unwrap()
 }
@@ -111,7 +102,7 @@ fn job_at_a_server_on_another_host_waits_for_its_lease() {
 
 #[test]
 fn long_wait_at_a_server_with_data_counts_only_against_a_timeout() {
-    let server = restarted();
+    let server = Server::restarted();
     let url = endless_wait(&server);
     let job = |line: &str| Logged::start(program_at(&url, &line.split(' ').collect::<Vec<_>>()));
     let waiting = ["run -n a true", "run -w 1 --wait-out-pause b true", "wait -w 0 c"].map(job);

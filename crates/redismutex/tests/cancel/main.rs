@@ -21,9 +21,9 @@ fn soon(mut is_so: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// What is left in the server beside fences, which expire.
+/// What is left in the server beside fences and declared leases, which expire.
 fn left_over(admin: &Admin) -> Vec<String> {
     let mut keys = admin.keys_matching("*");
-    keys.retain(|key| !key.ends_with(":grant"));
+    keys.retain(|key| !key.ends_with(":grant") && !key.ends_with("}:leases"));
     keys
 }

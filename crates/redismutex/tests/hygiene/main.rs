@@ -38,7 +38,7 @@ fn released(are_gone: impl FnMut() -> bool) {
 /// Every key expires, and what holds a lock or a place in a queue is gone.
 fn assert_no_key_stays(admin: &Admin) {
     for key in admin.keys_matching("*") {
-        assert!(key.ends_with(":grant"), "{key} is left over");
+        assert!(key.ends_with(":grant") || key.ends_with("}:leases"), "{key} is left over");
         assert!(admin.pttl(&key) > 0, "{key} would live forever");
     }
 }

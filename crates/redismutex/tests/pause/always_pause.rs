@@ -52,7 +52,7 @@ fn all_keys(server: &Server) -> Vec<String> {
 }
 
 #[test]
-fn young_server_grants_no_kind_of_lock_and_stores_nothing() {
+fn young_server_grants_no_kind_of_lock_and_stores_only_the_declaration() {
     let server = young();
     server.admin().acl_setuser("no-era", &["on", "nopass", "~key*", "~*{key*", "&*", "+@all"]);
     server.admin().acl_setuser("lock-only", &["on", "nopass", "~key*", "&*", "+@all"]);
@@ -66,7 +66,7 @@ fn young_server_grants_no_kind_of_lock_and_stores_nothing() {
     assert_too_young(mutex.acquire_all(["key", "other"]));
     assert_too_young(mutex.get_or_compute("key", LONG_LEASE, || "computed"));
     assert!(mutex.inspect("key").unwrap().settles.is_some());
-    assert_eq!(all_keys(&server), [""; 0]);
+    assert_eq!(all_keys(&server), ["redismutex:{0}:leases"]);
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod early_check;
 mod failback;
 mod fallback_wait;
 mod false_proofs;
+mod families;
 mod five_servers;
 mod grant_at_once;
 mod late_client;
@@ -79,8 +80,10 @@ struct Setup {
 /// takes over.
 fn living_keep_their_locks<'a>(setup: &Setup, dies: impl FnOnce(&mut dyn FnMut()) -> &'a Server) {
     let Setup { mutex, other, lease, keys: [before, held, orphan, free] } = setup;
-    // The era record is there before anything is forgotten.
-    mutex.acquire(before).unwrap().release().unwrap();
+    // The era record and the declarations are there before anything is forgotten.
+    for key in [before, held, orphan] {
+        mutex.acquire(key).unwrap().release().unwrap();
+    }
     let (mut guard, mut orphaned) = (None, None);
     let new = dies(&mut || {
         guard = Some(mutex.acquire(held).unwrap());

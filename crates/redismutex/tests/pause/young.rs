@@ -137,18 +137,9 @@ fn new_client_waits_for_a_lock_that_an_empty_restart_has_lost() {
     }
 }
 
-/// A server that has just started, and has loaded data.
-fn restarted() -> Server {
-    let server = Server::start();
-    server.admin().cmd(&["SET", "data", "1"]);
-    server.admin().cmd(&["SAVE"]);
-    server.restart();
-    server
-}
-
 #[test]
 fn every_call_keeps_its_limit_in_a_long_wait_at_a_server_with_data() {
-    let [single, primary, voters @ ..] = [(); 5].map(|()| restarted());
+    let [single, primary, voters @ ..] = [(); 5].map(|()| Server::restarted());
     let sentinel = ManualSentinel::start(primary.address());
     let [first, second, third] = voters.each_ref().map(Server::url);
     let clients = [
@@ -234,7 +225,7 @@ fn empty_server_is_young_only_briefly_if_it_is_local_or_declared_so() {
 
 #[test]
 fn declared_local_covers_a_server_with_data() {
-    let (started, server) = (Instant::now(), restarted());
+    let (started, server) = (Instant::now(), Server::restarted());
     let client = plain(remote(server.url()), LONG_LEASE).after_restart(AfterRestart::Local);
     try_takes(&client.connect().unwrap(), "key");
     assert!((LOCAL_WAIT..PATIENCE).contains(&started.elapsed()));
@@ -326,7 +317,7 @@ fn interruption_ends_the_wait() {
     let tried = interruptible(move || asked.elapsed() > SOON, || mutex.try_acquire("key"));
     assert!(matches!(tried, Err(Error::Interrupted)), "{tried:?}");
     assert!(started.elapsed() < PATIENCE);
-    assert_eq!(server.admin().keys_matching("*"), [""; 0]);
+    assert_eq!(server.admin().keys_matching("*"), ["redismutex:{0}:leases"]);
 }
 
 #[cfg(feature = "tokio")]
@@ -362,7 +353,8 @@ fn old_server_costs_no_more_requests_than_without_the_wait() {
     // The first client loads the scripts, so the least of several counts is the one to judge.
     let least = |after| (0..3).map(|_| requests(after)).min().unwrap();
     let (first, later) = least(AfterRestart::Pause);
-    assert_eq!((first, later), (least(AfterRestart::GrantAtOnce).0, 2));
+    // The declaration of the long lease travels with the first acquire.
+    assert_eq!((first, later), (least(AfterRestart::GrantAtOnce).0 + 1, 2));
 }
 
 /// The tools would otherwise have to ask again, and the wait may have ended by then.

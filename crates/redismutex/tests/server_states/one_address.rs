@@ -5,6 +5,7 @@
 use crate::support::{Bench, Kind, Mutex, ms, on_both_apis, readings};
 use redismutex::Error;
 use redismutex::unstable::pause::Primary;
+use redismutex_core::DEFAULT_EXPIRY;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{
     Admin, LONG_LEASE, PATIENCE, RENEWED_LEASE, Server, eventually, random_key,
@@ -347,6 +348,8 @@ fn reading_is_not_awaited_before_its_request(kind: Kind) {
     let (bench, [_replica]) = with_replicas(kind);
     let mutex = proxied(&bench);
     take_free_lock(&mutex).unwrap();
+    mutex.acquire("key").unwrap().release().unwrap();
+    bench.admin.settle_raises();
     sleep(READING);
     bench.proxy.clear_log();
     let connections = bench.proxy.connections();
@@ -370,7 +373,7 @@ fn reading_shares_a_write_with_its_request(kind: Kind) {
     replica.kill9();
     eventually(|| with_backlog.admin.info("replication", "connected_slaves").unwrap() == "0");
     let benches = [(Bench::new(kind), "info"), (with_backlog, "eval")];
-    let mutexes = benches.each_ref().map(|(bench, _)| bench.direct());
+    let mutexes = benches.each_ref().map(|(bench, _)| bench.direct().expiry(DEFAULT_EXPIRY));
     mutexes.iter().for_each(|mutex| take_free_lock(mutex).unwrap());
     sleep(READING);
     for ((Bench { admin, .. }, reading), mutex) in benches.iter().zip(&mutexes) {
@@ -400,4 +403,19 @@ fn client_at_rest_sends_nothing(kind: Kind) {
     assert_eq!(before.1, connections + 1);
     sleep(CONFIRMATION);
     assert_eq!(traffic(), before);
+}
+
+#[cfg(feature = "tracing")]
+#[test]
+fn user_without_the_hash_of_leases_gets_long_locks_and_one_warning() {
+    crate::warnings::collect();
+    let server = Server::start();
+    let keys = ["~app:*", "~redismutex:{app:*", "~redismutex:{0}:era", "~redismutex:{0}:lineage"];
+    server.admin().acl_setuser("app", &[&["on", ">secret", "&*", "+@all"][..], &keys].concat());
+    let url = server.url().replacen("://", "://app:secret@", 1);
+    let mutex = Mutex::new(Kind::Blocking, url).patient().expiry(Duration::from_secs(30));
+    for key in ["app:1", "app:other"] {
+        mutex.acquire(key).unwrap().release().unwrap();
+    }
+    crate::warnings::assert_warned_once(server.port(), "allow this user ~redismutex:{0}:leases");
 }

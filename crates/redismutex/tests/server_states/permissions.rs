@@ -152,7 +152,7 @@ fn keys_out_of_bounds_are_named(kind: Kind) {
         let mutex = user(&bench, &[&patterns[..], &["&*", "+@all"]].concat());
         let message = refusal(&mutex, "k");
         assert!(message.contains("redismutex:{"), "{patterns:?}: {message}");
-        assert_eq!(bench.admin.keys_matching("*"), Vec::<String>::new());
+        assert!(bench.admin.keys_matching("*").iter().all(|key| key == "redismutex:{0}:leases"));
     }
     let mutex = user(&bench, &["~k*", "~redismutex:*", "&*", "+@all"]);
     mutex.acquire("k").unwrap().release().unwrap();

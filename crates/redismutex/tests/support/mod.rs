@@ -249,13 +249,16 @@ impl Bench {
         Mutex::new(self.kind, self.server.url()).patient()
     }
 
-    /// How many requests the proxy has logged besides the [`readings`]. Panics if those are more
-    /// than one a second since `begun`.
+    /// How many requests the proxy has logged besides the [`readings`] and the declarations, which
+    /// come by time. Panics if the readings are more than one a second since `begun`.
     #[track_caller]
     pub(crate) fn requests_besides_readings(&self, begun: Instant) -> usize {
         let readings = self.proxy.requests_matching(&readings());
         assert!(readings as u64 <= 1 + begun.elapsed().as_secs(), "{readings} readings");
-        self.proxy.log().len() - readings
+        let is_declaration =
+            |args: &[Vec<u8>]| args.get(3).is_some_and(|key| key.ends_with(b"}:leases"));
+        let declarations = self.proxy.requests_matching(&Matcher::test(is_declaration));
+        self.proxy.log().len() - readings - declarations
     }
 
     /// Waits until `count` waiters stand in the queue of `key`.

@@ -31,6 +31,7 @@ fn planned_failover_takes_guards_and_waiters_along() {
     let (mutex, other) = (connect(&sentinels.url()), connect(&sentinels.url()));
     let (kept, gone) = (mutex.acquire("kept").unwrap(), mutex.acquire("gone").unwrap());
     let acquired = Instant::now();
+    sentinels.primary().admin().settle_raises();
     let waiter = Waiter::of(&other, "kept");
     let replica = sentinels.replicas()[0];
     for key in ["kept", "gone", "redismutex:{kept}:queue"] {
@@ -153,6 +154,7 @@ fn killed_primary_is_left_though_a_sentinel_is_silent() {
     let [mutex, other] = [(); 2].map(|()| crate::connect_impatient(&sentinels.bare_url()));
     assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
     let held = mutex.acquire("held").unwrap();
+    sentinels.primary().admin().settle_raises();
     let waiter = Waiter::of(&other, "held");
     let old = sentinels.primary();
     until_replicated(sentinels.replicas()[0], "redismutex:{held}:queue");
@@ -169,6 +171,7 @@ fn sentinels_that_the_url_does_not_name_are_found() {
     let url = format!("redis+sentinel://{}/{}", named.address(), Sentinels::SERVICE);
     let (mutex, other) = (connect(&url), connect(&url));
     let held = mutex.acquire("held").unwrap();
+    sentinels.primary().admin().settle_raises();
     let waiter = Waiter::of(&other, "held");
     let old = sentinels.primary();
     until_replicated(sentinels.replicas()[0], "redismutex:{held}:queue");

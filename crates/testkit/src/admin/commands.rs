@@ -112,6 +112,14 @@ impl Admin {
         self::field(&self.must(&["INFO", section]).text().unwrap_or_default(), field)
     }
 
+    /// Saves a test the 10 s for which a raise of a declared lease may need the replicas' word.
+    pub fn settle_raises(&self) {
+        let script = "for _, field in ipairs(redis.call('HKEYS', KEYS[1])) do \
+            local bound = string.match(redis.call('HGET', KEYS[1], field), '^%d+ ') \
+            if tonumber(field) then redis.call('HSET', KEYS[1], field, bound .. '1') end end";
+        self.must(&["EVAL", script, "1", "redismutex:{0}:leases"]);
+    }
+
     fn info_number(&self, section: &str, field: &str) -> u64 {
         let value = self.info(section, field);
         let number = value.as_deref().and_then(|value| value.parse().ok());

@@ -146,6 +146,16 @@ impl Server {
         self.process.is_awake()
     }
 
+    /// A server that has just started, and has loaded data.
+    #[must_use]
+    pub fn restarted() -> Self {
+        let server = Self::start();
+        server.must(&["SET", "data", "1"]);
+        server.must(&["SAVE"]);
+        server.restart();
+        server
+    }
+
     /// Sends SIGKILL, unless the server has exited.
     pub fn kill9(&self) {
         self.process.kill9();
