@@ -13,6 +13,8 @@ use crate::{platforms, servers};
 const RUNS: &[&str] = &[
     "simulate",
     "simulate --weather failovers --seeds 1500",
+    "simulate --unequal --weather failovers --seeds 300",
+    "simulate --unequal --weather restarts --seeds 300",
     "simulate --failovers 100000",
     "simulate --arrivals",
     "mutants",

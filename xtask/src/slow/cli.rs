@@ -195,6 +195,9 @@ pub(crate) struct Simulate {
     /// Give every run timed locks, instead of one in four
     #[arg(long)]
     timed: bool,
+    /// Give every run of one primary the default settings, and unequal leases on a key
+    #[arg(long)]
+    unequal: bool,
 }
 
 /// The words after the check's name, for [`Recovery`], [`Check::Settings`] and [`Simulate`]. xtask

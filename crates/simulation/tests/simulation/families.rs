@@ -1,7 +1,8 @@
 //! Keys that leave a pause early, and the table of unequal leases.
 
 use redismutex_simulation::{
-    Fault, Mutant, MutationSite, Raise, Topology, UnequalCell, mutants, play_families,
+    Fault, FaultMix, Mutant, MutationSite, Plan, Raise, Tally, Topology, UnequalCell, mutants,
+    play_families, run,
 };
 use std::collections::BTreeMap;
 
@@ -19,6 +20,22 @@ fn each_mutant_of_the_scripts_fails_a_scene() {
     let is_script = |it: &&Mutant| matches!(it.place, MutationSite::Script(_));
     for mutant in mutants().filter(is_script).filter(|it| it.name.starts_with("family: ")) {
         assert_ne!(failures(Some(mutant)), [], "{}", mutant.name);
+    }
+}
+
+#[test]
+fn simulated_fleets_with_unequal_leases_keep_every_promise() {
+    for weather in [FaultMix::Failovers, FaultMix::Restarts] {
+        let mut all = Tally::default();
+        for seed in 0..5 {
+            let outcome = run(&Plan::of(seed).under(weather).with_unequal_leases());
+            let again =
+                format!("cargo xtask slow simulate --unequal --weather {weather:?} --seed {seed}");
+            assert_eq!(outcome.verdict, None, "{again}");
+            all.add(&outcome.tally);
+        }
+        assert!(all.restarts + all.failovers > 5 && all.acquisitions > 50, "{all:?}");
+        assert!(all.released_scripts > 10 && all.token_extensions > 0, "{all:?}");
     }
 }
 

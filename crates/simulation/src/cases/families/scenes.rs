@@ -178,7 +178,8 @@ async fn restarts_empty(workers: [Worker; 3]) {
     finish(&workers, None).await;
 }
 
-/// The snapshot lacks the raise. The holder's process runs, and has a later lease in another family.
+/// The snapshot lacks the raise. The holder's process runs, and has a later lease in another
+/// family.
 async fn leaked_guard_returns(workers: [Worker; 3]) {
     let [holder, rival, _] = &workers;
     rival.has_declared_a_minute().await;
@@ -365,7 +366,8 @@ async fn block_works_through(workers: [Worker; 3], fault: fn(&mut World)) {
     finish(&workers, None).await;
 }
 
-/// The holder has `longest_lease=60`. The server loses its lock, and its first raise of that family.
+/// The holder has `longest_lease=60`. The server loses its lock, and its first raise of that
+/// family.
 async fn strict_holder_has_gone(workers: [Worker; 3]) {
     let [holder, rival, director] = &workers;
     holder.has_declared_a_minute().await;

@@ -106,7 +106,8 @@ impl UnequalCell {
         cells
     }
 
-    /// Whether the cell has two holders, if all clients run the last release's scripts or none does.
+    /// Whether the cell has two holders, if all clients run the last release's scripts or none
+    /// does.
     ///
     /// # Errors
     /// The verdict, if the run has broken another promise.
