@@ -6,9 +6,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::python;
+use crate::python::{self, Venv};
 use crate::run::{self, Result, cargo, program, root};
 use crate::servers::{self, Flavor};
+use crate::test::Suite;
 
 /// Runs the benchmarks and writes the page. `quick` measures one round of each. `only_page` writes
 /// the page from `bench/results.json` without measuring.
@@ -26,6 +27,14 @@ pub(crate) fn command(quick: bool, only_page: bool) -> Result {
     // The page is written even after a failure, and names what is missing.
     let measured = run::run(bench("--save").args(quick.then_some("--quick")));
     measured.and(write_page())
+}
+
+/// `cargo xtask bench --month`: writes the table of `python/bench/month.py`.
+pub(crate) fn month() -> Result {
+    let venv = Venv::with_package(Suite::Main)?;
+    println!("  playing the month, which takes ten minutes");
+    let table = run::quietly(&mut venv.command("python python/bench/month.py"))?;
+    run::publish("internals/benchmarks.md", "bench --month", &table)
 }
 
 /// Installs the Python libraries that redismutex is compared with, unless they are up to date.

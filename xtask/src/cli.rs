@@ -62,6 +62,9 @@ pub(crate) enum Task {
         /// Instead, print how long the recipes for rate limits delay other work
         #[arg(long, exclusive = true)]
         frameworks: bool,
+        /// Instead, play a month of restarts and failovers against a service, and write its table
+        #[arg(long, exclusive = true)]
+        month: bool,
     },
     /// Try other lock libraries under faults, and write docs/internals/benchmarks.md
     Scoreboard,

@@ -71,6 +71,7 @@ fn perform(task: Task) -> Result {
         }
 
         Task::Bench { frameworks: true, .. } => frameworks::benchmark(),
+        Task::Bench { month: true, .. } => bench::month(),
         Task::Bench { quick, page, .. } => bench::command(quick, page),
         Task::Scoreboard => python::scoreboard(),
         Task::Pictures { check } => pictures::command(check),
