@@ -82,12 +82,6 @@ impl Pause {
         self.opens_keys_early() && self.first_keys_left.is_zero()
     }
 
-    /// The rest of the whole pause in words.
-    pub(crate) fn time_left(&self) -> String {
-        let left = span(self.left);
-        if self.opens_keys_early() { format!("up to {left}") } else { left }
-    }
-
     /// Says when the first keys open, if that is before the end.
     pub(crate) fn first_keys(&self) -> Option<String> {
         let keys = format!("keys with leases of at most {}s", DEFAULT_EXPIRY.as_secs());
@@ -97,10 +91,12 @@ impl Pause {
         })
     }
 
-    fn with_first_keys(&self, text: String) -> String {
+    /// Both ends come before the cause, which a narrow screen cuts off.
+    fn ends(&self, suffix: &str) -> String {
+        let left = span(self.left);
         match self.first_keys() {
-            Some(first_keys) => format!("{text}; {first_keys}"),
-            None => text,
+            Some(first_keys) => format!("up to {left}{suffix} ({first_keys})"),
+            None => format!("{left}{suffix}"),
         }
     }
 
@@ -111,11 +107,11 @@ impl Pause {
 
     /// The words for a message. `Display` is for standard output, which scripts may parse.
     pub(crate) fn sentence(&self) -> String {
-        let paused = format!("new locks are paused for {}", self.time_left());
-        self.with_first_keys(match self.is_young {
+        let paused = format!("new locks are paused for {}", self.ends(""));
+        match self.is_young {
             true => format!("{paused}: {JUST_STARTED}"),
             false => format!("{paused}, in case Redis lost locks that are still in use"),
-        })
+        }
     }
 }
 
@@ -125,7 +121,7 @@ impl fmt::Display for Pause {
             true => JUST_STARTED,
             false => "the server may have forgotten who holds its locks",
         };
-        f.write_str(&self.with_first_keys(format!("paused for {} more: {cause}", self.time_left())))
+        write!(f, "paused for {}: {cause}", self.ends(" more"))
     }
 }
 

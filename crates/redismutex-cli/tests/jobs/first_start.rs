@@ -9,6 +9,8 @@ use redismutex_testkit::{Cluster, ManualSentinel, Server};
 use std::process::Command;
 
 const VARIABLE: &str = "REDISMUTEX_AFTER_RESTART";
+/// A call declares its lease when its wait at a young server begins.
+const LEASES: &str = "redismutex:{0}:leases";
 const JUST_STARTED: &str = "the server has just started";
 
 /// With this URL, the server stays young for longer than any wait of a test.
@@ -124,7 +126,7 @@ fn signal_ends_the_wait_of_each_command() {
         job.says(JUST_STARTED);
         job.terminate().code(143);
     }
-    assert_eq!(server.admin().keys_matching("*"), [""; 0]);
+    assert_eq!(server.admin().keys_matching("*"), [LEASES]);
 }
 
 #[test]
@@ -187,7 +189,7 @@ fn waits_end_in_time_with_always_pause() {
         let said = said.stderr_has(JUST_STARTED).stderr_has("paused for");
         assert!(!said.stderr.contains("free") && !said.stderr.contains("--end"), "{said:?}");
     }
-    assert_eq!(server.admin().keys_matching("*"), [""; 0]);
+    assert_eq!(server.admin().keys_matching("*"), [LEASES]);
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use crate::exporter::Exporter;
 use crate::exporter_grants::becomes;
 use crate::support::{
-    CUT_RULE, CommandOutput, ERA_RULE, LINEAGE_RULE, Logged, Terminal, acl_advice, call, client,
-    json, keyspace, level, on_each_version, patience, program_at, row, until, url_of,
+    CUT_RULE, CommandOutput, ERA_RULE, LEASES_RULE, LINEAGE_RULE, Logged, Terminal, acl_advice,
+    call, client, json, keyspace, level, on_each_version, patience, program_at, row, until, url_of,
 };
 use redismutex_testkit::{Flavor, Proxy, Server};
 
@@ -50,7 +50,14 @@ fn fails_in_stop(output: CommandOutput) {
 }
 
 fn without_cut(primary: &Server) -> String {
-    let keys = ["~app:*", "~redismutex:{app:*", "~redismutex:{*}:app:*", ERA_RULE, LINEAGE_RULE];
+    let keys = [
+        "~app:*",
+        "~redismutex:{app:*",
+        "~redismutex:{*}:app:*",
+        ERA_RULE,
+        LINEAGE_RULE,
+        LEASES_RULE,
+    ];
     url_of(primary, "app", &[&keys[..], &["&*", "+@all"]].concat())
 }
 

@@ -1,7 +1,7 @@
 //! `doctor`, on servers and as users that have something wrong with them.
 
 use crate::support::{
-    ERA_RULE, TAGS_RULE, Terminal, acl_advice, call, json, level, offered_url, url_of,
+    ERA_RULE, LEASES_RULE, TAGS_RULE, Terminal, acl_advice, call, json, level, offered_url, url_of,
 };
 use redismutex_testkit::{Cluster, RealProxy, Sentinels, Server};
 
@@ -145,7 +145,7 @@ fn a_user_who_cannot_lock_is_told_the_remedy() {
             "{rules:?}: {output:?}"
         );
     }
-    let rules = ["~app:*", ERA_RULE, "&*", "+@all"];
+    let rules = ["~app:*", ERA_RULE, LEASES_RULE, "&*", "+@all"];
     let output = call(&url_of(&server, "tenant", &rules), &["doctor", "app:*"]);
     assert_eq!(
         (output.code, &*level(&output, "scripting")),
@@ -158,7 +158,7 @@ fn a_user_who_cannot_lock_is_told_the_remedy() {
 #[test]
 fn doctor_says_whether_once_will_fail() {
     let server = Server::start();
-    let rules = ["~app:*", TAGS_RULE, ERA_RULE, "+@all", "-@dangerous", "+info"];
+    let rules = ["~app:*", TAGS_RULE, ERA_RULE, LEASES_RULE, "+@all", "-@dangerous", "+info"];
     for (more, code, expected) in [(&[][..], 1, "warning"), (&["~redismutex:{app:*"], 0, "ok")] {
         let url = url_of(&server, "app", &[&rules, more].concat());
         let output = call(&url, &["doctor", "app:*"]);
@@ -186,7 +186,7 @@ fn doctor_warns_when_the_acl_denies_a_check() {
 #[test]
 fn doctor_tries_a_key_that_this_user_may_use() {
     let server = Server::start();
-    let rules = ["~app:*", "~redismutex:{app:*", TAGS_RULE, ERA_RULE, "&*", "+@all"];
+    let rules = ["~app:*", "~redismutex:{app:*", TAGS_RULE, ERA_RULE, LEASES_RULE, "&*", "+@all"];
     let output = call(&url_of(&server, "app", &rules), &["doctor"]);
     assert_eq!((output.code, &*level(&output, "acquire")), (0, "ok"), "{output:?}");
     // One that may not read its own ACL has to say which keys are its own.
@@ -333,7 +333,8 @@ fn server_that_refuses_config_gets_the_names_of_its_settings() {
 fn rule_for_hash_tags_is_printed_only_for_a_prefix_that_ends_in_a_separator() {
     let server = Server::start();
     let doctor = |pattern: &str| {
-        let url = url_of(&server, "app", &[&format!("~{pattern}"), ERA_RULE, "&*", "+@all"]);
+        let url =
+            url_of(&server, "app", &[&format!("~{pattern}"), ERA_RULE, LEASES_RULE, "&*", "+@all"]);
         call(&url, &["doctor", pattern]).code(1)
     };
     for prefix in ["app:", "tasks."] {

@@ -12,7 +12,7 @@ const FIRST_GAUGE: &str = "redismutex_pause_first_keys_left_seconds";
 const WHOLE_GAUGE: &str = "redismutex_pause_left_seconds";
 
 /// Declares a lease of a minute for `report:*`, and makes the hash old enough to count.
-fn declare_a_minute(url: &str, primary: &Server) {
+pub(crate) fn declare_a_minute(url: &str, primary: &Server) {
     call(url, &["run", "--expiry", "1m", "report:1", "true"]).code(0);
     primary.admin().cmd(&["HSET", LEASES, "born", "1"]);
 }

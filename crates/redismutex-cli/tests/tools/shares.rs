@@ -1,6 +1,6 @@
 //! The subcommands that look at locks, on semaphores and read locks.
 
-use crate::support::{ERA_RULE, acl_advice, call, client, level, told, url_of};
+use crate::support::{ERA_RULE, LEASES_RULE, acl_advice, call, client, level, told, url_of};
 use redismutex::blocking::Guard;
 use redismutex_testkit::Server;
 use serde_json::{Value, json};
@@ -67,15 +67,16 @@ fn doctor_names_the_rules_that_shares_need() {
         "~redismutex:{app:*",
         crate::support::TAGS_RULE,
         ERA_RULE,
+        LEASES_RULE,
         "&redismutex:*",
         "+@all",
         "-@dangerous",
         "+info",
     ];
-    let doctor =
-        |rules: &[&str]| call(&url_of(&server, "app", rules), &["doctor", "app:*"]).code(0);
-    assert_eq!(level(&doctor(&rules), "shares"), "ok");
-    let refused = doctor(&[&rules[..], &["-@hash"]].concat());
+    let doctor = |rules: &[&str]| call(&url_of(&server, "app", rules), &["doctor", "app:*"]);
+    assert_eq!(level(&doctor(&rules).code(0), "shares"), "ok");
+    // The declaration of leases needs the same commands, and its row is a remedy.
+    let refused = doctor(&[&rules[..], &["-@hash"]].concat()).code(1);
     assert_eq!(level(&refused, "shares"), "warning");
     let advice = acl_advice(&refused, "app").concat();
     assert!(["+hdel", "+hget", "+hset"].iter().all(|it| advice.contains(it)), "{refused:?}");

@@ -1,5 +1,6 @@
 //! `top` on a terminal of its own.
 
+use crate::early_keys::declare_a_minute;
 use crate::support::{
     behind_plain_key, call, client, held, make_large, program_at, ran_once, until,
 };
@@ -106,6 +107,17 @@ fn top_shows_a_plain_key_on_which_a_client_waits() {
         let screen = Screen::open(&server, &["top", "--delay", "0.05"]);
         until("the key is shown", || screen.shows("legacy"));
     });
+}
+
+#[test]
+fn top_shows_both_ends_of_a_pause() {
+    let server = Server::builder().persist(true).start();
+    declare_a_minute(&server.url(), &server);
+    server.restart();
+    call(&server.url(), &["run", "-n", "report:2", "true"]).code(69);
+    let screen = Screen::open(&server, &["top"]);
+    until("it shows the last end", || screen.shows("paused for up to"));
+    until("it shows the first end", || screen.shows("keys with leases of at most 7s"));
 }
 
 #[test]
