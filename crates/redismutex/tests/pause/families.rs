@@ -184,10 +184,28 @@ fn only_a_raise_costs_a_wait_for_the_replicas_and_the_hash_expires() {
     assert!(!admin.exists(LEASES), "a default lease is not declared");
     let long = with_lease(primary.url(), LONG);
     (0..20).for_each(|number| uses(&long, &format!("invoice:{number}")));
-    assert_eq!((bound_of(&primary, "invoice:1"), admin.calls("wait")), (Some(12), Some(1)));
+    assert_eq!(bound_of(&primary, "invoice:1"), Some(12));
+    // A replica that has just attached may miss the first one.
+    assert!((1..=3).contains(&admin.calls("wait").unwrap()));
     assert!(admin.pttl(LEASES) > 0);
     uses(&with_lease(primary.url(), TEN_SECONDS), "invoice:1");
     assert_eq!(bound_of(&primary, "invoice:1"), Some(12), "a bound never falls");
+}
+
+#[test]
+fn replica_that_misses_the_first_wait_is_asked_again() {
+    let primary = Server::start();
+    let replica = Server::replica_of(&primary);
+    let mutex = with_lease(primary.url(), MINUTE);
+    let silence = replica.pause();
+    let began = Instant::now();
+    thread::scope(|scope| {
+        scope.spawn(|| uses(&mutex, "invoice:1"));
+        // A stall can let the replica count as silent, and then no WAIT is sent.
+        eventually(|| primary.admin().calls("wait") >= Some(2) || began.elapsed() > SHORT);
+        drop(silence);
+    });
+    assert_ne!(primary.admin().calls("wait"), Some(1));
 }
 
 /// The primary no longer lists the replica, so only the Sentinel knows of it.

@@ -71,7 +71,7 @@ pub(super) fn poll(
     cx: &Context<'_>,
 ) -> Poll<NextStep> {
     let Some(eras) = attempt.eras() else { return Poll::Ready(NextStep::Finish(response.clone())) };
-    let fault = match ready!(declaration.poll(eras.known_replicas(connection), cx)) {
+    let fault = match ready!(declaration.poll(eras.known_replicas(connection), response.sent, cx)) {
         Settlement::Settled => None,
         Settlement::Refused(refusal) => {
             warn_of_refusal(attempt, connection, eras, refusal);

@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// A declaration is repeated after this time, in case the server has lost the hash.
 const SERVES_FOR: Duration = Duration::from_secs(10);
+/// One slow replica must not cost 10 s, but each WAIT that fails holds up its connection.
+const MOST_WAITS: usize = 3;
 
 /// The last declaration of each family, on each of a server's two connections.
 #[derive(Default)]
@@ -32,8 +34,8 @@ pub(crate) struct Declaration {
     connection: ConnectionId,
     bound_s: u64,
     reply: Arc<SharedReply>,
-    /// The WAIT that shows whether the replicas have a recent raise. It is sent at most once.
-    wait: OnceLock<Arc<ReplicaCheck>>,
+    /// The WAITs that have asked whether the replicas have a recent raise.
+    waits: [OnceLock<Arc<ReplicaCheck>>; MOST_WAITS],
     /// Whether no request has to look at it again: it has settled, or was refused.
     is_done: AtomicBool,
 }
@@ -92,7 +94,7 @@ impl Declarations {
             connection: connection.id(),
             bound_s,
             reply: SharedReply::new(connection.queue(&[command]).pop()?, now),
-            wait: OnceLock::new(),
+            waits: Default::default(),
             is_done: AtomicBool::new(false),
         });
         // The former one may still have wakers, so it is dropped after unlocking.
@@ -123,16 +125,22 @@ impl Declaration {
         reply.0.as_ref().err().cloned()
     }
 
-    /// Reads the replies. `known_replicas` counts those that the server may not list too.
-    pub(crate) fn poll(&self, known_replicas: u32, cx: &Context<'_>) -> Poll<Settlement> {
-        let settlement = ready!(self.judge(known_replicas, cx));
+    /// Reads the replies, for a request that was sent at `sent`.
+    /// `known_replicas` counts those that the server may not list too.
+    pub(crate) fn poll(
+        &self,
+        known_replicas: u32,
+        sent: Instant,
+        cx: &Context<'_>,
+    ) -> Poll<Settlement> {
+        let settlement = ready!(self.judge(known_replicas, sent, cx));
         if let Settlement::Settled | Settlement::Refused(_) = settlement {
             self.is_done.store(true, Ordering::Relaxed);
         }
         Poll::Ready(settlement)
     }
 
-    fn judge(&self, known_replicas: u32, cx: &Context<'_>) -> Poll<Settlement> {
+    fn judge(&self, known_replicas: u32, sent: Instant, cx: &Context<'_>) -> Poll<Settlement> {
         let (reply, read) = &*ready!(self.reply.poll(cx));
         let raise = match reply.as_ref().map(LastRaise::parse) {
             Ok(Some(raise)) => raise,
@@ -154,18 +162,24 @@ impl Declaration {
         if raise.replicas.live < needed {
             return Poll::Ready(by_age);
         }
-        let Some(wait) = self.wait.get() else {
-            return Poll::Ready(Settlement::NeedsWait(needed));
-        };
-        Poll::Ready(match ready!(wait.poll(cx)) {
-            Ok(reply) if reply.is_primary && reply.replicas >= needed.into() => Settlement::Settled,
-            _ => by_age,
-        })
+        for wait in &self.waits {
+            let Some(wait) = wait.get() else { return Poll::Ready(Settlement::NeedsWait(needed)) };
+            match ready!(wait.poll(cx)) {
+                Ok(reply) if reply.is_primary && reply.replicas >= needed.into() => {
+                    return Poll::Ready(Settlement::Settled);
+                }
+                // No request waits for two.
+                Ok(_) if wait.sent < sent => {}
+                Ok(_) | Err(_) => break,
+            }
+        }
+        Poll::Ready(by_age)
     }
 
-    /// Sends the WAIT, unless another request has.
+    /// Sends the next WAIT.
     pub(crate) fn send_wait(&self, connection: &impl Connection, request: CheckRequest) {
-        self.wait.get_or_init(|| request.awaiting(connection.queue(&request.commands())));
+        let Some(wait) = self.waits.iter().find(|wait| wait.get().is_none()) else { return };
+        wait.get_or_init(|| request.awaiting(connection.queue(&request.commands())));
         connection.send_queued();
     }
 }

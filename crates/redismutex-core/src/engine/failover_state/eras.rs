@@ -124,7 +124,7 @@ impl EraTracker {
         serving.is_some_and(|it| {
             it.is_done()
                 || matches!(
-                    it.poll(self.known_replicas(connection), &cx),
+                    it.poll(self.known_replicas(connection), now, &cx),
                     Poll::Ready(Settlement::Settled)
                 )
         })

@@ -40,7 +40,8 @@ else
   end
   longest, lineage.longest, lineage.setter = new, ARGV[3], ARGV[4]
   -- Declared leases would raise the length again.
-  if is_server then redis.pcall('DEL', leases_beside(KEYS[1])) end
+  local leases = leases_beside(KEYS[1])
+  if leases then redis.pcall('DEL', leases) end
 end
 local record_ttl = math.max(redis.call('PTTL', KEYS[1]), 2 * longest)
 write_era(KEYS[1], record, history, { since = since, state = state }, longest, record_ttl)

@@ -10,6 +10,7 @@ use crate::protocol::keys::LEASES;
 use crate::protocol::lua::{Gate, LuaFile};
 use crate::protocol::{Fault, FaultKind, Value};
 use crate::text::rounded;
+use std::cell::RefCell;
 use std::time::Duration;
 
 static DECLARE: LuaFile = LuaFile::new(include_str!("declare.lua"));
@@ -35,13 +36,27 @@ pub struct Family(u16);
 impl Family {
     /// The family of a lock's key. `family_of` in `pause_end.lua` gives the same.
     pub fn of(key: &[u8]) -> Self {
-        let mut sha1 = sha1_smol::Sha1::new();
-        let is_name = |part: &&[u8]| !part.is_empty() && !part.iter().any(u8::is_ascii_digit);
-        for name in key.split(|byte| *byte == b':').filter(is_name) {
-            sha1.update(name);
-            sha1.update(b":");
+        thread_local! {
+            /// The last family's name. Its SHA-1 would add 4 % to the client's work for a lock.
+            static LAST: RefCell<Option<(Vec<u8>, Family)>> = const { RefCell::new(None) };
         }
-        let [first, second, ..] = sha1.digest().bytes();
+        let mut name = Vec::with_capacity(key.len() + 1);
+        let is_name = |part: &&[u8]| !part.is_empty() && !part.iter().any(u8::is_ascii_digit);
+        for part in key.split(|byte| *byte == b':').filter(is_name) {
+            name.extend_from_slice(part);
+            name.push(b':');
+        }
+        let cached = |last: &RefCell<Option<(Vec<u8>, Family)>>| {
+            let last = &mut *last.borrow_mut();
+            last.take_if(|(last_name, _)| *last_name != name);
+            last.get_or_insert_with(|| (name.clone(), Self::named(&name))).1
+        };
+        // A guard may be dropped while its thread ends.
+        LAST.try_with(cached).unwrap_or_else(|_| Self::named(&name))
+    }
+
+    fn named(name: &[u8]) -> Self {
+        let [first, second, ..] = sha1_smol::Sha1::from(name).digest().bytes();
         // The script reads three hexadecimal digits.
         Self((u16::from_be_bytes([first, second]) >> 4) % FAMILIES)
     }

@@ -10,7 +10,8 @@
 -- A reader ignores other fields, and further words in a field. Only declare.lua has the hash in
 -- KEYS. Where another script may not read it, every key waits for the whole pause.
 
-local function leases_beside(era_key) return string.sub(era_key, 1, -4) .. 'leases' end
+-- The hash that belongs to an era record. The other slots of a cluster have none.
+local function leases_beside(era_key) return era_key == 'redismutex:{0}:era' and 'redismutex:{0}:leases' end
 
 local function read_field(leases, name)
   local text = redis.pcall('HGET', leases, name)

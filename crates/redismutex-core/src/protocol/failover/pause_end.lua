@@ -27,7 +27,7 @@ end
 -- When the pause in the era `record` ends for `lock_key`, in us.
 local function pause_end_us(era_key, record, lock_key)
   local leases, over = leases_beside(era_key), tonumber(record.over)
-  local opens_early = read_field(leases, 'pause') == record.history .. ' ' .. record.since
+  local opens_early = leases and read_field(leases, 'pause') == record.history .. ' ' .. record.since
   local stopped = opens_early and read_number(leases, 'stopped')
   if not stopped then return over end
   return math.min(over, opening_us(stopped, read_number(leases, 'loaded'), read_number(leases, family_of(lock_key))))
