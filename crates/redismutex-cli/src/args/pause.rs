@@ -26,10 +26,10 @@ use std::time::Duration;
 /// more where one address leads to a replica that has been promoted.
 ///
 /// At one address and with Sentinel, each key opens as soon as it is safe. After a restart with
-/// data, it waits for the longest lease of its family, which is the keys that differ only in their
-/// numbers, and for at least 7 seconds. After a promotion it waits for 10 seconds more. The line
-/// `first` shows when the first keys open, and `inspect` shows the time for one key. The exit code
-/// is 1 until the whole pause is over.
+/// data, it waits for the longest lease of its family, which is the keys that differ only in parts
+/// between colons that have a digit, and for at least 7 seconds. After a promotion it waits for 10
+/// seconds more. The line `first` shows when the first keys open, and `inspect` shows the time for
+/// one key. The exit code is 1 until the whole pause is over.
 ///
 /// All keys wait for the whole pause in a cluster, on a quorum, and after a restart without data.
 /// They also do if any client has `longest_lease`, `acknowledged_by` or `always_pause`.
