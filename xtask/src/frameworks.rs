@@ -44,21 +44,21 @@ const PACKAGES: &[&str] = &[
 ];
 
 /// Dask pickles the lock that it is given.
-const DASK: &str = "dask[array,distributed]==2026.11.0";
+const DASK: &str = "dask[array,distributed]==2027.1.0";
 
 /// The packages that change how Django makes keys or ends transactions.
 const DJANGO_NEIGHBOURS: &[&str] =
-    &["django==5.2.20", "django-cachalot==2.9.1", "django-cacheops==7.2", "django-tenants==4.0.1"];
+    &["django==5.2.20", "django-cachalot==2.9.1", "django-cacheops==7.2", "django-tenants==4.1.3"];
 
 /// The packages that send a Celery task to its tenant's schema, with the gate's Django and Celery.
 const CELERY_TENANTS: &[&str] =
-    &["celery==5.7.0", "django==5.2.20", "django-tenants==4.0.1", "tenant-schemas-celery==5.0.0"];
+    &["celery==5.7.0", "django==5.2.20", "django-tenants==4.1.3", "tenant-schemas-celery==5.0.0"];
 
 /// This FastAPI ends a dependency before it sends a stream.
 const OLDER_FASTAPI: &[&str] = &["fastapi==0.115.14", "starlette==0.46.2"];
 
 /// The tracing agents that are too heavy for the gate.
-const AGENTS: &[&str] = &["ddtrace==4.16.1", "elastic-apm==6.26.3", "newrelic==14.1.0"];
+const AGENTS: &[&str] = &["ddtrace==4.18.1", "elastic-apm==6.26.3", "newrelic==14.5.0"];
 
 /// The tools that wrap sockets only to watch them.
 const SOCKET_WATCHERS: &[&str] = &["aiocop==1.2.1", "blockbuster==1.5.29"];

@@ -12,7 +12,7 @@ use crate::check::tree;
 use crate::run::{self, Result, WORKSPACE, cargo, program, read, root, write};
 
 /// The static site generator. It has wheels, and installs in seconds.
-const GENERATOR: &str = "zensical==0.1.6";
+const GENERATOR: &str = "zensical==0.1.9";
 
 /// Builds the site. A broken link or anchor fails the build.
 pub(crate) fn command() -> Result {

@@ -8,7 +8,7 @@ use crate::python::Venv;
 use crate::run::{self, Result, root};
 use crate::toolchain::Toolchain;
 
-const PACKAGES: [&str; 2] = ["ziglang==0.17.1", "cargo-zigbuild==0.24.1"];
+const PACKAGES: [&str; 2] = ["ziglang==0.17.1", "cargo-zigbuild==0.25.1"];
 const DIRECTORY: &str = "target/tools/zig";
 
 pub(super) struct Zig {

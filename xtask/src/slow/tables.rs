@@ -29,9 +29,9 @@ pub(super) fn growth(only: Option<&str>) -> Result {
 /// The SDKs of the recipes in `docs/operations/connecting.md`, and the packages that they ask.
 const TOKEN_SDKS: &[&str] = &[
     "azure-identity==1.27.1",
-    "botocore==1.45.11",
+    "botocore==1.45.16",
     "developer-toolkit-elasticache==1.1.0",
-    "google-auth==2.63.7",
+    "google-auth==2.63.9",
     "hvac==2.4.0",
     "msal==1.40.0",
     "redis==8.2.1",
