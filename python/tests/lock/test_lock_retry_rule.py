@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import math
 import sys
@@ -15,12 +16,13 @@ from unittest import mock
 
 import pytest
 import redis
+import redis.asyncio
 from redis.backoff import ConstantBackoff, ExponentialBackoff, NoBackoff
 from redis.retry import Retry
 
-from redismutex import Lock
+from redismutex import Lock, aio
 from support.relay import Relay
-from support.waiting import PATIENCE, Stopwatch
+from support.waiting import PATIENCE, Stopwatch, done, eventually
 
 HOST, HOUR = "127.0.0.1", 3600
 # Longer than `PATIENCE`.
@@ -112,6 +114,52 @@ def test_own_backoff_is_asked_only_after_a_failure_and_as_a_copy(quiet_server):
         lock.acquire(blocking=False)
     assert time.monotonic() - began >= 1 and watch.seconds < PATIENCE / 2
     assert calls and backoff not in calls
+
+
+def async_lock(port, backoff, retries, *arguments, **settings):
+    client = redis.asyncio.Redis(host=HOST, port=port, retry=redis.asyncio.retry.Retry(backoff, retries))
+    return aio.Lock(client, *arguments, **settings)
+
+
+@pytest.mark.timed
+async def test_short_backoff_of_the_user_ends_each_call_soon_and_the_release_goes_on(own_server):
+    server = own_server("--save", "3600 1000000")
+    client = client_with(server.port, Retry(NeedsReset(), 2))
+    calls = []
+    for name, timeout, method in (
+        ("timed", HOUR, "release"),
+        ("renewed", None, "release"),
+        ("kept", HOUR, "reacquire"),
+    ):
+        lock = Lock(client, name, timeout, thread_local=False)
+        of_loop = async_lock(server.port, NeedsReset(), 2, f"async {name}", timeout)
+        assert lock.acquire() and await of_loop.acquire()
+        calls += [partial(asyncio.to_thread, getattr(lock, method)), getattr(of_loop, method)]
+    server.process.terminate()
+    server.process.wait()
+    with Stopwatch() as watch:
+        outcomes = await asyncio.gather(*(done(call()) for call in calls), return_exceptions=True)
+    assert all(isinstance(outcome, redis.ConnectionError) for outcome in outcomes), outcomes
+    assert watch.seconds < PATIENCE / 2
+    server.start()
+    await asyncio.to_thread(eventually, lambda: not client.exists("timed", "async timed"))
+
+
+@pytest.mark.timed
+async def test_long_backoff_of_the_user_outlasts_a_restart_in_asyncio(own_server):
+    server = own_server("--save", "3600 1000000")
+    locks = [
+        async_lock(server.port, NeedsReset(), 240, name, HOUR, after_failover="grant_at_once") for name in "ab"
+    ]
+    assert all([await lock.acquire() for lock in locks])
+    server.process.terminate()
+    server.process.wait()
+    calls = asyncio.gather(locks[0].release(), locks[1].reacquire())
+    # A release is retried for 2 s with any client.
+    await asyncio.sleep(2.5)
+    await asyncio.to_thread(server.start)
+    assert await calls == [None, True]
+    assert [client_with(server.port, None).exists(name) for name in "ab"] == [0, 1]
 
 
 @pytest.mark.timed

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+from functools import partial
 from typing import Any, Optional
 
-from .. import _core
+from .. import _core, _log
 from .._holding.kept_guards import KeptGuard, kept_guards
 from .._keys import as_bytes
 from .._redis_py import errors_of
@@ -13,12 +15,13 @@ from .._runtime.steps import Action
 from .._types import TimedGrant
 from ..errors import MutexUnavailableError, MutexUnlockError
 from . import hooked, hooks
-from .client_errors import translate
 from .hold import GUARDED, Hold, end_guards
 from .protocols import AnyLock, Token
+from .retries import repeat_write
 from .state import (
     client_of,
     guard_place,
+    inner_mutex,
     key_of,
     lease_request,
     local_token,
@@ -38,33 +41,53 @@ def shortcut_guard(lock: AnyLock, hold: Hold, token: Optional[Token]) -> Optiona
     return hold.guard_at(guard_place(lock)) if is_direct and hooks.are_untouched(lock) else None
 
 
-def shortcut_failed(lock: AnyLock, hold: Hold, token: Optional[Token], error: BaseException) -> None:
-    """Follows an `error` in the release of a `shortcut_guard`. Raises redis-py's error in its place,
-    if there is one."""
+def after_failed_shortcut(
+    lock: AnyLock, hold: Hold, token: Optional[Token], error: BaseException, began: float
+) -> Generator[Action, Any, None]:
+    """Follows an `error` in the release of a `shortcut_guard`. Returns only if a further attempt has
+    succeeded."""
     if isinstance(error, MutexUnlockError):
         forget_local_token(lock, token)
         raise not_owned(lock, "release") from None
     hold.release_failed(error)
-    translate(error)
+    if not isinstance(error, MutexUnavailableError):
+        raise error
+    attempt = partial(_attempt, lock, hold.token, is_untouched=True)
+    with _forgetting_if_lost(lock, token):
+        yield from repeat_write(inner_mutex(lock), attempt, error, began)
 
 
 def release_steps(lock: AnyLock) -> Generator[Action, Any, None]:
     if (held := local_token(lock)) is None:
         raise lock_error(lock, "Cannot release an unlocked lock")
     token = token_bytes(held)
-    try:
+    with _forgetting_if_lost(lock, held):
         if hooks.are_untouched(lock):
             yield from do_release_steps(lock, token, is_untouched=True)
         else:
             yield from hooked.release_by_override(lock, token, own_hold(lock, token))
-    except errors_of(client_of(lock)).LockNotOwnedError:
-        forget_local_token(lock, held)
-        raise
     forget_local_token(lock, held)
 
 
+@contextmanager
+def _forgetting_if_lost(lock: AnyLock, token: Optional[Token]) -> Iterator[None]:
+    try:
+        yield
+    except errors_of(client_of(lock)).LockNotOwnedError:
+        forget_local_token(lock, token)
+        raise
+
+
 def do_release_steps(lock: AnyLock, expected: Token, is_untouched: bool = False) -> Generator[Action, Any, None]:
-    token = token_bytes(expected)
+    attempt = partial(_attempt, lock, token_bytes(expected), is_untouched)
+    began = _log.now()
+    try:
+        yield from attempt()
+    except MutexUnavailableError as error:
+        yield from repeat_write(inner_mutex(lock), attempt, error, began)
+
+
+def _attempt(lock: AnyLock, token: bytes, is_untouched: bool) -> Generator[Action, Any, None]:
     own = own_hold(lock, token)
     renewed = kept_guards.get(token)
     if renewed is not None:
