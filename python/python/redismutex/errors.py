@@ -108,7 +108,8 @@ class BlockTimeExceedError(_BusyError, TimeoutError):
     """The lock stayed busy for all of `block_time`. Retry later, or wait longer.
 
     The message tells one long hold from a long queue, if the server knows when it last granted the
-    lock. The error is also a `TimeoutError`.
+    lock. It also names the locks that your own transaction holds until its commit, since they can
+    cause a deadlock. The error is also a `TimeoutError`.
 
     **When the message tells less.**
 
@@ -130,6 +131,8 @@ class BlockTimeExceedError(_BusyError, TimeoutError):
 
     # The core's message for a caller that did not wait.
     _without_wait = ""
+    # Whether the message names the locks that the caller's transaction holds.
+    _names_held_locks = False
 
 
 @once_per_interpreter

@@ -9,6 +9,7 @@ import gc
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from traceback import extract_stack
 
 import pytest
@@ -512,3 +513,23 @@ def test_sqlalchemy_whose_commit_cannot_be_checked_is_refused(session, mutex, ke
     with pytest.raises(MutexConfigError, match="upgrade redismutex"):
         transaction_lock(session, mutex, key)
     assert not conn.exists(key)
+
+
+async def test_timeout_names_the_other_locks_of_the_transaction(session, mutex, conn, key):
+    conn.set(f"{key}:busy", "another transaction")
+    await deposit(session, mutex, key)
+    for acquire in partial(transaction_lock, session, mutex), mutex.acquire:
+        with pytest.raises(BlockTimeExceedError, match=f'still holds lock "{key}" until its commit.*acquire_all'):
+            await done(acquire(f"{key}:busy", block_time=0.05))
+    await done(session.commit())
+    with pytest.raises(BlockTimeExceedError) as timeout:
+        await done(transaction_lock(session, mutex, f"{key}:busy", block_time=0.05))
+    assert "commit" not in str(timeout.value).replace(key, "")
+
+
+@blocking_only
+async def test_timeout_names_a_lock_that_the_session_took_in_another_thread(session, mutex, conn, key):
+    conn.set(f"{key}:busy", "another transaction")
+    await asyncio.to_thread(transaction_lock, session, mutex, key)
+    with pytest.raises(BlockTimeExceedError, match=f'still holds lock "{key}" until its commit'):
+        transaction_lock(session, mutex, f"{key}:busy", block_time=0.05)

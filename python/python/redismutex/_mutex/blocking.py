@@ -162,11 +162,11 @@ class BlockingMutex(BaseMutex):
             if log is not None:
                 log.end(call)
             return wrap(outcome)
-        except BaseException:
+        except BaseException as error:
             _calls.give_back(outcome)
             if log is not None:
                 log.end(call)
-            inner.wait_failed(call)
+            inner.wait_failed(call, settings, error)
             raise
 
     def _guard(self, key: Key, grant: Grant, since: float, settings: NativeSettings, is_try: bool = False) -> Guard:

@@ -267,6 +267,13 @@ def own_release(name: Name) -> Optional[DeferredRelease]:
     return release if release is not None and release.is_callers() else None
 
 
+def own_deferred_names() -> list[Name]:
+    """The locks that the caller has released, and that still wait for a commit."""
+    now = _log.now()
+    releases = [one for one in (deferred_releases.get() or {}).values() if one.is_callers() and now < one.until]
+    return [one.name for one in releases if any(transaction.is_open() for transaction in one.transactions)]
+
+
 def predecessor(name: Name, token: str) -> Optional[DeferredRelease]:
     """The deferred release whose lock was taken again under `token`."""
     table = deferred_releases.get()
