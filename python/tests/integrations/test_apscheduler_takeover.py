@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import subprocess
 import sys
 import threading
@@ -18,7 +19,7 @@ from apscheduler.schedulers.background import BackgroundScheduler
 
 from redismutex import MutexUnavailableError, RedisMutex
 from redismutex.apscheduler import start_in_one_process
-from support.locks import queued
+from support.locks import pause, queued
 from support.servers import free_port
 from support.waiting import LONG_LEASE, PATIENCE, eventually
 
@@ -175,6 +176,50 @@ def test_run_that_the_leader_could_not_claim_in_time_starts_late(start, monkeypa
         scheduler.add_job(int, id="job")
         time.sleep(1.3)
     assert eventually(lambda: has_run) == {"job": True}
+
+
+def warnings_of(caplog):
+    return [one.getMessage() for one in caplog.records if one.levelno >= logging.WARNING]
+
+
+@pytest.mark.timed
+@pytest.mark.parametrize("role", ["leader", "candidate"])
+def test_pause_is_logged_once(own_server, key, caplog, role):
+    server = own_server()
+    scheduler = BackgroundScheduler()
+    if role == "leader":
+        start_in_one_process(scheduler, server.url, key, expiry=LONG_LEASE)
+        eventually(lambda: scheduler.state == 1)
+    pause(server)
+    scheduler.add_job(int, "interval", seconds=0.1)
+    if role == "candidate":
+        start_in_one_process(scheduler, server.url, key, expiry=1)
+
+    def about_jobs():
+        # Each connection also announces the pause itself.
+        return [line for line in warnings_of(caplog) if "paused" in line and not line.startswith("failover pause")]
+
+    try:
+        eventually(about_jobs)
+        # Several more attempts fail in this time.
+        time.sleep(1.5)
+    finally:
+        scheduler.shutdown()
+    assert len(about_jobs()) == 1
+
+
+@pytest.mark.parametrize("method", ["get_due_jobs", "update_job"])
+def test_failing_store_is_logged_once_and_asked_at_a_steady_pace(start, store, caplog, monkeypatch, method):
+    failing = mock.Mock(side_effect=OSError("the store is down"))
+    with monkeypatch.context() as patch:
+        patch.setattr(RedisJobStore, method, failing)
+        began = time.monotonic()
+        start("first", {"trigger": "date"}, store=store())
+        eventually(lambda: failing.call_count >= 5)
+        assert time.monotonic() - began > 0.5
+        assert sum("the store is down" in line for line in warnings_of(caplog)) == 1
+    assert eventually(lambda: RUNS) == ["first"]
+    eventually(lambda: "can run again" in caplog.text)
 
 
 def test_lock_is_kept_until_running_jobs_have_ended(start, leader, conn, key):

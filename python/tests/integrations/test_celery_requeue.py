@@ -143,6 +143,17 @@ def test_delay_has_jitter_and_outlasts_a_pause(own_server, key, caplog, kind, st
     assert f"requeued {task.name}[{key}]" in caplog.text
 
 
+@pytest.mark.parametrize(("state", "on_busy"), [("paused", "requeue"), ("down", "requeue"), ("down", "raise")])
+def test_only_the_first_requeue_of_an_outage_is_a_warning(own_server, key, sent, caplog, state, on_busy):
+    server = own_server()
+    pause(server) if state == "paused" else server.kill()
+    task = based(server.url, key, body, on_busy=on_busy)
+    with caplog.at_level(logging.INFO, "redismutex"):
+        assert [deliver(task, f"{key}:{number}") for number in range(3)] == [Ignore] * 3
+    levels = [one.levelname for one in caplog.records if one.message.startswith("requeued")]
+    assert levels == ["WARNING", "INFO", "INFO"]
+
+
 @pytest.mark.parametrize("on_busy", ["raise", "skip"])
 def test_outage_requeues_for_a_minute_and_then_fails(key, sent, on_busy):
     task = based(f"redis://127.0.0.1:{free_port()}", key, body, on_busy=on_busy)

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Callable, NoReturn, Optional, TypeVar
 
+from .. import _log
 from .._borrowed import celery as celery_internals
 from .._keys import Key
 from .._log import logger, rounded
@@ -26,6 +27,8 @@ Held = TypeVar("Held")
 _WAIT_SHARE = 0.1
 # The same at a young server, where a new process may need 3 s to learn that it need not wait.
 _YOUNG_WAIT_SHARE = 0.75
+# How often a process warns that an outage requeues the messages of one task.
+_WARNING_INTERVAL_SECONDS = 60
 # The header of a requeued message that holds its wait's id and the seconds waited so far.
 _WAITED_HEADER = "redismutex_waited"
 # A delayed message stays unacknowledged in a worker. This is below RabbitMQ's `consumer_timeout`
@@ -102,8 +105,7 @@ def requeue_later(task: Any, error: MutexError, headers: dict[str, Any]) -> NoRe
     if _has_quorum_queues(task):
         delay = max(math.ceil(least), int(delay))
     delay = min(delay, max(_LONGEST_DELAY_SECONDS, 1.5 * usual))
-    log = logger.warning if isinstance(error, MutexUnavailableError) else logger.info
-    log("requeued %s for %s: %s", log_name(task), rounded(delay), str(error))
+    _log_requeue(task, delay, error)
     _requeue(task, headers, delay)
 
 
@@ -114,13 +116,24 @@ def requeue_in_outage(task: Any, error: MutexError, headers: dict[str, Any], unt
     if time.time() >= until:
         return
     delay = random.SystemRandom().randint(*_OUTAGE_DELAY_SECONDS)
-    logger.warning("requeued %s for %s: %s", log_name(task), rounded(delay), str(error))
+    _log_requeue(task, delay, error)
     while time.time() < until:
         try:
             _requeue(task, headers, delay)
         except OperationalError:
             # The broker is often the server that restarts, and will not deliver the message again.
             time.sleep(_BROKER_POLL_SECONDS)
+
+
+def _log_requeue(task: Any, delay: float, error: MutexError) -> None:
+    """An outage requeues every message, some of them again and again. So only a few are warnings."""
+    log = logger.info
+    topic = task.name, type(error)
+    warned_at = _log.state.requeue_warnings.get(topic, -math.inf)
+    if isinstance(error, MutexUnavailableError) and _log.now() > warned_at + _WARNING_INTERVAL_SECONDS:
+        _log.state.requeue_warnings[topic] = _log.now()
+        log = logger.warning
+    log("requeued %s for %s: %s", log_name(task), rounded(delay), str(error))
 
 
 def _has_quorum_queues(task: Any) -> bool:
