@@ -60,6 +60,13 @@ def test_file_as_people_save_it(locks, file, capsys, saved):
     assert capsys.readouterr().out == "making the report\n"
 
 
+@pytest.mark.parametrize("saved", ["first \n", "first\n  \n", "\tfirst"])
+def test_white_space_around_the_password_is_trimmed(locks, file, capsys, saved):
+    file.write_text(saved)
+    run(recipe(locks, file))
+    assert capsys.readouterr().out == "making the report\n"
+
+
 def test_refused_login_points_to_the_provider(locks, file):
     file.write_text("outdated\n")
     with pytest.raises(MutexConfigError, match="that the credential provider") as refusal:
