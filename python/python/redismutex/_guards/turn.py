@@ -18,7 +18,7 @@ class Turn(Guard):
     """The guard of a period's run, which the caller must now perform. Truthy.
 
     Leaving its `with` block records the outcome on the server: failure if the block raised,
-    otherwise success. As with any guard, `turn.lost` signals the loss of the lock.
+    otherwise success. As with any guard, `turn.lost.is_set()` tells whether the lock is lost.
 
     Attributes:
         due: The run's due time by the server's clock. It is equal on all hosts, so it identifies
