@@ -83,7 +83,9 @@ fn two_silent_replicas_stop_locks_until_one_is_live(kind: Kind) {
     await_silence(&bench.admin, 2);
 
     let message = assert_stopped(take_free_lock(&mutex), CUT_OFF);
-    for way_out in ["any replica", "`redismutex pause --end`", "acknowledged_by=0"] {
+    for way_out in
+        ["any replica", "by themselves in ", "`redismutex pause --end`", "acknowledged_by=0"]
+    {
         assert!(message.contains(way_out), "{message}");
     }
     assert_eq!(bench.admin.get(CUT), Some(format!("{} 2", bench.server.history())));
@@ -418,4 +420,35 @@ fn user_without_the_hash_of_leases_gets_long_locks_and_one_warning() {
         mutex.acquire(key).unwrap().release().unwrap();
     }
     crate::warnings::assert_warned_once(server.port(), "allow this user ~redismutex:{0}:leases");
+}
+
+/// The primary answers every waiting reading before it reads its replicas' acknowledgements.
+#[test]
+fn stall_of_a_primary_with_healthy_replicas_refuses_no_try() {
+    let (bench, _replicas) = with_replicas::<2>(Kind::Blocking);
+    let mutex = bench.direct().patient().expiry(DEFAULT_EXPIRY);
+    take_free_lock(&mutex).unwrap();
+    std::thread::scope(|scope| {
+        let stall = bench.server.pause();
+        for _ in 0..15 {
+            scope.spawn(|| take_free_lock(&mutex).unwrap());
+            sleep(ms(300));
+        }
+        drop(stall);
+    });
+}
+
+#[test]
+fn first_try_after_the_end_of_a_stop_gets_its_lock() {
+    let (bench, replicas) = with_replicas::<2>(Kind::Blocking);
+    let mutex = bench.direct().patient().expiry(DEFAULT_EXPIRY);
+    let _silence = replicas.each_ref().map(Server::pause);
+    await_silence(&bench.admin, 2);
+    assert_stopped(take_free_lock(&mutex), CUT_OFF);
+    // The next try comes with a question, while the reading before it still lasts.
+    sleep(CONFIRMATION - ms(1500));
+    assert_stopped(take_free_lock(&mutex), CUT_OFF);
+    bench.admin.cmd(&["SET", CUT, &format!("{} ended", bench.server.history()), "PX", "3600000"]);
+    sleep(ms(1500));
+    take_free_lock(&mutex).unwrap();
 }

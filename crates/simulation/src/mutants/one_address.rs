@@ -26,7 +26,7 @@ pub(super) const UNSAFE: &[Mutant] = &[
         "address: two silent replicas stop nothing",
         Failovers,
         STANDING,
-        "Some(Stop::CutOff { silent, can_read_record: !self.refuses_script })",
+        "Some(Stop::CutOff { silent, left, can_read_record: !self.refuses_script })",
         "None",
     ),
     source(

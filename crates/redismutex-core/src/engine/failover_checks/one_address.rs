@@ -86,7 +86,7 @@ pub(super) fn poll_reading(
     let sent = reading.reply.sent;
     let has_lost_readings = watch.with_state(connection, |state| match parsed {
         Some(parsed) => {
-            state.on_reading(parsed, sent);
+            state.on_reading(parsed, sent, reply.1);
             false
         }
         None => state.on_refused(reading.form, sent),

@@ -13,7 +13,7 @@
 //! | The server shows no replication id. | counts |
 //! | A question has reached another primary. | stopped |
 //! | The replication id has changed since, while the primary was cut off. | stopped |
-//! | No reading covers the request, or only the first that shows two silent replicas. | needs a reading |
+//! | No reading covers the request, or none that was sent after the first sight of two silent replicas. | needs a reading |
 //! | A replica is missing, and a question is due or has just begun. | needs an answer |
 //! | Two or more replicas were silent, and none is live. | stopped |
 //! | One was silent, none is live, and no question has confirmed the server. | stopped |
@@ -103,9 +103,10 @@ pub(crate) struct PrimaryState {
     retries_at: Option<Instant>,
     most_listed: u32,
     cut: Cut,
-    /// When the reading was sent that has first listed enough silent replicas for a stop. A primary
-    /// that has stalled answers it before it reads what its replicas have sent meanwhile.
-    cut_sighted: Option<Instant>,
+    /// From when a reading can confirm a stop: after the reply that has first listed enough silent
+    /// replicas. A primary that has stalled answers all readings that have waited for it, before it
+    /// reads what its replicas have sent meanwhile.
+    confirms_cut_from: Instant,
     /// When the reading was sent that has shown another replication id during a cut. The server may
     /// have been demoted and promoted again, and so have lost all earlier writes.
     history_changed: Instant,
@@ -133,12 +134,12 @@ impl PrimaryState {
         let Some(replicas) = replicas else { return };
         // The ACL may allow the record by now.
         self.refuses_script = false;
-        self.on_reading(ReplicaPoll { replicas, record: CutRecord::Unread }, dialled);
+        self.on_reading(ReplicaPoll { replicas, record: CutRecord::Unread }, dialled, dialled);
         self.confirm(dialled);
     }
 
-    /// Takes the reply to a reading that was sent at `sent`.
-    pub(crate) fn on_reading(&mut self, reading: ReplicaPoll, sent: Instant) {
+    /// Takes the reply to a reading that was sent at `sent`, and `answered` then.
+    pub(crate) fn on_reading(&mut self, reading: ReplicaPoll, sent: Instant, answered: Instant) {
         if self.last.is_some_and(|(_, newest)| sent < newest) {
             return;
         }
@@ -157,7 +158,7 @@ impl PrimaryState {
         }
         self.cut = self.cut.after(reading, sent);
         if cut_before < SILENT_REPLICAS_TO_STOP && self.is_stopped_by_cut() && now.silent > 0 {
-            self.cut_sighted = Some(sent);
+            self.confirms_cut_from = answered.max(sent + Duration::from_nanos(1));
         }
         self.most_listed = self.most_listed.max(now.count());
         let is_missing = self.cut.silent > 0 || now.live < self.most_listed;
@@ -211,12 +212,14 @@ impl PrimaryState {
     }
 
     /// Whether a reading has to travel with a request that is sent at `now`. While the primary is
-    /// cut off, it travels with each, so that locks resume as soon as a replica returns.
+    /// cut off, it travels with each, so that locks resume as soon as a replica returns or an
+    /// operator ends the stop.
     pub(super) fn is_reading_due(&self, now: Instant) -> bool {
         if self.last.is_none() {
             return self.retries_at.is_some_and(|when| when <= now);
         }
-        let is_held_up = matches!(self.standing(now), Standing::Stopped(_));
+        let is_held_up =
+            self.stop(now).is_some() || matches!(self.standing(now), Standing::Stopped(_));
         is_held_up || !self.is_covered(now)
     }
 
@@ -224,7 +227,8 @@ impl PrimaryState {
         let Some((reading, read)) = self.last else { return false };
         let is_whole =
             reading.record != CutRecord::Unread || self.reading_form() == ReadingForm::Info;
-        let is_final = is_whole && self.cut_sighted != Some(read);
+        let may_show_a_stall = self.is_stopped_by_cut() && read < self.confirms_cut_from;
+        let is_final = is_whole && !may_show_a_stall;
         is_final && sent < read + SHORTEST_READING + (MAX_LIVE_LAG - reading.replicas.lag)
     }
 
@@ -257,7 +261,8 @@ impl PrimaryState {
     pub(crate) fn stop(&self, sent: Instant) -> Option<Stop> {
         let silent = self.cut.silent;
         if self.is_stopped_by_cut() {
-            return Some(Stop::CutOff { silent, can_read_record: !self.refuses_script });
+            let left = sent.until(self.cut.until);
+            return Some(Stop::CutOff { silent, left, can_read_record: !self.refuses_script });
         }
         if self.needs_confirmation() && self.is_unconfirmed(sent) {
             return Some(Stop::Unconfirmed(self.failure.clone().unwrap_or(NO_ANSWER.into())));

@@ -21,8 +21,9 @@ use crate::protocol::failover::reading::{
     CUT_KEPT_FOR, CutRecord, ListedReplicas, ReadingForm, ReplicaPoll,
 };
 use crate::protocol::failover::{
-    EraCall, EraRecord, EraReport, EraScope, INFO_MAY_BE_WITHHELD, KnownHistory, NeededReplicas,
-    PauseCause, PauseLength, ReplicaConfirmation, ScriptForm, SingleServer, WaitReply, info_field,
+    CUT, ERA, EraCall, EraRecord, EraReport, EraScope, INFO_MAY_BE_WITHHELD, KnownHistory, LEASES,
+    NeededReplicas, PauseCause, PauseLength, ReplicaConfirmation, ScriptForm, SingleServer,
+    WaitReply, info_field,
 };
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, FaultKind, LockKeys, Value, era_of, slot_of};
@@ -277,8 +278,11 @@ impl<E: Env> Primary<E> {
         match unless_refused(self.ask(CutRecord::get()).await)? {
             Some(stored) => {
                 let stored = stored.bytes().unwrap_or_default();
-                let record = CutRecord::parse(stored, replicas.history, CUT_KEPT_FOR);
-                state.on_reading(ReplicaPoll { replicas, record }, sent);
+                let left = unless_refused(self.ask(CutRecord::time_left()).await)?;
+                let left = left.and_then(|ms| ms.count()).map(Duration::from_millis);
+                let record =
+                    CutRecord::parse(stored, replicas.history, left.unwrap_or(CUT_KEPT_FOR));
+                state.on_reading(ReplicaPoll { replicas, record }, sent, sent);
             }
             None => {
                 state.on_refused(ReadingForm::Script, sent);
@@ -293,10 +297,48 @@ impl<E: Env> Primary<E> {
     /// # Errors
     /// The server does not answer, or refuses the cut record.
     pub async fn end_stop(&self) -> Result<(), Fault> {
+        self.write_end_of_stop(|command| command).await
+    }
+
+    /// As [`end_stop`](Self::end_stop), for the clients of another database.
+    ///
+    /// # Errors
+    /// As there, or the server refuses this user that database.
+    pub async fn end_stop_in(&self, database: u32) -> Result<(), Fault> {
+        self.write_end_of_stop(|command| in_database(database, command)).await
+    }
+
+    async fn write_end_of_stop(
+        &self,
+        wrap: impl Fn(RawCommand) -> RawCommand,
+    ) -> Result<(), Fault> {
         let Some((history, _)) = self.without_live_replica().await? else { return Ok(()) };
-        let stored = unless_refused(self.ask(CutRecord::get()).await)?;
+        let stored = unless_refused(self.ask(wrap(CutRecord::get())).await)?;
         let stored = stored.as_ref().and_then(Value::bytes).unwrap_or_default();
-        self.ask(CutRecord::end(&history, stored)).await.map(drop)
+        self.ask(wrap(CutRecord::end(&history, stored))).await.map(drop)
+    }
+
+    /// The databases other than `own` that have a record of a pause, a stop or a lease, and those
+    /// with keys that this user cannot look into. Changes nothing.
+    ///
+    /// # Errors
+    /// The server does not answer, or refuses INFO.
+    pub async fn other_databases(&self, own: u32) -> Result<Vec<u32>, Fault> {
+        if self.is_in_cluster() {
+            return Ok(Vec::new());
+        }
+        let info = text(&self.ask(vec![b"INFO".into(), b"keyspace".into()]).await?);
+        let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
+        let listed: Vec<u32> = info.unwrap_or_default().lines().filter_map(number).collect();
+        let mut found = Vec::new();
+        for database in listed.into_iter().filter(|database| *database != own) {
+            let exists = |key: &[u8]| in_database(database, vec![b"EXISTS".into(), key.into()]);
+            let replies = self.send(&[CUT, ERA, LEASES].map(exists)).await?;
+            if !replies.iter().all(|reply| reply.as_ref().is_ok_and(|it| it.count() == Some(0))) {
+                found.push(database);
+            }
+        }
+        Ok(found)
     }
 
     /// The replication id and the listed replicas, if clients with the operator's URL watch this
@@ -586,4 +628,14 @@ impl<E: Env> Primary<E> {
     fn after(&self, time: Duration) -> Instant {
         self.node.env().now() + time
     }
+}
+
+/// Makes a `command` with one key run in `database`. A script's SELECT ends with the script, so the
+/// connection stays in its own database.
+fn in_database(database: u32, command: RawCommand) -> RawCommand {
+    const SCRIPT: &[u8] = b"redis.call('SELECT', ARGV[1]) \
+        return redis.call((table.unpack or unpack)(ARGV, 2))";
+    let key = command[1].clone();
+    let call = [b"EVAL".into(), SCRIPT.into(), b"1".into(), key, database.to_string().into()];
+    call.into_iter().chain(command).collect()
 }

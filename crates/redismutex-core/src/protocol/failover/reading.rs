@@ -100,6 +100,11 @@ impl CutRecord {
         words(&[b"GET", CUT])
     }
 
+    /// The command that reads the record's time to live.
+    pub(crate) fn time_left() -> RawCommand {
+        words(&[b"PTTL", CUT])
+    }
+
     /// The command that ends the stop of the server with the replication id `history`. It keeps the
     /// unknown fields of the record `stored`, if that has the same id.
     pub(crate) fn end(history: &str, stored: &[u8]) -> RawCommand {

@@ -2,6 +2,8 @@
 
 use crate::protocol::fault::STOP_CODE;
 use crate::protocol::{Fault, FaultKind};
+use crate::text::rounded;
+use std::time::Duration;
 
 /// A primary stops once this many replicas were silent, and none is live. A single silent replica
 /// is far more often dead than promoted.
@@ -12,11 +14,11 @@ const IF_NOT_PROMOTED: &str = "only if no replica has been or will be promoted";
 pub(crate) const ALLOW_CUT_RECORD: &str =
     "allow this user ~redismutex:{0}:cut, and scripts that call INFO";
 
-/// A reason not to rely on a primary. Unlike a pause, it has no known end.
+/// A reason not to rely on a primary. Unlike a pause, it is not worth waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// `silent` replicas have fallen silent, and none is live.
-    CutOff { silent: u32, can_read_record: bool },
+    /// `silent` replicas have fallen silent, and none is live. That is forgotten after `left`.
+    CutOff { silent: u32, left: Duration, can_read_record: bool },
     /// The only replica is silent, and a new connection has not confirmed the server, for this
     /// reason.
     Unconfirmed(Box<str>),
@@ -29,7 +31,7 @@ impl Stop {
     pub(crate) fn fault(&self, kind: FaultKind, address: &str) -> Fault {
         let fault = |message: &str| Fault::with_code(kind, STOP_CODE, message).at(address);
         match self {
-            Self::CutOff { silent, can_read_record } => {
+            Self::CutOff { silent, left, can_read_record } => {
                 let end = match can_read_record {
                     true => "run `redismutex pause --end`",
                     false => {
@@ -40,7 +42,10 @@ impl Stop {
                     "locks are stopped: the primary is cut off from {silent} replicas, and one of \
                      them may have replaced it"
                 ))
-                .with_hint("locks resume when any replica follows it again")
+                .with_hint(&format!(
+                    "locks resume when any replica follows it again, or by themselves in {}",
+                    rounded(*left)
+                ))
                 .with_hint(&format!("{IF_NOT_PROMOTED}, {end}, or set acknowledged_by=0"))
             }
             Self::Unconfirmed(why) => fault(&format!(

@@ -1,6 +1,9 @@
 use super::*;
 use crate::protocol::failover::reading::CutRecord::{Absent, Ended};
 
+/// How much earlier `read` takes its first reading.
+const FIRST_READING: Duration = Duration::from_nanos(1);
+
 fn at(seconds: u64) -> Instant {
     Instant(0) + Duration::from_secs(1000 + seconds)
 }
@@ -19,15 +22,13 @@ fn connected(live: u32) -> PrimaryState {
 impl PrimaryState {
     /// Takes two equal readings, because the first sight of a cut decides nothing.
     fn read(&mut self, second: u64, replicas: ListedReplicas, record: CutRecord) -> Standing {
-        self.on_reading(
-            ReplicaPoll { replicas, record },
-            at(second).earlier(Duration::from_nanos(1)),
-        );
+        let before = at(second).earlier(FIRST_READING);
+        self.on_reading(ReplicaPoll { replicas, record }, before, at(second));
         self.read_once(second, replicas, record)
     }
 
     fn read_once(&mut self, second: u64, replicas: ListedReplicas, record: CutRecord) -> Standing {
-        self.on_reading(ReplicaPoll { replicas, record }, at(second));
+        self.on_reading(ReplicaPoll { replicas, record }, at(second), at(second));
         self.standing(at(second))
     }
 
@@ -42,8 +43,10 @@ fn failed() -> Answer {
     Answer::Failed("no such name".into())
 }
 
-fn cut_off(silent: u32) -> Standing {
-    Standing::Stopped(Stop::CutOff { silent, can_read_record: true })
+/// A stop that ends by itself after `left_s`.
+fn cut_off(silent: u32, left_s: u64) -> Standing {
+    let left = Duration::from_secs(left_s) - FIRST_READING;
+    Standing::Stopped(Stop::CutOff { silent, left, can_read_record: true })
 }
 
 #[test]
@@ -73,7 +76,7 @@ fn standing_follows_from_the_loss_and_the_answer() {
     let unconfirmed = Standing::Stopped(Stop::Unconfirmed("no such name".into()));
     let replaced = Standing::Stopped(Stop::Replaced);
     for (had, now, answer, expected) in [
-        (2, listed(0, 2), Answer::Confirmed(at(10)), cut_off(2)),
+        (2, listed(0, 2), Answer::Confirmed(at(10)), cut_off(2, 3600)),
         (2, listed(0, 2), Answer::OtherPrimary, replaced.clone()),
         (2, listed(1, 1), failed(), Standing::Counts),
         (2, listed(1, 0), Answer::OtherPrimary, replaced),
@@ -130,7 +133,8 @@ fn failback_confirms_no_reply_from_before_the_demotion() {
 fn new_process_obeys_the_record_only_until_that_expires() {
     let mut state = connected(0);
     let record = CutRecord::Silent { count: 2, left: Duration::from_secs(3) };
-    assert_eq!(state.read(0, listed(0, 0), record), cut_off(2));
+    let stop = Stop::CutOff { silent: 2, left: Duration::from_secs(3), can_read_record: true };
+    assert_eq!(state.read(0, listed(0, 0), record), Standing::Stopped(stop));
     assert!(state.is_reading_due(at(0)), "a replica may return at any time");
     assert_eq!(state.read(4, listed(0, 0), Absent), Standing::Counts);
 }
@@ -151,7 +155,7 @@ fn client_at_a_stopped_primary_never_stops_asking() {
     let mut state = connected(2);
     for second in [10, 400, 800] {
         assert_eq!(state.read(second, listed(0, 2), Absent), Standing::NeedsAnswer);
-        assert_eq!(state.ask(second, Answer::Confirmed(at(second))), cut_off(2));
+        assert_eq!(state.ask(second, Answer::Confirmed(at(second))), cut_off(2, 3610 - second));
     }
 }
 
@@ -180,7 +184,7 @@ fn readings_resume_when_info_is_allowed_again() {
     assert_eq!(state.read(20, listed(2, 0), CutRecord::Unread), Standing::NeedsReading);
     assert_eq!(state.reading_form(), ReadingForm::Script);
     state.read(30, listed(0, 2), Absent);
-    assert_eq!(state.ask(30, Answer::Confirmed(at(30))), cut_off(2));
+    assert_eq!(state.ask(30, Answer::Confirmed(at(30))), cut_off(2, 3600));
 }
 
 /// A primary that has stalled answers before it reads what its replicas have sent meanwhile.
@@ -208,4 +212,23 @@ fn only_a_process_that_may_have_restarted_inherits_the_missing_replicas() {
         state.on_handshake(Some(listed(live, 0)), at(20));
         assert_eq!(state.read(30, listed(live, 0), Absent), expected, "{live}");
     }
+}
+
+#[test]
+fn reading_that_was_sent_during_the_same_stall_confirms_no_cut() {
+    let mut state = connected(2);
+    let silent = ReplicaPoll { replicas: listed(0, 2), record: Absent };
+    for sent in [10, 11] {
+        state.on_reading(silent, at(sent), at(12));
+        assert_eq!(state.standing(at(sent)), Standing::NeedsReading, "{sent}");
+    }
+    assert_eq!(state.read_once(12, listed(2, 0), Absent), Standing::Counts);
+}
+
+/// An operator may have ended the stop since the last reading.
+#[test]
+fn reading_travels_with_a_request_at_a_stopped_primary_while_a_question_is_due() {
+    let mut state = connected(2);
+    assert_eq!(state.read(10, listed(0, 2), Absent), Standing::NeedsAnswer);
+    assert!(state.is_reading_due(at(10)));
 }
