@@ -12,7 +12,8 @@ use std::time::Duration;
 const REUSED_FOR: Duration = Duration::from_secs(1);
 /// The shortest time for which a fetch is relied on. One hung call must not cost a lease.
 const MIN_RELIANCE: Duration = Duration::from_millis(800);
-/// The longest interval between fetches, so that a source is found within 30 s of healing.
+/// The longest interval between fetches, so that a source is found within 30 s of healing. Each
+/// fetch that hangs keeps a thread, so each beyond [`MAX_BURST`] adds this much again.
 const MAX_INTERVAL: Duration = Duration::from_secs(25);
 /// For how long a source counts as overdue after its time limit, unless a fetch ends.
 const OVERDUE_FOR: Duration = Duration::from_secs(3);
@@ -200,8 +201,12 @@ impl Fetches {
 
     /// The earliest start of another fetch.
     fn next_due(&self, limit: Duration) -> Instant {
-        let unanswered = u32::try_from(self.unanswered()).unwrap_or(u32::MAX);
-        self.last_begun + self.reliance(limit).saturating_mul(unanswered).min(MAX_INTERVAL)
+        let times = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
+        let interval = match self.unanswered().checked_sub(MAX_BURST) {
+            Some(excess) => MAX_INTERVAL.saturating_mul(times(excess + 1)),
+            None => self.reliance(limit).saturating_mul(times(self.unanswered())).min(MAX_INTERVAL),
+        };
+        self.last_begun + interval
     }
 
     /// Whether the newest fetch has just failed, and was not the first to do so. A call that does

@@ -89,7 +89,7 @@ impl Source {
         let mut calls = Vec::new();
         let mut attempts = Vec::new();
         let mut next_attempt_ms = 0;
-        for ms in (0..2 * HOUR_MS).step_by(TICK_MS as usize) {
+        for ms in (0..5 * HOUR_MS).step_by(TICK_MS as usize) {
             self.work(&mut calls, &mut fetches, ms);
             if ms >= next_attempt_ms && (attempts.is_empty() || purpose == Purpose::Leases) {
                 attempts.push(fetches.wait(purpose, LIMIT, at(ms)));
@@ -188,11 +188,17 @@ fn call_that_hangs_once_costs_twice_the_usual_time_or_800_ms() {
 }
 
 #[test]
-fn source_that_has_hung_for_an_hour_is_found_within_30_s() {
+fn source_that_hangs_is_called_ever_more_rarely_and_is_still_found() {
     for took_ms in [None, Some(10), Some(4000)] {
-        let source =
-            Source { took_ms, trouble: Trouble::Hangs(HOUR_MS), ..steady(Kind::Waits, 10) };
-        check(source, &Cost { ms: HOUR_MS + 26_000, calls: 165 });
+        for (hangs_ms, most) in [
+            (HOUR_MS / 4, Cost { ms: 26_000, calls: 60 }),
+            (HOUR_MS, Cost { ms: 400_000, calls: 80 }),
+            (4 * HOUR_MS, Cost { ms: 900_000, calls: 100 }),
+        ] {
+            let trouble = Trouble::Hangs(hangs_ms);
+            let source = Source { took_ms, trouble, ..steady(Kind::Waits, 10) };
+            check(source, &Cost { ms: hangs_ms + most.ms, ..most });
+        }
     }
 }
 
