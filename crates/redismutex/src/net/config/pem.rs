@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The size limit of a PEM file. A system's CA bundle takes about 250 KiB.
-pub(crate) const MAX_PEM_BYTES: usize = 4 * 1024 * 1024;
+const MAX_PEM_BYTES: usize = 4 * 1024 * 1024;
 
 /// PEM text or a PEM file, and the setting that it came from.
 #[derive(Clone, PartialEq, Eq)]

@@ -2,16 +2,14 @@
 //! for each connection.
 
 use super::verify::Verifier;
-use crate::net::config::pem::{MAX_PEM_BYTES, Pem};
-use crate::net::config::text_file::{describe_file, read_text};
+use crate::net::config::pem::Pem;
+use crate::net::config::text_file::describe_file;
 use crate::net::config::{ClientCertificate, TlsSettings, Verification};
 use crate::sys::process::OwnerProcess;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
-use std::fs::File;
-use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
@@ -130,6 +128,7 @@ impl RootsCache {
 }
 
 const ROOT_VARIABLES: [&str; 2] = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
+const NO_CERTIFICATE: &str = "no certificate can be read";
 
 fn variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from)
@@ -138,21 +137,32 @@ fn variable(name: &str) -> Option<PathBuf> {
 /// The authorities in `SSL_CERT_FILE` and `SSL_CERT_DIR`, or else the system's. If there are none,
 /// as in a bare container, the bundled public ones.
 fn system_roots() -> Result<RootCertStore, String> {
-    // Check the file's size first, because rustls-native-certs reads it without a limit.
-    if let Some(path) = variable("SSL_CERT_FILE")
-        && let Err(error) = File::open(&path).and_then(|file| read_text(file, MAX_PEM_BYTES))
-        && error.kind() == ErrorKind::FileTooLarge
-    {
-        return Err(format!("{}: {error}", describe_file("SSL_CERT_FILE", &path)));
-    }
     let mut roots = RootCertStore::empty();
-    if roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs).0 > 0 {
+    let [file, folders] = ROOT_VARIABLES.map(variable);
+    if file.is_none() && folders.is_none() {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    }
+    let mut failure = None;
+    if let Some(path) = file {
+        let pem = Pem::file("SSL_CERT_FILE", path);
+        let read = pem.certificates();
+        failure = Some(read.clone().err().unwrap_or_else(|| pem.error(NO_CERTIFICATE)));
+        roots.add_parsable_certificates(read.unwrap_or_default());
+    }
+    if let Some(folders) = folders {
+        let entries = std::env::split_paths(&folders).flat_map(std::fs::read_dir).flatten();
+        let files = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file());
+        let read = files.flat_map(|path| Pem::file("SSL_CERT_DIR", path).certificates());
+        roots.add_parsable_certificates(read.flatten());
+        failure.get_or_insert_with(|| {
+            format!("{}: {NO_CERTIFICATE}", describe_file("SSL_CERT_DIR", &folders))
+        });
+    }
+    if !roots.is_empty() {
         return Ok(roots);
     }
-    for name in ROOT_VARIABLES {
-        if let Some(path) = variable(name) {
-            return Err(format!("{}: no certificate can be read", describe_file(name, &path)));
-        }
+    if let Some(failure) = failure {
+        return Err(failure);
     }
     roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
     Ok(roots)

@@ -185,16 +185,25 @@ fn system_authorities_are_those_of_ssl_cert_file() {
         return;
     }
     assert!(!system_roots().unwrap().is_empty(), "there are public ones at least");
-    let file = File::new("system", &Authority::of("localhost").root);
-    for (text, count) in [(None, "1"), (Some("x"), "0")] {
-        if let Some(text) = text {
-            file.write(text);
-        }
+    let root = Authority::of("localhost").root;
+    let file = File::new("system", &root);
+    let folder = tempfile::tempdir().unwrap();
+    let with_mark = format!("\u{feff}{root}");
+    std::fs::write(folder.path().join("ca.pem"), &with_mark).unwrap();
+    let from_file = ("SSL_CERT_FILE", file.0.as_path());
+    for ((variable, path), text, count) in [
+        (from_file, &*root, "1"),
+        (from_file, &with_mark, "1"),
+        (from_file, "x", "0"),
+        (("SSL_CERT_DIR", folder.path()), "x", "1"),
+    ] {
+        file.write(text);
         // Variables can only be set for another process.
         let child = std::process::Command::new(std::env::current_exe().unwrap())
             .args(["system_authorities_are_those_of_ssl_cert_file", "--nocapture"])
-            .env("SSL_CERT_FILE", &file.0)
+            .env_remove("SSL_CERT_FILE")
             .env_remove("SSL_CERT_DIR")
+            .env(variable, path)
             .env(CHILD, count)
             .output()
             .unwrap();
