@@ -154,7 +154,7 @@ pub(crate) fn run(command: &mut Command) -> Result {
 pub(crate) fn quietly(command: &mut Command) -> Result<String> {
     let output = finish(with_pipes(command))?;
     if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        return Ok(String::from_utf8_lossy_owned(output.stdout));
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
     let reason = stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no reason given");
@@ -164,7 +164,7 @@ pub(crate) fn quietly(command: &mut Command) -> Result<String> {
 /// Runs the command with inherited stderr. Returns whether it succeeded, and its stdout.
 pub(crate) fn capture_stdout(command: &mut Command) -> Result<(bool, String)> {
     let output = finish(command.stdout(Stdio::piped()))?;
-    Ok((output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned()))
+    Ok((output.status.success(), String::from_utf8_lossy_owned(output.stdout)))
 }
 
 /// Runs a command of tests. Returns its stdout and stderr, also after a failure, whose output is
@@ -229,7 +229,7 @@ impl Drop for TempDir {
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = finish(with_pipes(command))?;
     let streams = [output.stdout, output.stderr];
-    Ok(streams.map(|text| String::from_utf8_lossy(&text).into_owned()).concat())
+    Ok(streams.map(String::from_utf8_lossy_owned).concat())
 }
 
 /// The `PATH`, followed by the programs in [`UNPACKED`].

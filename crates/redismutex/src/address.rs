@@ -216,7 +216,7 @@ impl Host {
                 );
             }
         };
-        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        let rest = rest.trim_suffix('/');
         if rest.contains(['@', '/', '?', '#', ',']) {
             return Err("a host has more than a name and a port: set the login and the database \
                         with their methods, and give each host separately");

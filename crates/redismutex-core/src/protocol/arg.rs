@@ -1,5 +1,6 @@
 //! The arguments of scripts and commands.
 
+use core::fmt::NumBuffer;
 use std::time::Duration;
 
 /// A Redis command as its name and arguments.
@@ -60,15 +61,16 @@ impl<'a> Arg<'a> {
 
     /// Calls `put` with the pieces that the argument consists of.
     pub fn pieces(&self, put: impl FnOnce(&[&[u8]])) {
-        let mut digits = itoa::Buffer::new();
         match *self {
             Self::Bytes(bytes) => put(&[bytes]),
-            Self::Number(number) => put(&[digits.format(number).as_bytes()]),
+            Self::Number(number) => put(&[number.format_into(&mut NumBuffer::new()).as_bytes()]),
             Self::Millis(duration) => {
-                put(&[digits.format(duration.as_nanos().div_ceil(1_000_000)).as_bytes()]);
+                let millis = duration.as_nanos().div_ceil(1_000_000);
+                put(&[millis.format_into(&mut NumBuffer::new()).as_bytes()]);
             }
             Self::Owner { token, label } => {
-                let length = digits.format(token.len()).as_bytes();
+                let mut digits = NumBuffer::new();
+                let length = token.len().format_into(&mut digits).as_bytes();
                 put(&[b" ", length, b" ", token.as_bytes(), label.as_bytes()]);
             }
         }

@@ -7,6 +7,7 @@
 use super::failover::declaration::Family;
 use crate::DEFAULT_FENCE_RETENTION;
 use crate::retention::SHORT_RETENTION;
+use core::fmt::NumBuffer;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -247,7 +248,7 @@ impl LockKeys {
 pub fn era_of(slot: u16) -> Vec<u8> {
     // A server outside a cluster uses only the slot of "0", so it never builds the slow table.
     let number = if slot == hashed_slot(b"0") { 0 } else { number_in_slot(slot) };
-    ["redismutex:{", itoa::Buffer::new().format(number), "}:era"].concat().into()
+    ["redismutex:{", number.format_into(&mut NumBuffer::new()), "}:era"].concat().into()
 }
 
 /// The prefix of a lock's companion keys. [`LockKeys::key_of_grant_record`] is the inverse.
@@ -291,10 +292,11 @@ fn number_in_slot(slot: u16) -> u32 {
     let numbers = NUMBERS.get_or_init(|| {
         let mut numbers = vec![u32::MAX; usize::from(SLOTS)];
         let mut missing = numbers.len();
-        let mut number = 0;
-        let mut digits = itoa::Buffer::new();
+        let mut number = 0_u32;
+        let mut digits = NumBuffer::new();
         while missing > 0 {
-            let found = &mut numbers[usize::from(hashed_slot(digits.format(number).as_bytes()))];
+            let found =
+                &mut numbers[usize::from(hashed_slot(number.format_into(&mut digits).as_bytes()))];
             if *found == u32::MAX {
                 *found = number;
                 missing -= 1;

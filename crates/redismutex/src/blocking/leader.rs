@@ -3,7 +3,6 @@
 use super::{Guard, RedisMutex, interruptible};
 use crate::mutex::leader::{Candidate, next_holder};
 use crate::{Error, Holder};
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -42,7 +41,7 @@ impl RedisMutex {
         key: impl AsRef<[u8]>,
         mut work: impl FnMut(&Guard) -> T,
     ) -> Result<T, Error> {
-        self.lead_with_retry(key, Duration::ZERO, |guard| Ok::<_, Infallible>(work(guard)))
+        self.lead_with_retry(key, Duration::ZERO, |guard| Ok::<_, !>(work(guard)))
     }
 
     /// Like [`lead`](Self::lead), but campaigns again `retry_delay` after an error of `work`. See

@@ -164,7 +164,7 @@ impl Judge {
         world.server().set_time(world.now);
         if !is_holder(world, &world.keys[holder.key], holder.guard.token()) {
             let owner = holder_of(world, &world.keys[holder.key]);
-            let recorded = owner.map(|owner| String::from_utf8_lossy(&owner).into_owned());
+            let recorded = owner.map(String::from_utf8_lossy_owned);
             let TrackedGuard { process, guard, key, .. } = holder;
             let token = guard.token();
             let text = format!(

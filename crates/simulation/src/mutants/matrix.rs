@@ -129,7 +129,7 @@ pub fn matrix(first: u64, threads: usize) -> (String, usize) {
             hunting.args(["--mutant", mutant.name, "--from", &first.to_string()]);
             hunting.env(SWITCH, number.to_string());
             let output = hunting.stderr(Stdio::null()).output().expect("this program starts");
-            let text = String::from_utf8_lossy(&output.stdout).into_owned();
+            let text = String::from_utf8_lossy_owned(output.stdout);
             // Output that does not parse means that the run panicked, which also detects the
             // mutant.
             let kills = read(&text)
