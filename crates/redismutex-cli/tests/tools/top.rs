@@ -45,7 +45,8 @@ impl Screen {
         let keys = File::from(pty.master);
         let mut screen = keys.try_clone().unwrap();
         let written = Arc::new(Mutex::new(Vec::new()));
-        let emulator = Arc::new(Mutex::new(vt100::Parser::new(size.ws_row, size.ws_col, 0)));
+        let [rows, columns] = [size.ws_row, size.ws_col].map(|it| it.try_into().unwrap());
+        let emulator = Arc::new(Mutex::new(vt100::Parser::new(rows, columns, 0)));
         let (seen, shown) = (written.clone(), emulator.clone());
         thread::spawn(move || {
             let mut piece = [0; 4096];
