@@ -4,9 +4,10 @@ use super::kept_mutex::{KeptMutex, new_mutex};
 use super::loss::RENEWALS_PER_LEASE;
 use super::server_wait::ServerWait;
 use crate::args::RunArgs;
-use crate::exit::Failure;
-use crate::report::Reporter;
+use crate::exit::{Failure, fault_of};
 use crate::report::wait_status::{MESSAGE_AFTER, WaitStatus};
+use crate::report::{Event, Reporter, note_logged_outage};
+use crate::server::lasting_refusal::LastingRefusal;
 use crate::{identity, server, text};
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
@@ -70,6 +71,8 @@ fn connect_with_retries(
     began: Instant,
     report: &Reporter,
 ) -> Result<(), Error> {
+    let key = text::quoted(args.key.as_bytes());
+    let mut refusal = LastingRefusal::default();
     loop {
         let Err(error) = redismutex::unstable::connect(mutex) else { return Ok(()) };
         let has_time = began.elapsed() + SERVER_BACKOFF < server_wait.limit();
@@ -77,8 +80,16 @@ fn connect_with_retries(
             return Err(error);
         }
         if !args.quiet && began.elapsed() >= MESSAGE_AFTER {
-            let key = text::quoted(args.key.as_bytes());
             report.waiting(&WaitStatus::unknown(&key, &error));
+        }
+        // Whoever passes `--wait-for-server` expects the server to be away for that long.
+        if args.quiet
+            && args.wait_for_server.is_none()
+            && let Some(description) = refusal.update(fault_of(&error))
+            && let Some(message) = &refusal.take_warning(&key, &description)
+        {
+            report.emit(&Event::Warning { message });
+            note_logged_outage();
         }
         std::thread::sleep(SERVER_BACKOFF);
     }

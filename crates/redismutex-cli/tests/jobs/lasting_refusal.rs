@@ -48,6 +48,15 @@ fn refusal_is_reported_and_ends_only_a_single_once_whose_period_is_over() {
         quiet(url, "once --every 3285d"),
         Logged::start(script(&full, "sh", "eval \"$(redismutex hold -q $K)\"")),
     ];
+    // A replica refuses the connection, and so the wait for the lock never begins.
+    let primary = Server::start();
+    let replica = Server::replica_of(&primary);
+    let at_replica = [
+        "once --every 3285d".to_owned(),
+        format!("run --wait {ENDLESS}"),
+        format!("run --wait-for-server {ENDLESS}"),
+    ];
+    let connecting = at_replica.map(|words| quiet(&replica.url(), &words));
     let began = Instant::now();
     let mut single = quiet(url, ONCE);
 
@@ -55,6 +64,13 @@ fn refusal_is_reported_and_ends_only_a_single_once_whose_period_is_over() {
     assert!(began.elapsed() >= LASTING);
     single.end().code(69).stderr_has(REFUSED).stderr_has("OOM");
     waiting.iter().chain(&endless).for_each(|job| job.says(REFUSED));
+    let [once, run, mut told_to_wait] = connecting;
+    for mut job in [once, run] {
+        job.says(REFUSED);
+        let said = job.terminate().stderr_has("READONLY");
+        assert_eq!(said.stderr.lines().count(), 1, "{said:?}");
+    }
+    told_to_wait.terminate().stderr_is("");
     for mut job in silent {
         job.terminate().code(143).stderr_is("");
     }
