@@ -12,13 +12,14 @@ use std::time::Duration;
 /// 70 if it cannot read a server. docs/operations/maintenance.md says when to use the options.
 ///
 /// It also exits with 1 while locks are stopped, because the primary behind one address is cut off
-/// from its replicas. It then shows the cause and the way out. A URL with `acknowledged_by` or
-/// `grant_at_once` neither shows nor ends that stop, so use the URL of your clients.
+/// from its replicas. It then shows the cause, the time left and the way out. A URL with
+/// `acknowledged_by` or `grant_at_once` neither shows nor ends that stop, so use the URL of your
+/// clients.
 ///
 /// If something else keeps locks from being granted, such as a full server or too few replicas,
 /// standard error says "no lock can be granted" and names it. That does not change the exit code.
-/// The command does not probe whether the ACL lets this user take locks, so it can say "no pause"
-/// although every acquire is denied. `doctor` checks that.
+/// If the ACL denies this user `SET`, the command names that refusal, and exits with 70. It does
+/// not know your keys, so only `doctor` checks whether the ACL allows those.
 ///
 /// The cause is `failover`, `restart`, `flush`, `eviction`, or `acknowledged_by` for the first
 /// client with that setting. It is `unknown` if the server holds no record of the reason. A pause
@@ -65,10 +66,13 @@ pub(crate) struct PauseArgs {
     pub(crate) prove: bool,
     /// End the pause without checking for lost writes. A holder whose lock Redis has lost may still
     /// be working, and another client can then get the same lock. It asks for confirmation, so add
-    /// --yes in a script.
+    /// --yes in a script. Each database has its own pause, so it names the others that have one of
+    /// redismutex's records.
     ///
     /// It also ends a stop, until a replica follows the primary again. That is safe only if no
-    /// replica has been or will be promoted. It needs the key `redismutex:{0}:cut`.
+    /// replica has been or will be promoted. It needs the key `redismutex:{0}:cut`. The stop ends
+    /// in those other databases too, which needs `SELECT`. The command names any where it fails. A
+    /// database without a record can still stop while the primary lists its silent replicas.
     #[arg(long)]
     pub(crate) end: bool,
     /// Store the length of future pauses; asks before raising it. Clients with a greater

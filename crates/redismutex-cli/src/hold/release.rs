@@ -12,6 +12,7 @@ use nix::unistd::Pid;
 use redismutex::Error;
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex::unstable::is_quorum;
+use redismutex_core::external::Operation;
 use redismutex_core::external::RetriedWrite;
 use std::fs;
 use std::io;
@@ -141,7 +142,15 @@ pub(crate) fn adopt_and_release(
     match mutex.adopt(key, value).and_then(Guard::release) {
         Ok(()) => Ok(true),
         Err(Error::Lost { .. }) => Ok(false),
-        Err(error) => Err(error),
+        Err(mut error) => {
+            // The adoption is an acquisition, but the user has asked for a release.
+            if let Error::Unavailable { operation, .. } | Error::Denied { operation, .. } =
+                &mut error
+            {
+                *operation = Operation::Release;
+            }
+            Err(error)
+        }
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) fn updater(
                 return;
             }
             // A standby waits for months, and its log needs a line only if the trouble changes.
-            let trouble = || trouble::current().map(|fault| fault.to_string());
+            let trouble = || trouble::current().map(|fault| fault.facts().to_owned());
             let known = trouble();
             let is_settled = is_standby && line.error_text.is_none();
             std::thread::sleep(UPDATE_INTERVAL);
@@ -108,7 +108,7 @@ pub(super) enum WaitState {
     UnsettledRaise,
     /// The server gives no answer. The words of such faults change, but they are one outage.
     Unreachable,
-    /// The wait has a fault with an error code.
+    /// The wait has a fault with an error code. `cause` lacks the hint, which may have a time left.
     Refused { cause: String },
     /// The lock could not be inspected, for another reason than an unavailable server.
     HolderUnknown { error: String },
@@ -170,7 +170,7 @@ impl WaitStatus {
     fn with_fault(self, fault: &Fault) -> Self {
         let state = match fault.code.is_empty() {
             _ if fault.is_unsettled_raise() => WaitState::UnsettledRaise,
-            false => WaitState::Refused { cause: fault.to_string() },
+            false => WaitState::Refused { cause: fault.facts().to_owned() },
             true => WaitState::Unreachable,
         };
         let shows_outage = !self.has_reason() && !fault.is_pause();

@@ -13,6 +13,7 @@ mod key_sampler;
 mod locks;
 pub(crate) mod ls;
 pub(crate) mod man;
+mod other_databases;
 mod output;
 pub(crate) mod pause;
 #[cfg(feature = "pictures")]

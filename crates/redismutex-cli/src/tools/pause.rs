@@ -3,6 +3,7 @@
 
 use super::confirm::confirm;
 use super::json::{JsonRecord, cause_name};
+use super::other_databases::OtherDatabases;
 use super::output::Stdout;
 use super::survey::facts::Facts;
 use super::survey::readiness::{Readiness, at_server, readiness};
@@ -17,9 +18,9 @@ use redismutex::unstable::TopologyKind;
 use redismutex::unstable::pause::{PauseStatus, Primary};
 use redismutex_core::DEFAULT_EXPIRY;
 use redismutex_core::protocol::Fault;
-use redismutex_core::protocol::failover::PauseCause;
 use redismutex_core::protocol::failover::promotion::ADDRESS_MOVE;
 use redismutex_core::protocol::failover::reading::ListedReplicas;
+use redismutex_core::protocol::failover::{ERA, PauseCause};
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
@@ -36,8 +37,8 @@ const RISK: &str = "ending the pause is safe only if every holder from before th
                     restart has stopped: otherwise two clients may hold the same lock. If you \
                     are preparing this server to replace another, by a switch of DNS or IP, do \
                     not end it: clients would not pause at that switch";
-const STOP_RISK: &str = "ending a stop is safe only if no replica has been or will be promoted: \
-                         otherwise two primaries may grant the same lock";
+const STOP_RISK: &str = "ending a stop affects all databases, and is safe only if no replica has \
+                         been or will be promoted: otherwise two primaries may grant the same lock";
 
 /// The pause of one primary.
 struct Answer {
@@ -78,6 +79,31 @@ impl Report {
         {
             self.answers.push(Answer { node, primary, status });
         }
+    }
+
+    /// Reports each primary that lets this user read the pause, but write nothing. "No pause" would
+    /// otherwise suggest that this user gets locks there.
+    fn check_permission(&mut self) {
+        for Answer { primary, .. } in &self.answers {
+            // The server notices that the time is no number only after it has checked the ACL.
+            let reply = primary.server().command(&[b"SET", ERA, b"-", b"PX", b"-"]);
+            if let Err(error) = reply
+                && fault_of(&error).is_some_and(Fault::is_acl_denial_of_command)
+            {
+                let message = format!(
+                    "{}: this user can acquire no lock: {}; hint: use the login of your clients, \
+                     or see `redismutex doctor` for the missing ACL rules",
+                    primary.address(),
+                    without_hint(&error)
+                );
+                self.failure = Some(Failure::new(OTHER, message).report());
+            }
+        }
+    }
+
+    /// The database of the URL that has led to `answer`.
+    fn database_of(&self, answer: &Answer) -> u32 {
+        self.survey.urls[self.survey.nodes[answer.node].voter].database
     }
 
     /// Applies `change` to each primary and reads it again. Returns whether all accepted it.
@@ -187,6 +213,10 @@ fn read(args: &PauseArgs) -> Result<Report, Failure> {
 
 pub(crate) fn run(args: &PauseArgs) -> Result<u8, Failure> {
     let mut report = read(args)?;
+    // The other actions write, and so meet the refusal themselves.
+    if !args.end && args.set_length.is_none() {
+        report.check_permission();
+    }
     let outcome = match args.set_length {
         Some(length) => set_length(&mut report, length, args.yes)?,
         None if args.end => end(&mut report, args.yes)?,
@@ -299,18 +329,36 @@ fn end(report: &mut Report, is_confirmed: bool) -> Result<Outcome, Failure> {
     if !is_confirmed && !agrees(report, &risk, question)? {
         return Ok(Err("nothing was changed".into()));
     }
-    let mut remark = "";
+    let mut remark = String::new();
     match report.answers.iter().try_for_each(|it| it.primary.end_stop()) {
         Err(error) if has_stopped => return Err(stop_remains(error, "the stop")),
         // A promoted replica has no replica yet, and its pause must end without the cut record.
         Err(error) => _ = stop_remains(error, "a stop that running clients may remember").report(),
-        Ok(()) if is_stop_hidden => remark = ". Any stop of running clients is ended too",
+        Ok(()) if is_stop_hidden => remark += ". Any stop of running clients is ended too",
         Ok(()) => {}
+    }
+    let mut scope = String::new();
+    if has_paused || has_stopped || is_stop_hidden {
+        let others = OtherDatabases::of(
+            report.answers.iter().map(|it| (&it.primary, report.database_of(it))),
+        );
+        let mut covers_all = !has_paused || others.is_empty();
+        if has_stopped || is_stop_hidden {
+            let ended = others.end_stop();
+            covers_all &= ended.is_all;
+            remark.extend(ended.names.map(|names| format!(". Any stop in {names} is ended too")));
+        }
+        if has_paused {
+            others.report_pauses();
+        }
+        if let Some(first) = report.answers.first().filter(|_| !covers_all) {
+            scope = format!(" in database {}", report.database_of(first));
+        }
     }
     let is_done = report.change(Primary::end_pause) && !report.pauses() && report.stop().is_none();
     Ok(match is_done {
         true if (has_paused || has_stopped) && report.obstacle().is_none() => {
-            Ok(format!("{done}: new locks can be acquired{remark}"))
+            Ok(format!("{done}: new locks can be acquired{scope}{remark}"))
         }
         true => Ok(format!("{done}{remark}")),
         false => Err("a server has changed meanwhile, and may pause again: check it, and repeat \

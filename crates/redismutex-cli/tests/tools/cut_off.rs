@@ -7,6 +7,7 @@ use crate::support::{
     call, client, json, keyspace, level, on_each_version, patience, program_at, row, until, url_of,
 };
 use redismutex_testkit::{Flavor, Proxy, Server};
+use std::time::Duration;
 
 const CUT: &str = "redismutex:{0}:cut";
 const CAUSE: &str = "locks are stopped: the primary is cut off from 2 replicas";
@@ -33,10 +34,21 @@ fn drop_replicas(primary: &Server) {
 
 /// A primary of which only the cut record shows the stop.
 fn stopped() -> Server {
+    stopped_in(&[0])
+}
+
+fn in_database(url: &str, database: u32) -> String {
+    url.replacen("/0", &format!("/{database}"), 1)
+}
+
+/// As [`stopped`], with a client in each of the `databases`.
+fn stopped_in(databases: &[u32]) -> Server {
     let (primary, replicas) = with_two_replicas(None);
     let silent = replicas.each_ref().map(Server::pause);
     until_stopped(&primary.url());
-    fails_in_stop(call(&primary.url(), TRY));
+    for database in databases {
+        fails_in_stop(call(&in_database(&primary.url(), *database), TRY));
+    }
     replicas.iter().for_each(Server::kill9);
     std::mem::forget(silent);
     drop_replicas(&primary);
@@ -138,6 +150,28 @@ fn commands_fail_in_a_stop_unless_they_wait_for_its_end() {
 }
 
 #[test]
+fn tools_show_the_time_left_and_a_wait_does_not_log_each_change_of_it() {
+    const TIME_LEFT: &str = "by themselves in 9m";
+    let primary = stopped();
+    let url = primary.url();
+    primary.admin().cmd(&["PEXPIRE", CUT, "590000"]);
+    let waiting = [&["run", "a", "true"][..], &["wait", "b"]];
+    let waiting = waiting.map(|args| Logged::start(program_at(&url, args)));
+    waiting.iter().for_each(|it| it.says(TIME_LEFT));
+    for words in [&["pause"][..], &["pause", "--json"], &["doctor"]] {
+        call(&url, words).code(1).stdout_has(TIME_LEFT);
+    }
+    call(&url, &["ls"]).stderr_has(TIME_LEFT);
+    Logged::start(program_at(&url, &["exporter", "--listen", "127.0.0.1:0"])).says(TIME_LEFT);
+    // The status of a wait is read once a second.
+    std::thread::sleep(Duration::from_millis(2500));
+    for mut job in waiting {
+        let said = job.terminate();
+        assert_eq!(said.stderr.matches(CAUSE).count(), 1, "{said:?}");
+    }
+}
+
+#[test]
 fn stop_is_ended_only_with_confirmation() {
     let primary = stopped();
     let url = primary.url();
@@ -153,6 +187,42 @@ fn stop_is_ended_only_with_confirmation() {
     call(&url, &["pause"]).code(0);
     call(&url, &["doctor"]).code(0);
     call(&url, &["run", "-n", "app:2", "true"]).code(0);
+}
+
+#[test]
+fn end_covers_each_database_with_locks_or_names_it() {
+    let primary = stopped_in(&[0, 1, 2]);
+    let (url, admin) = (primary.url(), primary.admin());
+    let foreign = |words: &[&str]| {
+        let script = "redis.call('SELECT', 5) return redis.call(unpack(ARGV))";
+        admin.cmd(&[&["EVAL", script, "0"], words].concat())
+    };
+    foreign(&["SET", "cached", "page"]);
+
+    let confined = url_of(&primary, "app", &["~*", "&*", "+@all", "-select"]);
+    let said = call(&confined, END).code(0).stderr_has("databases 1, 2, 5");
+    assert!(said.stdout.contains("new locks can be acquired in database 0"), "{said:?}");
+    call(&url, TRY).code(0);
+    fails_in_stop(call(&in_database(&url, 1), TRY));
+
+    call(&in_database(&url, 2), END).code(0).stdout_has("databases 0, 1");
+    for database in 0..3 {
+        call(&in_database(&url, database), TRY).code(0);
+    }
+    assert_eq!(foreign(&["KEYS", "*"]).parts().len(), 1);
+}
+
+#[test]
+fn end_of_a_pause_names_the_databases_that_keep_theirs() {
+    let old = Server::start();
+    let new = Server::replica_of(&old);
+    new.promote();
+    let (url, other) = (new.url(), in_database(&new.url(), 3));
+    call(&other, TRY).code(69);
+    call(&url, TRY).code(69);
+    call(&url, END).code(0).stdout_has("in database 0").stderr_has("database 3");
+    call(&url, TRY).code(0);
+    call(&other, TRY).code(69);
 }
 
 #[test]

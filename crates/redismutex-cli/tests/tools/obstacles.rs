@@ -2,10 +2,10 @@
 
 use crate::exporter::Exporter;
 use crate::exporter_grants::becomes;
-use crate::support::{call, level, row, until, url_of};
+use crate::support::{call, level, one_shard, row, until, url_of};
 use redismutex_testkit::cluster::Failover;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Cluster, Proxy, Sentinels, Server};
+use redismutex_testkit::{Cluster, Proxy, Sentinels, Server, server};
 
 const NO_LOCK: &str = "no lock can be granted";
 
@@ -27,6 +27,33 @@ fn pause_and_ls_name_a_server_that_refuses_writes() {
         server.admin().config_set(setting, "1");
         tools_name(&server.url(), obstacle);
         server.admin().config_set(setting, "0");
+    }
+}
+
+#[test]
+fn pause_fails_for_a_user_who_may_not_write() {
+    let (flavor, _) = server::available().into_iter().next().unwrap();
+    let (server, cluster) = (Server::start(), one_shard(flavor));
+    for rule in ["-@write", "-set"] {
+        let user_at = |server| url_of(server, "reader", &["~*", "&*", "+@all", rule]);
+        for url in [user_at(&server), user_at(&cluster).replace("redis://", "redis+cluster://")] {
+            for words in [&["pause"][..], &["pause", "--json"], &["pause", "--prove"]] {
+                let said = call(&url, words).code(70).stderr_has("missing ACL rules");
+                assert!(!said.stdout.contains("may be restarted"), "{said:?}");
+            }
+            call(&url, &["pause"]).stderr_has("this user can acquire no lock: NOPERM");
+        }
+    }
+}
+
+#[test]
+fn refused_release_does_not_speak_of_acquiring() {
+    let server = Server::start();
+    server.admin().cmd(&["SET", "key", "token"]);
+    let url = url_of(&server, "reader", &["~*", "&*", "+@all", "-@write"]);
+    for words in [&["--force", "--yes"], &["--value", "token"]] {
+        let said = call(&url, &[&["release", "key"], &words[..]].concat()).code(70);
+        assert!(!said.stderr.contains("acquire"), "{said:?}");
     }
 }
 

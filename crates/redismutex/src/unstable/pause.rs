@@ -121,6 +121,14 @@ impl Primary {
         self.ask(self.inner.end_stop())
     }
 
+    pub fn end_stop_in(&self, database: u32) -> Result<(), Error> {
+        self.ask(self.inner.end_stop_in(database))
+    }
+
+    pub fn other_databases(&self, own: u32) -> Result<Vec<u32>, Error> {
+        self.ask(self.inner.other_databases(own))
+    }
+
     pub fn prove(&self) -> Result<(), Error> {
         self.ask(self.inner.prove())
     }
