@@ -26,10 +26,15 @@ use std::ffi::OsString;
 /// only if, applied to the facts that `doctor` has read, it cures its row, stops no locks and adds
 /// no risk of two holders. There is one exception, which states its risk: where the server has no
 /// `WAIT`, or `INFO` names no role, it offers a URL without `acknowledged_by`. A new
-/// `acknowledged_by` can begin one pause.
+/// `acknowledged_by` can begin one pause. A quorum is not offered one while a server of it is a
+/// replica, or is out of order and would be needed during that pause.
 ///
 /// The test lock needs a name that the user may write, which `doctor` takes from the user's ACL. If
 /// the ACL is unreadable, give the pattern of your keys. Apply all rules of the row `acl` together.
+///
+/// At one address, it opens 12 more connections, four at a time, to see whether a balancer spreads
+/// them over independent servers. It misses a balancer that keeps each host with one server, and a
+/// server that gets few connections.
 ///
 /// In a cluster it takes a test lock at each shard. If the URL reaches only one of several shards,
 /// `doctor` stops there with exit code 1.

@@ -37,6 +37,40 @@ fn only_the_voter_with_replicas_gets_an_acknowledgement() {
 }
 
 #[test]
+fn voter_that_replicates_another_is_told_to_become_independent() {
+    let servers = [(); 4].map(|()| Server::start());
+    let replica = Server::replica_of(&servers[0]);
+    for others in [&servers[..2], &servers] {
+        let urls = Vec::from_iter(others.iter().chain([&replica]).map(Server::url)).join(" ");
+        assert_eq!(offered_url(&urls), None);
+        for tool in ["doctor", "pause"] {
+            let said = call(&urls, &[tool]);
+            let text = said.stdout + &said.stderr;
+            assert!(text.contains("independent"), "{text}");
+            assert!(!text.contains("connect to the primary"), "{text}");
+            assert!(!text.contains("set acknowledged_by"), "{text}");
+        }
+    }
+    replica.promote();
+    let urls = [&servers[0], &servers[1], &replica].map(Server::url).join(" ");
+    assert_eq!(offered_url(&urls), None);
+    call(&urls, &["run", "-n", "key", "true"]).code(0);
+}
+
+#[test]
+fn no_acknowledgement_is_offered_whose_pause_a_quorum_cannot_spare() {
+    let servers = [(); 3].map(|()| Server::start());
+    let _replicas = [(); 2].map(|()| Server::replica_of(&servers[0]));
+    let urls = servers.each_ref().map(Server::url).join(" ");
+    servers[2].admin().config_set("maxmemory", "1");
+    assert_eq!(offered_url(&urls), None);
+    servers[2].admin().config_set("maxmemory", "0");
+    call(&offered_url(&urls).unwrap(), &["run", "-n", "key", "true"]).code(0);
+    servers[2].kill9();
+    assert_eq!(offered_url(&urls), None);
+}
+
+#[test]
 fn no_acknowledgement_is_offered_while_the_replicas_apply_no_writes() {
     let primary = Server::start();
     let replicas = [(); 3].map(|()| Server::replica_of(&primary));

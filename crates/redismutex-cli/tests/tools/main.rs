@@ -8,6 +8,7 @@ mod support;
 
 mod acl;
 mod alerts;
+mod balancer;
 mod cost;
 mod cut_off;
 mod declared_leases;

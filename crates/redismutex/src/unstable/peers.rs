@@ -1,4 +1,4 @@
-//! The servers of a voter that grant no locks, for the command line: replicas and Sentinels.
+//! The other servers of a voter, for the command line: replicas, Sentinels, and any second primary.
 
 use crate::Error;
 use crate::blocking::server::in_time;
@@ -12,6 +12,12 @@ use std::sync::Arc;
 pub fn server_at(mutex: &RedisMutex, voter: usize, address: &str) -> Server {
     let env = mutex.0.client.servers.env_of_voter(voter).replica_at(address);
     // An inbox of its own, so that this connection disturbs no waiter or holder.
+    Server::new(mutex, Node::new(env, Arc::default()), Lane::Background)
+}
+
+/// Whichever primary a new connection to the voter's address leads to. Connects on first use.
+pub fn new_connection(mutex: &RedisMutex, voter: usize) -> Server {
+    let env = mutex.0.client.servers.env_of_voter(voter).clone();
     Server::new(mutex, Node::new(env, Arc::default()), Lane::Background)
 }
 

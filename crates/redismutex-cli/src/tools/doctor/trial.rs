@@ -4,9 +4,9 @@ use super::checks;
 use super::cure::{Change, Setting};
 use super::finding::{Kind, Row};
 use super::host::Evidence;
-use crate::tools::survey::Survey;
 use crate::tools::survey::facts::{Facts, is_down};
-use crate::tools::survey::readiness::{Readiness, at_server, readiness};
+use crate::tools::survey::readiness::{Readiness, at_server, of_voter, readiness};
+use crate::tools::survey::{Node, Role, Survey, is_replica_in_quorum};
 use redismutex::unstable::UrlSummary;
 
 const DOES_NOT_CURE: &str = "mend the other rows first, and run doctor again";
@@ -22,7 +22,8 @@ pub(super) fn objection(evidence: Evidence<'_>, row: &Row, rows: &[Row]) -> Opti
     }
     let mut survey = evidence.survey.clone();
     let harm = changes.clone().find_map(|change| apply(change, &mut survey).err());
-    if let Some(harm) = harm.or_else(|| new_obstacle(evidence.survey, &survey)) {
+    let harm = harm.or_else(|| new_obstacle(evidence.survey, &survey));
+    if let Some(harm) = harm.or_else(|| unfit_voter(evidence.survey, &survey)) {
         return Some(format!("its cure would stop locks now, so mend this first: {harm}"));
     }
     let after = checks::all(Evidence { survey: &survey, ..evidence });
@@ -93,6 +94,32 @@ fn new_obstacle(before: &Survey, after: &Survey) -> Option<String> {
         Readiness::Yes | Readiness::Unknown => 0,
     };
     (obstacle.lasting_causes() > earlier_causes).then(|| obstacle.to_string())
+}
+
+/// The fault of a quorum's voter that has to be mended before another gets a greater
+/// `acknowledged_by`, as it does in `after`.
+fn unfit_voter(before: &Survey, after: &Survey) -> Option<String> {
+    let count = |survey: &Survey, voter: usize| survey.urls[voter].deployment.acknowledged_by;
+    let is_raised = |voter: &usize| count(after, *voter) > count(before, *voter).max(Some(0));
+    let voters = 0..before.urls.len();
+    if voters.len() == 1 || !voters.clone().any(|voter| is_raised(&voter)) {
+        return None;
+    }
+    let obstacle = |voter| match of_voter(before, voter) {
+        Readiness::No(obstacle) => Some(obstacle.to_string()),
+        Readiness::Yes | Readiness::Unknown => None,
+    };
+    // It may be the replica that would acknowledge, and then has to stop doing so.
+    let is_replica = |node: &&Node| {
+        node.facts.as_ref().is_err_and(|it| is_replica_in_quorum(&before.urls, node.voter, it))
+    };
+    if let Some(replica) = before.with_role(Role::Primary).find(is_replica) {
+        return obstacle(replica.voter);
+    }
+    // The first use of the setting pauses a voter, so the others must make a majority.
+    let others = voters.clone().filter(|voter| !is_raised(voter));
+    let granting = others.clone().filter(|voter| obstacle(*voter).is_none()).count();
+    if granting > voters.len() / 2 { None } else { others.into_iter().find_map(obstacle) }
 }
 
 /// Whether `row` has gone, and has left behind nothing worse, and no new risk of two holders that

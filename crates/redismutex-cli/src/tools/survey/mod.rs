@@ -17,9 +17,13 @@ use redismutex::unstable::pause::Primary;
 use redismutex::unstable::{UrlSummary, peers};
 use redismutex_core::Deployment;
 use redismutex_core::protocol::Fault;
+use redismutex_core::text::{split_hint, with_hint};
 use std::collections::BTreeSet;
 use std::thread;
 use visit::Listed;
+
+const INDEPENDENT_VOTERS: &str = "this is a replica, and a quorum needs independent primaries: if \
+    it follows another server of the quorum, end that replication, or else name its primary";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
@@ -79,6 +83,7 @@ impl Node {
 pub(crate) struct Visit<'a> {
     pub(crate) node: &'a Node,
     pub(crate) server: &'a Server,
+    pub(crate) mutex: &'a RedisMutex,
     /// `None` at a replica.
     pub(crate) primary: Option<&'a Primary>,
 }
@@ -209,7 +214,11 @@ impl<P: Send> Surveyor<'_, P> {
         }
     }
 
-    fn unreachable(&self, voter: usize, failure: Failure) -> Visited<P> {
+    fn unreachable(&self, voter: usize, mut failure: Failure) -> Visited<P> {
+        if is_replica_in_quorum(self.urls, voter, &failure) {
+            // The usual hint, to connect to its primary, may give that server two votes.
+            failure.message = with_hint(split_hint(&failure.message).0, INDEPENDENT_VOTERS);
+        }
         (self.node(Role::Primary, voter, self.urls[voter].address.clone(), Err(failure)), None)
     }
 
@@ -240,10 +249,17 @@ impl<P: Send> Surveyor<'_, P> {
     }
 
     fn probed(&self, node: Node, server: &Server, primary: Option<&Primary>) -> Visited<P> {
-        let result =
-            node.facts.is_ok().then(|| (self.probe)(&Visit { node: &node, server, primary }));
+        let result = node
+            .facts
+            .is_ok()
+            .then(|| (self.probe)(&Visit { node: &node, server, mutex: self.mutex, primary }));
         (node, result)
     }
+}
+
+/// Whether `failure` shows that the address of a quorum's voter leads to a replica.
+pub(crate) fn is_replica_in_quorum(urls: &[UrlSummary], voter: usize, failure: &Failure) -> bool {
+    urls.len() > 1 && !has_sentinels(&urls[voter]) && failure.has(Fault::is_from_replica)
 }
 
 /// The `host:port` of each seed, if `url` is a cluster's.
@@ -269,7 +285,10 @@ fn listed_replicas(nodes: &[&Node]) -> Vec<(usize, String)> {
 }
 
 /// Maps each item on a thread of its own. Without a thread to spare, this one does the work.
-fn in_parallel<T: Clone + Send, R: Send>(items: Vec<T>, work: impl Fn(T) -> R + Sync) -> Vec<R> {
+pub(crate) fn in_parallel<T: Clone + Send, R: Send>(
+    items: Vec<T>,
+    work: impl Fn(T) -> R + Sync,
+) -> Vec<R> {
     if items.len() == 1 {
         return items.into_iter().map(work).collect();
     }

@@ -43,6 +43,7 @@ static REQUIREMENTS: &[&Requirement] = &[
     &sentinels::SENTINELS,
     &sentinels::LISTED_SENTINELS,
     &access::ACL,
+    &server::ONE_SERVER,
     &cluster::ONE_CLUSTER,
     &settings::ODD_QUORUM,
     &restarts::VISIBLE_RESTARTS,

@@ -72,7 +72,7 @@ fn majority(host: Host<'_>) -> Option<Finding> {
         Protection::Watch => return Some(remaining_risk(host)),
         Protection::WatchTurnedOff => (
             "with acknowledged_by=0, clients go on using a primary that has been replaced".into(),
-            "remove that setting".into(),
+            "remove that setting, unless nothing ever promotes a replica".into(),
         ),
         Protection::UnwatchedVoter if host.cannot_acknowledge().is_none() => (
             "this server of the quorum has replicas, but no acknowledged_by".into(),
@@ -86,7 +86,9 @@ fn majority(host: Host<'_>) -> Option<Finding> {
         }
     };
     let finding = MAJORITY.broken(Kind::TwoHolders, &fact);
-    Some(finding.with_hint(hint).with_cures([url::cure(host.evidence)]))
+    let pause = (host.protection() != Protection::WatchTurnedOff)
+        .then_some("the first lock with a greater acknowledged_by can pause this server once");
+    Some(finding.with_hint(hint).with_cures([url::cure(host.evidence)]).with_notes(pause))
 }
 
 /// The second holder that remains behind one address, with this number of replicas.
@@ -98,7 +100,9 @@ fn remaining_risk(host: Host<'_>) -> Finding {
         count => (format!("{count} replicas"), "the old primary keeps one of them and its address"),
     };
     let risk = format!("with {replicas}, a partition can give a lock a second holder if {case}");
-    Finding::new(Kind::RemainingRisk, format!("{risk}; {}", price(host)))
+    let stop = (host.connected() > Some(1))
+        .then_some("if all replicas fall silent, locks stop until one returns, or for an hour");
+    Finding::new(Kind::RemainingRisk, format!("{risk}; {}", price(host))).with_notes(stop)
 }
 
 /// What the `acknowledged_by` would cost that prevents a second holder.

@@ -1,7 +1,7 @@
 //! Whether each server answers, would grant a lock, and has this host's time.
 
-use super::table::{Check, read_primaries};
-use crate::text::span;
+use super::table::{Check, Requirement, read_primaries};
+use crate::text::{clean, span};
 use crate::tools::doctor::finding::{Finding, Kind};
 use crate::tools::doctor::host::{Evidence, Host, TestLock, unchecked};
 use crate::tools::survey::Role;
@@ -24,6 +24,20 @@ pub(super) static CHECKS: &[Check] = &[
     }),
     Check::one("clock", read_primaries, clock),
 ];
+
+pub(super) static ONE_SERVER: Requirement = Requirement {
+    name: "one-server",
+    wanted: "An address leads to one primary, and spreads no connections over several",
+    harm: "each server grants the same lock, which gives it two holders",
+    checks: &[Check::one("address", read_primaries, two_servers)],
+};
+
+fn two_servers(host: Host<'_>) -> Option<Finding> {
+    let [one, other] = host.probe()?.two_servers.as_ref()?.each_ref().map(|id| clean(id));
+    let fact = format!("new connections reach two servers, with the run ids {one} and {other}");
+    let hint = "give all clients an address that leads only to one of them";
+    Some(ONE_SERVER.broken(Kind::TwoHolders, &fact).with_hint(hint))
+}
 
 fn answers(evidence: Evidence<'_>) -> Option<Finding> {
     Some(Finding::ok(match &evidence.survey.urls[..] {

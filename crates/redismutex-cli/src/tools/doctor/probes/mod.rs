@@ -5,12 +5,13 @@ pub(super) mod commands;
 pub(super) mod opening;
 mod records;
 pub(super) mod scripts;
+mod spread;
 
 use super::finding::Finding;
 use super::user::AclUser;
 use crate::tools::pause::mixed_settings;
 use crate::tools::survey::facts::Facts;
-use crate::tools::survey::{Visit, is_cluster, text_of};
+use crate::tools::survey::{Visit, has_sentinels, is_cluster, text_of};
 use acl::Denial;
 use opening::KeyOpening;
 use redismutex::blocking::Server;
@@ -40,6 +41,8 @@ pub(super) struct PrimaryProbe {
     /// `None` if that was not awaited.
     pub(super) has_growing_uptime: Option<bool>,
     pub(super) refusals: Vec<Refusal>,
+    /// The run ids of two independent servers, if the address leads to both.
+    pub(super) two_servers: Option<[String; 2]>,
     /// The pause that a client with this URL asks for.
     pub(super) declared: Duration,
     pub(super) pauses_for_leases: bool,
@@ -49,14 +52,19 @@ pub(super) struct PrimaryProbe {
 }
 
 pub(super) fn run(visit: &Visit<'_>, urls: &[UrlSummary], user: &AclUser) -> Probe {
-    let Visit { node, server, primary } = *visit;
+    let Visit { node, server, mutex, primary } = *visit;
     let url = &urls[node.voter];
     let denial = Denial::at(server, url, user);
     let at_primary = primary.zip(node.facts.as_ref().ok()).map(|(primary, facts)| {
         let keys = if is_cluster(url) { keys_of(server, user) } else { vec![user.key.clone()] };
         let refusals = keys.first().map(|key| scripts::refusals(server, url, key));
         let status = node.as_primary().and_then(|it| it.pause.as_ref().ok());
+        // Clients check the identity of a server that Sentinels or a cluster have named.
+        let may_spread = !is_cluster(url) && !has_sentinels(url) && node.id().is_some();
         PrimaryProbe {
+            two_servers: may_spread
+                .then(|| spread::two_servers(mutex, node.voter, &user.key))
+                .flatten(),
             server: server.clone(),
             commands: commands::examine(server),
             records: records::examine(server, facts),

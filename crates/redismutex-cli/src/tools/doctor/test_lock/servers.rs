@@ -12,7 +12,7 @@ use crate::tools::doctor::probes::candidate_keys;
 use crate::tools::survey::Role;
 use redismutex::blocking::RedisMutex;
 use redismutex::unstable::pause::ignore_pauses;
-use redismutex_core::protocol::LockKeys;
+use redismutex_core::protocol::{Fault, LockKeys};
 
 const QUORUM: &str = "quorum";
 
@@ -52,7 +52,7 @@ pub(crate) fn at_voters(args: &ServerArgs, evidence: Evidence<'_>) -> Result<Vec
             ..Row::general(QUORUM, Finding::new(Kind::Slows, text))
         };
         let reasons = match first.failure() {
-            Some(failure) if failure.is_outage => {
+            Some(failure) if failure.is_outage && !failure.has(Fault::is_from_replica) => {
                 vec![format!("it does not answer: {}", failure.message)]
             }
             Some(failure) => vec![failure.message.clone()],
