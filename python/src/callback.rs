@@ -7,7 +7,7 @@
 
 use pyo3::BoundObject as _;
 use pyo3::prelude::*;
-use pyo3::types::PyTuple;
+use pyo3::types::{PyString, PyTuple};
 use redismutex_core::sync::may_enter_python;
 use std::{hint, mem, thread};
 
@@ -18,7 +18,19 @@ pub(crate) fn call<'py>(
     may_enter_python();
     // Converted first, so that the frames below the guard have nothing to drop.
     let arguments = arguments.into_pyobject(function.py()).map_err(Into::into)?.into_bound();
-    let call: &dyn Fn() -> _ = &|| function.call1(&arguments);
+    guarded(&|| function.call1(&arguments))
+}
+
+/// Reads an attribute that may be a descriptor of the program's.
+pub(crate) fn attribute<'py>(
+    object: &Bound<'py, PyAny>,
+    name: &Bound<'py, PyString>,
+) -> PyResult<Bound<'py, PyAny>> {
+    may_enter_python();
+    guarded(&|| object.getattr(name))
+}
+
+fn guarded<T>(call: &dyn Fn() -> T) -> T {
     let guard = ParkOnThreadExit;
     // PyO3 declares that Python never unwinds, so an inlined call would bypass the guard.
     let result = hint::black_box(call)();
