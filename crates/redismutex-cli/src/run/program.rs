@@ -32,7 +32,7 @@ pub(super) fn not_started(name: &OsStr, error: &io::Error) -> Failure {
 impl Program {
     pub(crate) fn find(args: &RunArgs) -> Result<Self, Failure> {
         // In `run -- -KEY -- CMD`, clap consumes only the first `--`.
-        let command = args.command.strip_prefix(&["--".into()]).unwrap_or(&args.command);
+        let command = args.command.trim_prefix(&["--".into()]);
         let (name, rest) = match (&args.shell_command, command.split_first()) {
             (Some(line), _) => (SHELL.into(), vec!["-c".into(), line.clone()]),
             (None, Some((name, rest))) => (name.clone(), rest.to_vec()),

@@ -248,7 +248,7 @@ fn ignored() -> u64 {
     let mut shell = Command::new("/bin/sh");
     let shell = shell.args(["-c", script]).stdin(Stdio::null()).stderr(Stdio::null());
     let Ok(output) = shell.output() else { return 0 };
-    let output = String::from_utf8_lossy(&output.stdout).into_owned();
+    let output = String::from_utf8_lossy_owned(output.stdout);
     let trapped: Vec<i32> = output.lines().filter_map(|line| line.parse().ok()).collect();
     let ignored = TERMINATION_SIGNALS.iter().filter(|number| !trapped.contains(number));
     ignored.fold(0, |mask, number| mask | 1 << (number - 1))

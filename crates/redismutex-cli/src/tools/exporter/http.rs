@@ -6,7 +6,6 @@ use hyper::service::service_fn;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::future::ready;
 use std::io;
 use std::time::Duration;
@@ -27,7 +26,7 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 pub(super) fn serve(
     listener: std::net::TcpListener,
     metrics: impl Fn() -> String + Clone + Send + 'static,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     listener.set_nonblocking(true)?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let listener = TcpListener::from_std(listener)?;
@@ -55,7 +54,7 @@ pub(super) fn serve(
 
 async fn answer(stream: TcpStream, metrics: impl Fn() -> String) {
     let service = service_fn(move |request| {
-        ready(Ok::<_, Infallible>(response(request.uri().path(), &metrics)))
+        ready(Ok::<_, !>(response(request.uri().path(), &metrics)))
     });
     let connection = http1::Builder::new()
         .keep_alive(false)
