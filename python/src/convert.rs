@@ -1,9 +1,10 @@
 //! Conversions between Python values and the library's types.
 
 use crate::errors::to_exception;
+use pyo3::IntoPyObjectExt as _;
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyString};
+use pyo3::types::{PyBytes, PyString, PyTuple};
 use redismutex::{Holder, Inspection, LastRun, Schedule};
 use redismutex_core::protocol::{self, Share};
 use redismutex_core::text;
@@ -101,6 +102,18 @@ pub(crate) struct HolderRecord {
 }
 
 impl HolderRecord {
+    /// A tuple with the record, `None` or the exception of each inspection.
+    pub(crate) fn of_each(
+        py: Python<'_>,
+        inspections: Vec<Result<Inspection, redismutex::Error>>,
+    ) -> PyResult<Py<PyAny>> {
+        let outcomes = inspections.into_iter().map(|inspection| match inspection {
+            Ok(seen) => Self::of_lock(seen).into_py_any(py),
+            Err(error) => to_exception(py, &error).into_py_any(py),
+        });
+        PyTuple::new(py, outcomes.collect::<PyResult<Vec<_>>>()?)?.into_py_any(py)
+    }
+
     pub(crate) fn of_lock(inspection: Inspection) -> Option<Self> {
         let first = Self::of_one(inspection.holder?);
         let Some(shares) = inspection.shares else {

@@ -136,7 +136,7 @@ async def test_lease_decides_in_an_outage(session, own_server, key, database):
 async def test_lease_that_ends_during_the_check_of_a_later_lock(session, server, key, database):
     class SlowInner(BlockingInner):
         def call(self, call, *settings):
-            if type(call).__name__ == "InspectAsOwner":
+            if type(call).__name__ == "InspectOwned":
                 with contextlib.suppress(LockLost):
                     first.extend(0.05)
                 eventually(lambda: not first.is_valid())
@@ -146,7 +146,8 @@ async def test_lease_that_ends_during_the_check_of_a_later_lock(session, server,
         _mutex_inner_class = SlowInner
 
     first = await deposit(session, RedisMutex(server.url, **PATIENT), key)
-    transaction_lock(session, SlowMutex(server.url, renew=True, **PATIENT), f"{key}:later")
+    # Its own timeout gives this mutex another connection, and so a later request.
+    transaction_lock(session, SlowMutex(server.url, renew=True, reply_timeout=29, **PATIENT), f"{key}:later")
     with pytest.raises(LockLost):
         session.commit()
     assert balance(database) == 0

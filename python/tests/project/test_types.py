@@ -14,9 +14,9 @@ WRONG_CALL = ("Inspect(inner.lookup_name", "ReleaseByForce(inner.lookup_name", '
 MISTAKES = {
     "_frameworks/transactions.py": [
         ("if not each.is_valid():", "if not each.is_valid:", "[truthy-function]"),
-        ("if not guard.is_valid():", "if not guard.is_vaild():", '"is_vaild"'),
+        ("if guard.is_valid():", "if guard.is_vaild():", '"is_vaild"'),
         ("inner.lookup_name(", "inner.lookup_nmae(", '"lookup_nmae"'),
-        ("each.value, is_strict", "each.fence, is_strict", '"InspectAsOwner" has incompatible type'),
+        ("[each.value for", "[each.fence for", "List comprehension has incompatible type"),
         ('holder["holders"]', 'holder["holdres"]', '"holdres"'),
         ("each.remaining())", "each.remaining)", '"max"'),
         ("guard.leak()", "guard.laek()", '"laek"'),

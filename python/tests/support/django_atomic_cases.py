@@ -24,6 +24,7 @@ from django.db import Error, IntegrityError, connection, connections, transactio
 
 from redismutex import BlockTimeExceedError, LockLost, MutexConfigError, MutexLockError, RedisMutex, single_flight
 from redismutex.django import acache_lock, cache_client, cache_lock, cache_single_flight, with_cache_lock
+from support.costs import ABOUT_TENFOLD, python_calls, reads
 from support.django_shop import CACHE, DATABASE, URL, Order, client, recipe, tenant
 from support.locks import renewed
 from support.postgres import Database
@@ -556,3 +557,39 @@ def test_commit_extends_a_lease_past_its_half(outer, monkeypatch):
         write()
         guard.extend(200)
     assert committed() == 1 and freed("a")
+
+
+def test_commit_checks_many_keys_in_a_few_round_trips():
+    names = [f"many:{number}" for number in range(200)]
+
+    def count_reads(**settings):
+        locked = with_cache_lock(keys=lambda: names, **PATIENT, **settings)(write)
+        locked()
+        before = reads(client)
+        locked()
+        return reads(client) - before
+
+    assert count_reads(atomic=True) < count_reads() + 20
+
+
+@pytest.mark.parametrize("deleted", [0, 199])
+def test_one_deleted_key_of_many_prevents_the_commit(deleted):
+    @with_cache_lock(keys=lambda: [f"many:{number}" for number in range(200)], atomic=True, **PATIENT)
+    def lose():
+        write()
+        assert client.delete(f"many:{deleted}") == 1
+
+    with pytest.raises(LockLost, match=f"many:{deleted}"):
+        lose()
+    assert committed() == 0
+
+
+def test_locks_of_one_transaction_take_linear_work():
+    def lock_rows(count):
+        with lock():
+            for number in range(count):
+                with lock(f"row:{number}"):
+                    pass
+
+    lock_rows(1)
+    assert python_calls(lambda: lock_rows(400)) < ABOUT_TENFOLD * python_calls(lambda: lock_rows(40))

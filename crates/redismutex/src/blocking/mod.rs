@@ -27,7 +27,7 @@ pub use repeat::Turns;
 #[doc(hidden)]
 pub use server::Server;
 
-use crate::inspect::all::inspect_all;
+use crate::inspect::all::{Inspections, OwnedLock, inspect_all, inspect_owned};
 use crate::mutex::builder::{BuilderConfig, builder_settings};
 use crate::mutex::inner::MutexInner;
 use crate::mutex::mutex_settings;
@@ -189,6 +189,12 @@ impl RedisMutex {
     #[doc(hidden)]
     pub fn inspect_for(&self, key: &[u8], goal: InspectGoal) -> Result<Inspection, Error> {
         self.wait(self.0.inspect_for(&self.0.prefixed(key), goal))
+    }
+
+    /// Checks many locks in one round trip, each a key and an owner token. For the Python package.
+    #[doc(hidden)]
+    pub fn inspect_owned(&self, locks: &[OwnedLock]) -> Result<Inspections, Error> {
+        self.wait(async { Ok(inspect_owned(&self.0, locks).await) })
     }
 
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.

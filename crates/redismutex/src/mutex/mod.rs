@@ -13,7 +13,7 @@ pub(crate) mod requests;
 
 #[cfg(doc)]
 use self::builder::Builder;
-use crate::inspect::all::inspect_all;
+use crate::inspect::all::{Inspections, OwnedLock, inspect_all, inspect_owned};
 use crate::mutex::inner::MutexInner;
 use crate::once::once;
 use crate::{Cause, Error, Holder, Inspection, MultiGuard, Once, Schedule, Turn};
@@ -289,6 +289,12 @@ impl RedisMutex {
     #[doc(hidden)]
     pub async fn inspect_for(&self, key: &[u8], goal: InspectGoal) -> Result<Inspection, Error> {
         self.0.inspect_for(&self.0.prefixed(key), goal).await
+    }
+
+    /// Checks many locks in one round trip, each a key and an owner token. For the Python package.
+    #[doc(hidden)]
+    pub async fn inspect_owned(&self, locks: &[OwnedLock]) -> Result<Inspections, Error> {
+        Ok(inspect_owned(&self.0, locks).await)
     }
 
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import chain, compress
+from operator import not_
 from typing import Any
 
-from sqlalchemy import ColumnElement, inspect, select, tuple_
+from sqlalchemy import ColumnElement, inspect, orm, select, tuple_
 from sqlalchemy.orm import InstanceState, Load, LoaderCriteriaOption, Mapper, Session, selectinload, undefer
 
 from .._borrowed import sqlalchemy as sqlalchemy_internals
@@ -24,19 +26,17 @@ _LAZY_RAISE = ("raise", "raise_on_sql")
 Expired = dict[InstanceState[Any], dict[str, Any]]
 
 
-def expire(session: Session, instances: Iterable[object]) -> Expired:
+def expire(session: Session, instances: Collection[Any]) -> Expired:
     """Expires the loaded columns and relationships that the program has not changed. It names them,
     because to expire a whole object would cascade to its children, and discard their changes."""
     expired: Expired = {}
-    attributes: dict[Mapper[Any], list[str]] = {}
-    for instance in instances:
+    mappers = map(inspect, set(map(type, instances)))
+    attributes = {one: _reloadable_columns(one) + _reloadable_relationships(one) for one in mappers}
+    for instance in _with_any_loaded(instances, set(chain.from_iterable(attributes.values()))):
         state = inspect(instance)
         if not state.persistent:
             continue
-        mapper = state.mapper
-        if mapper not in attributes:
-            attributes[mapper] = _reloadable_columns(mapper) + _reloadable_relationships(mapper)
-        names = [name for name in attributes[mapper] if name in state.dict]
+        names = [name for name in attributes[state.mapper] if name in state.dict]
         if names and state.modified:
             unchanged = state.unmodified
             names = [name for name in names if name in unchanged]
@@ -44,6 +44,13 @@ def expire(session: Session, instances: Iterable[object]) -> Expired:
             expired[state] = {name: state.dict[name] for name in names if not _is_placeholder(state, name)}
             session.expire(instance, names)
     return expired
+
+
+def _with_any_loaded(instances: Collection[Any], names: set[str]) -> Iterator[Any]:
+    """No event covers every way in which an attribute is loaded, so each lock has to look at all
+    objects. The last lock has expired most of them, and those cost no step in Python."""
+    has_none = map(names.isdisjoint, map(orm.attributes.instance_dict, instances))
+    return compress(instances, map(not_, has_none))
 
 
 def can_load_lazily(expired: Expired) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Callable, Optional
 
-from .._calls import AcquireAll, Call
+from .._calls import AcquireAll, Call, InspectOwned
 from .._keys import Name
 from .._redis_py import ClientTraits, depends_on_context, profile_for_commands, unwrap
 from .._settings import remember
@@ -22,7 +22,7 @@ class KeyMappedTransport:
         self._names = names
 
     def call(self, call: Call, settings: NativeSettings) -> Any:
-        if isinstance(call, AcquireAll):
+        if isinstance(call, (AcquireAll, InspectOwned)):
             return self._transport.call(call._replace(keys=[self._names(key) for key in call.keys]), settings)
         return self._transport.call(call._replace(key=self._names(call.key)), settings)
 
