@@ -53,9 +53,8 @@ pub(super) fn serve(
 }
 
 async fn answer(stream: TcpStream, metrics: impl Fn() -> String) {
-    let service = service_fn(move |request| {
-        ready(Ok::<_, !>(response(request.uri().path(), &metrics)))
-    });
+    let service =
+        service_fn(move |request| ready(Ok::<_, !>(response(request.uri().path(), &metrics))));
     let connection = http1::Builder::new()
         .keep_alive(false)
         .half_close(true)
