@@ -25,7 +25,7 @@ To rewrite this file: UPDATE=1 pytest python/tests/messages"""
 CONCURRENT_INCIDENTS = 3
 CONTROL_CHARACTER = r"[\x00-\x09\x0b-\x1f\x7f-\x9f]"
 # A duration that is not rounded does not match, and so fails the comparison.
-DURATION = r"(?<![\w.])(\d+m \d+s|\d+(\.\d)?s|\d+ms)\b"
+DURATION = r"(?<![\w.])(\d+h \d+m|\d+m \d+s|\d+(\.\d)?s|\d+ms)\b"
 
 
 def provoke(incident: Incident, folder: Path) -> str:

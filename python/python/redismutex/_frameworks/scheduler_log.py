@@ -10,7 +10,7 @@ class SchedulerLog:
 
     def __init__(self, key: str) -> None:
         self._key = key
-        #: The kinds of error that have been logged, by the `id` of the mutex or job store that fails.
+        #: The kinds of error that were logged, by the `id` of the failing mutex or job store.
         self._faults: dict[int, set[type]] = {}
 
     def is_failing(self, source: object) -> bool:

@@ -62,7 +62,7 @@ class _Trial:
     def look_up(self, name: str, *namespaces: Mapping[str, object]) -> object:
         """What the copy gets in place of a global name, or of the attribute of a module."""
         value = next((names[name] for names in namespaces if name in names), ...)
-        # A variable could hold the tenant of the latest request. By convention, capitals are constant.
+        # A variable could hold the latest request's tenant. By convention, capitals are constant.
         if (name.isupper() and is_plain(value)) or _is_harmless_callable(value):
             return value
         return _Module(self, value) if type(value) is ModuleType else self.copy_of(value)
