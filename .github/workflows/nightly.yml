@@ -39,7 +39,7 @@ jobs:
       # Each run has a million seeds of its own, and a repeated run has the same ones.
       FIRST_SEED: ${{ github.run_number }}000000
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
       - uses: Swatinem/rust-cache@v2
       - if: matrix.command == 'fuzz'
@@ -75,9 +75,9 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.11"
       - uses: Swatinem/rust-cache@v2

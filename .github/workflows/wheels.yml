@@ -24,7 +24,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - if: startsWith(github.ref, 'refs/tags/v')
         run: python3 .github/scripts/check_tag.py "$GITHUB_REF_NAME"
 
@@ -54,7 +54,7 @@ jobs:
     env:
       TARGET: ${{ matrix.arch }}-unknown-linux-${{ matrix.libc == 'manylinux_2_28' && 'gnu' || 'musl' }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       # The action runs maturin without python/backend, so these two steps do the backend's work.
       - name: Build the command line
         uses: PyO3/maturin-action@v1
@@ -97,11 +97,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v6
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: 3.14t
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           name: wheels-manylinux_2_28-x86_64
           path: dist
@@ -125,8 +125,8 @@ jobs:
     env:
       MACOSX_DEPLOYMENT_TARGET: ${{ matrix.arch == 'x86_64' && '10.12' || '11.0' }}
     steps:
-      - uses: actions/checkout@v6
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           # The last one is `python`.
           python-version: |
@@ -162,8 +162,8 @@ jobs:
       run:
         shell: bash
     steps:
-      - uses: actions/checkout@v6
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.13"
       - run: pip wheel --no-deps . -w dist
@@ -180,7 +180,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - uses: PyO3/maturin-action@v1
         with:
           rust-toolchain: ${{ env.RUST }}
@@ -201,7 +201,7 @@ jobs:
       # PyPI trusts this workflow: there is no password to keep.
       id-token: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           pattern: wheels-*
           path: dist
