@@ -9,7 +9,8 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import time
-from functools import partial
+from dataclasses import replace
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Callable, Optional
 
 from celery.exceptions import Ignore, Reject
@@ -17,9 +18,10 @@ from celery.exceptions import Ignore, Reject
 from .. import _core
 from .._guards.guard import Guard
 from .._log import logger
-from .._mutex.blocking_inner import leaving_young_server
+from .._mutex.blocking_inner import BlockingInner, leaving_young_server
 from .._runtime.suspended import is_coroutine, is_generator
-from .._settings import WHOLE_LOCK
+from .._settings import WHOLE_LOCK, Options
+from .._types import NativeSettings
 from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError, MutexUnavailableError
 from ..guard import Holder
 from ..mutex import RedisMutex
@@ -36,6 +38,7 @@ from .celery_task import (
 )
 from .celery_unique import MARKER_HEADER, Markers, marker_of
 from .common import give_back, log_skip
+from .prepared import mutex_for_call
 
 if TYPE_CHECKING:
     from ..celery import MutexTask
@@ -51,29 +54,50 @@ _OUTAGE_HEADER = "redismutex_outage_since"
 _OUTAGE_SECONDS = 60.0
 
 
+class _DeliveryInner(BlockingInner):
+    """Keeps the label of a delivery out of the options, which all deliveries share."""
+
+    #: `None` if `mutex_settings` has a label.
+    delivery_label: Optional[str] = None
+
+    def native_settings(self, *args: Any, **overrides: Any) -> NativeSettings:
+        settings = super().native_settings(*args, **overrides)
+        return settings if self.delivery_label is None else {**settings, "label": self.delivery_label}
+
+
 class _TaggedMutex(RedisMutex):
     """Appends the task's identity to each owner token. The label cannot carry it: users can set the
     label, and servers without scripts do not store it."""
 
+    _mutex_inner: _DeliveryInner
+    _mutex_inner_class = _DeliveryInner
     _tag = ""
+
+    @property
+    def label(self) -> str:  # type: ignore[override]
+        return self._mutex_inner.delivery_label or self._mutex_inner.options.label
 
     def generate_unique_id(self) -> str:
         return super().generate_unique_id() + self._tag
+
+    def without_holds(self) -> _TaggedMutex:
+        """A mutex like this one, to which `min_hold` and `max_hold` do not apply."""
+        inner = self._mutex_inner
+        mutex = mutex_for_call(_TaggedMutex, self.redis, _without_holds(inner.options))
+        mutex._mutex_inner.delivery_label = inner.delivery_label
+        return mutex
+
+
+@lru_cache(maxsize=256)
+def _without_holds(options: Options) -> Options:
+    return replace(options, min_hold=0.0, max_hold=None)
 
 
 class _TaskDelivery:
     """One call of a task. It acquires the lock, and waits while a predecessor holds the lock: an
     earlier attempt of the task, or the task that sent it."""
 
-    def __init__(
-        self,
-        task: MutexTask,
-        mutex: _TaggedMutex,
-        key: str,
-        markers: Markers,
-        mutex_with: Callable[..., _TaggedMutex],
-    ) -> None:
-        """`mutex_with` makes a mutex like `mutex`, but with the settings that it is given."""
+    def __init__(self, task: MutexTask, mutex: _TaggedMutex, key: str, markers: Markers) -> None:
         request = task.request
         self.mutex = mutex
         self.name = log_name(task)
@@ -99,7 +123,7 @@ class _TaskDelivery:
         ids = [request.id] if task.mutex_on_busy == "retry" else [request.id, request.parent_id]
         self._predecessors = [f":{_digest(one)}:" for one in ids if one is not None]
         # The mutex of the claim and the marker, to which `min_hold` does not apply.
-        self._own_mutex = mutex_with(min_hold=0, max_hold=None) if self._options.min_hold else mutex
+        self._own_mutex = mutex.without_holds() if self._options.min_hold else mutex
         self._tag = mutex._tag = self._own_mutex._tag = f":{_digest(request.id)}:{request.retries}"
         self._marker = f"redismutex-finished{self._tag}"
         # If a task sends itself under its own id, each delivery is new work, not a duplicate.

@@ -68,19 +68,35 @@ def with_task_defaults(settings: Mapping[str, Any]) -> dict[str, Any]:
     return renewing({"blocking": settings.get("block_time", 0) != 0, **settings})
 
 
-def default_key(task: MutexTask, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+class DefaultKey:
     """The key of a task without `mutex_key`: its name, its tenant and its arguments."""
-    call = signature_of(task.run).bind(*args, **kwargs)
-    call.apply_defaults()
-    try:
-        # Use the broker's JSON, with sorted keys, so that equal calls get equal keys.
-        text: str = dumps(call.arguments, sort_keys=True)  # type: ignore[no-untyped-call]
-    except TypeError as error:
-        raise MutexConfigError(f"no key can be made of the arguments of {task.name}: set mutex_key") from error
-    if len(text) > _LONGEST_TEXT or not all(isinstance(value, _SHOWN_TYPES) for value in _values(call)):
-        text = hashlib.sha256(text.encode()).hexdigest()
-    tenant = _tenant()
-    return f"{task.name}:{text}" if tenant is None else f"{task.name}:{tenant}:{text}"
+
+    def __init__(self, task: MutexTask) -> None:
+        self._task = task
+        self._known: Optional[tuple[object, inspect.Signature]] = None
+
+    def of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+        name = self._task.name
+        call = self._signature().bind(*args, **kwargs)
+        call.apply_defaults()
+        try:
+            # Use the broker's JSON, with sorted keys, so that equal calls get equal keys.
+            text: str = dumps(call.arguments, sort_keys=True)  # type: ignore[no-untyped-call]
+        except TypeError as error:
+            raise MutexConfigError(f"no key can be made of the arguments of {name}: set mutex_key") from error
+        if len(text) > _LONGEST_TEXT or not all(isinstance(value, _SHOWN_TYPES) for value in _values(call)):
+            text = hashlib.sha256(text.encode()).hexdigest()
+        tenant = _tenant()
+        return f"{name}:{text}" if tenant is None else f"{name}:{tenant}:{text}"
+
+    def _signature(self) -> inspect.Signature:
+        """It is read again if the body is replaced, as by a mock."""
+        run = self._task.run
+        known = self._known
+        # Each access to a method makes a new object, which equals the earlier ones.
+        if known is None or known[0] != run:
+            known = self._known = (run, signature_of(run))
+        return known[1]
 
 
 def _values(call: inspect.BoundArguments) -> Iterator[object]:

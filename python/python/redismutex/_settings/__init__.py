@@ -1,6 +1,6 @@
 """The settings of a mutex: types, defaults and validation."""
 
-from .attributes import SETTINGS, Settings, check_settings
+from .attributes import SETTINGS, Settings, check_settings, is_checked_once
 from .cache import remember
 from .connection import NO_FAILOVER, failover, obeyed_through_client, refuse_through_client
 from .defaults import (
@@ -57,6 +57,7 @@ __all__ = [
     "choice",
     "count",
     "failover",
+    "is_checked_once",
     "mutex_on_unavailable",
     "obeyed_through_client",
     "refuse_through_client",
