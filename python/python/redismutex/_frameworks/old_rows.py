@@ -30,7 +30,7 @@ def expire(session: Session, instances: Collection[Any]) -> Expired:
     """Expires the loaded columns and relationships that the program has not changed. It names them,
     because to expire a whole object would cascade to its children, and discard their changes."""
     expired: Expired = {}
-    mappers = map(inspect, set(map(type, instances)))
+    mappers: Iterator[Mapper[Any]] = map(inspect, set(map(type, instances)))
     attributes = {one: _reloadable_columns(one) + _reloadable_relationships(one) for one in mappers}
     for instance in _with_any_loaded(instances, set(chain.from_iterable(attributes.values()))):
         state = inspect(instance)
