@@ -25,6 +25,10 @@ def use(client, key, **settings):
         return lock._redismutex_mutex.transport
 
 
+def binding_of(client, key):
+    return Lock(client, key)._redismutex_mutex._mutex_inner.binding
+
+
 @pytest.mark.parametrize(
     ("owner", "method"),
     [
@@ -130,10 +134,10 @@ def test_later_change_of_the_sentinels_is_noticed(key):
     """Makes no request, so the Sentinels need not exist."""
     manager = redis.Sentinel([("127.0.0.1", free_port())])
     client = manager.master_for("it")
-    first = Lock(client, key)._redismutex_mutex._mutex_inner.binding
-    assert Lock(client, key)._redismutex_mutex._mutex_inner.binding is first
+    first = binding_of(client, key)
+    assert binding_of(client, key) is first
     manager.sentinels[0] = redis.Redis("127.0.0.1", port := free_port())
-    assert f":{port}/" in Lock(client, key)._redismutex_mutex._mutex_inner.binding.server["url"]
+    assert f":{port}/" in binding_of(client, key).server["url"]
 
 
 def test_cluster_client_may_change_or_be_collected(cluster, key):
@@ -182,3 +186,79 @@ def test_client_with_a_hook_may_change_or_be_collected(server, key):
     pool = weakref.ref(client.connection_pool)
     del client
     eventually(lambda: gc.collect() is not None and pool() is None)
+
+
+def test_setting_in_place_of_an_ignored_one_is_noticed(server, key):
+    client = server.client(socket_read_size=4096)
+    assert use(client, key) == "native"
+    settings = client.connection_pool.connection_kwargs
+    settings["unknown"] = settings.pop("socket_read_size")
+    assert Lock(client, key, HOUR).transport == "client"
+
+
+def test_new_provider_is_noticed_after_the_old_one_is_collected(server, key):
+    client = server.client(credential_provider=redis.UsernamePasswordCredentialProvider("default", "old"))
+    settings = client.connection_pool.connection_kwargs
+    first = binding_of(client, key)
+    assert binding_of(client, key) is first
+    # The new provider may get the address of the old one.
+    settings["credential_provider"] = None
+    settings["credential_provider"] = redis.UsernamePasswordCredentialProvider("default", "new")
+    assert binding_of(client, key) is not first
+
+
+def test_patch_of_a_base_class_is_noticed(conn, key):
+    class Client(redis.Redis):
+        pass
+
+    client = Client(connection_pool=conn.connection_pool)
+    assert use(client, key) == "native"
+    owner = next(kind for kind in Client.__mro__ if "evalsha" in vars(kind))
+    with mock.patch.object(owner, "evalsha"):
+        assert Lock(client, key, HOUR).transport == "client"
+
+
+def test_clients_of_one_pool_share_a_binding_until_one_is_mocked(conn, key):
+    """Django's cache makes a client for each call."""
+    one, other = (redis.Redis(connection_pool=conn.connection_pool) for _ in range(2))
+    assert binding_of(one, key) is binding_of(other, key)
+    with mock.patch.object(other, "set"):
+        assert [Lock(client, key).transport for client in (one, other)] == ["native", "client"]
+
+
+def test_method_that_is_new_at_each_look_keeps_the_binding(conn, key):
+    """A tracer's wrapper is such a descriptor."""
+    function = redis.Redis.evalsha
+
+    class Client(redis.Redis):
+        evalsha = classmethod(function)
+
+    client = Client(connection_pool=conn.connection_pool)
+    assert Client.evalsha is not Client.evalsha
+    assert binding_of(client, key) is binding_of(client, key)
+
+
+def test_pool_ends_although_the_class_of_its_client_refers_to_it(server, key):
+    class Client(redis.Redis):
+        pool = redis.ConnectionPool.from_url(server.url)
+
+    use(Client(connection_pool=Client.pool), key)
+    pool = weakref.ref(Client.pool)
+    Client = None
+    eventually(lambda: gc.collect() is not None and pool() is None)
+
+
+@pytest.mark.parametrize("depth", [0, 1], ids=["own class", "base class"])
+def test_script_that_is_assigned_between_two_locks_runs(conn, key, depth):
+    class Base(Lock):
+        pass
+
+    class Derived(Base):
+        pass
+
+    with Derived(conn, key, HOUR):
+        pass
+    Derived.__mro__[depth].LUA_RELEASE_SCRIPT = "redis.call('set', KEYS[1], 'by script') return 1"
+    with Derived(conn, key, HOUR):
+        pass
+    assert conn.get(key) == b"by script"

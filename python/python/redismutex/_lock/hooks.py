@@ -7,12 +7,13 @@ from importlib import util
 from operator import attrgetter
 from typing import Any, Optional
 
+from .. import _core
 from .protocols import AnyLock
 
 _SCRIPT_NAMES = {one: (f"lua_{one}", f"LUA_{one.upper()}_SCRIPT") for one in ("release", "extend", "reacquire")}
-_SCRIPTS = frozenset(name for names in _SCRIPT_NAMES.values() for name in names)
+_SCRIPTS = tuple(name for names in _SCRIPT_NAMES.values() for name in names)
 METHODS = ("do_acquire", "do_release", "do_extend", "do_reacquire")
-_HOOKS = _SCRIPTS.union(METHODS)
+_HOOKS = frozenset(_SCRIPTS + METHODS)
 methods_of = attrgetter(*METHODS)
 
 
@@ -20,14 +21,11 @@ def are_untouched(lock: AnyLock) -> bool:
     """Whether no script and no `do_…` method was assigned. It spares most locks the slower checks
     of each hook, and is not cached, because a program may patch a class at any time."""
     kind = type(lock)
-    if methods_of(kind) != kind._redismutex_own_methods or not _HOOKS.isdisjoint(lock.__dict__):
-        return False
-    for owner in kind.__mro__:
-        if owner is kind._redismutex_script_owner:
-            break
-        if not owner.__dict__.keys().isdisjoint(_SCRIPTS):
-            return False
-    return True
+    return (
+        methods_of(kind) == kind._redismutex_own_methods
+        and _HOOKS.isdisjoint(lock.__dict__)
+        and not _core.is_defined_before(kind, kind._redismutex_script_owner, _SCRIPTS)
+    )
 
 
 @cache
