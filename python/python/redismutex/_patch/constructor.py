@@ -65,7 +65,6 @@ def _constructor(original: Any, ours: Any) -> Any:
     """The new `__init__` of `original`. It gives each lock either a switched class or its plain one."""
     original_init = original.__init__
     library = package_of(original)
-    leading_parameters = (library, "name", "timeout")
     # valkey-py and older versions of redis-py lack this argument, so its name is free.
     option = "raise_on_release_error"
     is_option_free = option not in signature_of(hooks.original_lock(original.__module__)).parameters
@@ -90,12 +89,14 @@ def _constructor(original: Any, ours: Any) -> Any:
 
     @wraps(original_init)
     def init(self: Any, *args: Any, **kwargs: Any) -> None:
-        given = dict(zip(leading_parameters, args), **kwargs)
+        client = args[0] if args else kwargs.get(library)
+        name = args[1] if len(args) > 1 else kwargs.get("name")
+        timeout = args[2] if len(args) > 2 else kwargs.get("timeout")
         # A program may call the class of a switched lock, as in `type(lock)(client, name)`.
         kind = vars(type(self)).get("_redismutex_unswitched", type(self))
         refusal = None
         try:
-            settings = settings_for(given.get(library), given.get("name"), given.get("timeout"))
+            settings = settings_for(client, name, timeout)
             if settings is not None:
                 init_as_ours(self, kind, settings, args, kwargs)
                 return

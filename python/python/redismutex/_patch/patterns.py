@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import fnmatch
 import re
-from collections.abc import Mapping
-from typing import Literal, NamedTuple, Optional
+from collections.abc import Iterable, Mapping
+from typing import Literal, Optional
 
 from .._keys import Key, as_bytes
 from .._settings import choice
@@ -23,20 +23,26 @@ _BUILT_IN: dict[str, Optional[Treatment]] = {
 }
 
 
-class Pattern(NamedTuple):
-    """An item of `patterns`, compiled once because each new lock is matched against it."""
+class Patterns:
+    """The items of `patterns` as one expression, because each new lock is matched against them."""
 
-    regex: re.Pattern[bytes]
-    treatment: Optional[Treatment]
+    def __init__(self, items: Iterable[tuple[Key, Optional[Treatment]]]) -> None:
+        self._treatments: dict[Optional[str], Optional[Treatment]] = {}
+        alternatives = []
+        for number, (pattern, treatment) in enumerate(items):
+            group = f"pattern{number}"
+            self._treatments[group] = treatment
+            # `fnmatch.translate` takes only text, and Latin-1 gives it one character for each byte.
+            alternatives.append(f"(?P<{group}>{fnmatch.translate(as_bytes(pattern).decode('latin-1'))})")
+        self._regex = re.compile("|".join(alternatives).encode("latin-1"))
 
-    @classmethod
-    def of(cls, pattern: Key, treatment: Optional[Treatment]) -> Pattern:
-        # `fnmatch.translate` takes only text, and Latin-1 gives it one character for each byte.
-        regex = fnmatch.translate(as_bytes(pattern).decode("latin-1"))
-        return cls(re.compile(regex.encode("latin-1")), treatment)
+    def treatment_of(self, key: bytes) -> Optional[Treatment]:
+        """That of the first pattern which matches."""
+        found = self._regex.match(key)
+        return None if found is None else self._treatments.get(found.lastgroup)
 
 
-def checked_patterns(given: object) -> list[Pattern]:
+def checked_patterns(given: object) -> Patterns:
     """The program's patterns, and after them the built-in ones. The first match counts."""
     given = {} if given is None else given
     if not isinstance(given, Mapping) or not all(isinstance(it, (str, bytes)) for it in given):
@@ -44,4 +50,4 @@ def checked_patterns(given: object) -> list[Pattern]:
     for pattern, treatment in given.items():
         if treatment is not None:
             choice(Treatment, f"patterns[{pattern!r}], unless it is None,", treatment)
-    return [Pattern.of(pattern, treatment) for pattern, treatment in (*given.items(), *_BUILT_IN.items())]
+    return Patterns([*given.items(), *_BUILT_IN.items()])
