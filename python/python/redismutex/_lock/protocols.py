@@ -24,7 +24,7 @@ class LocalState(Protocol):
 
     #: A `Token` or `None`. It is untyped as in redis-py, whose users call `token.decode()`.
     token: Any
-    #: A tuple after unpickling.
+    #: A tuple before the first acquisition, and after unpickling.
     grant: Union[Hold, tuple[object, ...]]
 
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
-from contextlib import contextmanager
+from collections.abc import Generator
 from functools import partial
 from typing import Any, Optional
 
@@ -53,29 +52,26 @@ def after_failed_shortcut(
     if not isinstance(error, MutexUnavailableError):
         raise error
     attempt = partial(_attempt, lock, hold.token, is_untouched=True)
-    with _forgetting_if_lost(lock, token):
+    try:
         yield from repeat_write(inner_mutex(lock), attempt, error, began)
+    except errors_of(client_of(lock)).LockNotOwnedError:
+        forget_local_token(lock, token)
+        raise
 
 
 def release_steps(lock: AnyLock) -> Generator[Action, Any, None]:
     if (held := local_token(lock)) is None:
         raise lock_error(lock, "Cannot release an unlocked lock")
     token = token_bytes(held)
-    with _forgetting_if_lost(lock, held):
+    try:
         if hooks.are_untouched(lock):
             yield from do_release_steps(lock, token, is_untouched=True)
         else:
             yield from hooked.release_by_override(lock, token, own_hold(lock, token))
-    forget_local_token(lock, held)
-
-
-@contextmanager
-def _forgetting_if_lost(lock: AnyLock, token: Optional[Token]) -> Iterator[None]:
-    try:
-        yield
     except errors_of(client_of(lock)).LockNotOwnedError:
-        forget_local_token(lock, token)
+        forget_local_token(lock, held)
         raise
+    forget_local_token(lock, held)
 
 
 def do_release_steps(lock: AnyLock, expected: Token, is_untouched: bool = False) -> Generator[Action, Any, None]:

@@ -12,7 +12,7 @@ from .defaults import (
     UnsetFloat,
     UnsetInt,
 )
-from .keywords import FlightOptions, LockOptions, NamedLockOptions, RunOptions, takes
+from .keywords import FlightOptions, LockOptions, NamedLockOptions, RunOptions, lists, refuse_unlisted, takes
 from .options import Options
 from .values import (
     WHOLE_LOCK,
@@ -58,9 +58,11 @@ __all__ = [
     "count",
     "failover",
     "is_checked_once",
+    "lists",
     "mutex_on_unavailable",
     "obeyed_through_client",
     "refuse_through_client",
+    "refuse_unlisted",
     "remember",
     "seconds",
     "switch",
