@@ -29,10 +29,10 @@ if TYPE_CHECKING:
 
 def single_guards(guard: AnyGuard) -> list[SingleGuard]:
     """The guard of each key of `guard`."""
-    try:
+    # A transaction asks many times, and `hasattr` costs less than a caught exception.
+    if hasattr(guard, "_guards"):
         return cast("MultiHolding[SingleGuard]", guard)._guards
-    except AttributeError:
-        return [cast("SingleGuard", guard)]
+    return [cast("SingleGuard", guard)]
 
 
 def inner_of(guard: AnyGuard) -> Union[GuardInner[AnyGrant], MultiGuardInner[BaseGrant]]:
