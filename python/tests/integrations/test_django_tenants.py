@@ -44,7 +44,7 @@ def test_no_cell_of_the_sample_is_wrong(quiet_server):
     check_rows(quiet_server.url, first=0, step=97, names=SAMPLE)
 
 
-def test_only_keys_without_a_tenant_skip_the_search(quiet_server):
+def test_only_default_keys_skip_the_search(quiet_server):
     command = [sys.executable, "-m", "support.django_key_cases", quiet_server.url]
     ran = run_program(command, cwd=Path(__file__).parents[1])
     assert ran.returncode == 0, ran.stderr
@@ -334,13 +334,3 @@ def report(tenant):
 def test_cache_with_default_keys_pays_nothing_for_the_rule(project, key):
     script = f"KEY = {key!r}\n" + read_program("tenants_default_keys")
     project.script(LIMITS + script)
-
-
-def test_task_that_outlives_its_view_shares_nothing_if_a_global_variable_has_the_tenant(project, key):
-    script = f"""
-settings.CACHES["default"]["KEY_FUNCTION"] = lambda key, *_: f"{{current}}:{{key}}"
-current = "of the latest request"
-stored = cache_single_flight(lambda *_: {key!r}, ttl=LONG_LEASE)(echo)
-assert [left_running(tenant, partial(stored, tenant)) for tenant in "ab"] == ["a", "b"]
-"""
-    project.script(LIMITS + TENANTS + script)

@@ -230,8 +230,6 @@ MAY_USE_REFLECTION = {
     "_runtime/interrupts.py": "Only a traceback tells a time limit or a signal from an ordinary error.",
     "_signatures.py": "Since Python 3.14, reading a signature would evaluate its annotations.",
     "_warn.py": "A warning names the user's line, however deep in the package it is issued.",
-    "django/_fixed_keys.py": "A method that a cache or an enum overrides may read a tenant.",
-    "django/_isolation.py": "Only a copy of a key function, with other globals, shows that it reads no tenant.",
 }
 #: Those of them that read the instructions of a function, or the names and constants in them.
 MAY_READ_BYTECODE = {"_frameworks/celery_bypass.py", "_holding/frames.py", "_runtime/interrupts.py"}

@@ -1,35 +1,66 @@
-"""A program that plays the caches of `django_key_functions.py`, and prints each wrong cell."""
+"""A program that plays caches with and without a tenant in their keys, and prints each wrong cell."""
 
 import asyncio
 import sys
 import threading
 import uuid
-from contextlib import nullcontext
-from unittest import mock
+from enum import Enum
+from typing import NamedTuple
 
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django.conf import settings
 from django.core.cache import caches
-from django.core.cache.backends.base import BaseCache
 from django.db.models import TextChoices
-from django.utils.encoding import force_bytes, smart_str
 
 from redismutex.django import acache_lock, cache_single_flight
-from support.django_key_functions import DECEPTIVE, HARMLESS, JOIN, Case, returning, store, with_tenant
 from support.waiting import LONG_LEASE, PATIENCE, PATIENT
+
+store = threading.local()
+
+
+def with_tenant(text="", *_):
+    return f"{getattr(store, 'tenant', 'public')}:{text}"
+
+
+def join(key, prefix, version):
+    return ":".join([str(prefix), str(version), str(key)])
+
+
+class Text(str):
+    def __str__(self):
+        return with_tenant()
+
+
+class Prefix(str, Enum):
+    APP = "app"
+
+    def __str__(self):
+        return with_tenant()
+
+
+class Case(NamedTuple):
+    function: object = None
+    prefix: object = "app"
+    key: object = "key"
+    version: object = None
+
+
+class Plain(str, Enum):
+    APP = "app"
 
 
 class Choice(TextChoices):
     APP = "app"
 
 
-HARMLESS["TextChoices"] = Case(prefix=Choice.APP)
-HARMLESS["Django's helpers"] = Case(
-    returning("smart_str(force_bytes(key))", smart_str=smart_str, force_bytes=force_bytes)
-)
-DECEPTIVE["patched make_key"] = Case(
-    JOIN, later=mock.patch.object(BaseCache, "make_key", lambda _, key, version: with_tenant(key))
-)
+FIXED = {"default keys": Case(), "an enum": Case(prefix=Plain.APP), "TextChoices": Case(prefix=Choice.APP)}
+WITH_TENANT = {
+    "in the function": Case(with_tenant),
+    "in the key": Case(join, key=Text("key")),
+    "in the version of the call": Case(join, version=Text("2")),
+    "in the prefix": Case(prefix=Text("app")),
+    "in an enum as the prefix": Case(prefix=Prefix.APP),
+}
 
 
 async def echo(value):
@@ -42,15 +73,13 @@ async def locked_key(using, case):
 
 
 async def locks_the_key_of_each_tenant(using, case):
-    await locked_key(using, case)
     expected = []
     locked = []
-    with case.later or nullcontext():
-        for tenant in "ab":
-            async with ThreadSensitiveContext():
-                await sync_to_async(setattr)(store, "tenant", tenant)
-                expected.append(await sync_to_async(caches[using].make_key)(case.key, case.version))
-                locked.append(await locked_key(using, case))
+    for tenant in "ab":
+        async with ThreadSensitiveContext():
+            await sync_to_async(setattr)(store, "tenant", tenant)
+            expected.append(await sync_to_async(caches[using].make_key)(case.key, case.version))
+            locked.append(await locked_key(using, case))
     assert expected[0] != expected[1], f"{using} has no tenant"
     return locked == expected
 
@@ -85,12 +114,12 @@ def main(url):
     settings.configure(
         CACHES={
             using: {**cache, "KEY_FUNCTION": case.function, "KEY_PREFIX": case.prefix}
-            for using, case in {**HARMLESS, **DECEPTIVE}.items()
+            for using, case in {**FIXED, **WITH_TENANT}.items()
         }
     )
     for cases, checks in [
-        (DECEPTIVE, [locks_the_key_of_each_tenant]),
-        (HARMLESS, [shares_after_its_request, locks_while_sync_code_waits]),
+        (WITH_TENANT, [locks_the_key_of_each_tenant]),
+        (FIXED, [shares_after_its_request, locks_while_sync_code_waits]),
     ]:
         for using, case in cases.items():
             for check in checks:

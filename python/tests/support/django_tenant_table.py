@@ -5,8 +5,8 @@ A run without redismutex first shows which tenant the thread, the task and `cach
 is wrong if a result leaks that one of them could have kept apart, if the key lacks a tenant on
 which they agree, or if the call raises or hangs without a reason.
 
-The gate also varies the cache. With harmless key functions and prefixes, async code must skip the
-search. With those that only look harmless, such as a shadowed `str`, it must find the tenant.
+The gate also varies the cache. With 12 harmless key functions and prefixes, async code must skip
+the search. With 28 that only look harmless, such as a shadowed `str`, it must find the tenant.
 """
 
 from __future__ import annotations
