@@ -18,6 +18,8 @@ jobs:
         command:
           - simulate --from "$FIRST_SEED"
           - simulate --weather failovers --seeds 1500
+          - simulate --unequal --weather failovers --seeds 300
+          - simulate --unequal --weather restarts --seeds 300
           - simulate --from "$FIRST_SEED" --failovers 100000
           - simulate --arrivals
           - mutants --from "$FIRST_SEED"
