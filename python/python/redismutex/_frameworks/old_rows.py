@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import cache
 from itertools import chain, compress
 from operator import not_
 from typing import Any
@@ -30,13 +31,13 @@ def expire(session: Session, instances: Collection[Any]) -> Expired:
     """Expires the loaded columns and relationships that the program has not changed. It names them,
     because to expire a whole object would cascade to its children, and discard their changes."""
     expired: Expired = {}
+    reloadable = cache(_reloadable)
     mappers: Iterator[Mapper[Any]] = map(inspect, set(map(type, instances)))
-    attributes = {one: _reloadable_columns(one) + _reloadable_relationships(one) for one in mappers}
-    for instance in _with_any_loaded(instances, set(chain.from_iterable(attributes.values()))):
+    for instance in _with_any_loaded(instances, set(chain.from_iterable(map(reloadable, mappers)))):
         state = inspect(instance)
         if not state.persistent:
             continue
-        names = [name for name in attributes[state.mapper] if name in state.dict]
+        names = [name for name in reloadable(state.mapper) if name in state.dict]
         if names and state.modified:
             unchanged = state.unmodified
             names = [name for name in names if name in unchanged]
@@ -130,6 +131,10 @@ def _is_placeholder(state: InstanceState[Any], name: str) -> bool:
     """Whether the attribute may be empty only because it was never loaded."""
     relationships = state.mapper.relationships
     return name in relationships and relationships[name].lazy in _LAZY_EMPTY and not state.dict[name]
+
+
+def _reloadable(mapper: Mapper[Any]) -> list[str]:
+    return _reloadable_columns(mapper) + _reloadable_relationships(mapper)
 
 
 def _reloadable_relationships(mapper: Mapper[Any]) -> list[str]:
