@@ -6,6 +6,7 @@ describe the repair, as in "start the replica", the change returns a function th
 
 from __future__ import annotations
 
+import itertools
 import socket
 
 from server_settings.rows import ALL_RULES
@@ -13,6 +14,7 @@ from support import clusters
 from support.clusters import cluster_command
 from support.deployments import SERVICE
 from support.nodes import PASSWORD, USER
+from support.relay import Relay
 from support.waiting import wait_for
 
 #: In seconds. No scene lasts that long.
@@ -200,6 +202,32 @@ def add_foreign_node(site, nodes):
     foreign = site.new_node()
     clusters.form_cluster([foreign])
     return urls(lambda _, own: [own[0].replace("?", f",{foreign.address}?")], repair=True)(site, nodes)
+
+
+class Balancer(Relay):
+    """Sends each new connection to the next of `nodes`."""
+
+    def __init__(self, nodes):
+        super().__init__(nodes[0].port)
+        self._nodes = itertools.cycle(nodes)
+
+    def _dial(self):
+        node = next(self._nodes)
+        return socket.create_connection((node.host, node.port))
+
+
+def spread_over_two_servers(site, nodes):
+    """The URL names a balancer, which also leads to an independent server."""
+    (own,) = site.primaries
+    other = site.new_node()
+
+    def name(address):
+        return urls(lambda _, before: [before[0].replace(own.address, address)], repair=True)(site, nodes)
+
+    restore = name(other.address)
+    site.end_pause()
+    restore()
+    return name(f"127.0.0.1:{site.stack.enter_context(Balancer([own, other])).port}")
 
 
 def spare_replica(site, nodes):

@@ -212,6 +212,7 @@ REQUIREMENTS = [
     *broken("acl", "no INFO", do.acl("-info"), "INFO", [REPLICA], is_unsafe=True),
     *broken("visible-restarts", "no INFO", do.acl("-info"), "INFO", [SERVER, VOTER], is_unsafe=True, also={"acl"}),
     *broken("one-cluster", "a foreign node", do.add_foreign_node, "", [(Shards, "")], is_unsafe=True),
+    *broken("one-server", "a balancer", do.spread_over_two_servers, "run ids", [(Server, "")], is_unsafe=True),
     *broken("odd-quorum", "four voters", do.add_voter, "odd", [(Quorum, "")]),
 ]
 
