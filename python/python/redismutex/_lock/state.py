@@ -69,7 +69,8 @@ def lease_request(lock: AnyLock, token: bytes, expiry: Optional[float]) -> Actio
 
 
 def write_request(lock: AnyLock, change: Union[NewLease, OwnRelease], fence: Optional[int]) -> Action:
-    return partial(inner_mutex(lock).call, _calls.Write(key_of(lock), change, _calls.RETRY_SECONDS, fence))
+    mutex = inner_mutex(lock)
+    return partial(mutex.call, _calls.Write(mutex.prefixed_name(lock.name), change, _calls.RETRY_SECONDS, fence))
 
 
 def key_of(lock: AnyLock) -> Name:

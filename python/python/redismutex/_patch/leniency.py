@@ -8,6 +8,7 @@ from typing import Any, Optional
 
 from .. import _core, _log
 from .._mutex.aio_inner import AsyncInner
+from .._mutex.binding import Binding
 from .._mutex.blocking_inner import BlockingInner
 from .._mutex.inner import MutexInner
 from .._settings import NO_FAILOVER, Options, UnsetInt, obeyed_through_client, seconds
@@ -21,11 +22,11 @@ class _LenientInner(MutexInner):
     """Drops the settings that its client cannot honour. This is no task of the lock's constructor,
     because a mutex binds again if eventlet patches the sockets later."""
 
-    def bind(self, given_client: object, options: Options) -> None:
+    def bind(self, given_client: object, options: Options, known: Optional[Binding] = None) -> None:
         options = _falling_back(options)
         refusals: list[str] = []
         try:
-            super().bind(given_client, options)
+            super().bind(given_client, options, known)
         except MutexConfigError as error:
             super().bind(given_client, _for_client_transport(options))
             # The client transport obeys these two, apart from the default's failover pause.
