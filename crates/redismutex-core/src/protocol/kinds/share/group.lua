@@ -242,18 +242,19 @@ local function save(group, queue_exists)
       if not group.weights[limit] then call('ZREM', shares, limit) end
     end
     group_end = group_end or tonumber(call('ZRANGE', shares, '-1', '-1', 'WITHSCORES')[2])
-    if group_end ~= stored_end then call('SET', lock, group.holder, 'PXAT', text(group_end)) end
-    -- `shares` and `labels` outlive the lock key, so an earlier end leaves them as they are. The
-    -- margin is a constant, because `fence_retention` may be only seconds. While a slot moves,
-    -- share_only.lua renews the lock key alone, and they must outlast the move.
-    local ends_later = not stored_end or group_end > stored_end
-    if ends_later or group.new_owner then
+    if group_end ~= stored_end then
+      call('SET', lock, group.holder, 'PXAT', text(group_end))
+      -- The margin is a constant, because `fence_retention` may be only seconds. While a slot
+      -- moves, share_only.lua renews the lock key alone, and `shares` and `labels` must outlast the
+      -- move.
       local group_ttl = text(group_end - group.now + '$FENCE_RETENTION_MS')
-      if ends_later then call('PEXPIRE', shares, group_ttl) end
+      call('PEXPIRE', shares, group_ttl)
       try('PEXPIRE', labels, group_ttl)
+      -- A waiting mutex sleeps until the lock key expires, which is now earlier.
+      if stored_end and group_end < stored_end then group.needs_hint, group.former_first = true, nil end
+    elseif group.new_owner then
+      try('PEXPIRE', labels, text(group_end - group.now + '$FENCE_RETENTION_MS'))
     end
-    -- A waiting mutex sleeps until the lock key expires, which is now earlier.
-    if stored_end and group_end < stored_end then group.needs_hint, group.former_first = true, nil end
   end
   if group.new_owner then
     local left = group.is_group and group_end - group.now or math.max(0, call('PTTL', lock))
