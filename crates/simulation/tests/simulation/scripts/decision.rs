@@ -15,6 +15,7 @@ use std::time::Duration;
 
 const ERA: &str = "redismutex:{0}:era";
 const LINEAGE: &str = "redismutex:{0}:lineage";
+const LEASES: &str = "redismutex:{0}:leases";
 const INHERITED: &str = "redismutex:{0}:inherited";
 const THIS: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const PREVIOUS: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
@@ -43,6 +44,8 @@ struct State {
     replication: Replication,
     uptime: u64,
     keys: Vec<(&'static str, String)>,
+    /// The fields of the hash of declared leases.
+    leases: Vec<(&'static str, String)>,
     has_key: bool,
     args: Vec<String>,
 }
@@ -60,7 +63,14 @@ impl State {
     fn of(scope: &str) -> Self {
         let replication = Replication { history: THIS.into(), ..Replication::default() };
         let args = ["60000", "", "-", "client", scope].map(String::from).into();
-        Self { replication, uptime: 1000, keys: Vec::new(), has_key: true, args }
+        Self {
+            replication,
+            uptime: 1000,
+            keys: Vec::new(),
+            leases: Vec::new(),
+            has_key: true,
+            args,
+        }
     }
 
     /// A slot whose node has a pause in `state`, which began `age` seconds ago.
@@ -101,7 +111,7 @@ impl State {
         self
     }
 
-    /// The reply, and every key afterwards with its expiry.
+    /// The reply, and every string afterwards with its expiry.
     fn run(&self, machine: &SimulatedServer, script: LoadedScript) -> (Reply, Vec<String>) {
         machine.renew();
         machine.set_time(START);
@@ -111,6 +121,10 @@ impl State {
         for (key, value) in &self.keys {
             drop(machine.command(&[b"SET", key.as_bytes(), value.as_bytes()]));
         }
+        for (field, value) in &self.leases {
+            let words = ["HSET", LEASES, field, value].map(str::as_bytes);
+            drop(machine.command(&words));
+        }
         let keys = Vec::from_iter(self.has_key.then(|| ERA.into()));
         let args: Vec<_> = self.args.iter().map(|arg| arg.clone().into_bytes()).collect();
         let reply = machine.run(script, &keys, &args);
@@ -118,7 +132,8 @@ impl State {
             let (value, expiry) = machine.peek(&key).unwrap();
             format!("{} = {} until {expiry:?}", key.escape_ascii(), value.escape_ascii())
         };
-        let mut records: Vec<_> = machine.keys().into_iter().map(describe).collect();
+        let strings = machine.keys().into_iter().filter(|key| key != LEASES.as_bytes());
+        let mut records: Vec<_> = strings.map(describe).collect();
         // `inherited` counts only while it names the start of the pause in the era record.
         let since = reply.parts()[3].text().unwrap();
         let inherited = format!("{INHERITED} = {THIS} {since} ");

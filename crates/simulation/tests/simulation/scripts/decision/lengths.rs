@@ -29,6 +29,12 @@ fn without_backlog(history: &str) -> State {
     state.key(ERA, format!("{history} {over} {since} 60000 {BEGUN}"))
 }
 
+/// A promoted primary whose hash has a lease of 90 s and the age `age_s`, and a client with `keys`.
+fn declared(age_s: i64, keys: &str) -> State {
+    let state = State::of("service").promoted().knew(PREVIOUS).more_args(&["", "", keys]);
+    State { leases: vec![("born", ago(age_s)), ("greatest", "90 job".into())], ..state }
+}
+
 /// The row, a state, and the ms that its pause must have left. A pause for lost grants has 1 ms
 /// more for rounding.
 pub(super) fn rows() -> Vec<(u32, State, i64)> {
@@ -58,6 +64,9 @@ pub(super) fn rows() -> Vec<(u32, State, i64)> {
         (22, restarted().promoted().record(THIS, 65, BEGUN), 5_001),
         (22, without_backlog(PREVIOUS), 5_001),
         (22, without_backlog(THIS), 5_001),
+        (23, declared(70, "keys=early"), 90_001),
+        (23, declared(69, "keys=early"), 60_001),
+        (23, declared(70, "keys=never"), 60_001),
         (15, new().promoted().knew(PREVIOUS), 60_001),
     ]
 }
