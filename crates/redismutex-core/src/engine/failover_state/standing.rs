@@ -13,7 +13,7 @@
 //! | The server shows no replication id. | counts |
 //! | A question has reached another primary. | stopped |
 //! | The replication id has changed since, while the primary was cut off. | stopped |
-//! | No reading covers the request, or none that was sent after the first sight of two silent replicas. | needs a reading |
+//! | No reading covers the request, or the first sight of two silent replicas is not confirmed yet. | needs a reading |
 //! | A replica is missing, and a question is due or has just begun. | needs an answer |
 //! | Two or more replicas were silent, and none is live. | stopped |
 //! | One was silent, none is live, and no question has confirmed the server. | stopped |
@@ -42,6 +42,10 @@ pub(crate) const ANSWER_AWAITED_FOR: Duration = Duration::from_secs(1);
 const ASKED_FOR: Duration = Duration::from_secs(300);
 /// The interval of readings at a server that has answered them before, and now refuses INFO.
 const REFUSED_INTERVAL: Duration = Duration::from_secs(5);
+/// How many readings in a row confirm a cut. A primary that has stalled first ends the turn of its
+/// event loop, and in the next one it may read a client before its replicas. Only a request that
+/// follows a reply of that second turn is sure to come after their acknowledgements.
+const CUT_CONFIRMATIONS: u8 = 2;
 const NO_ANSWER: &str = "it got no answer in time";
 pub(crate) const NEW_HISTORY: &str = "the replication id of the server has changed";
 
@@ -103,9 +107,9 @@ pub(crate) struct PrimaryState {
     retries_at: Option<Instant>,
     most_listed: u32,
     cut: Cut,
-    /// From when a reading can confirm a stop: after the reply that has first listed enough silent
-    /// replicas. A primary that has stalled answers all readings that have waited for it, before it
-    /// reads what its replicas have sent meanwhile.
+    /// How many of [`CUT_CONFIRMATIONS`] are still to come.
+    confirmations_left: u8,
+    /// From when a reading counts as the next of them: after the reply to the one before.
     confirms_cut_from: Instant,
     /// When the reading was sent that has shown another replication id during a cut. The server may
     /// have been demoted and promoted again, and so have lost all earlier writes.
@@ -157,8 +161,15 @@ impl PrimaryState {
             self.cut = Cut::default();
         }
         self.cut = self.cut.after(reading, sent);
-        if cut_before < SILENT_REPLICAS_TO_STOP && self.is_stopped_by_cut() && now.silent > 0 {
-            self.confirms_cut_from = answered.max(sent + Duration::from_nanos(1));
+        let after_reply = answered.max(sent + Duration::from_nanos(1));
+        if !self.is_stopped_by_cut() {
+            self.confirmations_left = 0;
+        } else if cut_before < SILENT_REPLICAS_TO_STOP && now.silent > 0 {
+            self.confirmations_left = CUT_CONFIRMATIONS;
+            self.confirms_cut_from = after_reply;
+        } else if self.confirmations_left > 0 && sent >= self.confirms_cut_from {
+            self.confirmations_left -= 1;
+            self.confirms_cut_from = after_reply;
         }
         self.most_listed = self.most_listed.max(now.count());
         let is_missing = self.cut.silent > 0 || now.live < self.most_listed;
@@ -227,8 +238,7 @@ impl PrimaryState {
         let Some((reading, read)) = self.last else { return false };
         let is_whole =
             reading.record != CutRecord::Unread || self.reading_form() == ReadingForm::Info;
-        let may_show_a_stall = self.is_stopped_by_cut() && read < self.confirms_cut_from;
-        let is_final = is_whole && !may_show_a_stall;
+        let is_final = is_whole && self.confirmations_left == 0;
         is_final && sent < read + SHORTEST_READING + (MAX_LIVE_LAG - reading.replicas.lag)
     }
 

@@ -2,7 +2,7 @@ use super::*;
 use crate::protocol::failover::reading::CutRecord::{Absent, Ended};
 
 /// How much earlier `read` takes its first reading.
-const FIRST_READING: Duration = Duration::from_nanos(1);
+const FIRST_READING: Duration = Duration::from_nanos(2);
 
 fn at(seconds: u64) -> Instant {
     Instant(0) + Duration::from_secs(1000 + seconds)
@@ -20,10 +20,11 @@ fn connected(live: u32) -> PrimaryState {
 }
 
 impl PrimaryState {
-    /// Takes two equal readings, because the first sight of a cut decides nothing.
+    /// Takes three equal readings, because the first sight of a cut decides nothing.
     fn read(&mut self, second: u64, replicas: ListedReplicas, record: CutRecord) -> Standing {
-        let before = at(second).earlier(FIRST_READING);
-        self.on_reading(ReplicaPoll { replicas, record }, before, at(second));
+        for before in [FIRST_READING, FIRST_READING / 2].map(|by| at(second).earlier(by)) {
+            self.on_reading(ReplicaPoll { replicas, record }, before, before);
+        }
         self.read_once(second, replicas, record)
     }
 
@@ -223,6 +224,16 @@ fn reading_that_was_sent_during_the_same_stall_confirms_no_cut() {
         assert_eq!(state.standing(at(sent)), Standing::NeedsReading, "{sent}");
     }
     assert_eq!(state.read_once(12, listed(2, 0), Absent), Standing::Counts);
+}
+
+/// A primary that thaws in the middle of a turn answers in two turns before it hears its replicas.
+#[test]
+fn only_the_second_confirmation_of_a_cut_decides() {
+    let mut state = connected(2);
+    for second in [10, 11] {
+        assert_eq!(state.read_once(second, listed(0, 2), Absent), Standing::NeedsReading);
+    }
+    assert_eq!(state.read_once(12, listed(0, 2), Absent), Standing::NeedsAnswer);
 }
 
 /// An operator may have ended the stop since the last reading.
